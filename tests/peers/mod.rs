@@ -7,6 +7,7 @@
 
 pub mod client;
 pub mod dice;
+pub mod kdc;
 pub mod script;
 pub mod server;
 pub mod tree;

@@ -7,21 +7,22 @@ pub type Finding = (usize, String);
 
 /// Which rooms a room may import. A crate of the workspace is a room like any other. The order is the floors of
 /// `src/ARCHITECTURE.md`: command > ops > pipeline, edge > storage, links, cores > status, transport > config, identity >
-/// tree, zab > wire.
+/// tree, zab > wire, sasl.
 pub const FLOORS: &[(&str, &[&str])] = &[
     ("wire", &[]),
+    ("sasl", &[]),
     ("tree", &["wire"]),
     ("zab", &["wire"]),
-    ("config", &["zab", "wire"]),
+    ("config", &["zab", "wire", "sasl"]),
     ("identity", &[]),
     ("transport", &["config", "identity"]),
     ("status", &["config", "wire"]),
     ("storage", &["config", "tree", "wire"]),
     ("cores", &["status", "config", "tree", "wire"]),
-    ("links", &["status", "config", "zab", "wire"]),
+    ("links", &["status", "transport", "config", "zab", "wire", "sasl"]),
     ("pipeline", &["storage", "links", "cores", "status", "config", "tree", "zab", "wire"]),
-    ("edge", &["cores", "status", "transport", "config", "tree", "wire"]),
-    ("ops", &["storage", "cores", "status", "config", "tree", "wire"]),
+    ("edge", &["cores", "status", "transport", "config", "tree", "wire", "sasl"]),
+    ("ops", &["storage", "cores", "status", "transport", "config", "tree", "wire"]),
     (
         "command",
         &[
@@ -37,6 +38,7 @@ pub const FLOORS: &[(&str, &[&str])] = &[
             "tree",
             "zab",
             "wire",
+            "sasl",
         ],
     ),
 ];
@@ -47,6 +49,7 @@ pub const UNSAFE_ROOMS: &[(&str, &str)] = &[
         "src/storage/ring.rs",
         "hands buffers to the kernel, which writes them to disk after the call has returned",
     ),
+    ("src/sasl/gss.rs", "calls the system's library for Kerberos"),
     ("src/storage/map.rs", "maps files and memory"),
     ("src/cores/memory.rs", "advises kernel and allocator of memory that is not handed out yet, or no more"),
     ("benches/txlog_flush.rs", "maps a file to compare writing through a mapping"),
@@ -67,6 +70,7 @@ pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
     ("src/pipeline/roles/mod.rs", "times of the node that holds the configuration"),
     ("src/edge/connection.rs", "since when a connection stands, for `cons`"),
     ("src/transport/credentials.rs", "whether a certificate is valid"),
+    ("src/command/secure/authority.rs", "from when a certificate is valid"),
     ("src/command/serve.rs", "a seed"),
     ("src/command/logger.rs", "dates of lines"),
     ("src/ops/audit.rs", "dates of lines"),
@@ -95,7 +99,7 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
         let head = before.rfind(|char: char| !is_word(char)).map_or(before, |end| &before[end + 1..]);
         let line = before.matches('\n').count() + 1;
         match head {
-            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" => {
+            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" => {
                 found.push((line, head["zkfast_".len()..].to_owned()))
             }
             // In a crate of its own, `crate` is that room itself.
@@ -118,7 +122,7 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
 }
 
 fn in_own_crate(path: &str) -> bool {
-    matches!(room(path), Some("wire" | "tree" | "zab")) || path.starts_with("loadgen/")
+    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl")) || path.starts_with("loadgen/")
 }
 
 fn is_room(name: &str) -> bool {
@@ -173,8 +177,8 @@ pub fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
                 return vec![(1, format!("room {room} is not in the table of floors (tests/tidy/rules.rs)"))];
             }
         },
-        // The load generator is a client: it must know nothing of the server but the wire.
-        None if path.starts_with("loadgen/") => ("loadgen", &["wire"]),
+        // The load generator is a client: it must know nothing of the server but the wire and how to log in.
+        None if path.starts_with("loadgen/") => ("loadgen", &["wire", "sasl"]),
         None => return Vec::new(),
     };
     let words = |name: &str| format!("{from} must not import {name}: it may import {}", allowed.join(", "));

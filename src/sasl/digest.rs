@@ -1,0 +1,163 @@
+//! DIGEST-MD5 (RFC 2831), for authentication alone: challenge, response, and the server's proof that it knows the password too.
+
+use crate::{
+    directives::{Directives, put_quoted},
+    terms::{Audience, LoginStep, Refusal},
+};
+use md5::{Digest, Md5};
+use std::collections::BTreeMap;
+use subtle::ConstantTimeEq;
+
+/// Each nonce is used once.
+const FIRST_USE: &str = "00000001";
+
+/// What both ends sign.
+struct Exchange<'a> {
+    realm: &'a [u8],
+    nonce: &'a [u8],
+    cnonce: &'a [u8],
+    uri: &'a [u8],
+    authzid: Option<&'a [u8]>,
+}
+
+impl Exchange<'_> {
+    /// The client's proof and the server's (2.1.2.1, 2.1.3).
+    fn proofs(&self, user: &[u8], password: &[u8]) -> [String; 2] {
+        let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
+        let hex = |parts: &[&[u8]]| format!("{:x}", hash(parts));
+        let secret = hash(&[user, self.realm, password]);
+        let key: Vec<_> = [&secret[..], self.nonce, self.cnonce].into_iter().chain(self.authzid).collect();
+        let key = hex(&key);
+        ["AUTHENTICATE", ""].map(|method| {
+            let target = hex(&[method.as_bytes(), self.uri]);
+            hex(&[key.as_bytes(), self.nonce, FIRST_USE.as_bytes(), self.cnonce, b"auth", target.as_bytes()])
+        })
+    }
+}
+
+/// Text as the RFC and Java hash it: in ISO 8859-1 if that has all its letters.
+fn narrowed(text: &str) -> Vec<u8> {
+    text.chars().map(u8::try_from).collect::<Result<_, _>>().unwrap_or_else(|_| text.into())
+}
+
+/// 128 bits of the kernel's chance.
+pub(crate) fn nonce() -> Result<String, Refusal> {
+    let mut bytes = [0; 16];
+    getrandom::getrandom(&mut bytes).map_err(|error| Refusal::new(format!("no random numbers: {error}")))?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
+}
+
+/// The server's first token.
+pub(crate) fn challenge(audience: Audience, nonce: &str) -> Vec<u8> {
+    format!("realm=\"{}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess", audience.realm).into()
+}
+
+/// Judges the response to the challenge with `nonce`.
+pub(crate) fn verify(
+    audience: Audience,
+    nonce: &str,
+    users: &BTreeMap<String, String>,
+    token: &[u8],
+) -> Result<LoginStep, Refusal> {
+    let said = Directives::parse(token)?;
+    let uri = said.required("digest-uri")?;
+    for (name, value, expected) in [
+        ("realm", said.required("realm")?, audience.realm),
+        ("nonce", said.required("nonce")?, nonce),
+        ("nc", said.required("nc")?, FIRST_USE),
+        ("qop", said.optional("qop")?.unwrap_or(b"auth"), "auth"),
+        ("digest-uri", uri, audience.uri),
+    ] {
+        if !value.eq_ignore_ascii_case(expected.as_bytes()) {
+            return Err(Refusal::new(format!("the {name} of DIGEST-MD5 is not {expected}")));
+        }
+    }
+    let name = said.required("username")?;
+    let name =
+        String::from_utf8(name.to_vec()).unwrap_or_else(|_| name.iter().copied().map(char::from).collect());
+    let exchange = Exchange {
+        realm: audience.realm.as_bytes(),
+        nonce: nonce.as_bytes(),
+        cnonce: said.required("cnonce")?,
+        uri,
+        authzid: said.optional("authzid")?,
+    };
+    let response = said.required("response")?;
+    // The same work for a user that does not exist, so that the time tells no names.
+    let known = users.get(&name);
+    let password = known.map_or("", String::as_str);
+    // Python's pure-sasl hashes UTF-8 whatever the letters are.
+    let proofs = [
+        exchange.proofs(&narrowed(&name), &narrowed(password)),
+        exchange.proofs(name.as_bytes(), password.as_bytes()),
+    ];
+    match (known, proofs.iter().find(|[expected, _]| expected.as_bytes().ct_eq(response).into())) {
+        (Some(_), Some([_, own])) => {
+            Ok(LoginStep::Proven { token: Some(format!("rspauth={own}").into()), name })
+        }
+        (Some(_), None) => Err(Refusal::new(format!("wrong password for user {name:?}"))),
+        // Not quoted: it may be a password in the wrong field.
+        (None, _) => Err(Refusal::new("the JAAS file has no such user")),
+    }
+}
+
+/// The response to a challenge, and the proof that the server owes for it.
+pub(crate) fn respond(
+    audience: Audience,
+    user: &str,
+    password: &str,
+    challenge: &[u8],
+) -> Result<(Vec<u8>, String), Refusal> {
+    let (said, cnonce) = (Directives::parse(challenge)?, nonce()?);
+    let exchange = Exchange {
+        realm: audience.realm.as_bytes(),
+        nonce: said.required("nonce")?,
+        cnonce: cnonce.as_bytes(),
+        uri: audience.uri.as_bytes(),
+        authzid: Some(user.as_bytes()),
+    };
+    let [own, owed] = exchange.proofs(&narrowed(user), &narrowed(password));
+    let mut token = format!("charset=utf-8,nc={FIRST_USE},qop=auth,response={own}").into_bytes();
+    put_quoted(&mut token, "username", user.as_bytes());
+    put_quoted(&mut token, "realm", exchange.realm);
+    put_quoted(&mut token, "nonce", exchange.nonce);
+    put_quoted(&mut token, "cnonce", exchange.cnonce);
+    put_quoted(&mut token, "digest-uri", exchange.uri);
+    put_quoted(&mut token, "authzid", user.as_bytes());
+    Ok((token, owed))
+}
+
+/// Judges the server's last token.
+pub(crate) fn confirm(owed: &str, token: &[u8]) -> Result<(), Refusal> {
+    let is_right = Directives::parse(token)?.required("rspauth")?.ct_eq(owed.as_bytes());
+    if is_right.into() { Ok(()) } else { Err(Refusal::new("the server does not know the password")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first example of RFC 2831, 4.
+    #[test]
+    fn the_example_of_the_rfc_is_taken_and_nothing_near_it() {
+        let audience = Audience { realm: "elwood.innosoft.com", uri: "imap/elwood.innosoft.com" };
+        let token = "charset=utf-8,username=\"chris\",realm=\"elwood.innosoft.com\",nonce=\"OA6MG9tEQGm2hh\",\
+                     nc=00000001,cnonce=\"OA6MHXh6VqTrRk\",digest-uri=\"imap/elwood.innosoft.com\",\
+                     response=d388dad90d4bbd760a152321f2143af7,qop=auth";
+        let users = BTreeMap::from([("chris".to_owned(), "secret".to_owned())]);
+        let judge = |token: &str| verify(audience, "OA6MG9tEQGm2hh", &users, token.as_bytes());
+        let proof = b"rspauth=ea40f60335c427b5527b84dbabcdfffd".to_vec();
+        assert_eq!(judge(token), Ok(LoginStep::Proven { token: Some(proof), name: "chris".into() }));
+        assert_eq!(judge(&token.replace(',', " ,\r\n ").replace("nc=", "NC = ")), judge(token));
+        for (old, new) in [
+            ("af7", "af8"),
+            ("af7", "af"),
+            ("=auth", "=auth-int"),
+            ("=auth", "=auth,authzid=super"),
+            ("=auth", "=auth,username=super"),
+            ("00000001", "00000002"),
+        ] {
+            assert!(judge(&token.replace(old, new)).is_err(), "{new}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The end that logs in. With either mechanism the other end must prove itself too.
+
+use crate::{
+    digest,
+    gss::GssUsage,
+    jaas::Section,
+    kerberos::{KerberosKeys, TicketShown},
+    terms::{Audience, Refusal, UnfitSection},
+};
+use std::{fmt, sync::Arc};
+
+/// As whom to log in. Cheap to clone.
+#[derive(Clone)]
+pub struct Initiator(Secret);
+
+#[derive(Clone)]
+enum Secret {
+    Password(Arc<Account>),
+    Kerberos(Arc<KerberosKeys>),
+}
+
+struct Account {
+    audience: Audience,
+    user: String,
+    password: String,
+}
+
+impl Initiator {
+    /// By a section with `username` and `password`, or with a keytab or a ticket cache.
+    ///
+    /// # Errors
+    /// If it has none of them, the keytab lacks the principal, or Kerberos is not installed.
+    pub fn new(section: &Section, audience: Audience) -> Result<Self, UnfitSection> {
+        match (section.kerberos(), section.option("username"), section.option("password")) {
+            (Some(module), ..) => {
+                Ok(Self(Secret::Kerberos(KerberosKeys::new(section, module, GssUsage::Initiate)?.into())))
+            }
+            (None, Some(user), Some(password)) => Ok(Self::with_password(user, password, audience)),
+            (None, ..) => Err(UnfitSection {
+                what: format!("section {} does not say as whom to log in", section.name),
+                cure: "Add username=\"NAME\" and password=\"PASSWORD\", or use Krb5LoginModule.",
+            }),
+        }
+    }
+
+    /// For DIGEST-MD5, without a file.
+    pub fn with_password(user: &str, password: &str, audience: Audience) -> Self {
+        Self(Secret::Password(
+            Account { audience, user: user.to_owned(), password: password.to_owned() }.into(),
+        ))
+    }
+
+    /// Whether the mechanism is Kerberos, whose first step may wait for the KDC.
+    pub fn is_kerberos(&self) -> bool {
+        matches!(self.0, Secret::Kerberos(_))
+    }
+
+    /// A login and its first token. `service_principal`, such as `zookeeper/host`, counts for Kerberos alone.
+    ///
+    /// # Errors
+    /// If there is no ticket to be had.
+    pub fn begin(&self, service_principal: &str) -> Result<(Initiating, Vec<u8>), Refusal> {
+        match &self.0 {
+            Secret::Password(account) => Ok((Initiating(Stage::Asked(Arc::clone(account))), Vec::new())),
+            Secret::Kerberos(keys) => {
+                let (shown, token) = TicketShown::new(keys, service_principal)?;
+                Ok((Initiating(Stage::Ticket(shown)), token))
+            }
+        }
+    }
+}
+
+/// One login, at the end that logs in.
+pub struct Initiating(Stage);
+
+enum Stage {
+    Asked(Arc<Account>),
+    Responded { owed: String },
+    Ticket(TicketShown),
+    Complete,
+    Failed,
+}
+
+impl Initiating {
+    /// Takes the server's token; the answer to send, if there is one. An empty answer is one.
+    ///
+    /// # Errors
+    /// If the server does not prove itself.
+    pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+        let answer;
+        (answer, self.0) = match std::mem::replace(&mut self.0, Stage::Failed) {
+            Stage::Asked(account) => {
+                let (response, owed) =
+                    digest::respond(account.audience, &account.user, &account.password, token)?;
+                (Some(response), Stage::Responded { owed })
+            }
+            Stage::Responded { owed } => {
+                digest::confirm(&owed, token)?;
+                (None, Stage::Complete)
+            }
+            Stage::Ticket(mut shown) => {
+                let (answer, is_last) = shown.step(token)?;
+                (Some(answer), if is_last { Stage::Complete } else { Stage::Ticket(shown) })
+            }
+            // With Kerberos the server's last word has no token.
+            Stage::Complete if token.is_empty() => (None, Stage::Complete),
+            Stage::Complete | Stage::Failed => return Err(Refusal::over()),
+        };
+        Ok(answer)
+    }
+
+    /// Whether the server has proved itself, and this end has made its last token.
+    pub fn is_complete(&self) -> bool {
+        matches!(self.0, Stage::Complete)
+    }
+}
+
+impl fmt::Debug for Initiator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Initiator").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Initiating {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Initiating").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,288 @@
+//! JAAS files, as Java's `ConfigFile` reads them (A22): `Name { class flag key="value" ...; ... };`.
+//!
+//! Any word of such a file may be a password, or a piece of one: errors name the line, and quote nothing.
+
+use std::{collections::BTreeMap, fmt, iter::Peekable, str::Chars};
+
+/// A JAAS file.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Jaas {
+    sections: BTreeMap<String, Section>,
+}
+
+/// The login modules under one name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Section {
+    pub(crate) name: String,
+    modules: Vec<LoginModule>,
+}
+
+/// A class of Java's with its options.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct LoginModule {
+    class: String,
+    options: BTreeMap<String, String>,
+}
+
+/// Where a JAAS file cannot be read on.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("line {line}: expected {expected}")]
+pub struct JaasError {
+    /// Counted from 1.
+    pub line: usize,
+    /// What should stand there.
+    pub expected: &'static str,
+}
+
+impl Jaas {
+    /// Reads a file whose values name no Java property.
+    ///
+    /// # Errors
+    /// As [`Self::parse_with`].
+    pub fn parse(text: &str) -> Result<Self, JaasError> {
+        Self::parse_with(text, &|_| None)
+    }
+
+    /// Reads a file. `${name}` in a value stands for `property(name)`.
+    ///
+    /// # Errors
+    /// For broken syntax, a section that stands twice, and a property that is not set.
+    pub fn parse_with(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<Self, JaasError> {
+        let letters = text.trim_start_matches('\u{feff}').chars().peekable();
+        let mut scanner = Scanner { letters, line: 1, property };
+        let mut sections = BTreeMap::new();
+        while scanner.peek()?.is_some() {
+            let name = scanner.word("the name of a section, such as Server")?;
+            if sections.contains_key(&name) {
+                return Err(scanner.error("a name that no section above has"));
+            }
+            scanner.expect('{', "'{' behind the name of the section")?;
+            let mut modules = Vec::new();
+            while !scanner.take('}')? {
+                modules.push(scanner.module()?);
+            }
+            scanner.expect(';', "';' behind '}'")?;
+            sections.insert(name.clone(), Section { name, modules });
+        }
+        Ok(Self { sections })
+    }
+
+    /// The section of this name; capitals count. An empty one is none, as for Java.
+    pub fn section(&self, name: &str) -> Option<&Section> {
+        self.sections.get(name).filter(|section| !section.modules.is_empty())
+    }
+
+    /// Gives a user of a section another password; whether there is such a user.
+    pub fn replace_password(&mut self, section: &str, user: &str, password: &str) -> bool {
+        let modules = self.sections.get_mut(section).into_iter().flat_map(|section| &mut section.modules);
+        let last = modules.rev().find_map(|module| module.options.get_mut(&format!("user_{user}")));
+        last.map(|old| password.clone_into(old)).is_some()
+    }
+
+    /// Whether some section asks for Kerberos.
+    pub fn has_kerberos(&self) -> bool {
+        self.sections.values().any(|section| section.kerberos().is_some())
+    }
+}
+
+impl Section {
+    /// The module that asks for Kerberos: Sun's or IBM's.
+    pub(crate) fn kerberos(&self) -> Option<&LoginModule> {
+        self.modules.iter().find(|module| module.class.ends_with(".Krb5LoginModule"))
+    }
+
+    /// An option of whichever module has it.
+    pub(crate) fn option(&self, key: &str) -> Option<&str> {
+        self.modules.iter().find_map(|module| module.option(key))
+    }
+
+    /// Names and passwords, of all modules: Apache does not look at the class, and Kafka's users name one of Kafka's.
+    pub(crate) fn users(&self) -> BTreeMap<String, String> {
+        let options = self.modules.iter().flat_map(|module| &module.options);
+        options
+            .filter_map(|(key, value)| Some((key.strip_prefix("user_")?.to_owned(), value.clone())))
+            .collect()
+    }
+}
+
+impl LoginModule {
+    pub(crate) fn option(&self, key: &str) -> Option<&str> {
+        self.options.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn is_on(&self, key: &str) -> bool {
+        self.option(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+}
+
+impl fmt::Debug for LoginModule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.class)
+    }
+}
+
+struct Scanner<'a> {
+    letters: Peekable<Chars<'a>>,
+    line: usize,
+    property: &'a dyn Fn(&str) -> Option<String>,
+}
+
+impl Scanner<'_> {
+    fn module(&mut self) -> Result<LoginModule, JaasError> {
+        const FLAG: &str = "required, requisite, sufficient or optional behind the class (';' stands behind the last option only)";
+        let class = self.word("the class of a login module, or '}'")?;
+        let flag = self.word(FLAG)?.to_ascii_lowercase();
+        if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
+            return Err(self.error(FLAG));
+        }
+        let mut options = BTreeMap::new();
+        while !self.take(';')? {
+            let key = self.word("an option, or ';' behind the last one")?;
+            self.expect('=', "'=' behind the name of an option")?;
+            let value = self.word("a value in straight quotes")?;
+            options.insert(key, self.expand(&value)?);
+        }
+        Ok(LoginModule { class, options })
+    }
+
+    /// `PropertyExpander`: `${/}` is a slash; `${{...}}` and a brace that is not closed stay.
+    fn expand(&self, mut rest: &str) -> Result<String, JaasError> {
+        let mut whole = String::new();
+        while let Some((before, behind)) = rest.split_once("${")
+            && let Some((name, behind)) = behind.split_once('}')
+        {
+            whole += before;
+            whole += &match name {
+                "/" => name.to_owned(),
+                _ if name.starts_with('{') => format!("${{{name}}}"),
+                _ => (self.property)(name)
+                    .ok_or(self.error("a property that -D has set between '${' and '}'"))?,
+            };
+            rest = behind;
+        }
+        Ok(whole + rest)
+    }
+
+    fn error(&self, expected: &'static str) -> JaasError {
+        JaasError { line: self.line, expected }
+    }
+
+    fn advance(&mut self) -> Option<char> {
+        let letter = self.letters.next()?;
+        self.line += usize::from(letter == '\n' || letter == '\r' && self.letters.peek() != Some(&'\n'));
+        Some(letter)
+    }
+
+    /// The next letter behind spaces and comments.
+    fn peek(&mut self) -> Result<Option<char>, JaasError> {
+        loop {
+            let mut ahead = self.letters.clone();
+            match (ahead.next(), ahead.next()) {
+                (Some('/'), Some('*')) => {
+                    let unclosed = self.error("'*/' at the end of the comment that begins here");
+                    self.letters = ahead;
+                    while self.advance().ok_or(unclosed.clone())? != '*'
+                        || self.letters.next_if_eq(&'/').is_none()
+                    {}
+                }
+                (Some('/'), Some('/')) | (Some('#'), _) => {
+                    while self.advance().is_some_and(|letter| !"\r\n".contains(letter)) {}
+                }
+                (Some(letter), _) if letter <= ' ' || letter.is_whitespace() => drop(self.advance()),
+                (letter, _) => return Ok(letter),
+            }
+        }
+    }
+
+    fn take(&mut self, sign: char) -> Result<bool, JaasError> {
+        self.peek()?;
+        Ok(self.letters.next_if_eq(&sign).is_some())
+    }
+
+    fn expect(&mut self, sign: char, expected: &'static str) -> Result<(), JaasError> {
+        if self.take(sign)? { Ok(()) } else { Err(self.error(expected)) }
+    }
+
+    /// A word, bare or in quotes.
+    fn word(&mut self, expected: &'static str) -> Result<String, JaasError> {
+        if let Some(quote @ ('"' | '\'')) = self.peek()? {
+            self.letters.next();
+            return self.quoted(quote);
+        }
+        let is_part = |letter: &char| letter.is_alphanumeric() || "$_-*.".contains(*letter);
+        let word: String = std::iter::from_fn(|| self.letters.next_if(is_part)).collect();
+        if word.is_empty() { Err(self.error(expected)) } else { Ok(word) }
+    }
+
+    fn quoted(&mut self, quote: char) -> Result<String, JaasError> {
+        let mut text = String::new();
+        loop {
+            match self.letters.next() {
+                None | Some('\r' | '\n') => return Err(self.error("the closing quote")),
+                Some('\\') => text.extend(self.escaped()),
+                Some(letter) if letter == quote => return Ok(text),
+                Some(letter) => text.push(letter),
+            }
+        }
+    }
+
+    /// What follows a backslash (`StreamTokenizer`).
+    fn escaped(&mut self) -> Option<char> {
+        Some(match self.advance()? {
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            first @ '0'..='7' => {
+                let digits = std::iter::from_fn(|| self.letters.next_if(|digit| digit.is_digit(8)));
+                let digits = digits.take(if first <= '3' { 2 } else { 1 });
+                digits.fold(first as u8 - b'0', |value, digit| value * 8 + (digit as u8 - b'0')).into()
+            }
+            other => other,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A22. Danger: a password is read otherwise than Java reads it, and its user is locked out.
+    #[test]
+    fn passwords_are_read_as_java_reads_them() {
+        for (written, meant) in [
+            (r#""a b;}//""#, "a b;}//"),
+            (r#"'a"b'"#, "a\"b"),
+            (r#""a\"\\\t\101\777\q""#, "a\"\\\tA?7q"),
+            ("bare-word_1.", "bare-word_1."),
+            (r#""${x}${/}$x${{y}}${""#, "X/$x${{y}}${"),
+            ("/* \n **/ \"\" // c\r", ""),
+        ] {
+            let text = format!("\u{feff}Empty {{}};\r\nServer {{ a.B REQUIRED user_bob = {written}; }};");
+            let jaas = Jaas::parse_with(&text, &|name| Some(name.to_uppercase())).expect(written);
+            assert_eq!(jaas.section("Server").unwrap().users()["bob"], meant);
+            assert_eq!((jaas.section("Empty"), jaas.section("server")), (None, None));
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_no_password() {
+        for (text, expected) in [
+            ("S {\nc required\nu=\"secret\"\n};", "line 4: expected an option, or ';'"),
+            ("S {\r\nc required u=\"secret;\r\n};", "line 2: expected the closing quote"),
+            ("S {\rc required u=a;\rv=secret; };", "line 3: expected required"),
+            ("S { c required u=\u{201c}secret\u{201d}; };", "line 1: expected a value in straight quotes"),
+            ("S { c required u=\"${secret}\"; };", "line 1: expected a property"),
+            ("S { c required; }", "line 1: expected ';' behind '}'"),
+            ("S {};\nS {};", "line 2: expected a name that no"),
+            ("\n/* secret\n", "line 2: expected '*/'"),
+        ] {
+            let error = Jaas::parse(text).unwrap_err().to_string();
+            assert!(error.starts_with(expected) && !error.contains("secret"), "{error}");
+        }
+        assert!(!format!("{:?}", Jaas::parse("S { c required u=secret; };").unwrap()).contains("secret"));
+    }
+}

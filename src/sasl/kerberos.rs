@@ -1,0 +1,139 @@
+//! The mechanism GSSAPI (RFC 4752): a ticket, the server's proof if it is asked for, then both sign that no security layer follows.
+
+use crate::{
+    gss::{self, GssContext, GssCredential, GssName, GssUsage},
+    jaas::{LoginModule, Section},
+    terms::{LoginStep, Refusal, TOKEN_BYTES_MAX, UnfitSection},
+};
+use std::ffi::{CStr, CString};
+
+/// The bit for "no security layer", and no room for one.
+const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
+
+/// The default realm of `krb5.conf`, if the library is there and finds one.
+pub fn default_realm() -> Option<String> {
+    let name = GssName::new("anybody").ok()?.text().ok()?;
+    Some(name.split_once('@')?.1.to_owned())
+}
+
+/// Who one end is and where its keys are. They are looked up for each login, so a new keytab needs no restart, and the library
+/// gets a new ticket when the old one ends.
+#[derive(Debug)]
+pub(crate) struct KerberosKeys {
+    principal: Option<String>,
+    usage: GssUsage,
+    places: Vec<(&'static CStr, CString)>,
+}
+
+impl KerberosKeys {
+    /// Checks what can be checked without the KDC, which may be down just now.
+    pub(crate) fn new(
+        section: &Section,
+        module: &LoginModule,
+        usage: GssUsage,
+    ) -> Result<Self, UnfitSection> {
+        let unfit =
+            |what: String, cure| UnfitSection { what: format!("section {}: {what}", section.name), cure };
+        gss::load().map_err(|error| {
+            let cure = "Install MIT Kerberos' library: libgssapi-krb5-2 on Debian, krb5-libs on Red Hat.";
+            unfit(format!("Kerberos cannot be loaded: {error}"), cure)
+        })?;
+        let place = |key, value: &str| match CString::new(value) {
+            Ok(value) => Ok((key, value)),
+            Err(_) => Err(unfit("a name has a zero byte".to_owned(), "Write a backslash twice.")),
+        };
+        let principal = module.option("principal").filter(|name| *name != "*").map(str::to_owned);
+        let keytab =
+            module.option("keyTab").map_or("/etc/krb5.keytab", |path| path.trim_start_matches("file:"));
+        if matches!(usage, GssUsage::Initiate) && !module.is_on("useKeyTab") {
+            let places = module.option("ticketCache").map(|cache| place(c"ccache", cache)).transpose()?;
+            return Ok(Self { principal, usage, places: places.into_iter().collect() });
+        }
+        let Some(name) = module.option("principal") else {
+            return Err(unfit("no principal is named".to_owned(), "Add principal=\"zookeeper/HOST@REALM\"."));
+        };
+        let accepting = Self { principal, usage: GssUsage::Accept, places: vec![place(c"keytab", keytab)?] };
+        accepting.acquire().map_err(|error| {
+            let cure = "The server's user must be able to read the keytab, and `klist -k` must list that principal in it.";
+            unfit(format!("no key of {name} in {keytab}: {error}"), cure)
+        })?;
+        Ok(match usage {
+            GssUsage::Accept => accepting,
+            GssUsage::Initiate => {
+                let places =
+                    vec![place(c"client_keytab", keytab)?, place(c"ccache", &format!("MEMORY:{name}"))?];
+                Self { usage, places, ..accepting }
+            }
+        })
+    }
+
+    fn acquire(&self) -> Result<GssCredential, Refusal> {
+        let name = self.principal.as_deref().map(GssName::new).transpose()?;
+        GssCredential::acquire(name.as_ref(), self.usage, &self.places)
+    }
+}
+
+/// A server that has taken a ticket.
+pub(crate) struct TicketTaken {
+    context: GssContext,
+    name: String,
+    has_offered: bool,
+}
+
+impl TicketTaken {
+    /// Takes the first token.
+    pub(crate) fn new(keys: &KerberosKeys, token: &[u8]) -> Result<(Self, LoginStep), Refusal> {
+        if token.is_empty() || token.len() > TOKEN_BYTES_MAX {
+            return Err(Refusal::new("the token is no ticket, and this server asks for Kerberos"));
+        }
+        let mut context = GssContext::new();
+        let (proof, name) = context.accept(&keys.acquire()?, token)?;
+        let mut taken = Self { context, name: name.text()?, has_offered: false };
+        let step = if proof.is_empty() { taken.step(&[])? } else { LoginStep::Challenge(proof) };
+        Ok((taken, step))
+    }
+
+    pub(crate) fn step(&mut self, token: &[u8]) -> Result<LoginStep, Refusal> {
+        if !std::mem::replace(&mut self.has_offered, true) {
+            return self.context.sign(&NO_LAYER).map(LoginStep::Challenge);
+        }
+        goes_without_layer(&self.context.open(token)?)?;
+        Ok(LoginStep::Proven { token: None, name: self.name.clone() })
+    }
+}
+
+/// A client that has shown its ticket.
+pub(crate) struct TicketShown {
+    context: GssContext,
+    own: GssCredential,
+    target: GssName,
+    is_server_proven: bool,
+}
+
+impl TicketShown {
+    /// With the first token for the principal `target`.
+    pub(crate) fn new(keys: &KerberosKeys, target: &str) -> Result<(Self, Vec<u8>), Refusal> {
+        let (own, target) = (keys.acquire()?, GssName::new(target)?);
+        let mut shown = Self { context: GssContext::new(), own, target, is_server_proven: false };
+        let (token, _) = shown.step(&[])?;
+        Ok((shown, token))
+    }
+
+    /// The answer to a token, and whether it is the last.
+    pub(crate) fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, bool), Refusal> {
+        if self.is_server_proven {
+            goes_without_layer(&self.context.open(token)?)?;
+            return Ok((self.context.sign(&NO_LAYER)?, true));
+        }
+        let answer;
+        (answer, self.is_server_proven) = self.context.initiate(&self.own, &self.target, token)?;
+        Ok((answer, false))
+    }
+}
+
+fn goes_without_layer(message: &[u8]) -> Result<(), Refusal> {
+    match message {
+        [layers, _, _, _, ..] if layers & NO_LAYER[0] != 0 => Ok(()),
+        _ => Err(Refusal::new("the other end insists on a security layer, which ZooKeeper does not have")),
+    }
+}

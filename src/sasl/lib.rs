@@ -1,0 +1,27 @@
+//! SASL logins as ZooKeeper speaks them, both ends: tokens in, a name or a refusal out (rows A20, A22, A27).
+//!
+//! No mechanism is negotiated. A [`Section`] of a [`Jaas`] file decides: Kerberos if it names `Krb5LoginModule`, else DIGEST-MD5.
+//! A login proves who connects and protects nothing that follows it.
+//!
+//! Knows no socket. DIGEST-MD5 only computes. Kerberos goes through the system's library, which is loaded at first use, reads files
+//! and asks the KDC: its steps do not belong on a thread that serves somebody.
+
+#![deny(unsafe_code)]
+
+mod acceptor;
+mod digest;
+mod directives;
+#[allow(unsafe_code)]
+mod gss;
+mod initiator;
+mod jaas;
+mod kerberos;
+mod naming;
+mod terms;
+
+pub use acceptor::{Accepting, Acceptor};
+pub use initiator::{Initiating, Initiator};
+pub use jaas::{Jaas, JaasError, Section};
+pub use kerberos::default_realm;
+pub use naming::{Naming, Principal};
+pub use terms::{Audience, LoginStep, Refusal, TOKEN_BYTES_MAX, UnfitSection};

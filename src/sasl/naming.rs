@@ -1,0 +1,169 @@
+//! From a principal to the name that access lists know it by (A22, O63: `KerberosName`, `SaslServerCallbackHandler`).
+
+use regex_lite::Regex;
+
+/// `primary[/host]@REALM`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Principal<'a> {
+    /// The user or the service.
+    pub primary: &'a str,
+    /// Its instance.
+    pub host: Option<&'a str>,
+    /// Who vouches for it.
+    pub realm: &'a str,
+}
+
+impl<'a> Principal<'a> {
+    /// `None` without a realm, with more parts, and with a backslash, behind which `/` and `@` part nothing.
+    pub fn parse(name: &'a str) -> Option<Self> {
+        let (own, realm) = name.split_once('@')?;
+        let (primary, host) =
+            own.split_once('/').map_or((own, None), |(primary, host)| (primary, Some(host)));
+        let is_plain = |part: &str| !part.contains(['/', '@', '\\']);
+        (is_plain(primary) && host.is_none_or(is_plain) && is_plain(realm)).then_some(Self {
+            primary,
+            host,
+            realm,
+        })
+    }
+}
+
+/// How principals are shortened.
+#[derive(Clone, Debug)]
+pub struct Naming {
+    rules: Vec<Rule>,
+    /// The realm for which the rule `DEFAULT` holds.
+    pub default_realm: Option<String>,
+    /// `kerberos.removeHostFromPrincipal`.
+    pub removes_host: bool,
+    /// `kerberos.removeRealmFromPrincipal`.
+    pub removes_realm: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Default,
+    Rewrite { parts: usize, format: String, only: Option<Regex>, replace: Option<Replacement> },
+}
+
+#[derive(Clone, Debug)]
+struct Replacement {
+    old: Regex,
+    new: String,
+    is_everywhere: bool,
+}
+
+impl Naming {
+    /// By `security.auth_to_local`: `DEFAULT` and `RULE:[parts:format](pattern)s/old/new/g`, as many as wanted.
+    ///
+    /// # Errors
+    /// The text from the first rule on that cannot be read.
+    pub fn new(text: &str) -> Result<Self, &str> {
+        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        while !rest.is_empty() {
+            let (rule, behind) = Rule::parse(rest).ok_or(rest)?;
+            rules.push(rule);
+            rest = behind.trim_start();
+        }
+        Ok(Self { rules, default_realm: None, removes_host: false, removes_realm: false })
+    }
+
+    /// The identity of whoever has proved `name`. Where no rule fits, that is the whole name: `alice` of another realm is
+    /// not ours. Apache then believes the name that the client asked to act as.
+    pub fn identity(&self, name: &str) -> String {
+        let shortened = Principal::parse(name).and_then(|principal| {
+            let mut short =
+                self.rules.iter().find_map(|rule| rule.apply(principal, self.default_realm.as_deref()))?;
+            if short.contains(['/', '@']) {
+                return None;
+            }
+            short.extend(principal.host.filter(|_| !self.removes_host).map(|host| format!("/{host}")));
+            Some(if self.removes_realm { short } else { format!("{short}@{}", principal.realm) })
+        });
+        shortened.unwrap_or_else(|| name.to_owned())
+    }
+}
+
+impl Rule {
+    fn parse(text: &str) -> Option<(Self, &str)> {
+        if let Some(rest) = text.strip_prefix("DEFAULT") {
+            return Some((Self::Default, rest));
+        }
+        let (head, mut rest) = text.strip_prefix("RULE:[")?.split_once(']')?;
+        let (parts, format) = head.split_once(':')?;
+        let (parts, mut only, mut replace) = (parts.parse().ok()?, None, None);
+        fill(format, |index| (index <= parts).then_some(""))?;
+        if let Some(inside) = rest.strip_prefix('(') {
+            let pattern;
+            (pattern, rest) = inside.split_once(')')?;
+            only = Some(Regex::new(&format!("^(?:{pattern})$")).ok()?);
+        }
+        if let Some(inside) = rest.strip_prefix("s/") {
+            let (old, behind) = inside.split_once('/')?;
+            let (new, behind) = behind.split_once('/')?;
+            let old = Regex::new(old).ok()?;
+            fill(new, |index| (index < old.captures_len()).then_some(""))?;
+            rest = behind.strip_prefix('g').unwrap_or(behind);
+            replace = Some(Replacement { old, new: new.to_owned(), is_everywhere: rest != behind });
+        }
+        Some((Self::Rewrite { parts, format: format.to_owned(), only, replace }, rest))
+    }
+
+    fn apply(&self, principal: Principal<'_>, default_realm: Option<&str>) -> Option<String> {
+        let Self::Rewrite { parts, format, only, replace } = self else {
+            return (default_realm == Some(principal.realm)).then(|| principal.primary.to_owned());
+        };
+        let values: Vec<_> = [principal.realm, principal.primary].into_iter().chain(principal.host).collect();
+        let name = fill(format, |index| values.get(index).copied())?;
+        if values.len() - 1 != *parts || only.as_ref().is_some_and(|only| !only.is_match(&name)) {
+            return None;
+        }
+        let Some(Replacement { old, new, is_everywhere }) = replace else { return Some(name) };
+        let new = |groups: &regex_lite::Captures<'_>| {
+            fill(new, |index| Some(groups.get(index).map_or("", |group| group.as_str()))).unwrap_or_default()
+        };
+        Some(old.replacen(&name, usize::from(!is_everywhere), new).into_owned())
+    }
+}
+
+/// `format` with each `$digit` replaced, and each letter behind a backslash as it is.
+fn fill<'a>(format: &str, value: impl Fn(usize) -> Option<&'a str>) -> Option<String> {
+    let (mut filled, mut letters) = (String::new(), format.chars());
+    while let Some(letter) = letters.next() {
+        match letter {
+            '$' => filled += value(letters.next()?.to_digit(10)? as usize)?,
+            '\\' => filled.push(letters.next()?),
+            _ => filled.push(letter),
+        }
+    }
+    Some(filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// O63. Danger: somebody of a foreign realm gets the name, and the nodes, of one of ours.
+    #[test]
+    fn principals_are_shortened_only_by_a_rule_that_fits() {
+        let foreign = "RULE:[2:$1@$0](.*@FAR)s/@.*// RULE:[1:$1](a.a)s/(a)/$1x/g\nDEFAULT";
+        for (rules, removes_host, removes_realm, name, expected) in [
+            ("DEFAULT", false, false, "kafka/h@OWN", "kafka/h@OWN"),
+            ("DEFAULT", true, false, "kafka/h@OWN", "kafka@OWN"),
+            ("DEFAULT", false, true, "kafka/h@OWN", "kafka/h"),
+            ("DEFAULT", true, true, "kafka/h@FAR", "kafka/h@FAR"),
+            ("DEFAULT", true, true, "kafka/h/i@OWN", "kafka/h/i@OWN"),
+            ("DEFAULT", true, true, "kafka/h", "kafka/h"),
+            (foreign, true, true, "kafka/h@FAR", "kafka"),
+            (foreign, true, true, "kafka@FAR", "kafka@FAR"),
+            (foreign, true, true, "kafka/h@FARTHER", "kafka/h@FARTHER"),
+            (foreign, true, true, "ada@FAR", "axdax"),
+            ("RULE:[1:$1@$0] DEFAULT", true, true, "ada@OWN", "ada@OWN"),
+        ] {
+            let default_realm = Some("OWN".to_owned());
+            let naming = Naming { default_realm, removes_host, removes_realm, ..Naming::new(rules).unwrap() };
+            assert_eq!(naming.identity(name), expected, "{rules}");
+        }
+        assert_eq!(Naming::new("DEFAULT RULE:[1:$2]").unwrap_err(), "RULE:[1:$2]");
+    }
+}

@@ -1,0 +1,60 @@
+//! What both mechanisms and both ends speak of.
+
+/// The longest token. Active Directory's tickets, which list a user's groups, have up to 65,535 bytes (`MaxTokenSize`).
+pub const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+/// Whom a login is for. DIGEST-MD5 signs it, so that what was proved for one port is worthless at another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Audience {
+    pub(crate) realm: &'static str,
+    pub(crate) uri: &'static str,
+}
+
+impl Audience {
+    /// The client port (`ZooKeeperSaslServer`).
+    pub const CLIENTS: Self = Self { realm: "zk-sasl-md5", uri: "zookeeper/zk-sasl-md5" };
+    /// The ports between servers (`QuorumAuth`).
+    pub const QUORUM: Self = Self { realm: "zk-quorum-sasl-md5", uri: "zookeeper-quorum/zk-quorum-sasl-md5" };
+}
+
+/// What a server makes of a token.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoginStep {
+    /// This goes to the other end, which has more to say.
+    Challenge(Vec<u8>),
+    /// The login is over.
+    Proven {
+        /// The last token for the other end, if the mechanism has one.
+        token: Option<Vec<u8>>,
+        /// The user, or the whole principal. Never the name that it merely asked to act as (CVE-2023-44981).
+        name: String,
+    },
+}
+
+/// Why a login failed: one line for the log, without secrets.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Refusal(String);
+
+impl Refusal {
+    /// Reasons quote what a stranger sent, so they are cut, and stay one line.
+    pub(crate) fn new(reason: impl AsRef<str>) -> Self {
+        let letters = reason.as_ref().chars().take(400);
+        Self(letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect())
+    }
+
+    /// A token came behind the last one, or behind a refusal.
+    pub(crate) fn over() -> Self {
+        Self::new("the login is over")
+    }
+}
+
+/// Why nobody can log in by a section of a JAAS file.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{what}. {cure}")]
+pub struct UnfitSection {
+    /// What is wrong, with the section's name.
+    pub what: String,
+    /// What an operator can do.
+    pub cure: &'static str,
+}
