@@ -16,6 +16,14 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// # Errors
 /// A name that stands for no address, or two hosts that must be one and are not.
 pub fn of(cfg: &ZooCfg, port: u16) -> Result<SocketAddr, StartError> {
+    by_names(cfg, port, look_up)
+}
+
+fn by_names(
+    cfg: &ZooCfg,
+    port: u16,
+    look_up: impl Fn(&str, u16) -> Result<Vec<SocketAddr>, String>,
+) -> Result<SocketAddr, StartError> {
     let Some(host) = cfg.client_host.as_deref().filter(|host| !zoo_cfg::is_any(host)) else {
         return Ok(any(cfg, port));
     };
@@ -25,10 +33,12 @@ pub fn of(cfg: &ZooCfg, port: u16) -> Result<SocketAddr, StartError> {
             "Write an address of this machine, or a name that it can resolve, as clientPortAddress.",
         )
     };
-    let found = look_up(host, port).map_err(refused)?;
-    if let Some(other) = &cfg.client_host_too
-        && !look_up(other, port).map_err(refused)?.iter().any(|address| found.contains(address))
-    {
+    let mut found = look_up(host, port).map_err(refused)?;
+    let Some(other) = &cfg.client_host_too else { return Ok(preferred(cfg, &found)) };
+    // Of a name of both families the address that both mean, whichever Java would prefer.
+    let others = look_up(other, port).map_err(refused)?;
+    found.retain(|address| others.contains(address));
+    if found.is_empty() {
         return Err(StartError::configuration(
             format!(
                 "clientPortAddress is {other}, but this server's line says that clients connect to {host}"
@@ -150,6 +160,20 @@ mod tests {
         check("[fe80::1%1]", "[fe80::1%1]:2181");
         let error = address(Some("fe80::1%nowhere"), None, "").expect_err("no such interface");
         assert!(error.contains("no network interface nowhere"), "{error}");
+    }
+
+    /// Danger: `clientPortAddress=::1` is refused beside a name of both families, or the server listens on the other one.
+    #[test]
+    fn a_name_of_both_families_is_the_address_that_was_asked_for() {
+        let book = |host: &str, port| match host {
+            "both" => Ok([look_up("127.0.0.1", port)?, look_up("::1", port)?].concat()),
+            _ => look_up(host, port),
+        };
+        let mut cfg = ZooCfg::standalone(Path::new("/d"), 0, &JavaFlags::default()).expect("defaults");
+        for (own, expected) in [("::1", Some("[::1]:1")), ("127.0.0.1", Some("127.0.0.1:1")), ("::2", None)] {
+            (cfg.client_host, cfg.client_host_too) = (Some("both".to_owned()), Some(own.to_owned()));
+            assert_eq!(by_names(&cfg, 1, book).ok().map(|address| address.to_string()).as_deref(), expected);
+        }
     }
 
     #[test]
