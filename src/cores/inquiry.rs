@@ -1,7 +1,7 @@
 //! What a thread that serves no clients may ask, through whichever client core takes it.
 
 use super::{gather::Gather, loan::Loan};
-use std::sync::Arc;
+use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
 /// A question.
 #[derive(Clone, Debug)]
@@ -10,4 +10,17 @@ pub enum Inquiry {
     Rows(Arc<Gather>),
     /// Eyes on the tree.
     Tree(Arc<Loan>),
+    /// A place as a client, for somebody who came over HTTP.
+    Connection(Arc<LocalConnection>),
+}
+
+/// A client's connection whose other end is in this process.
+#[derive(Debug)]
+pub struct LocalConnection {
+    /// The server's end, which does not block.
+    pub socket: OwnedFd,
+    /// For whom it speaks.
+    pub peer: SocketAddr,
+    /// The subject of the certificate that he has shown.
+    pub subject: Option<String>,
 }

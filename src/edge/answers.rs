@@ -102,7 +102,10 @@ impl Core {
         };
         self.reply(connection, xid, code, |out| put_answer(out, op, answer));
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);
-        self.counters.update_latency.record(latency_ns);
+        self.counters.latencies.record(op, latency_ns);
+        if self.counters.write_picker.picks() {
+            self.count_stages(read_at_ns, step);
+        }
         if latency_ns >= self.options.slow_request_ns {
             self.tell_slow_write(connection, op, latency_ns, step);
         }

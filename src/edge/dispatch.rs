@@ -125,6 +125,9 @@ impl Core {
         if !self.may_ask(connection, op) {
             return self.refuse_unauthenticated(connection, header);
         }
+        if self.counters.request_picker.picks() {
+            self.counters.picked.keep(connection.session, connection.peer, op, body);
+        }
         if self.options.protection.is_large(payload.len()) && !self.has_room_for_large(payload.len()) {
             return self.refuse_large(connection, payload.len());
         }

@@ -63,7 +63,7 @@ impl Core {
         assert!(reply_bytes > 0, "{op:?} was not answered");
         self.look_behind_read(op, reply_bytes);
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);
-        self.counters.read_latency.record(latency_ns);
+        self.counters.latencies.record(op, latency_ns);
         if latency_ns >= self.options.slow_request_ns {
             self.tell_slow_read(connection, op, latency_ns, body);
         }

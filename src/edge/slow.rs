@@ -1,4 +1,4 @@
-//! Requests that took longer than `request.warningthresholdms`, with where their time went.
+//! Requests that took longer than `request.warningthresholdms`, with where their time went; and the same of some other writes.
 //!
 //! All that a request pays for this is one comparison. At most one line a second is written for each core; the counter has them all.
 
@@ -7,23 +7,38 @@ use crate::cores::{
     messages::Step,
     trail::{Milestone, Trail},
 };
-use std::fmt::Write;
+use crate::status::counters::STAGES;
 use zkfast_wire::{Decoder, OpCode, Zxid};
 
 /// Characters of a path that a line shows.
 const PATH_CHARS_MAX: usize = 256;
 
-/// From one milestone to the next, in the order in which a transaction comes to them: what it waited for.
-const SPANS: [(Milestone, &str); 6] = [
-    (Milestone::Taken, "queue"),
-    (Milestone::Ordered, "prepare"),
-    (Milestone::Proposed, "leader"),
-    (Milestone::Durable, "disk"),
-    (Milestone::Committed, "quorum"),
-    (Milestone::Applied, "apply"),
+/// Where each of the [`STAGES`] ends; the last one ends with the answer.
+const ENDS: [Milestone; STAGES.len() - 1] = [
+    Milestone::Taken,
+    Milestone::Ordered,
+    Milestone::Proposed,
+    Milestone::Durable,
+    Milestone::Committed,
+    Milestone::Applied,
 ];
 
 impl Core {
+    /// Counts what a write that was picked has waited for. Each time is a difference of whole milliseconds of the clock, so a
+    /// stage of a tenth counts 1 for every tenth write and 0 for the others: the mean is finer than the clock.
+    #[cold]
+    pub(super) fn count_stages(&self, read_at_ns: u64, step: Option<&Step>) {
+        let (Some(trail), Some(step)) = (&self.options.trail, step) else { return };
+        // The pipeline may have come on since this core looked.
+        let now_ns = self.options.clock.now_ns();
+        let latency_ms = (now_ns / 1_000_000).saturating_sub(read_at_ns / 1_000_000);
+        for (stage, ms) in
+            self.counters.stages.iter().zip(stages_ms(trail, step.zxid, latency_ms, now_ns / 1_000_000 + 1))
+        {
+            ms.into_iter().for_each(|ms| stage.record(ms));
+        }
+    }
+
     /// A write was slow. `step` is its transaction, if that has just been answered.
     #[cold]
     pub(super) fn tell_slow_write(
@@ -92,22 +107,28 @@ impl Core {
 
 /// Such as `queue 2, prepare 0, disk 1203, quorum 4, apply 0, reply 1 ms`.
 fn spans(trail: &Trail, zxid: Zxid, latency_ms: u64, now_ms: u64) -> String {
+    let stages = STAGES.iter().zip(stages_ms(trail, zxid, latency_ms, now_ms));
+    stages.filter_map(|(name, ms)| Some(format!("{name} {}", ms?))).collect::<Vec<_>>().join(", ") + " ms"
+}
+
+/// How long a transaction waited for each of the [`STAGES`] that it is known to have gone through.
+fn stages_ms(trail: &Trail, zxid: Zxid, latency_ms: u64, now_ms: u64) -> [Option<u64>; STAGES.len()] {
     // How long ago it came to the last milestone.
     let mut age_ms = latency_ms;
     let committed_ms = trail.age_ms(Milestone::Committed, zxid, now_ms);
-    let mut text = String::new();
-    for (milestone, name) in SPANS {
+    let mut stages = [None; STAGES.len()];
+    for (milestone, stage) in ENDS.into_iter().zip(&mut stages) {
         let Some(mut next_ms) = trail.age_ms(milestone, zxid, now_ms) else { continue };
         // The others may have been faster than this disk. Then nobody waited for it.
         if milestone == Milestone::Durable {
             next_ms = next_ms.max(committed_ms.unwrap_or(0));
         }
         let next_ms = next_ms.min(age_ms);
-        let _ = write!(text, "{name} {}, ", age_ms - next_ms);
+        *stage = Some(age_ms - next_ms);
         age_ms = next_ms;
     }
-    let _ = write!(text, "reply {age_ms} ms");
-    text
+    stages[ENDS.len()] = Some(age_ms);
+    stages
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use super::{
     EdgeCore, EdgeOptions, EdgeShared,
     accept::{Accepted, Arrivals},
+    auth::certified,
     connection::Phase,
     core::Core,
     socket::Socket,
@@ -19,12 +20,13 @@ use crate::{
     config::limits,
     cores::{
         expectation::{Expectation, LOOK_NS_MAX},
+        inquiry::{Inquiry, LocalConnection},
         lanes::{BellEnd, timespec},
         memory,
-        messages::ConnectionId,
+        messages::{ConnectionId, Submission},
     },
     status::{CoreCounters, Doing},
-    transport::{Received, Sent, WATCHED},
+    transport::{Received, Sent, Stream, WATCHED},
 };
 use rustix::{
     event::{
@@ -258,7 +260,11 @@ impl ClientCore {
     /// Takes the connections that this core was given since the last turn, and what others want to know.
     fn take_new(&mut self) {
         while let Some(inquiry) = self.arrivals.take_inquiry() {
-            self.core.inquire(inquiry);
+            match inquiry {
+                Inquiry::Rows(gather) => self.core.inquire(gather),
+                Inquiry::Tree(loan) => self.core.uplink.send(Submission::Lend(loan)),
+                Inquiry::Connection(local) => self.take_local(&local),
+            }
         }
         for _ in 0..limits::GREETINGS_PER_TURN {
             let Some(accepted) = self.arrivals.take() else { return };
@@ -267,10 +273,22 @@ impl ClientCore {
         self.must_go_on = true;
     }
 
+    /// It counts against the limits like any other connection. One that is refused finds its socket closed.
+    fn take_local(&mut self, local: &LocalConnection) {
+        let host = local.peer.ip().to_canonical();
+        let Ok(socket) = local.socket.try_clone() else { return };
+        if self.shared.enter(host, &self.options).is_err() {
+            return self.counters.connections_rejected.increment();
+        }
+        self.shared.seat(self.options.client_cores, |core| core == usize::from(self.core.index));
+        let proved = local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &self.options));
+        self.take_in(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
+    }
+
     fn take_in(&mut self, accepted: Accepted) {
         let Accepted { stream, peer, host, proved } = accepted;
         let id = self.core.accepted(peer);
-        if stream.is_secure() {
+        if stream.is_secure() || !proved.is_empty() {
             self.core.secured(id, proved);
         }
         let slot = id.slot as usize;

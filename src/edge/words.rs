@@ -8,7 +8,6 @@ use super::{
 use crate::{
     cores::{
         gather::{Gather, Inquirer, Rows},
-        inquiry::Inquiry,
         messages::Submission,
     },
     status::{
@@ -80,11 +79,7 @@ impl Core {
     }
 
     /// Answers a thread that serves no clients, or passes on what it asks of all cores.
-    pub(super) fn inquire(&mut self, inquiry: Inquiry) {
-        let gather = match inquiry {
-            Inquiry::Rows(gather) => gather,
-            Inquiry::Tree(loan) => return self.uplink.send(Submission::Lend(loan)),
-        };
+    pub(super) fn inquire(&mut self, gather: Arc<Gather>) {
         if needs_cores(gather.word()) {
             return self.uplink.send(Submission::Gather(gather));
         }

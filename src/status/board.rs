@@ -3,6 +3,7 @@
 //! Made once at start and shared by all cores. Its locks guard the marks of `srst` and the role, and are
 //! taken by status commands and once a tick, never on the request path.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -10,10 +11,11 @@ use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
 
-use super::counters::{CoreCounters, PipelineCounters};
+use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::four_letter::Word;
-use super::picture::{ConfPicture, Mode, Picture, QuorumPicture, StartPicture, Totals};
+use super::picture::{ConfPicture, CorePicture, Mode, Picture, QuorumPicture, StartPicture, Totals};
+use super::sampling::Busiest;
 use crate::config::ZooCfg;
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
@@ -25,6 +27,8 @@ pub struct Board {
     /// Of the client cores, and behind them of whoever lets connections in.
     cores: Vec<Arc<CoreCounters>>,
     pipeline: Arc<PipelineCounters>,
+    backup: BackupCounters,
+    core_cpu_ms: Mutex<BTreeMap<String, u64>>,
     settings: ConfPicture,
     started: Instant,
     serving: AtomicBool,
@@ -44,6 +48,8 @@ impl Board {
         Self {
             cores: (0..=client_cores).map(|_| Arc::default()).collect(),
             pipeline: Arc::default(),
+            backup: BackupCounters::default(),
+            core_cpu_ms: Mutex::default(),
             settings: ConfPicture {
                 client_port: if client_port == 0 { -1 } else { client_port.into() },
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
@@ -78,6 +84,32 @@ impl Board {
     /// The counters of the pipeline core, for that core to write.
     pub fn pipeline(&self) -> Arc<PipelineCounters> {
         Arc::clone(&self.pipeline)
+    }
+
+    /// The counters of the AdminServer's thread, for that thread to write.
+    pub fn backup(&self) -> &BackupCounters {
+        &self.backup
+    }
+
+    /// Looks up the CPU time of each core. That is a file for each thread: not for a thread that serves clients.
+    pub fn look_at_cpu(&self) {
+        let mut by_core = BTreeMap::new();
+        for (thread, cpu_ms) in environment::thread_cpu_ms() {
+            let core = match thread.as_str() {
+                "pipeline" | "pipeline-2" => "pipeline".to_owned(),
+                // With one core, which does everything.
+                "zkfast" => "client_0".to_owned(),
+                name if name.starts_with("client-") => name.replace('-', "_"),
+                _ => continue,
+            };
+            *by_core.entry(core).or_default() += cpu_ms;
+        }
+        *self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner) = by_core;
+    }
+
+    /// Who has asked most of late, and for what.
+    pub fn busiest(&self) -> Busiest {
+        Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
     }
 
     /// Says whether clients are served now.
@@ -127,6 +159,12 @@ impl Board {
             _ => (0, 0),
         };
         let quorum = self.quorum.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let core_cpu_ms = self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CorePicture {
+            connections: core.connections.get(),
+            outstanding: core.outstanding.get(),
+            received: core.packets_received.get(),
+        });
         Picture {
             serving: self.is_serving(),
             mode: quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode),
@@ -147,6 +185,9 @@ impl Board {
                 Word::Mntr => (environment::open_files(), environment::max_files()),
                 _ => (0, 0),
             },
+            resident_bytes: if word == Word::Mntr { environment::resident_bytes() } else { 0 },
+            cores: cores.collect(),
+            core_cpu_ms,
             totals: self.totals().since(&marks),
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
@@ -160,7 +201,7 @@ impl Board {
 
     /// What was counted since the start, whatever `srst` says.
     pub fn totals(&self) -> Totals {
-        Totals::read(self.cores.iter().map(AsRef::as_ref), &self.pipeline)
+        Totals::read(self.cores.iter().map(AsRef::as_ref), &self.pipeline, &self.backup)
     }
 
     /// `srst`: counts from here on (row O78).
@@ -168,8 +209,8 @@ impl Board {
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         *marks = self.totals();
         for core in &self.cores {
-            core.read_latency.reset_extremes();
-            core.update_latency.reset_extremes();
+            core.latencies.reset_extremes();
+            core.stages.iter().for_each(|stage| stage.reset_extremes());
             core.response_bytes.reset();
         }
         self.pipeline.flush_latency.reset_extremes();
@@ -207,7 +248,7 @@ mod tests {
             let core = board.core(index);
             core.packets_received.add(10);
             core.connections.set(4);
-            core.read_latency.record(latency_ns);
+            core.latencies.record(zkfast_wire::OpCode::GetData, latency_ns);
             core.response_bytes.note(latency_ns / 1000);
         }
         board.pipeline().committed.add(5);

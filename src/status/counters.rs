@@ -7,7 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
-use super::{activity::Activity, histogram::Histogram};
+use super::{
+    activity::Activity,
+    histogram::Histogram,
+    operations::OperationLatencies,
+    sampling::{PickedRequests, Picker},
+};
+
+/// What a write waits for, one after the other. A learner's waits for `leader` in place of the first two.
+pub const STAGES: [&str; 7] = ["queue", "prepare", "leader", "disk", "quorum", "apply", "reply"];
 
 /// A number that only grows, written by one thread.
 #[derive(Debug, Default)]
@@ -179,10 +187,16 @@ pub struct CoreCounters {
     pub ensemble_names_skipped: Counter,
     /// Watch events delivered, by kind.
     pub watches_fired: WatchesFired,
-    /// From frame read to reply written, requests answered from this core's view.
-    pub read_latency: Histogram,
-    /// From frame read to reply written, requests that went through the log.
-    pub update_latency: Histogram,
+    /// From frame read to reply written.
+    pub latencies: OperationLatencies,
+    /// Picks the requests for `picked`.
+    pub request_picker: Picker,
+    /// Some requests, for the busiest paths and sessions.
+    pub picked: PickedRequests,
+    /// Picks the writes for `stages`.
+    pub write_picker: Picker,
+    /// What some writes waited for, in the order of [`STAGES`]: milliseconds.
+    pub stages: [Histogram; STAGES.len()],
     /// Sizes of replies.
     pub response_bytes: SizeGauge,
 }
@@ -198,6 +212,19 @@ pub struct WatchesFired {
     pub changed: Counter,
     /// NodeChildrenChanged.
     pub children: Counter,
+}
+
+/// What the AdminServer's thread counts of the commands `snapshot` and `restore`.
+#[derive(Debug, Default)]
+pub struct BackupCounters {
+    /// Snapshots that could not be written.
+    pub snapshot_errors: Counter,
+    /// Snapshots refused because there was one just before.
+    pub snapshots_limited: Counter,
+    /// Restores that failed.
+    pub restore_errors: Counter,
+    /// Restores refused because there was one just before.
+    pub restores_limited: Counter,
 }
 
 /// The numbers of the pipeline core.

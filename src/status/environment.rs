@@ -84,6 +84,27 @@ pub fn open_files() -> u64 {
     }
 }
 
+/// Memory of this process, bytes; 0 if the kernel does not tell.
+pub fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib =
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
+    kib.unwrap_or(0_u64) * 1024
+}
+
+/// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.
+pub fn thread_cpu_ms() -> Vec<(String, u64)> {
+    let thread = |task: fs::DirEntry| {
+        let stat = fs::read_to_string(task.path().join("stat")).ok()?;
+        let (id, rest) = stat.split_once(" (")?;
+        let (name, fields) = rest.rsplit_once(") ")?;
+        // utime and stime, in hundredths of a second (proc(5)).
+        let ticks: u64 = fields.split(' ').skip(11).take(2).filter_map(|text| text.parse::<u64>().ok()).sum();
+        (id.parse() != Ok(std::process::id())).then(|| (name.to_owned(), ticks * 10))
+    };
+    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(thread).collect()
+}
+
 /// The soft limit on open file descriptors, `u64::MAX` if there is none.
 pub fn max_files() -> u64 {
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();

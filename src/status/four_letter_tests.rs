@@ -17,7 +17,7 @@ fn picture() -> Picture {
     core.packets_received.add(9);
     core.packets_sent.add(8);
     for ms in [1, 2, 2, 9, 9, 1, 22] {
-        core.update_latency.record(ms * 1_000_000);
+        core.latencies.record(OpCode::SetData, ms * 1_000_000);
     }
     let connection = |port: u16, interest, session| ConnectionPicture {
         peer: ([127, 0, 0, 1], port).into(),
@@ -43,7 +43,7 @@ fn picture() -> Picture {
         last_zxid: Zxid(4),
         znodes: 8,
         connections_open: 2,
-        totals: Totals::read([&core].into_iter(), &PipelineCounters::default()),
+        totals: Totals::read([&core].into_iter(), &PipelineCounters::default(), &Default::default()),
         settings: ConfPicture {
             client_port: 23_181,
             secure_port: -1,

@@ -136,6 +136,13 @@ impl Reading {
         self.counts.iter().sum()
     }
 
+    /// For each of the `exponents`: the greatest value below that power of two, and how many did not exceed it. No bucket reaches
+    /// across a power of two, so this is exact.
+    pub fn cumulative(&self, exponents: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = (u64, u64)> {
+        let bounds = exponents.map(|exponent| ((1 << exponent) - 1).min(VALUE_MAX));
+        bounds.map(|bound| (bound, self.counts[..=bucket_of(bound)].iter().sum()))
+    }
+
     /// Sum of all values.
     pub fn sum(&self) -> u64 {
         if self.count() == 0 { 0 } else { self.sum }
@@ -212,6 +219,7 @@ mod tests {
             let found = reading.quantile(fraction) as f64;
             assert!(found >= truth && found <= truth * 1.125, "{fraction}: {found}");
         }
+        assert!(reading.cumulative(0..=18).all(|(bound, count)| count == bound.min(100_000)));
         histogram.record(u64::MAX);
         assert_eq!(histogram.read().max(), VALUE_MAX);
     }

@@ -6,10 +6,17 @@
 //! milliseconds as there; since most of ours are far below one, means keep four decimals and the `_us` lines at the
 //! end tell microseconds.
 
-use super::counters::PipelineCounters;
+use super::counters::{PipelineCounters, STAGES};
 use super::histogram::Reading;
+use super::operations::OPERATIONS;
 use super::picture::{Picture, Spans};
 use super::version;
+use std::ops::RangeInclusive;
+
+/// Bounds of a histogram of nanoseconds, as powers of two: from a microsecond to 17 seconds.
+const DURATIONS: RangeInclusive<u32> = 10..=34;
+/// The same of transactions in one flush: up to 65,535.
+const BATCHES: RangeInclusive<u32> = 1..=16;
 
 /// One value of `mntr`.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +65,7 @@ pub const QUANTILES: [(&str, f64); 5] =
 pub struct Metric {
     /// Apache's name for it, or ours where it has none.
     pub name: String,
-    /// Which of several of this name: a server, or the first name of a path.
+    /// Which of several of this name: a server, the first name of a path, an operation, a stage or a core.
     pub key: Option<String>,
     /// What was measured.
     pub measure: Measure,
@@ -92,6 +99,9 @@ pub struct Summary {
     pub max: f64,
     /// By [`QUANTILES`], where they are known.
     pub quantiles: Option<[f64; QUANTILES.len()]>,
+    /// Bounds, each with how many values did not exceed it. With them Prometheus is told a histogram, of which it makes
+    /// percentiles over any time and any servers.
+    pub buckets: Vec<(f64, u64)>,
     /// Which of these `mntr` prints.
     printed: Printed,
 }
@@ -119,19 +129,35 @@ impl Summary {
             min: reading.min() as f64 / unit,
             max: reading.max() as f64 / unit,
             quantiles: Some(QUANTILES.map(|(_, part)| reading.quantile(part) as f64 / unit)),
+            buckets: Vec::new(),
             printed,
         }
+    }
+
+    /// The same with a bucket below each of these powers of two.
+    fn in_buckets(reading: &Reading, unit: f64, printed: Printed, exponents: RangeInclusive<u32>) -> Self {
+        let buckets = reading.cumulative(exponents).map(|(bound, count)| (bound as f64 / unit, count));
+        Self { buckets: buckets.collect(), ..Self::read(reading, unit, printed) }
     }
 
     /// Of what was only counted.
     fn counted(count: u64) -> Self {
         let (mean, min, max) = (0.0, 0.0, 0.0);
-        Self { count, sum: count as f64, mean, min, max, quantiles: None, printed: Printed::Counts }
+        Self {
+            count,
+            sum: count as f64,
+            mean,
+            min,
+            max,
+            quantiles: None,
+            buckets: Vec::new(),
+            printed: Printed::Counts,
+        }
     }
 
-    /// Whether it is told in milliseconds too, by another name.
+    /// Whether all of it is told in milliseconds too, by another name.
     pub fn is_finer(&self) -> bool {
-        self.printed == Printed::Finer
+        self.printed == Printed::Finer && self.buckets.is_empty()
     }
 
     /// The lines of `mntr`: what stands in front of the name, and the value.
@@ -223,14 +249,51 @@ pub fn all(picture: &Picture) -> Vec<Metric> {
     for (name, reading) in PipelineCounters::LATENCIES.into_iter().zip(&totals.transaction_latencies) {
         metrics.summary(name, None, Summary::read(reading, 1.0, Printed::Advanced));
     }
-    for (name, reading) in [
-        ("readlatency_us", &totals.read_latency),
-        ("updatelatency_us", &totals.update_latency),
-        ("fsynctime_us", &totals.flush_latency),
-    ] {
+    for (name, reading) in
+        [("readlatency_us", &totals.read_latency), ("updatelatency_us", &totals.update_latency)]
+    {
         metrics.summary(name, None, Summary::read(reading, 1e3, Printed::Finer));
     }
+    details(picture, &mut metrics);
     metrics.0
+}
+
+/// What Apache does not tell: histograms, and numbers by operation, by stage and by core.
+fn details(picture: &Picture, metrics: &mut Metrics) {
+    let totals = &picture.totals;
+    let of_ns = |reading, printed| Summary::in_buckets(reading, 1e3, printed, DURATIONS);
+    metrics.summary("fsynctime_us", None, of_ns(&totals.flush_latency, Printed::Finer));
+    metrics.summary(
+        "flush_transactions",
+        None,
+        Summary::in_buckets(&totals.flush_records, 1.0, Printed::Advanced, BATCHES),
+    );
+    // Most applications use few operations, and each is 28 series for Prometheus.
+    for (name, reading) in OPERATIONS
+        .into_iter()
+        .zip(&totals.operation_latencies)
+        .filter(|(name, reading)| reading.count() > 0 || ["get", "set"].contains(name))
+    {
+        metrics.summary("operation_latency_us", Some(name.to_owned()), of_ns(reading, Printed::Advanced));
+    }
+    for (name, reading) in STAGES.into_iter().zip(&totals.stages) {
+        metrics.summary(
+            "write_stage_time",
+            Some(name.to_owned()),
+            Summary::read(reading, 1.0, Printed::Plain),
+        );
+    }
+    metrics.integer("resident_bytes", picture.resident_bytes as i64);
+    metrics.integer("resident_bytes_per_znode", (picture.resident_bytes / picture.znodes.max(1)) as i64);
+    for (index, core) in picture.cores.iter().enumerate() {
+        let key = || format!("client_{index}");
+        metrics.gauge("core_connections", Some(key()), Value::Integer(core.connections as i64));
+        metrics.gauge("core_outstanding_requests", Some(key()), Value::Integer(core.outstanding as i64));
+        metrics.count_of("core_packets_received", key(), core.received);
+    }
+    for (core, cpu_ms) in &picture.core_cpu_ms {
+        metrics.count_of("core_cpu_time", core.clone(), *cpu_ms);
+    }
 }
 
 fn gauges(picture: &Picture, metrics: &mut Metrics) {
@@ -268,8 +331,7 @@ fn gauges(picture: &Picture, metrics: &mut Metrics) {
         }
     }
     for (namespace, count) in &picture.totals.quota_refusals {
-        let (name, key) = ("quota_exceeded_error_per_namespace".to_owned(), Some(namespace.clone()));
-        metrics.0.push(Metric { name, key, measure: Measure::Counter(*count) });
+        metrics.count_of("quota_exceeded_error_per_namespace", namespace.clone(), *count);
     }
     let Some(quorum) = &picture.quorum else { return };
     metrics.integer("quorum_size", quorum.quorum_size as i64);
@@ -330,6 +392,10 @@ impl Metrics {
         self.0.push(Metric { name: name.to_owned(), key: None, measure: Measure::Counter(count) });
     }
 
+    fn count_of(&mut self, name: &str, key: String, count: u64) {
+        self.0.push(Metric { name: name.to_owned(), key: Some(key), measure: Measure::Counter(count) });
+    }
+
     fn summary(&mut self, name: &str, key: Option<String>, summary: Summary) {
         self.0.push(Metric { name: name.to_owned(), key, measure: Measure::Summary(summary) });
     }
@@ -347,7 +413,16 @@ impl Metrics {
         self.summary(
             name,
             None,
-            Summary { count, sum, mean, min, max, quantiles: None, printed: Printed::Plain },
+            Summary {
+                count,
+                sum,
+                mean,
+                min,
+                max,
+                quantiles: None,
+                buckets: Vec::new(),
+                printed: Printed::Plain,
+            },
         );
     }
 }

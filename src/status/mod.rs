@@ -13,8 +13,10 @@ pub mod histogram;
 pub mod links;
 mod meanings;
 pub mod metrics;
+pub mod operations;
 pub mod picture;
 pub mod prometheus;
+pub mod sampling;
 pub mod version;
 
 pub use activity::Doing;

@@ -10,9 +10,10 @@ use std::path::PathBuf;
 
 use zkfast_wire::{ServerId, SessionId, Zxid};
 
-use super::counters::{CoreCounters, PipelineCounters};
+use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
 use super::histogram::Reading;
 use super::links::LinkFigures;
+use super::operations::{OPERATIONS, READS};
 
 /// The role that `srvr` and `zkServer.sh status` tell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -76,6 +77,12 @@ pub struct Picture {
     pub uptime_ms: u64,
     /// Open file descriptors, and how many there may be.
     pub files: (u64, u64),
+    /// Memory of the process, bytes: for `mntr`.
+    pub resident_bytes: u64,
+    /// Each client core.
+    pub cores: Vec<CorePicture>,
+    /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.
+    pub core_cpu_ms: BTreeMap<String, u64>,
     /// What was counted since the start or the last `srst`.
     pub totals: Totals,
     /// Last, least and greatest reply in bytes, -1 if there was none.
@@ -103,6 +110,17 @@ pub struct Picture {
     pub digests: Vec<(Zxid, i64)>,
     /// What `stmk` said last.
     pub trace_mask: i64,
+}
+
+/// What one client core has to do.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CorePicture {
+    /// Connections open now.
+    pub connections: u64,
+    /// Requests taken in and not yet answered.
+    pub outstanding: u64,
+    /// Packets received since the start.
+    pub received: u64,
 }
 
 /// What all quotas below one node of the first level come to: nodes and bytes each.
@@ -330,6 +348,10 @@ pub struct Totals {
     pub read_latency: Reading,
     /// Latency of writes in nanoseconds.
     pub update_latency: Reading,
+    /// The same in the order of [`OPERATIONS`].
+    pub operation_latencies: [Reading; OPERATIONS.len()],
+    /// What some writes waited for, in the order of [`STAGES`], milliseconds.
+    pub stages: [Reading; STAGES.len()],
     /// Flushes in nanoseconds.
     pub flush_latency: Reading,
     /// Records per flush.
@@ -344,7 +366,7 @@ pub struct Totals {
 
 impl Totals {
     /// The plain counters by their names in `mntr`.
-    pub const NAMES: [&'static str; 33] = [
+    pub const NAMES: [&'static str; 36] = [
         "packets_received",
         "packets_sent",
         "bytes_received_count",
@@ -373,15 +395,22 @@ impl Totals {
         "proposal_count",
         "commit_count",
         "fsync_threshold_exceed_count",
-        "snapshot_error_count",
         "log_space_refused_count",
         "leadership_given_up_count",
         "learner_proposal_received_count",
         "learner_commit_received_count",
+        "snapshot_rate_limited_count",
+        "restore_error_count",
+        "restore_rate_limited_count",
+        "snapshot_error_count",
     ];
 
     /// Adds up what all cores counted since the process started.
-    pub fn read<'a>(cores: impl Iterator<Item = &'a CoreCounters>, pipeline: &PipelineCounters) -> Self {
+    pub fn read<'a>(
+        cores: impl Iterator<Item = &'a CoreCounters>,
+        pipeline: &PipelineCounters,
+        backup: &BackupCounters,
+    ) -> Self {
         let mut totals = Self {
             flush_latency: pipeline.flush_latency.read(),
             flush_records: pipeline.flush_records.read(),
@@ -420,25 +449,37 @@ impl Totals {
             for (total, counter) in totals.counts.0.iter_mut().zip(counters) {
                 *total += counter.get();
             }
-            totals.read_latency.add(&core.read_latency.read());
-            totals.update_latency.add(&core.update_latency.read());
+            totals
+                .operation_latencies
+                .iter_mut()
+                .zip(core.latencies.read())
+                .for_each(|(all, one)| all.add(&one));
+            totals.stages.iter_mut().zip(&core.stages).for_each(|(all, one)| all.add(&one.read()));
         }
+        let (reads, writes) = totals.operation_latencies.split_at(READS);
+        reads.iter().for_each(|one| totals.read_latency.add(one));
+        writes.iter().for_each(|one| totals.update_latency.add(one));
         let counters = [
             &pipeline.sessions_expired,
             &pipeline.digest_mismatches,
             &pipeline.appended,
             &pipeline.committed,
             &pipeline.flushes_slow,
-            &pipeline.snapshot_errors,
             &pipeline.refused_for_space,
             &pipeline.leaderships_given_up,
             &pipeline.learner_proposals,
             &pipeline.learner_commits,
+            &backup.snapshots_limited,
+            &backup.restore_errors,
+            &backup.restores_limited,
+            &backup.snapshot_errors,
         ];
         let start = totals.counts.0.len() - counters.len();
         for (total, counter) in totals.counts.0[start..].iter_mut().zip(counters) {
             *total = counter.get();
         }
+        // The last one has two writers.
+        totals.counts.0[Self::NAMES.len() - 1] += pipeline.snapshot_errors.get();
         totals
     }
 
@@ -455,9 +496,9 @@ impl Totals {
             flush_latency: self.flush_latency.since(&earlier.flush_latency),
             flush_records: self.flush_records.since(&earlier.flush_records),
             snapshot_latency: self.snapshot_latency.since(&earlier.snapshot_latency),
-            transaction_latencies: std::array::from_fn(|index| {
-                self.transaction_latencies[index].since(&earlier.transaction_latencies[index])
-            }),
+            transaction_latencies: each_since(&self.transaction_latencies, &earlier.transaction_latencies),
+            operation_latencies: each_since(&self.operation_latencies, &earlier.operation_latencies),
+            stages: each_since(&self.stages, &earlier.stages),
             quota_refusals: self
                 .quota_refusals
                 .iter()
@@ -487,4 +528,8 @@ impl Totals {
         all.add(&self.update_latency);
         all
     }
+}
+
+fn each_since<const N: usize>(now: &[Reading; N], earlier: &[Reading; N]) -> [Reading; N] {
+    std::array::from_fn(|index| now[index].since(&earlier[index]))
 }

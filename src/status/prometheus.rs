@@ -28,10 +28,11 @@ pub fn page(metrics: &[Metric]) -> String {
     head(&mut out, "server_info", "version, role and state of this server", "gauge");
     sample(&mut out, "server_info", &words, 1.0);
     for (name, metrics) in by_name {
-        let kind = match metrics[0].measure {
+        let kind = match &metrics[0].measure {
             Measure::Text(_) | Measure::Gauge(_) => "gauge",
             Measure::Counter(_) => "counter",
-            Measure::Summary(_) => "summary",
+            Measure::Summary(summary) if summary.buckets.is_empty() => "summary",
+            Measure::Summary(_) => "histogram",
         };
         head(&mut out, name, meaning(name).unwrap_or(name), kind);
         for metric in metrics {
@@ -56,11 +57,19 @@ fn put(out: &mut String, metric: &Metric) {
         Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, *number),
         Measure::Counter(count) => sample(out, name, &labels, *count as f64),
         Measure::Summary(summary) => {
-            for ((_, part), value) in QUANTILES.iter().zip(summary.quantiles.iter().flatten()) {
-                let part = part.to_string();
-                let labels: Vec<(&str, &str)> =
-                    labels.iter().copied().chain([("quantile", part.as_str())]).collect();
-                sample(out, name, &labels, *value);
+            let mut part = |name: &str, label: &str, text: &str, value| {
+                sample(out, name, &[&labels[..], &[(label, text)]].concat(), value);
+            };
+            if summary.buckets.is_empty() {
+                for ((_, below), value) in QUANTILES.iter().zip(summary.quantiles.iter().flatten()) {
+                    part(name, "quantile", &below.to_string(), *value);
+                }
+            } else {
+                let name = format!("{name}_bucket");
+                for (bound, count) in &summary.buckets {
+                    part(&name, "le", &bound.to_string(), *count as f64);
+                }
+                part(&name, "le", "+Inf", summary.count as f64);
             }
             sample(out, &format!("{name}_sum"), &labels, summary.sum);
             sample(out, &format!("{name}_count"), &labels, summary.count as f64);
@@ -109,6 +118,11 @@ mod tests {
             ..Picture::default()
         };
         picture.totals.quota_refusals = [("a".to_owned(), 4)].into();
+        picture.cores.push(Default::default());
+        picture.core_cpu_ms.insert("pipeline".to_owned(), 10);
+        let gets = crate::status::Histogram::default();
+        [2047, 2048].into_iter().for_each(|ns| gets.record(ns));
+        picture.totals.operation_latencies[0] = gets.read();
         picture
     }
 
@@ -133,6 +147,9 @@ mod tests {
         assert!(page.contains("{key=\"b\\\"\\\\\\n\"} 70\n"), "{page}");
         assert!(page.contains("\nlearner_handler_qp_time_ms{key=\"3\",quantile=\"0.99\"} 0\n"), "{page}");
         assert!(page.contains("\nack_latency_count{key=\"1\"} 0\n"), "{page}");
+        for (bound, count) in [("1.023", 0), ("2.047", 1), ("4.095", 2), ("+Inf", 2)] {
+            assert!(page.contains(&format!("_us_bucket{{key=\"get\",le=\"{bound}\"}} {count}\n")), "{page}");
+        }
         let mut seen = std::collections::BTreeSet::new();
         let mut name = "";
         for line in page.lines() {

@@ -117,7 +117,11 @@ fn a_full_disk_under_the_audit_log_stops_nobody() {
     let mut client = server.client(10_000);
     client.create("/a", b"", 0).expect("a node");
     server.await_log(&["cannot write the audit log /dev/full", "No space left"]);
-    client.create("/b", b"", 0).expect("a node");
+    // More lines than may wait for the disk: until then nobody would notice a server that waits for ever.
+    let sets = client::multi(&vec![(OpCode::SetData, client::set("/a", None, -1)); 1000]);
+    for _ in 0..zkfast::config::limits::AUDIT_LINES / 1000 + 5 {
+        client.call(OpCode::Multi, &sets).expect("a server that goes on");
+    }
     client.close();
     assert!(server.stop().success());
 }

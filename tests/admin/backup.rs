@@ -116,6 +116,9 @@ fn a_snapshot_is_the_state_of_another_server() {
     broken[500] ^= 1;
     assert_eq!(restore(other_address, OWNER, &broken).status, 500);
     assert_eq!(restore(other_address, OWNER, &taken.body).status, 429, "one in five minutes");
+    for name in ["zk_restore_error_count", "zk_restore_rate_limited_count"] {
+        assert_eq!(other.monitor(name).as_deref(), Some("1"), "{name}");
+    }
     assert!(witness.exists("/old-1", false).is_ok(), "nothing has changed");
     let at = other.address.port();
     other.stop();
@@ -183,4 +186,18 @@ fn an_ensemble_is_restored_by_hand() {
         "GET /commands/snap?streaming=false HTTP/1.1\r\nAuthorization: digest ann:secret\r\nHost: a\r\nConnection: close\r\n\r\n",
     );
     assert!(status == 200 && text.contains("\"command\": \"snapshot\""), "{text}");
+}
+
+/// O105. Danger: backups are refused night after night, and no number says so.
+#[test]
+fn snapshots_that_fail_or_are_refused_are_counted() {
+    let home = peers::directory();
+    let lines =
+        ["admin.rateLimiterIntervalInMS=2000000000", &format!("dataLogDir={}/log", home.path().display())];
+    let (server, address) = crate::start(home.path(), &lines);
+    fs::rename(home.path().join("data/version-2"), home.path().join("away")).expect("no place for snapshots");
+    assert_eq!([OWNER; 3].map(|more| snapshot(address, more).status), [500, 429, 429]);
+    for (name, count) in [("zk_snapshot_error_count", "1"), ("zk_snapshot_rate_limited_count", "2")] {
+        assert_eq!(server.monitor(name).as_deref(), Some(count), "{name}");
+    }
 }

@@ -4,9 +4,11 @@
 mod audit;
 mod backup;
 mod console;
+mod details;
 mod monitoring;
 #[path = "../peers/mod.rs"]
 mod peers;
+mod scraped;
 mod slow;
 
 #[allow(dead_code, reason = "the tests of ensembles disturb them in more ways")]
@@ -31,11 +33,28 @@ use std::{
 /// The system chooses the port, and the log says which it is.
 const LINES: [&str; 2] = ["admin.enableServer=true", "admin.serverPort=0"];
 
-/// The address behind `AdminServer: http://` in a server's log.
+/// A server alone with these further lines, and where its AdminServer is.
+fn start(home: &std::path::Path, lines: &[&str]) -> (Server, SocketAddr) {
+    let lines = LINES.iter().chain(lines).map(|line| (*line).to_owned()).collect();
+    let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..Settings::default() });
+    server.await_log(&["AdminServer: http"]);
+    let address = admin_address(&server.log_text());
+    (server, address)
+}
+
+fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        // Polled: HTTP tells only who asks.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The address behind `AdminServer: http://` or `https://` in a server's log.
 fn admin_address(log: &str) -> SocketAddr {
-    let (_, behind) =
-        log.rsplit_once("AdminServer: http://").unwrap_or_else(|| panic!("no AdminServer\n{log}"));
-    behind.split('/').next().and_then(|address| address.parse().ok()).expect("an address")
+    let (_, behind) = log.rsplit_once("AdminServer: http").unwrap_or_else(|| panic!("no AdminServer\n{log}"));
+    behind.split('/').nth(2).and_then(|address| address.parse().ok()).expect("an address")
 }
 
 /// Status, content type and body of a GET.
@@ -142,9 +161,7 @@ fn compare(role: &str, address: SocketAddr) {
 #[test]
 fn a_server_alone_answers_with_apache_s_fields() {
     let home = peers::directory();
-    let settings = Settings { lines: LINES.map(str::to_owned).into(), ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
-    let address = admin_address(&server.log_text());
+    let (server, address) = start(home.path(), &[]);
     let mut client = server.client(10_000);
     client.create("/app", b"", 0).expect("a node");
     client.create("/app/lock", b"", 1).expect("a lock");
@@ -156,7 +173,10 @@ fn a_server_alone_answers_with_apache_s_fields() {
     assert_eq!(ephemerals["session_id_to_ephemeral_paths"][client.session.0.to_string()][0], "/app/lock");
     let told = &command(address, "server_stats")["server_stats"];
     assert!(told["data_dir_size"].as_u64() > Some(1000), "{told}");
-    // What mntr tells, by the same names.
+    // What mntr tells, by the same names; a thread that is still starting has no CPU time yet.
+    await_that("each core has its CPU time", || {
+        server.four_letter("mntr").expect("mntr").matches("_core_cpu_time").count() == server.cores as usize
+    });
     let monitor = command(address, "monitor");
     let words = server.four_letter("mntr").expect("mntr");
     for line in words.lines() {
@@ -164,6 +184,47 @@ fn a_server_alone_answers_with_apache_s_fields() {
         assert!(monitor.get(name).is_some(), "{name}");
     }
     assert_eq!(monitor.as_object().expect("fields").len(), words.lines().count() + 2);
+}
+
+/// Danger: the golden files were read wrongly, or Debian's Apache has a command, a field or a status that they lack.
+#[test]
+fn each_command_of_a_live_apache_is_answered_alike() {
+    let (home, apache_home, port) = (peers::directory(), peers::directory(), peers::server::free_port());
+    let lines = vec![
+        LINES[0].to_owned(),
+        format!("admin.serverPort={port}"),
+        "admin.serverAddress=127.0.0.1".to_owned(),
+    ];
+    // The one jar that Debian's does not name.
+    let java_flags = vec!["-Xbootclasspath/a:/usr/share/java/servlet-api.jar".to_owned()];
+    let apache = Server::start(
+        Kind::Apache,
+        apache_home.path(),
+        &Settings { lines, java_flags, ..Settings::default() },
+    );
+    let (server, address) = start(home.path(), &[]);
+    let _clients = [&apache, &server].map(|server| {
+        let mut client = server.client(10_000);
+        client.create("/lock", b"", 1).expect("a lock");
+        client.get("/lock", true).expect("the node");
+        client
+    });
+    // Without chunks.
+    let of_apache =
+        |name: &str| ask(([127, 0, 0, 1], port).into(), &format!("GET /commands/{name} HTTP/1.0\r\n\r\n"));
+    let links = of_apache("").2;
+    let names: Vec<&str> =
+        links.split("href=\"/commands/").skip(1).filter_map(|link| link.split('"').next()).collect();
+    assert!(names.len() > 20, "{links}");
+    let mut found = Vec::new();
+    for name in names.into_iter().chain(["set_trace_mask?traceMask=306", "srvr", "nonsense"]) {
+        let (status, _, text) = of_apache(name);
+        let ours = command_with(status, address, name);
+        if OTHERS.iter().all(|(other, _)| *other != name) {
+            differences(name, &serde_json::from_str(&text).expect("JSON"), &ours, &mut found);
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }
 
 /// The same in an ensemble; O105.

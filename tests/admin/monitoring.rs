@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-fn file(name: &str) -> PathBuf {
+pub fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("monitoring").join(name)
 }
 
@@ -29,7 +29,7 @@ fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
 }
 
 /// Names of metrics in an expression: what stands before a selector.
-fn names(expression: &str) -> impl Iterator<Item = &str> {
+pub fn names(expression: &str) -> impl Iterator<Item = &str> {
     let is_word = |char: char| char.is_ascii_alphanumeric() || char == '_';
     expression.match_indices('{').filter_map(move |(end, _)| {
         let before = &expression[..end];
@@ -48,6 +48,14 @@ fn expressions(value: &Value, found: &mut Vec<String>) {
         Value::Array(values) => values.iter().for_each(|value| expressions(value, found)),
         _ => {}
     }
+}
+
+/// The queries of the dashboard.
+pub fn dashboard() -> Vec<String> {
+    let text = fs::read_to_string(file("grafana.json")).expect("a dashboard");
+    let mut found = Vec::new();
+    expressions(&serde_json::from_str(&text).expect("JSON"), &mut found);
+    found
 }
 
 /// `page` is what a leader with followers tells at `/metrics` (O105).
@@ -69,9 +77,7 @@ pub fn check(page: &str) {
         .filter_map(|line| line.split(['{', ' ']).next())
         .filter(|name| !name.starts_with('#'))
         .collect();
-    let dashboard = fs::read_to_string(file("grafana.json")).expect("a dashboard");
-    let mut wanted = Vec::new();
-    expressions(&serde_json::from_str(&dashboard).expect("JSON"), &mut wanted);
+    let mut wanted = dashboard();
     let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
     wanted.extend(rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ").map(str::to_owned)));
     assert!(wanted.len() > 25);

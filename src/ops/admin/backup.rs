@@ -85,10 +85,15 @@ impl Service {
             let error = "admin.snapshot.enabled is false".to_owned();
             return failed(NAME, StatusCode::SERVICE_UNAVAILABLE, error);
         }
+        let counters = self.sources.board.backup();
         if !self.paces.snapshot.allows(Instant::now()) {
+            counters.snapshots_limited.increment();
             return failed(NAME, StatusCode::TOO_MANY_REQUESTS, "there was one just now".to_owned());
         }
-        let broken = |error: String| failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error);
+        let broken = |error: String| {
+            counters.snapshot_errors.increment();
+            failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error)
+        };
         let image = match self.eyes(EyesWanted::Image).await {
             Ok(Eyes::Image(image)) => image,
             Ok(Eyes::Reader(_)) => unreachable!("an image was asked for"),
@@ -132,6 +137,7 @@ impl Service {
         } else if request.body().is_end_stream() {
             Some((StatusCode::BAD_REQUEST, "there is no snapshot in the request"))
         } else if !self.paces.restore.allows(Instant::now()) {
+            self.sources.board.backup().restores_limited.increment();
             Some((StatusCode::TOO_MANY_REQUESTS, "there was one just now"))
         } else {
             None
@@ -157,7 +163,10 @@ impl Service {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 answer
             }
-            Err(error) => failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error),
+            Err(error) => {
+                self.sources.board.backup().restore_errors.increment();
+                failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error)
+            }
         }
     }
 

@@ -114,6 +114,7 @@ async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service:
             return text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", reason);
         }
         "/console/tree" => return service.tree(request.headers(), peer, &query).await,
+        "/console/busiest" => return service.busiest(),
         "/console/status" => return service.status().await,
         _ => {}
     }

@@ -165,6 +165,7 @@ async fn record(service: Arc<Service>) {
     loop {
         pace.tick().await;
         let board = &service.sources.board;
+        board.look_at_cpu();
         service.history.note(Instant::now(), board.totals(), &board.picture(Word::Ruok));
     }
 }

@@ -60,6 +60,23 @@ pub fn is_rebound(host: Option<&str>) -> bool {
 }
 
 impl Service {
+    /// `/console/busiest`. Not among the metrics: each new path would be a series for Prometheus to keep.
+    pub(super) fn busiest(&self) -> Answer {
+        let busiest = self.sources.board.busiest();
+        let rates = |mut row: Value, [reads, writes]: [f64; 2]| {
+            row["reads_per_second"] = (reads.round() as u64).into();
+            row["writes_per_second"] = (writes.round() as u64).into();
+            row
+        };
+        let paths = busiest.paths.into_iter().map(|(path, counted)| rates(value!({ "path": path }), counted));
+        let sessions = busiest.sessions.into_iter().map(|((session, peer), counted)| {
+            rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
+        });
+        let mut fields = success("busiest");
+        fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
+        json(StatusCode::OK, &fields)
+    }
+
     /// `/console/status`.
     pub(super) async fn status(&self) -> Answer {
         // It needs nothing of the cores: it is shown when they hang, too.

@@ -1,0 +1,75 @@
+//! Latencies by operation. A request is counted once, under its operation; reads and writes as a whole are added up by who asks.
+
+use super::histogram::{Histogram, Reading};
+use zkfast_wire::OpCode;
+
+/// The operations that are told apart: those that a client core answers itself, then those that go through the log.
+pub const OPERATIONS: [&str; 10] =
+    ["get", "exists", "children", "ping", "other_read", "create", "set", "delete", "multi", "other_write"];
+
+/// How many of [`OPERATIONS`] are reads.
+pub const READS: usize = 5;
+
+/// The place of an operation in [`OPERATIONS`].
+const fn place(op: OpCode) -> u8 {
+    match op {
+        OpCode::GetData => 0,
+        OpCode::Exists => 1,
+        OpCode::GetChildren | OpCode::GetChildren2 => 2,
+        OpCode::Ping => 3,
+        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => 5,
+        OpCode::SetData => 6,
+        OpCode::Delete => 7,
+        OpCode::Multi => 8,
+        _ if op.is_write() => 9,
+        _ => 4,
+    }
+}
+
+/// [`place`] by the low byte of the operation's number: a load, and no jump that a mix of operations would mispredict.
+const PLACES: [u8; 256] = {
+    let (mut places, mut index) = ([0; 256], 0);
+    while index < OpCode::ALL.len() {
+        places[OpCode::ALL[index] as u8 as usize] = place(OpCode::ALL[index]);
+        index += 1;
+    }
+    places
+};
+
+/// From frame read to reply written, nanoseconds. Filled by one thread, read by any.
+#[derive(Debug, Default)]
+pub struct OperationLatencies([Histogram; OPERATIONS.len()]);
+
+impl OperationLatencies {
+    /// Counts one request. Only the owning thread may call this.
+    #[inline]
+    pub fn record(&self, op: OpCode, latency_ns: u64) {
+        self.0[usize::from(PLACES[usize::from(op as u8)])].record(latency_ns);
+    }
+
+    /// The numbers so far, in the order of [`OPERATIONS`].
+    pub fn read(&self) -> impl Iterator<Item = Reading> {
+        self.0.iter().map(Histogram::read)
+    }
+
+    /// See [`Histogram::reset_extremes`].
+    pub fn reset_extremes(&self) {
+        self.0.iter().for_each(Histogram::reset_extremes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: two operations share a low byte, or a write counts as a read.
+    #[test]
+    fn each_operation_counts_once_on_its_side() {
+        for op in OpCode::ALL {
+            let latencies = OperationLatencies::default();
+            latencies.record(*op, 1);
+            let found = latencies.read().position(|reading| reading.count() == 1).expect("counted");
+            assert_eq!((found, found >= READS), (place(*op).into(), op.is_write()), "{op:?}");
+        }
+    }
+}
