@@ -6,6 +6,10 @@ use std::fmt;
 
 pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
 
+mod security;
+
+pub use security::{LoginStage, QuorumSasl, QuorumTls};
+
 use super::{error::ConfigError, limits, settings::Settings};
 use zkfast_wire::ServerId;
 use zkfast_zab::ProtocolKeys;
@@ -91,6 +95,10 @@ pub struct MemberKeys {
     pub leader_serves: bool,
     /// `snapshotSizeFactor`: a learner is sent log files up to this fraction of the snapshot; below 0 never (Q49).
     pub snapshot_size_factor: f64,
+    /// TLS between servers.
+    pub tls: QuorumTls,
+    /// Logins between servers.
+    pub sasl: QuorumSasl,
 }
 
 impl MemberKeys {
@@ -112,6 +120,8 @@ impl MemberKeys {
             read_only_mode: set.property_switch("readonlymode.enabled", false),
             leader_serves: set.text("leaderServes") != Some("no"),
             snapshot_size_factor: snapshot_size_factor(set),
+            tls: QuorumTls::read(set)?,
+            sasl: QuorumSasl::read(set)?,
             protocol,
         })
     }

@@ -7,6 +7,9 @@ use std::{fmt, path::PathBuf};
 /// Apache's class for the scheme `x509`.
 pub(super) const X509_PROVIDER: &str = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
 
+/// With what the keys of TLS between servers begin.
+pub(super) const QUORUM_PREFIX: &str = "ssl.quorum.";
+
 /// A password. `{:?}` shows whether there is one.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Password(String);
@@ -49,9 +52,43 @@ pub enum ClientAuth {
     None,
 }
 
+/// Whose certificate must name the host at the other end of its connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HostChecks {
+    /// `ssl.hostnameVerification`: that of a server that this one calls.
+    pub of_called: bool,
+    /// `ssl.clientHostnameVerification`: that of whoever calls.
+    pub of_callers: bool,
+    /// `ssl.allowReverseDnsLookup`: where only an address is known, its name counts too.
+    pub looks_up: bool,
+}
+
+impl HostChecks {
+    /// Apache checks hosts in a trust manager of its own, which it leaves out in FIPS mode, its default (`X509Util`).
+    fn read(set: &mut Settings, prefix: &str) -> Self {
+        let is_quorum = prefix == QUORUM_PREFIX;
+        let is_fips = set.property_switch("fips-mode", true);
+        let switch = |name: &str, default| set.property_switch(&format!("{prefix}{name}"), default);
+        let of_called = !is_fips && switch("hostnameVerification", true);
+        let of_callers = of_called && switch("clientHostnameVerification", is_quorum);
+        let looks_up = switch("allowReverseDnsLookup", is_quorum);
+        if !of_callers && switch("clientHostnameVerification", false) {
+            set.warnings.push(format!(
+                "{prefix}clientHostnameVerification=true has no effect without fips-mode=false and {prefix}hostnameVerification=true."
+            ));
+        } else if is_quorum && !of_called && switch("hostnameVerification", false) {
+            set.warnings
+                .push(format!("{prefix}hostnameVerification=true has no effect without fips-mode=false."));
+        }
+        Self { of_called, of_callers, looks_up }
+    }
+}
+
 /// How one kind of port speaks TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsKeys {
+    /// With what the keys begin: `ssl.` or `ssl.quorum.`.
+    pub prefix: &'static str,
     /// `ssl.keyStore.*`: the server's own key and certificate.
     pub key_store: Option<StoreKeys>,
     /// `ssl.trustStore.*`: whose certificates are taken.
@@ -66,6 +103,10 @@ pub struct TlsKeys {
     pub cipher_suites: Option<Vec<String>>,
     /// `ssl.handshakeDetectionTimeoutMillis`: how long a client that may speak TLS or not may say nothing.
     pub detection_timeout_ms: u32,
+    /// Whose host is checked.
+    pub hosts: HostChecks,
+    /// `ssl.crl.location`, where `ssl.crl` is true: a file with the authorities' lists of revoked certificates.
+    pub revocations: Option<PathBuf>,
 }
 
 /// Where clients speak TLS, and what it proves.
@@ -106,7 +147,7 @@ impl ClientTls {
         let keys = TlsKeys::read(set, "ssl.")?;
         let is_on = port.is_some() || is_unified;
         if is_on {
-            keys.check(set, "ssl.")?;
+            keys.check_for_clients(set)?;
         } else if keys.key_store.is_some() {
             set.warnings.push(
                 "ssl.keyStore.location has no effect on this server without secureClientPort=2281 or \
@@ -129,8 +170,8 @@ pub(super) fn has_x509(set: &Settings) -> bool {
 }
 
 impl TlsKeys {
-    /// `prefix` is `ssl.`, with its dot.
-    fn read(set: &mut Settings, prefix: &str) -> Result<Self, ConfigError> {
+    /// `prefix` ends with a dot.
+    pub(super) fn read(set: &mut Settings, prefix: &'static str) -> Result<Self, ConfigError> {
         let key = |name: &str| format!("{prefix}{name}");
         let client_auth = match set.text(&key("clientAuth")).map(str::to_ascii_lowercase).as_deref() {
             None | Some("" | "need") => ClientAuth::Need,
@@ -147,7 +188,15 @@ impl TlsKeys {
             cipher_suites.map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
         let detection_timeout_ms =
             set.property_number(&key("handshakeDetectionTimeoutMillis"), 5000, 1, i32::MAX.into()) as u32;
+        let mut revocations =
+            set.text(&key("crl.location")).filter(|path| !path.is_empty()).map(PathBuf::from);
+        if !set.property_switch(&key("crl"), false) && revocations.take().is_some() {
+            set.warnings.push(format!("{prefix}crl.location has no effect without {prefix}crl=true."));
+        }
         Ok(Self {
+            prefix,
+            hosts: HostChecks::read(set, prefix),
+            revocations,
             key_store: store(set, &key("keyStore"))?,
             trust_store: store(set, &key("trustStore"))?,
             client_auth,
@@ -158,21 +207,53 @@ impl TlsKeys {
         })
     }
 
-    /// What must be there where TLS is spoken.
-    fn check(&self, set: &mut Settings, prefix: &str) -> Result<(), ConfigError> {
-        let key = |name: &str| format!("{prefix}{name}");
-        let asker = ["secureClientPort", "client.portUnification"];
-        let asker = asker.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
-        if self.key_store.is_none() {
-            let name = key("keyStore.location");
+    /// Whether these are the keys `ssl.quorum.*`.
+    pub fn is_quorum(&self) -> bool {
+        self.prefix == QUORUM_PREFIX
+    }
+
+    /// The key `asker` wants TLS, for which the server needs a certificate.
+    pub(super) fn check_key_store(&self, asker: &str) -> Result<(), ConfigError> {
+        if self.key_store.is_some() {
+            return Ok(());
+        }
+        let name = format!("{}keyStore.location", self.prefix);
+        Err(ConfigError::new(
+            format!("{asker} asks for TLS, and {name} is not set"),
+            format!("Name the file with the server's key and certificate: {name}=/etc/zookeeper/server.p12."),
+        ))
+    }
+
+    /// Refuses a check of revoked certificates that is asked for and would not be made.
+    pub(super) fn check_wishes(&self, set: &Settings) -> Result<(), ConfigError> {
+        let [crl, ocsp] = ["crl", "ocsp"].map(|name| format!("{}{name}", self.prefix));
+        if set.property_switch(&ocsp, false) {
             return Err(set.error(
-                asker,
-                format!("{asker} asks for TLS, and {name} is not set"),
+                &ocsp,
+                format!("{ocsp}=true asks for a check of revoked certificates that zkfast does not have"),
                 format!(
-                    "Name the file with the server's key and certificate: {name}=/etc/zookeeper/server.p12."
+                    "Set {ocsp}=false, and use the authorities' lists: {crl}=true and {crl}.location=FILE."
                 ),
             ));
         }
+        if set.property_switch(&crl, false) && self.revocations.is_none() {
+            return Err(set.error(
+                &crl,
+                format!("{crl}=true needs lists of revoked certificates, and zkfast does not download them"),
+                format!(
+                    "Keep the current list of each authority in a file, and name it: {crl}.location=FILE."
+                ),
+            ));
+        }
+        Ok(())
+    }
+
+    /// What must be there where clients speak TLS.
+    fn check_for_clients(&self, set: &Settings) -> Result<(), ConfigError> {
+        let key = |name: &str| format!("{}{name}", self.prefix);
+        let asker = ["secureClientPort", "client.portUnification"];
+        let asker = asker.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
+        self.check_key_store(asker).map_err(|error| set.blame(asker, error))?;
         if self.client_auth != ClientAuth::None && self.trust_store.is_none() {
             let (name, auth) = (key("trustStore.location"), key("clientAuth"));
             return Err(set.error(
@@ -181,25 +262,7 @@ impl TlsKeys {
                 format!("Set {name}, or {auth}=none if clients need no certificate."),
             ));
         }
-        let is_true = |name: &str| set.property_switch(&key(name), false);
-        for (name, what) in [("crl", "revoked certificates"), ("ocsp", "revoked certificates")] {
-            if is_true(name) {
-                let name = key(name);
-                return Err(set.error(
-                    &name,
-                    format!("{name}=true asks for a check of {what} that zkfast does not have"),
-                    format!("Take revoked authorities out of the trust store, and set {name}=false."),
-                ));
-            }
-        }
-        if is_true("clientHostnameVerification") && !set.property_switch("fips-mode", true) {
-            let name = key("clientHostnameVerification");
-            return Err(set.error(
-                &name,
-                format!("{name}=true asks for a check of clients' addresses that zkfast does not have"),
-                format!("Set {name}=false: who a client is, its certificate says."),
-            ));
-        }
+        self.check_wishes(set)?;
         let provider = set.text(&key("authProvider")).unwrap_or("x509");
         if provider != "x509" {
             let name = key("authProvider");
@@ -215,18 +278,20 @@ impl TlsKeys {
 }
 
 /// `ssl.enabledProtocols`, or else the one of `ssl.protocol`, or else TLS 1.3 alone, as Apache does on Java 11 and later.
-/// Whether 1.2 is among them, and 1.3.
+/// Between servers Java's own sockets speak, for which the protocol TLSv1.3 includes 1.2. Whether 1.2 is among them, and 1.3.
 fn versions(set: &mut Settings, prefix: &str) -> Result<(bool, bool), ConfigError> {
     let named = ["enabledProtocols", "protocol"].map(|name| format!("{prefix}{name}"));
     let named = named.into_iter().find_map(|key| {
         let names = set.text(&key).filter(|names| !names.is_empty())?.to_owned();
         Some((key, names))
     });
-    let Some((key, names)) = named else { return Ok((false, true)) };
+    let is_quorum = prefix == QUORUM_PREFIX;
+    let Some((key, names)) = named else { return Ok((is_quorum, true)) };
     let mut versions = (false, false);
     for name in names.split(',').map(str::trim) {
         match name {
             "TLSv1.2" => versions.0 = true,
+            "TLSv1.3" if is_quorum && key.ends_with(".protocol") => versions = (true, true),
             "TLSv1.3" => versions.1 = true,
             // Java's name for whatever it has.
             "TLS" => versions = (true, true),
@@ -319,7 +384,7 @@ mod tests {
         check(&format!("{open}ssl.enabledProtocols=TLSv1.1"), &["TLSv1.1", "TLSv1.2,TLSv1.3"]);
         check(&format!("{open}ssl.keyStore.type=BCFKS"), &["BCFKS", "PKCS12"]);
         check(&format!("{open}ssl.crl=true"), &["ssl.crl=true", "revoked"]);
-        check(&format!("{open}ssl.clientHostnameVerification=true\nfips-mode=false"), &["addresses"]);
+        check(&format!("{open}ssl.ocsp=true"), &["ssl.ocsp=true", "ssl.crl.location"]);
         check(&format!("{open}ssl.authProvider=own"), &["ssl.authProvider=own"]);
     }
 

@@ -3,4 +3,5 @@
 //! Knows no socket, no file and no configuration.
 
 pub mod der;
+pub mod hosts;
 pub mod x509;

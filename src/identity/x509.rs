@@ -42,7 +42,12 @@ pub struct Uses {
     pub is_authority: bool,
     /// It may prove who a client is (keyUsage and extendedKeyUsage), and has no critical extension that is unknown here.
     pub identifies_clients: bool,
+    /// The same of a server.
+    pub identifies_servers: bool,
 }
+
+/// The extension subjectAltName.
+const ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 impl<'a> Certificate<'a> {
     /// Reads one; `None` if it is malformed.
@@ -93,14 +98,15 @@ impl<'a> Certificate<'a> {
     /// What it may be used for; `None` if an extension is malformed.
     pub fn uses(&self) -> Option<Uses> {
         const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
-        const ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 0x11];
         const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
         const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
         const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
+        const SERVER: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
         const CLIENT: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02];
         const DIGITAL_SIGNATURE: u8 = 0x80;
         const CERTIFICATE_SIGN: u8 = 0x04;
-        let (mut is_authority, mut may_sign_others, mut identifies_clients) = (false, true, true);
+        let (mut is_authority, mut may_sign_others, mut identifies) = (false, true, true);
+        let (mut is_for_clients, mut is_for_servers) = (true, true);
         let mut extensions = self.extensions;
         while !extensions.is_empty() {
             let mut extension = extensions.open(tag::SEQUENCE)?;
@@ -115,22 +121,39 @@ impl<'a> Certificate<'a> {
                 KEY_USAGE => {
                     let uses = bits(value.content(tag::BIT_STRING)?)?.first().copied().unwrap_or(0);
                     may_sign_others = uses & CERTIFICATE_SIGN != 0;
-                    identifies_clients &= uses & DIGITAL_SIGNATURE != 0;
+                    identifies &= uses & DIGITAL_SIGNATURE != 0;
                 }
                 EXTENDED_KEY_USAGE => {
-                    let mut purposes = value.open(tag::SEQUENCE)?;
-                    let mut is_for_clients = false;
-                    while let Some(purpose) = purposes.content(tag::OID) {
-                        is_for_clients |= [CLIENT, ANY_PURPOSE].contains(&purpose);
-                    }
-                    identifies_clients &= is_for_clients;
+                    let purposes = value.open(tag::SEQUENCE)?;
+                    let has =
+                        |wanted| { purposes }.any(|purpose| [wanted, ANY_PURPOSE].contains(&purpose.content));
+                    is_for_clients &= has(CLIENT);
+                    is_for_servers &= has(SERVER);
                 }
                 ALTERNATIVE_NAME => {}
-                _ => identifies_clients &= !is_critical,
+                _ => identifies &= !is_critical,
             }
         }
         let issues = self.version < 3 || (is_authority && may_sign_others);
-        Some(Uses { issues, is_authority, identifies_clients })
+        Some(Uses {
+            issues,
+            is_authority,
+            identifies_clients: identifies && is_for_clients,
+            identifies_servers: identifies && is_for_servers,
+        })
+    }
+
+    /// The entries of its subjectAltName, of which there may be none; `None` if an extension is malformed.
+    pub(super) fn alternative_names(&self) -> Option<Elements<'a>> {
+        let mut extensions = self.extensions;
+        while !extensions.is_empty() {
+            let mut extension = extensions.open(tag::SEQUENCE)?;
+            if extension.content(tag::OID)? == ALTERNATIVE_NAME {
+                let _is_critical = extension.content(tag::BOOLEAN);
+                return extension.open(tag::OCTET_STRING)?.open(tag::SEQUENCE);
+            }
+        }
+        Some(extensions)
     }
 
     /// The subject as Java prints it; `None` if it is malformed.

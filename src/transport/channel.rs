@@ -3,12 +3,13 @@
 //! Records are opened in the caller's buffer and sealed into another one, so a connection that is idle holds no buffer of its own.
 
 use rustls::{
-    Error, ServerConfig,
+    ClientConfig, Error, ServerConfig,
+    client::UnbufferedClientConnection,
     pki_types::CertificateDer,
     server::UnbufferedServerConnection,
     unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus},
 };
-use std::{fmt, sync::Arc};
+use std::{fmt, net::IpAddr, sync::Arc};
 
 /// Bytes of the longest record (RFC 8446, 5.2; RFC 5246, 6.2.3).
 pub(super) const RECORD_BYTES_MAX: usize = 5 + (16 << 10) + 2048;
@@ -25,24 +26,42 @@ pub(super) const SEALED_BYTES_MAX: usize = SEALED_AT_ONCE + 2048;
 /// How far a connection has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ChannelState {
-    /// It waits for more of the client's handshake.
+    /// It waits for more of the other side's handshake.
     Shaking,
     /// Both may speak.
     Open,
-    /// The client has said that it sends no more.
+    /// The other side has said that it sends no more.
     Over,
+}
+
+/// Which end of a connection this is.
+enum End {
+    Called(UnbufferedServerConnection),
+    Calling(UnbufferedClientConnection),
+}
+
+/// Does the same with either end: rustls gives both the same methods, and no trait for them.
+macro_rules! either {
+    ($end:expr, |$connection:ident| $body:expr) => {
+        match $end {
+            End::Called($connection) => $body,
+            End::Calling($connection) => $body,
+        }
+    };
 }
 
 /// A connection's keys and what is under way.
 pub(super) struct Channel {
-    connection: UnbufferedServerConnection,
+    end: End,
     /// What came and makes no whole record yet.
     partial: Vec<u8>,
-    /// What the client said right behind its handshake.
+    /// What the other side said right behind its handshake.
     early: Vec<u8>,
     /// Sealed, and not yet taken by the socket.
     pub(super) unsent: Vec<u8>,
     pub(super) state: ChannelState,
+    /// Why records could not be opened, for whoever wants to tell.
+    pub(super) failure: Option<Error>,
 }
 
 impl fmt::Debug for Channel {
@@ -54,14 +73,22 @@ impl fmt::Debug for Channel {
 impl Channel {
     /// A server's side, before the first byte.
     pub(super) fn accept(config: Arc<ServerConfig>) -> Result<Self, Error> {
-        let connection = UnbufferedServerConnection::new(config)?;
-        let (partial, early, unsent) = Default::default();
-        Ok(Self { connection, partial, early, unsent, state: ChannelState::Shaking })
+        Ok(Self::new(End::Called(UnbufferedServerConnection::new(config)?)))
     }
 
-    /// The client's certificate, if it has shown one, which was accepted.
+    /// The side that has called `address`. It speaks first: shake hands with nothing.
+    pub(super) fn call(config: Arc<ClientConfig>, address: IpAddr) -> Result<Self, Error> {
+        Ok(Self::new(End::Calling(UnbufferedClientConnection::new(config, address.into())?)))
+    }
+
+    fn new(end: End) -> Self {
+        let (partial, early, unsent) = Default::default();
+        Self { end, partial, early, unsent, state: ChannelState::Shaking, failure: None }
+    }
+
+    /// The other side's certificate, if it has shown one, which was accepted.
     pub(super) fn certificate(&self) -> Option<&CertificateDer<'static>> {
-        self.connection.peer_certificates()?.first()
+        either!(&self.end, |connection| connection.peer_certificates()?.first())
     }
 
     /// Goes on with the handshake with what has come. What is to be sent for it lies in `unsent`, also after an error.
@@ -77,7 +104,7 @@ impl Channel {
         opened.map(|()| self.state)
     }
 
-    /// What the client said right behind its handshake, once. `buffer` is longer than a flight of it.
+    /// What the other side said right behind its handshake, once. `buffer` is longer than a flight of it.
     pub(super) fn take_early(&mut self, buffer: &mut [u8]) -> usize {
         let early = std::mem::take(&mut self.early);
         let (now, later) = early.split_at(early.len().min(buffer.len()));
@@ -86,7 +113,7 @@ impl Channel {
         now.len()
     }
 
-    /// Whether the client has said something that nobody took yet.
+    /// Whether the other side has said something that nobody took yet.
     pub(super) fn has_early(&self) -> bool {
         !self.early.is_empty()
     }
@@ -102,9 +129,9 @@ impl Channel {
     /// to say lies in `unsent` then, also after an error.
     pub(super) fn open(&mut self, incoming: &mut [u8], mut take: impl FnMut(&[u8])) -> Result<(), Error> {
         let mut start = 0;
-        loop {
+        either!(&mut self.end, |connection| loop {
             let UnbufferedStatus { mut discard, state } =
-                self.connection.process_tls_records(&mut incoming[start..]);
+                connection.process_tls_records(&mut incoming[start..]);
             let is_last = match state {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(record) = traffic.next_record() {
@@ -150,35 +177,35 @@ impl Channel {
                 self.partial = incoming[start..].to_vec();
                 return Ok(());
             }
-        }
+        })
     }
 
-    /// After an error: takes the alert that tells the client of it.
+    /// After an error: takes the alert that tells the other side of it.
     fn explain(&mut self) {
-        if let Ok(ConnectionState::EncodeTlsData(mut alert)) =
-            self.connection.process_tls_records(&mut []).state
+        either!(&mut self.end, |connection| if let Ok(ConnectionState::EncodeTlsData(mut alert)) =
+            connection.process_tls_records(&mut []).state
         {
             append(&mut self.unsent, |room| match alert.encode(room) {
                 Err(EncodeError::InsufficientSize(wanted)) => Err(wanted.required_size),
                 other => Ok(other.unwrap_or(0)),
             });
-        }
+        });
     }
 
     /// Seals `bytes`, [`SEALED_AT_ONCE`] at most, into `room`, which has [`SEALED_BYTES_MAX`]. How many bytes that makes.
     pub(super) fn seal(&mut self, bytes: &[u8], room: &mut [u8]) -> Result<usize, Error> {
-        match self.connection.process_tls_records(&mut []).state? {
+        either!(&mut self.end, |connection| match connection.process_tls_records(&mut []).state? {
             ConnectionState::WriteTraffic(mut traffic) => traffic.encrypt(bytes, room).map_err(refused),
             state => Err(Error::General(format!("nothing can be sent: {state:?}"))),
-        }
+        })
     }
 
     /// Seals the last message: nothing follows.
     pub(super) fn seal_end(&mut self, room: &mut [u8]) -> Result<usize, Error> {
-        match self.connection.process_tls_records(&mut []).state? {
+        either!(&mut self.end, |connection| match connection.process_tls_records(&mut []).state? {
             ConnectionState::WriteTraffic(mut traffic) => traffic.queue_close_notify(room).map_err(refused),
             _ => Ok(0),
-        }
+        })
     }
 }
 

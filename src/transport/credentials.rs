@@ -4,7 +4,8 @@
 //! most; if they cannot be used, a log line says why, and what was good stays.
 
 use super::{
-    clients::Judge,
+    judge::Judge,
+    revocations,
     stores::{self, KeyEntry, Store},
     suites,
 };
@@ -19,7 +20,8 @@ use crate::{
     },
 };
 use rustls::{
-    ServerConfig,
+    ClientConfig, ServerConfig,
+    client::Resumption,
     crypto::{
         CryptoProvider,
         ring::{
@@ -27,6 +29,7 @@ use rustls::{
             kx_group::{SECP256R1, SECP384R1, X25519},
         },
     },
+    server::NoServerSessionStorage,
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
@@ -49,8 +52,16 @@ const NOTICE_DAYS: i64 = 30;
 #[derive(Debug)]
 pub struct Credentials {
     keys: TlsKeys,
-    current: RwLock<Arc<ServerConfig>>,
+    current: RwLock<Sides>,
     files: Mutex<Files>,
+}
+
+/// What the two ends of a connection begin with.
+#[derive(Clone, Debug)]
+struct Sides {
+    called: Arc<ServerConfig>,
+    /// `None` without a trust store.
+    calling: Option<Arc<ClientConfig>>,
 }
 
 /// The files that `current` was made of.
@@ -73,20 +84,34 @@ impl Credentials {
     /// is missing or does not belong to its certificate, a certificate that is over.
     pub fn load(keys: &TlsKeys) -> Result<Self, ConfigError> {
         let marks = marks(keys);
-        let current = RwLock::new(Arc::new(read(keys)?));
+        let current = RwLock::new(read(keys)?);
         let files = Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() });
         Ok(Self { keys: keys.clone(), current, files })
     }
 
-    /// With what a connection begins now.
-    pub(super) fn current(&self) -> Arc<ServerConfig> {
+    /// What they were loaded by.
+    pub fn keys(&self) -> &TlsKeys {
+        &self.keys
+    }
+
+    /// With what a connection that was accepted begins now. Once a second this looks at the files, and reads them if they changed.
+    pub fn current(&self) -> Arc<ServerConfig> {
+        self.sides().called
+    }
+
+    /// The same for one that this server opens; `None` without a trust store.
+    pub(super) fn current_for_calls(&self) -> Option<Arc<ClientConfig>> {
+        self.sides().calling
+    }
+
+    fn sides(&self) -> Sides {
         match self.files.try_lock() {
             Ok(mut files) => self.look(&mut files),
             Err(TryLockError::Poisoned(files)) => self.look(&mut files.into_inner()),
             // Somebody looks; until that is over, what was good is.
             Err(TryLockError::WouldBlock) => {}
         }
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn look(&self, files: &mut Files) {
@@ -100,8 +125,8 @@ impl Credentials {
             return;
         }
         match read(&self.keys) {
-            Ok(config) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+            Ok(sides) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = sides;
                 files.marks = marks;
                 files.complaint.clear();
             }
@@ -124,7 +149,7 @@ fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
         let facts = fs::metadata(path).ok()?;
         Some((facts.ino(), facts.len(), facts.mtime(), facts.mtime_nsec()))
     };
-    files.map(mark).collect()
+    files.chain(&keys.revocations).map(mark).collect()
 }
 
 /// What rustls encrypts and signs with.
@@ -138,14 +163,21 @@ pub(super) fn provider() -> CryptoProvider {
     CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..provider }
 }
 
-fn read(keys: &TlsKeys) -> Result<ServerConfig, ConfigError> {
+fn read(keys: &TlsKeys) -> Result<Sides, ConfigError> {
+    let prefix = keys.prefix;
     let mut provider = provider();
     if let Some(names) = &keys.cipher_suites {
         let (known, unknown) = suites::named(names);
         if !unknown.is_empty() {
-            log::warn!("ssl.ciphersuites: {} cannot be had; suites with CBC are unsafe.", unknown.join(", "));
+            log::warn!(
+                "{prefix}ciphersuites: {} cannot be had; suites with CBC are unsafe.",
+                unknown.join(", ")
+            );
         }
         provider.cipher_suites = known;
+    }
+    if keys.is_quorum() {
+        provider.cipher_suites = provider.cipher_suites.into_iter().map(suites::lasting).collect();
     }
     let provider = Arc::new(provider);
     let versions: Vec<_> = [(keys.speaks_1_3, &TLS13), (keys.speaks_1_2, &TLS12)]
@@ -157,27 +189,41 @@ fn read(keys: &TlsKeys) -> Result<ServerConfig, ConfigError> {
         ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
     let builder = builder.map_err(|_| {
         ConfigError::new(
-            "ssl.ciphersuites names no suite that the versions of ssl.enabledProtocols have here",
+            format!("{prefix}ciphersuites names no suite that the versions of {prefix}enabledProtocols have here"),
             "Remove the line, or add TLS_AES_256_GCM_SHA384 for TLSv1.3 and TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 for TLSv1.2.",
         )
     })?;
     let store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
     let own = Arc::new(SingleCertAndKey::from(own_key(store, &provider)?));
-    let builder = match (keys.client_auth, &keys.trust_store) {
-        (ClientAuth::Need | ClientAuth::Want, Some(store)) => {
-            let trusted = open(store)?;
-            if trusted.trusted.is_empty() {
-                return Err(nobody_trusted(store, &trusted));
-            }
-            let is_needed = keys.client_auth == ClientAuth::Need;
-            builder.with_client_cert_verifier(Arc::new(Judge::new(trusted.trusted, &provider, is_needed)))
-        }
+    let asks = keys.client_auth != ClientAuth::None;
+    let store = keys.trust_store.as_ref().filter(|_| asks || keys.is_quorum());
+    let judge = store.map(|store| judge(store, keys, &provider)).transpose()?;
+    let builder = match &judge {
+        Some(judge) if asks => builder.with_client_cert_verifier(judge.clone()),
         _ => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(own);
-    // Nobody resumes a session of TLS, as with Apache: each connection proves anew who its client is.
-    config.send_tls13_tickets = 0;
-    Ok(config)
+    let mut called = builder.with_cert_resolver(own.clone());
+    // Nobody resumes a session of TLS: each connection proves anew who is at its ends.
+    called.send_tls13_tickets = 0;
+    called.session_storage = Arc::new(NoServerSessionStorage {});
+    let calling = judge.map(|judge| {
+        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+        let builder = builder.expect("the other side was made of the same").dangerous();
+        let mut calling = builder.with_custom_certificate_verifier(judge).with_client_cert_resolver(own);
+        calling.resumption = Resumption::disabled();
+        Arc::new(calling)
+    });
+    Ok(Sides { called: Arc::new(called), calling })
+}
+
+fn judge(store: &StoreKeys, keys: &TlsKeys, provider: &CryptoProvider) -> Result<Arc<Judge>, ConfigError> {
+    let found = open(store)?;
+    if found.trusted.is_empty() {
+        return Err(nobody_trusted(store, &found));
+    }
+    let lists = keys.revocations.as_ref().map(|path| revocations::read(path, keys.prefix)).transpose()?;
+    let is_needed = keys.client_auth == ClientAuth::Need;
+    Ok(Arc::new(Judge::new(found.trusted, lists.unwrap_or_default(), provider, is_needed)))
 }
 
 /// The server's own key and certificates.
@@ -243,7 +289,7 @@ pub(super) fn own_key(store: &StoreKeys, provider: &CryptoProvider) -> Result<Ce
 
 fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
     let cure = match found.unmarked {
-        0 => "Import those of the authorities that made the clients' certificates.",
+        0 => "Import those of the authorities that made the other side's certificates.",
         _ => {
             "Java sees none either: OpenSSL does not mark those that are trusted. Import them with keytool -importcert, or name a \
              PEM file."

@@ -8,6 +8,7 @@
 use super::{
     channel::{Channel, ChannelState},
     credentials::Credentials,
+    hosts,
     stream::{Stream, WATCHED},
 };
 use crate::identity::x509::Certificate;
@@ -26,6 +27,7 @@ use std::{
     collections::{HashMap, VecDeque},
     fmt, io,
     mem::MaybeUninit,
+    net::{IpAddr, SocketAddr},
     os::fd::OwnedFd,
     sync::{
         Arc,
@@ -51,6 +53,12 @@ const SWEEP: Duration = Duration::from_millis(100);
 
 /// The scheduler gives such a thread a third of what it gives the others: those who are served already come first.
 const NICE: i32 = 5;
+
+/// Clients of one thread whose addresses are being looked up, each by a thread more. Further ones are refused.
+const LOOKUPS_MAX: usize = 64;
+
+/// The first byte of a record with a handshake in it.
+pub(super) const HANDSHAKE: u8 = 0x16;
 
 /// What no guest has for a name.
 const BELL: u64 = u64::MAX;
@@ -84,6 +92,8 @@ pub enum HandshakeError {
     Gone,
     /// By rustls: no common version, a certificate that is not trusted.
     Refused(Error),
+    /// Its certificate names none of these: its address, and what that is called.
+    OtherHost(Vec<String>),
     /// The system has no room.
     System(io::Error),
 }
@@ -96,7 +106,7 @@ impl fmt::Display for HandshakeError {
             Self::Gone => f.write_str("it went away"),
             Self::Refused(error) => match error {
                 Error::NoCertificatesPresented => {
-                    f.write_str("it shows no certificate, and ssl.clientAuth needs one")
+                    f.write_str("it shows no certificate, and clientAuth needs one")
                 }
                 Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
                     f.write_str("no authority of the trust store has signed its certificate")
@@ -104,15 +114,24 @@ impl fmt::Display for HandshakeError {
                 Error::InvalidCertificate(
                     CertificateError::Expired | CertificateError::ExpiredContext { .. },
                 ) => f.write_str("its certificate is not valid any more"),
+                Error::InvalidCertificate(CertificateError::InvalidPurpose) => f.write_str("its certificate is for another purpose (extendedKeyUsage)"),
+                Error::InvalidCertificate(CertificateError::Revoked) => f.write_str("its certificate is revoked"),
+                Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => f.write_str(
+                    "no list of crl.location speaks for its certificate: one of its authorities has none, or it has version 1 or CA:true",
+                ),
+                Error::InvalidCertificate(CertificateError::ExpiredRevocationList) => f.write_str("the list of its authority in crl.location is out of date"),
                 Error::AlertReceived(alert) => {
                     write!(f, "it refused ({alert:?}); perhaps it does not trust the server's certificate")
                 }
                 other => write!(f, "{other}"),
             },
+            Self::OtherHost(hosts) => write!(f, "its certificate does not name {}", hosts.join(" or ")),
             Self::System(error) => write!(f, "{error}"),
         }
     }
 }
+
+impl std::error::Error for HandshakeError {}
 
 /// Is told how each handshake ended, with what was given for it. It runs on the threads of the handshakes, and must not wait.
 pub type Told<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>;
@@ -130,6 +149,8 @@ struct Desk<G> {
     bell: OwnedFd,
     /// Those that wait and those that it has.
     guests: AtomicUsize,
+    /// Those of them whose address is being looked up.
+    lookups: AtomicUsize,
     is_closed: AtomicBool,
 }
 
@@ -147,6 +168,7 @@ impl<G: Send + 'static> Handshakes<G> {
                 waiting: ArrayQueue::new(GUESTS_MAX),
                 bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
                 guests: AtomicUsize::new(0),
+                lookups: AtomicUsize::new(0),
                 is_closed: AtomicBool::new(false),
             });
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -194,6 +216,12 @@ impl<G: Send + 'static> Handshakes<G> {
 }
 
 impl<G> Desk<G> {
+    /// A guest leaves.
+    fn tell(&self, told: &Told<G>, tag: G, outcome: Result<Greeted, HandshakeError>) {
+        self.guests.fetch_sub(1, SeqCst);
+        told(tag, outcome);
+    }
+
     fn ring(&self) {
         // It fails only if nobody has listened for 2^64 - 2 rings.
         let _ = rustix::io::write(&self.bell, &1u64.to_ne_bytes());
@@ -247,7 +275,7 @@ struct Host<G> {
     buffer: Box<[u8]>,
 }
 
-impl<G> Host<G> {
+impl<G: Send + 'static> Host<G> {
     fn run(mut self) {
         // Of this thread alone, on Linux. Where the system refuses, it is felt.
         let _ = rustix::process::nice(NICE);
@@ -327,17 +355,22 @@ impl<G> Host<G> {
         };
         match result {
             Ok(()) => {
-                self.desk.guests.fetch_sub(1, SeqCst);
                 let Guest { socket, channel, .. } = guest;
                 // Otherwise this thread would go on hearing of it.
                 epoll::delete(&self.epoll, &socket).expect("it was added");
-                let subject = channel.as_ref().and_then(|channel| channel.certificate());
-                let subject = subject.and_then(|der| Certificate::parse(der)?.subject_name());
+                let certificate = channel.as_ref().and_then(|channel| channel.certificate());
+                let subject = certificate.and_then(|der| Certificate::parse(der)?.subject_name());
+                let to_check =
+                    certificate.filter(|_| self.credentials.keys().hosts.of_callers).map(|der| der.to_vec());
                 let stream = match channel {
                     None => Stream::plain(socket),
                     Some(channel) => Stream::secure(socket, channel),
                 };
-                (self.told)(tag, Ok(Greeted { stream, subject }));
+                let greeted = Greeted { stream, subject };
+                match to_check {
+                    None => self.desk.tell(&self.told, tag, Ok(greeted)),
+                    Some(certificate) => self.check_host(tag, greeted, certificate),
+                }
             }
             Err(error) => {
                 // Closed with bytes that nobody read, it would be reset, and the alert lost on its way.
@@ -349,6 +382,43 @@ impl<G> Host<G> {
                 } else {
                     self.desk.guests.fetch_sub(1, SeqCst);
                 }
+            }
+        }
+    }
+
+    /// Sends a guest on if its certificate names its host.
+    fn check_host(&self, tag: G, greeted: Greeted, certificate: Vec<u8>) {
+        let address = rustix::net::getpeername(&greeted.stream).ok().flatten();
+        let Some(address) = address.and_then(|address| SocketAddr::try_from(address).ok()) else {
+            return self.desk.tell(&self.told, tag, Err(HandshakeError::Gone));
+        };
+        match hosts::check(&certificate, address.ip(), &[], false) {
+            Err(_) if self.credentials.keys().hosts.looks_up => {
+                self.look_up(tag, greeted, certificate, address.ip())
+            }
+            checked => self.desk.tell(&self.told, tag, checked.map(|()| greeted)),
+        }
+    }
+
+    /// The same by the name of its address, on another thread: a resolver may hang for half a minute.
+    fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, address: IpAddr) {
+        let (desk, told) = (Arc::clone(&self.desk), Arc::clone(&self.told));
+        // The tag follows when there is a thread: without one it must be told of here.
+        let (sender, tags) = std::sync::mpsc::channel();
+        let work = move || {
+            let checked = hosts::check(&certificate, address, &[], true);
+            desk.lookups.fetch_sub(1, SeqCst);
+            desk.tell(&told, tags.recv().expect("it follows"), checked.map(|()| greeted));
+        };
+        let started = match self.desk.lookups.fetch_add(1, SeqCst) {
+            ..LOOKUPS_MAX => std::thread::Builder::new().name("lookup".to_owned()).spawn(work),
+            _ => Err(io::Error::other("too many lookups of addresses hang")),
+        };
+        match started {
+            Ok(_) => sender.send(tag).expect("the thread waits for it"),
+            Err(error) => {
+                self.desk.lookups.fetch_sub(1, SeqCst);
+                self.desk.tell(&self.told, tag, Err(HandshakeError::System(error)));
             }
         }
     }
@@ -371,8 +441,6 @@ impl<G> Host<G> {
 impl<G> Guest<G> {
     /// Takes what it has said, and answers.
     fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Outcome {
-        /// The first byte of a record with a handshake in it.
-        const HANDSHAKE: u8 = 0x16;
         let gone = || Outcome::Over(Err(HandshakeError::Gone));
         if self.channel.is_none() && self.tag.is_some() {
             let mut first = [0];

@@ -2,13 +2,17 @@
 //!
 //! [`Stream`] is a connection that was accepted. Whoever owns it watches its socket and says what the kernel told of it.
 //! [`Handshakes`] makes a secure one of a socket, on threads of its own, with the [`Credentials`] that the configuration names.
+//! [`SharedStream`] carries the same records between servers, where two threads use one connection and either side may call.
 //! Absent on purpose: what the bytes mean, who may do what, and any wait on a thread that serves somebody.
 
 mod ask;
 mod channel;
-mod clients;
 mod credentials;
 mod handshakes;
+mod hosts;
+mod judge;
+mod revocations;
+mod shared;
 mod signatures;
 mod stores;
 mod stream;
@@ -17,4 +21,5 @@ mod suites;
 pub use ask::ask;
 pub use credentials::Credentials;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
+pub use shared::SharedStream;
 pub use stream::{Received, Sent, Stream, WATCHED};

@@ -34,10 +34,10 @@ pub struct Stream {
 
 /// A socket, which does not block.
 #[derive(Debug)]
-pub(super) struct Descriptor {
-    socket: OwnedFd,
+pub(super) struct Descriptor<S = OwnedFd> {
+    socket: S,
     /// There may be something to read.
-    has_input: bool,
+    pub(super) has_input: bool,
     /// The kernel has said that the other side is gone or sends no more: behind the last byte there is an end to be
     /// found, of which nothing more will be said.
     has_end: bool,
@@ -143,7 +143,7 @@ impl Stream {
 }
 
 /// Reads records and puts what was in them into `buffer`.
-fn open(socket: &mut Descriptor, channel: &mut Channel, buffer: &mut [u8]) -> Received {
+pub(super) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, buffer: &mut [u8]) -> Received {
     assert!(buffer.len() >= RECORD_BYTES_MAX, "room for a record");
     if channel.has_early() {
         return Received::Bytes(channel.take_early(buffer));
@@ -164,10 +164,12 @@ fn open(socket: &mut Descriptor, channel: &mut Channel, buffer: &mut [u8]) -> Re
         });
         // An alert, or an answer to new keys.
         let is_told = channel.unsent.is_empty() || push(socket, channel);
-        if let Err(error) = &opened {
+        if let Err(error) = opened {
             log::debug!("a TLS connection ends: {error}");
+            channel.failure = Some(error);
+            return Received::End;
         }
-        if opened.is_err() || !is_told {
+        if !is_told {
             return Received::End;
         }
         if taken > 0 {
@@ -183,7 +185,7 @@ fn open(socket: &mut Descriptor, channel: &mut Channel, buffer: &mut [u8]) -> Re
     })
 }
 
-fn seal(socket: &mut Descriptor, channel: &mut Channel, bytes: &[u8]) -> Sent {
+pub(super) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bytes: &[u8]) -> Sent {
     if !channel.unsent.is_empty() && !push(socket, channel) {
         return Sent::Broken;
     }
@@ -211,7 +213,7 @@ fn seal(socket: &mut Descriptor, channel: &mut Channel, bytes: &[u8]) -> Sent {
 }
 
 /// Sends what waits, as far as the socket takes it. False if the connection is broken.
-fn push(socket: &mut Descriptor, channel: &mut Channel) -> bool {
+pub(super) fn push(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel) -> bool {
     match socket.send(&channel.unsent) {
         Sent::Bytes(count) => {
             channel.unsent.drain(..count);
@@ -224,8 +226,8 @@ fn push(socket: &mut Descriptor, channel: &mut Channel) -> bool {
     }
 }
 
-impl Descriptor {
-    pub(super) fn new(socket: OwnedFd) -> Self {
+impl<S: AsFd> Descriptor<S> {
+    pub(super) fn new(socket: S) -> Self {
         Self { socket, has_input: false, has_end: false, is_full: false }
     }
 

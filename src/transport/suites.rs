@@ -1,6 +1,34 @@
 //! Cipher suites by the names that Java has for them.
 
-use rustls::{SupportedCipherSuite, crypto::ring::ALL_CIPHER_SUITES};
+use rustls::{
+    SupportedCipherSuite, Tls12CipherSuite,
+    crypto::{CipherSuiteCommon, ring::ALL_CIPHER_SUITES},
+};
+use std::sync::LazyLock;
+
+/// Records that one key of TLS 1.2 may seal between servers. That version cannot change keys, and rustls ends a connection with
+/// AES-GCM after 2^24, as if each had 16 KiB: a busy leader would lose its followers every half hour. Java has no limit. Were all of
+/// them full, these would be 2^44 blocks, and the bound on telling them from chance (blocks^2 / 2^128) is 2^-40.
+const LINK_RECORDS_MAX: u64 = 1 << 34;
+
+/// The same suite, for a connection that carries small records for weeks.
+pub(super) fn lasting(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+    static LASTING: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
+        let lasting = |suite: &SupportedCipherSuite| {
+            let SupportedCipherSuite::Tls12(suite) = *suite else { return None };
+            let confidentiality_limit = suite.common.confidentiality_limit.max(LINK_RECORDS_MAX);
+            Some(Tls12CipherSuite {
+                common: CipherSuiteCommon { confidentiality_limit, ..suite.common },
+                ..*suite
+            })
+        };
+        ALL_CIPHER_SUITES.iter().filter_map(lasting).collect()
+    });
+    LASTING
+        .iter()
+        .find(|lasting| lasting.common.suite == suite.suite())
+        .map_or(suite, SupportedCipherSuite::Tls12)
+}
 
 /// Java's name: that of the standard, in which those of TLS 1.3 have no version.
 pub(super) fn name(suite: SupportedCipherSuite) -> String {

@@ -70,6 +70,19 @@ impl Authority {
         self.join(name);
     }
 
+    /// Makes `ISSUER.crl`, in which the certificates of `names` are revoked. `dates` are options of OpenSSL.
+    pub fn revoke(&self, issuer: &str, names: &[&str], dates: &str) {
+        let config = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n";
+        for (name, text) in [("ca.cnf", config), ("index", ""), ("number", "01\n")] {
+            fs::write(self.path(name), text).expect("a file");
+        }
+        let command = format!("openssl ca -config ca.cnf -cert {issuer}.pem -keyfile {issuer}.key");
+        for name in names {
+            run(&self.home, &format!("{command} -revoke {name}.crt"), &[]);
+        }
+        run(&self.home, &format!("{command} -gencrl {dates} -out {issuer}.crl"), &[]);
+    }
+
     /// Puts `NAME.key` and `NAME.crt` into one file, which takes the place of the one before at once.
     pub fn join(&self, name: &str) {
         let read =

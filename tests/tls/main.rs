@@ -7,6 +7,7 @@ mod peers;
 
 mod authority;
 mod beginnings;
+mod checks;
 mod identities;
 mod libraries;
 mod renewal;

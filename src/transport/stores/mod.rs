@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::{fmt, fs, io, path::Path};
 
 /// Bytes that a store may have. Java's own list of authorities has some 200,000.
-const STORE_BYTES_MAX: u64 = 64 << 20;
+pub(super) const STORE_BYTES_MAX: u64 = 64 << 20;
 
 /// A private key with the certificates that speak for it, its own first.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::x509::Certificate;
+    use crate::identity::{hosts, x509::Certificate};
     use base64::{Engine, engine::general_purpose::STANDARD};
     use fastrand::Rng;
     use sha1::{Digest, Sha1};
@@ -126,6 +126,25 @@ mod tests {
     zj0DAQcEbTBrAgEBBCBUrcAZXKhhZHalqKegWOQxOLX3sUopx87leVGdbZ7l4KFEA0IABCrCvP0v4fhC1V+D1Czj4zAa+kbVPY0f\
     7BtHMvAxk/X6mLHaxzrWmhhA7DfdWvPYUIIKjfsY4JI8Zc9afI0nOBsxODARBgkqhkiG9w0BCRQxBB4CAGEwIwYJKoZIhvcNAQkV\
     MRYEFE8nw+qRYDl81e80beZ05EbAVAtu";
+
+    /// `openssl pkcs8 -topk8 -iter 1` of a key that is good for nothing else, with the password `a`: PBES2, and PBE-SHA1-3DES.
+    const ENCRYPTED: [&str; 2] = [
+        "\
+    MIGaMFYGCSqGSIb3DQEFDTBJMCgGCSqGSIb3DQEFDDAbBAhucEm3zncWjwIBATAMBggqhkiG9w0CCQUAMB0GCWCGSAFlAwQBKgQQ\
+    GYD5y2kcJgcQPdIPs9Q2WgRAtq3c8R1+4TXN9YR9NEbad+FQjrVAcyFZ4VDwUbMLSsQeH0kaS6gIHQcU9rImCozvf25wtJcqze/c\
+    RnHorKqxEQ==",
+        "\
+    MFcwGwYKKoZIhvcNAQwBAzANBAg9CdinYKwZFgIBAQQ4mofueHFgdaZnhFhQHEFfYbkBCagEfJD5Jd07RNbZH1jWHFYpKLIESwBY\
+    CYjqqwUI8pIQMY1a0+o=",
+    ];
+
+    /// A certificate with every extension that is read here, for `*.a` and 127.0.0.1.
+    const EXTENDED: &str = "\
+    MIIBZzCCARmgAwIBAgIUPDxCOHICuCnGmVqXvlX836bk7cwwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjYxMjI1MDAxODE1WhcN\
+    MjcwMTI0MDAxODE1WjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAxjBQ+QhKD/gQwH6/g3kn+xrFaFPC9+tUTEib0GG6fQ2jgYww\
+    gYkwHQYDVR0OBBYEFD7o6Q95LWav20tUemJgH69nTHkPMB8GA1UdIwQYMBaAFD7o6Q95LWav20tUemJgH69nTHkPMA8GA1UdEwEB\
+    /wQFMAMBAf8wFAYDVR0RBA0wC4IDKi5hhwR/AAABMBMGA1UdJQQMMAoGCCsGAQUFBwMBMAsGA1UdDwQEAwIHgDAFBgMrZXADQQCS\
+    PlpdYlzCqncB76Sih2pwgPh1IgPsb1RmiLMZkTH0l1+WXmK82XATNd55j+t5LGkcvkQio63cnHrPdUwso8ME";
 
     /// Entries of a JKS store as Java writes them: a key whose password is not that of the store, and a certificate.
     fn jks_entries(certificate: &[u8]) -> Vec<u8> {
@@ -174,9 +193,16 @@ mod tests {
             }
             bytes
         };
+        for key in ENCRYPTED.map(|key| STANDARD.decode(key).expect("base64")) {
+            assert!(decipher::private_key(&key, "a").is_ok());
+            let refused = (0..5_000).filter(|_| decipher::private_key(&changed(&key), "a").is_err());
+            assert!(refused.count() > 2_500);
+        }
+        let extended = STANDARD.decode(EXTENDED).expect("base64");
+        assert!(hosts::is_named(&Certificate::parse(&extended).expect("a certificate"), "b.a"));
         for _ in 0..50_000 {
-            if let Some(fields) = Certificate::parse(&changed(&certificate)) {
-                let _ = (fields.subject_name(), fields.uses());
+            if let Some(fields) = Certificate::parse(&changed(&extended)) {
+                let _ = (fields.subject_name(), fields.uses(), hosts::is_named(&fields, "b.a"));
             }
             let _ = parse(&changed(&pkcs12), "");
             let _ = parse(&sealed(&changed(&jks)), "");

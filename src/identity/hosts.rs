@@ -1,0 +1,85 @@
+//! Which hosts a certificate names, as Apache's `ZKHostnameVerifier` decides (A28).
+
+use super::{
+    der::{Elements, tag},
+    x509::Certificate,
+};
+use std::net::IpAddr;
+
+/// Tags of a subjectAltName's entries (RFC 5280, 4.2.1.6).
+const NAME: u8 = 0x82;
+const ADDRESS: u8 = 0x87;
+
+/// Whether it names `host`, which is a name or an address. Its CN counts only where its subjectAltName has neither names nor addresses.
+pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
+    certificate
+        .alternative_names()
+        .is_some_and(|entries| is_among(entries, common_name(certificate.subject), host))
+}
+
+fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {
+    let mut entries = entries.filter(|entry| [NAME, ADDRESS].contains(&entry.tag)).peekable();
+    if entries.peek().is_none() {
+        return common_name.is_some_and(|pattern| fits(pattern, host));
+    }
+    entries.any(|entry| match host.parse() {
+        Ok(IpAddr::V4(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
+        Ok(IpAddr::V6(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
+        Err(_) => entry.tag == NAME && fits(entry.content, host),
+    })
+}
+
+/// The last CN, which Java prints first.
+fn common_name(subject: &[u8]) -> Option<&[u8]> {
+    let pairs = Elements::new(subject).flat_map(|set| Elements::new(set.content));
+    let names = pairs.filter_map(|pair| {
+        let mut pair = Elements::new(pair.content);
+        (pair.content(tag::OID)? == [0x55, 0x04, 0x03]).then_some(pair.next()?.content)
+    });
+    names.last()
+}
+
+/// One `*` stands for anything without a dot.
+fn fits(pattern: &[u8], host: &str) -> bool {
+    let (pattern, host) = (String::from_utf8_lossy(pattern).to_ascii_lowercase(), host.to_ascii_lowercase());
+    let Some((begin, end)) = pattern.split_once('*') else { return pattern == host };
+    host.strip_prefix(begin)
+        .and_then(|rest| rest.strip_suffix(end))
+        .is_some_and(|middle| !middle.contains('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A28. Danger: the certificate of one host serves for another.
+    #[test]
+    fn hosts_are_named_as_apache_sees_it() {
+        const MAIL: u8 = 0x81;
+        for (tag, content, host, expected) in [
+            (NAME, &b"Zoo1.example"[..], "zoo1.EXAMPLE", true),
+            (NAME, b"zoo1.example", "zoo1.example.org", false),
+            (NAME, b"*.example", "zoo1.example", true),
+            (NAME, b"*.example", "a.zoo1.example", false),
+            (NAME, b"*.example", "example", false),
+            (NAME, b"zoo*.example", "zoo2.example", true),
+            (NAME, b"ab*ba", "aba", false),
+            (NAME, b"10.0.0.1", "10.0.0.1", false),
+            (NAME, b"zoo1", "common", false),
+            (ADDRESS, &[10, 0, 0, 1], "10.0.0.1", true),
+            (ADDRESS, &[10, 0, 0, 1], "10.0.0.2", false),
+            (ADDRESS, &[10, 0, 0, 1], "common", false),
+            (ADDRESS, b"zoo1", "zoo1", false),
+            (ADDRESS, &1_u128.to_be_bytes(), "::1", true),
+            (MAIL, b"zoo1", "zoo1", false),
+            (MAIL, b"zoo1", "common", true),
+        ] {
+            let entry = [&[tag, content.len() as u8], content].concat();
+            assert_eq!(
+                is_among(Elements::new(&entry), Some(b"common"), host),
+                expected,
+                "{entry:?} for {host}"
+            );
+        }
+    }
+}

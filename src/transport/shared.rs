@@ -1,0 +1,267 @@
+//! A connection between servers, plain or TLS: the records of [`Stream`](super::Stream) behind `Read` and `Write`.
+//!
+//! Its socket does not block, and is watched level-triggered: a read leaves no whole record behind. One thread may read an image
+//! while another one writes; with TLS they take turns at a lock, and a plain connection has none.
+//! The methods that take a deadline wait, and are for threads that serve nobody.
+
+use super::{
+    Credentials, HandshakeError, Received, Sent,
+    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
+    handshakes::HANDSHAKE,
+    hosts,
+    stream::{Descriptor, open, push, seal},
+};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::{
+    cell::RefCell,
+    io::{self, ErrorKind, IoSlice, Read, Write},
+    net::{Shutdown, TcpStream},
+    os::fd::{AsFd, BorrowedFd},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Instant,
+};
+
+/// Bytes that one write seals at most, so that a turn stays short.
+const WRITE_BYTES_MAX: usize = 1 << 20;
+
+thread_local! {
+    /// Where the slices of a write are put together, so that they share records.
+    static GATHERED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// One connection with another server.
+#[derive(Debug)]
+pub struct SharedStream {
+    socket: TcpStream,
+    /// Set when a handshake is over.
+    channel: OnceLock<Box<Mutex<Channel>>>,
+}
+
+impl SharedStream {
+    /// Bytes that the buffer of a read must have.
+    pub const READ_BYTES_MIN: usize = SEALED_BYTES_MAX;
+
+    /// Plain, until hands are shaken. The socket must be non-blocking.
+    pub fn new(socket: TcpStream) -> Self {
+        Self { socket, channel: OnceLock::new() }
+    }
+
+    /// For its options; no bytes may pass here.
+    pub fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    /// Whether it speaks TLS.
+    pub fn is_secure(&self) -> bool {
+        self.channel.get().is_some()
+    }
+
+    /// Ends it for every thread that has it.
+    pub fn close(&self) {
+        // It fails where the connection is over already.
+        let _ = self.socket.shutdown(Shutdown::Both);
+    }
+
+    fn channel(&self) -> Option<MutexGuard<'_, Channel>> {
+        self.channel.get().map(|channel| channel.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sends what a write has sealed and the socket has not taken. Whether some of it still waits for room.
+    ///
+    /// # Errors
+    /// If the connection is broken.
+    pub fn push(&self) -> io::Result<bool> {
+        let Some(mut channel) = self.channel() else { return Ok(false) };
+        if !channel.unsent.is_empty() && !push(&mut Descriptor::new(&self.socket), &mut channel) {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
+        Ok(!channel.unsent.is_empty())
+    }
+
+    /// Tries `attempt` whenever the socket is ready, until it does not say `WouldBlock`.
+    fn insist<T>(
+        &self,
+        flags: PollFlags,
+        deadline: Instant,
+        mut attempt: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            // Before the attempt: who never stops talking has no more time than who is silent.
+            let left = deadline.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
+            match attempt() {
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                outcome => return outcome,
+            }
+            let left = Timespec::try_from(left).map_err(io::Error::other)?;
+            match poll(&mut [PollFd::new(&self.socket, flags)], Some(&left)) {
+                Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Reads a byte at least, or 0 at the end.
+    ///
+    /// # Errors
+    /// `TimedOut` at the deadline, and those of the connection.
+    pub fn read_by(&self, buffer: &mut [u8], deadline: Instant) -> io::Result<usize> {
+        self.insist(PollFlags::IN, deadline, || { self }.read(buffer))
+    }
+
+    /// Hands all of `bytes` to the socket.
+    ///
+    /// # Errors
+    /// As [`Self::read_by`].
+    pub fn write_by(&self, mut bytes: &[u8], deadline: Instant) -> io::Result<()> {
+        self.insist(PollFlags::OUT, deadline, || {
+            while !bytes.is_empty() {
+                bytes = &bytes[{ self }.write(bytes)?..];
+            }
+            { self }.flush()
+        })
+    }
+
+    /// Whether the caller begins with a handshake; `None` if it leaves without a word.
+    ///
+    /// # Errors
+    /// As [`Self::read_by`].
+    pub fn begins_with_tls(&self, deadline: Instant) -> io::Result<Option<bool>> {
+        let mut first = [0];
+        let count = self.insist(PollFlags::IN, deadline, || self.socket.peek(&mut first))?;
+        Ok((count > 0).then_some(first == [HANDSHAKE]))
+    }
+
+    /// Shakes hands with a caller, and checks its host if the keys say so. What it has said behind the handshake.
+    ///
+    /// # Errors
+    /// As [`Self::read_by`], or with a [`HandshakeError`] in it.
+    pub fn accept_tls(&self, credentials: &Credentials, deadline: Instant) -> io::Result<Vec<u8>> {
+        let channel = Channel::accept(credentials.current()).map_err(refused)?;
+        let checks = credentials.keys().hosts;
+        self.shake(channel, checks.of_callers.then_some(&[]), checks.looks_up, deadline)
+    }
+
+    /// The same with a server that was called as one of `hosts`.
+    ///
+    /// # Errors
+    /// As [`Self::accept_tls`]. With TLS 1.3 only the first read tells that the other side refuses this one's certificate.
+    pub fn call_tls(
+        &self,
+        credentials: &Credentials,
+        hosts: &[String],
+        deadline: Instant,
+    ) -> io::Result<Vec<u8>> {
+        let config =
+            credentials.current_for_calls().ok_or_else(|| io::Error::other("there is no trust store"))?;
+        let channel = Channel::call(config, self.socket.peer_addr()?.ip()).map_err(refused)?;
+        let checks = credentials.keys().hosts;
+        self.shake(channel, checks.of_called.then_some(hosts), checks.looks_up, deadline)
+    }
+
+    /// Without `hosts` the certificate may name any.
+    fn shake(
+        &self,
+        mut channel: Channel,
+        hosts: Option<&[String]>,
+        looks_up: bool,
+        deadline: Instant,
+    ) -> io::Result<Vec<u8>> {
+        let address = self.socket.peer_addr()?.ip();
+        let (mut buffer, mut count) = (vec![0; RECORD_BYTES_MAX], 0);
+        loop {
+            let state = channel.shake(&buffer[..count]);
+            let sent = self.write_by(&std::mem::take(&mut channel.unsent), deadline);
+            let state = state.map_err(refused)?;
+            sent?;
+            if state != ChannelState::Shaking {
+                break;
+            }
+            count = self.read_by(&mut buffer, deadline)?;
+            if count == 0 {
+                return Err(io::Error::other("it went away during the handshake of TLS"));
+            }
+        }
+        if let (Some(hosts), Some(certificate)) = (hosts, channel.certificate()) {
+            hosts::check(certificate, address, hosts, looks_up).map_err(io::Error::other)?;
+        }
+        let mut early = Vec::new();
+        while let count @ 1.. = channel.take_early(&mut buffer) {
+            early.extend_from_slice(&buffer[..count]);
+        }
+        self.channel.set(Box::new(Mutex::new(channel))).expect("hands are shaken once");
+        Ok(early)
+    }
+}
+
+fn refused(error: rustls::Error) -> io::Error {
+    io::Error::other(HandshakeError::Refused(error))
+}
+
+impl AsFd for SharedStream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl Read for &SharedStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(mut channel) = self.channel() else { return (&self.socket).read(buffer) };
+        assert!(buffer.len() >= SharedStream::READ_BYTES_MIN, "room for what one read opens");
+        let mut socket = Descriptor::new(&self.socket);
+        let mut taken = 0;
+        while channel.failure.is_none() {
+            match open(&mut socket, &mut channel, &mut buffer[taken..]) {
+                Received::Bytes(count) => taken += count,
+                Received::Nothing if taken == 0 => return Err(ErrorKind::WouldBlock.into()),
+                Received::Nothing | Received::End => break,
+            }
+            if !socket.has_input || buffer.len() - taken < SharedStream::READ_BYTES_MIN {
+                break;
+            }
+        }
+        if channel.state == ChannelState::Over {
+            // So that the kernel tells of this end too.
+            let _ = self.socket.shutdown(Shutdown::Read);
+        }
+        channel.failure.clone().map_or(Ok(taken), |error| Err(refused(error)))
+    }
+}
+
+/// With TLS a write may leave a piece behind: see [`SharedStream::push`].
+impl Write for &SharedStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.is_secure() {
+            self.write_vectored(&[IoSlice::new(bytes)])
+        } else {
+            (&self.socket).write(bytes)
+        }
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let Some(mut channel) = self.channel() else { return (&self.socket).write_vectored(slices) };
+        let mut socket = Descriptor::new(&self.socket);
+        let mut pieces = slices.iter().flat_map(|slice| slice.chunks(SEALED_AT_ONCE)).peekable();
+        let mut taken = 0;
+        GATHERED.with_borrow_mut(|gathered| {
+            while pieces.peek().is_some() && taken < WRITE_BYTES_MAX {
+                gathered.clear();
+                while let Some(piece) = pieces.next_if(|piece| gathered.len() + piece.len() <= SEALED_AT_ONCE)
+                {
+                    gathered.extend_from_slice(piece);
+                }
+                // So much is taken whole or not at all.
+                match seal(&mut socket, &mut channel, gathered) {
+                    Sent::Bytes(0) if taken == 0 => return Err(ErrorKind::WouldBlock.into()),
+                    Sent::Bytes(0) => break,
+                    Sent::Bytes(count) => taken += count,
+                    Sent::Broken => return Err(ErrorKind::BrokenPipe.into()),
+                }
+            }
+            Ok(taken)
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.push()? { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
+    }
+}

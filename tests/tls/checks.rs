@@ -1,0 +1,88 @@
+//! What is asked of a certificate beyond its signature: that it is not revoked, and that it names its host.
+
+use crate::{
+    Secured,
+    authority::{Authority, CLIENT, run},
+    peers::{self, DEADLINE, Kind, Server, Settings, server::free_port},
+    tunnel,
+};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    sync::Arc,
+    time::Instant,
+};
+
+fn is_served(port: u16, client: &Arc<ClientConfig>) -> bool {
+    let connection =
+        ClientConnection::new(Arc::clone(client), "localhost".try_into().expect("a name")).expect("a client");
+    let socket = TcpStream::connect(("127.0.0.1", port)).expect("a server");
+    socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
+    let (mut stream, mut answer) = (StreamOwned::new(connection, socket), [0; 4]);
+    stream.write_all(b"ruok").and_then(|()| stream.read_exact(&mut answer)).is_ok() && answer == *b"imok"
+}
+
+/// A24, O64. Danger: a certificate that was revoked goes on working; also when nobody renews the list.
+#[test]
+fn only_a_current_list_lets_a_certificate_in() {
+    let home = peers::directory();
+    let (authority, port) = (Authority::new(home.path()), free_port());
+    authority.issue("server", "/CN=localhost", crate::authority::SERVER);
+    let [alice, bob, issuer] = [("alice", CLIENT), ("bob", CLIENT), ("issuer", "basicConstraints=CA:true\n")]
+        .map(|(name, extensions)| {
+            authority.issue(name, &format!("/CN={name}"), extensions);
+            tunnel::config(&authority, Some(name))
+        });
+    let here = home.path().display();
+    let lines = format!(
+        "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.keyStore.location={here}/server.pem\n\
+         ssl.trustStore.location={here}/ca.pem\nssl.crl=true\nssl.crl.location={here}/lists"
+    );
+    let settings = Settings { lines: vec![lines], ..Settings::default() };
+    let publish = |name: &str| fs::rename(authority.path(name), authority.path("lists")).expect("a list");
+
+    authority.revoke("ca", &["bob", "issuer"], "-crldays 1");
+    let list = fs::read(authority.path("ca.crl")).expect("a list");
+    for (bytes, words) in
+        [(&[][..], "has no list"), (&list[..100], "damaged"), (&list.repeat(2), "two lists")]
+    {
+        fs::write(authority.path("lists"), bytes).expect("a file");
+        let (_, said) = Server::start_or_refuse(Kind::Zkfast, home.path(), &settings).err().expect(words);
+        assert!(said.contains("ssl.crl.location") && said.contains(words), "{said}");
+    }
+    run(home.path(), "openssl crl -in ca.crl -outform DER -out lists", &[]);
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    assert_eq!([&alice, &bob, &issuer].map(|client| is_served(port, client)), [true, false, false]);
+    server.await_log(&["Unsuccessful handshake", "is revoked"]);
+
+    for (by, dates, words) in [
+        ("ca", "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200102000000Z", "out of date"),
+        ("issuer", "-crldays 1", "no list of crl.location"),
+    ] {
+        let (before, until) = (server.log_text().len(), Instant::now() + DEADLINE);
+        authority.revoke(by, &[], dates);
+        publish(&format!("{by}.crl"));
+        while is_served(port, &alice) || !server.log_text()[before..].contains(words) {
+            assert!(Instant::now() < until, "never {words}");
+        }
+    }
+}
+
+/// A24, O64. Danger: a certificate that was copied to another machine works there.
+#[test]
+fn a_client_must_be_on_the_host_of_its_certificate() {
+    for looks_up in [false, true] {
+        let lookup = format!("ssl.allowReverseDnsLookup={looks_up}");
+        let secured = Secured::start(&["ssl.clientHostnameVerification=true", "fips-mode=false", &lookup]);
+        for (names, expected) in
+            [("IP:127.0.0.1", true), ("DNS:localhost", looks_up), ("IP:127.0.0.2,DNS:elsewhere", false)]
+        {
+            secured.authority.issue("client", "/CN=localhost", &format!("subjectAltName={names}\n"));
+            let client = tunnel::config(&secured.authority, Some("client"));
+            assert_eq!(is_served(secured.address.port(), &client), expected, "{names} with {lookup}");
+        }
+        secured.server.await_log(&["Unsuccessful handshake", "does not name 127.0.0.1"]);
+    }
+}
