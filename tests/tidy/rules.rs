@@ -22,7 +22,7 @@ pub const FLOORS: &[(&str, &[&str])] = &[
     ("links", &["status", "transport", "config", "zab", "wire", "sasl"]),
     ("pipeline", &["storage", "links", "cores", "status", "config", "tree", "zab", "wire"]),
     ("edge", &["cores", "status", "transport", "config", "tree", "wire", "sasl"]),
-    ("ops", &["storage", "cores", "status", "transport", "config", "tree", "wire"]),
+    ("ops", &["storage", "cores", "status", "transport", "config", "identity", "tree", "wire"]),
     (
         "command",
         &[
