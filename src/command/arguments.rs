@@ -43,6 +43,48 @@ pub enum Verb {
     Version,
     /// Print the command line that start would use.
     PrintCmd(Arguments),
+    /// Make certificates for the servers of a zoo.cfg and for a client, and print the lines that turn TLS on.
+    Secure(SecureArguments),
+}
+
+/// The words of `zkfast secure`.
+#[derive(Clone, Debug, Args)]
+pub struct SecureArguments {
+    /// The configuration whose servers get a certificate. It is not changed.
+    #[arg(value_name = "ZOO_CFG")]
+    pub config_file: Option<PathBuf>,
+
+    /// The same, or the directory of zoo.cfg.
+    #[arg(long, value_name = "ZOO_CFG")]
+    pub config: Option<PathBuf>,
+
+    /// Where the files go; those that are there are kept. [default: tls, beside ZOO_CFG]
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+
+    /// A further name or address by which clients call the servers. May be repeated.
+    #[arg(long, value_name = "HOST")]
+    pub name: Vec<String>,
+
+    /// The client's name: its file is NAME.pem, and access lists know it as x509:CN=NAME.
+    #[arg(long, value_name = "NAME", default_value = "client", value_parser = client_name)]
+    pub client: String,
+
+    /// How long new certificates are valid.
+    #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u16).range(1..=7300))]
+    pub days: u16,
+}
+
+/// A name that fits a file and a certificate (RFC 5280, `ub-common-name`), and is nobody else's.
+fn client_name(name: &str) -> Result<String, &'static str> {
+    let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "._-@".contains(letter));
+    if !is_plain || !(1..=64).contains(&name.len()) {
+        return Err("write up to 64 letters, digits, '.', '_', '-' and '@'");
+    }
+    if ["ca", "ca-clients", "trusted", "server"].contains(&name) || name.starts_with("server-") {
+        return Err("that is the name of a server's or an authority's file");
+    }
+    Ok(name.to_owned())
 }
 
 impl CommandLine {

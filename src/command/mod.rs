@@ -1,5 +1,6 @@
 //! The command line: arguments in, an exit code out, errors in words.
 
+mod access;
 mod address;
 mod admin;
 pub mod arguments;
@@ -11,6 +12,7 @@ mod member;
 pub mod options;
 mod probe;
 mod ring_check;
+mod secure;
 pub mod serve;
 mod signals;
 pub mod start_error;
@@ -21,7 +23,7 @@ pub use arguments::{Arguments, CommandLine};
 pub use options::ServeOptions;
 pub use start_error::StartError;
 
-use crate::config::{Environment, JavaFlags};
+use crate::config::{Environment, JavaFlags, sasl::SaslKeys};
 use serve::Ended;
 use std::{
     os::unix::process::CommandExt,
@@ -41,15 +43,16 @@ pub fn run(line: &CommandLine) -> Result<ExitCode, StartError> {
 
 /// Reads the configuration, starts the log lines, tells what the configuration warns of, serves in the foreground.
 fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
-    if arguments.detached {
-        daemon::detach();
-    }
     let mut environment = Environment::of_process();
     if let Some(file) = arguments.config.as_deref().or(arguments.config_file.as_deref()) {
         environment = environment.with_files_beside(file);
     }
     let flags = JavaFlags::of(&environment);
     let mut options = ServeOptions::resolve(arguments, &flags)?;
+    point_kerberos(&options.cfg.sasl)?;
+    if arguments.detached {
+        daemon::detach();
+    }
     options.log_dir = environment.path("ZOO_LOG_DIR");
     logger::start(options.cfg.server_id.map(|id| id.0))?;
     let place =
@@ -69,15 +72,35 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     }
 }
 
+/// Kerberos' library learns of `-Djava.security.krb5.conf` through the environment alone, which a running program cannot safely
+/// change. So this one starts again with it, in the same process.
+fn point_kerberos(keys: &SaslKeys) -> Result<(), StartError> {
+    const VARIABLE: &str = "KRB5_CONFIG";
+    let (Some(file), Some((_, Ok(jaas)))) = (&keys.kerberos_config, &keys.jaas) else { return Ok(()) };
+    if !jaas.has_kerberos() || std::env::var_os(VARIABLE).is_some_and(|set| set == file.as_os_str()) {
+        return Ok(());
+    }
+    let error = this_program().args(std::env::args_os().skip(1)).env(VARIABLE, file).exec();
+    Err(StartError::new(
+        format!("cannot start again for Kerberos: {error}"),
+        format!("Set {VARIABLE}={} yourself.", file.display()),
+    ))
+}
+
+/// The program that runs: by its path, so that `ps` keeps its name, unless the file was replaced meanwhile.
+fn this_program() -> Command {
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()));
+    command.arg0(std::env::args_os().next().unwrap_or_else(|| "zkfast".into()));
+    command
+}
+
 /// Starts this program again in this process, with the same words: its number stays, and with it whoever watches over it. Comes
 /// back if that fails.
 fn begin_anew() -> StartError {
     log::logger().flush();
-    let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_else(|| "zkfast".into());
     // It has left its terminal, and nobody waits for its word any more.
-    let words = words.filter(|word| word != "--detached");
-    // The file may have been replaced meanwhile; this is the program that runs.
-    let error = Command::new("/proc/self/exe").arg0(name).args(words).exec();
+    let words = std::env::args_os().skip(1).filter(|word| word != "--detached");
+    let error = this_program().args(words).exec();
     StartError::new(format!("cannot start again: {error}"), "Start the server: it has the restored state.")
 }

@@ -4,7 +4,7 @@
 //! tree, open the log behind it, bind the port, start the cores, say "serving".
 
 use super::{
-    address, admin, checks, daemon, member,
+    access, address, admin, checks, daemon, member,
     options::ServeOptions,
     signals::{SignalWatch, StopCause},
     start_error::StartError,
@@ -78,6 +78,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     checks::before_start(options)?;
     let cfg = &options.cfg;
     let credentials = cfg.tls.is_on().then(|| Credentials::load(&cfg.tls.keys)).transpose()?;
+    let logins = access::logins(cfg)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
     dirs.prepare(cfg.create_data_dir)
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
@@ -87,6 +88,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     signals.reopen(audit_sender.clone());
     let purges_unasked = purge::is_unasked(cfg, &dirs);
     let entrances = bind(options)?;
+    access::tell(cfg, &entrances, logins.as_ref());
     let snapshot = SnapshotOptions { is_paced: true, ..snapshot_options(cfg) };
     memory::keep_freed();
     // Without it the server is slower, not wrong.
@@ -156,6 +158,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let edge_options = Arc::new(EdgeOptions {
         audit: audit_sender.clone(),
         trail: trail.clone(),
+        logins,
         ..EdgeOptions::new(cfg, client_cores, looks_out, clock)
     });
 
@@ -497,7 +500,12 @@ fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener>) -> TreeC
         record_bytes_max: 2 * options.cfg.frame_bytes_limit as usize,
         acl_rules: AclRules {
             without_digest: !options.cfg.protection.digest_enabled,
-            extra_schemes: options.cfg.tls.has_x509.then(|| "x509".to_owned()).into_iter().collect(),
+            extra_schemes: [("x509", options.cfg.tls.has_x509), ("sasl", options.cfg.sasl.has_scheme)]
+                .into_iter()
+                .filter(|(_, exists)| *exists)
+                .map(|(scheme, _)| scheme.to_owned())
+                .collect(),
+            sasl_anybody: options.cfg.sasl.anybody.clone(),
         },
         local_sessions: options.ensemble.as_ref().is_some_and(|settings| settings.keys.local_sessions),
         enforces_quotas: options.cfg.enforce_quota,

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use super::arguments::{Arguments, Verb};
 use super::daemon::Daemon;
 use super::start_error::StartError;
-use super::{lines::Lines, probe, run_server};
+use super::{lines::Lines, probe, run_server, secure};
 use crate::config::{Environment, JavaFlags, ZooCfg};
 use crate::status::version;
 
@@ -45,6 +45,13 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
                 ZooCfg::load(&config, &flags, arguments.data_dir.as_deref())
             };
             Ok(probe::status(&Lines::read(&config)?, arguments, load))
+        }
+        Verb::Secure(arguments) => {
+            let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
+            let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
+            let flags = JavaFlags::of(&Environment::of_process().with_files_beside(&config));
+            secure::run(arguments, &config, &ZooCfg::read(&config, &flags, None)?)?;
+            Ok(ExitCode::SUCCESS)
         }
         Verb::PrintCmd(arguments) => {
             println!("{}", daemon(arguments)?.command_line());

@@ -202,19 +202,22 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("DigestAuthenticationProvider.enabled", Obeyed),
     ("DigestAuthenticationProvider.digestAlg", Obeyed),
     ("authProvider.*", Obeyed),
-    ("superUser*", absent("", "superUser; use DigestAuthenticationProvider.superDigest")),
+    ("superUser", Obeyed),
+    ("superUser.*", Obeyed),
     ("X509AuthenticationProvider.superUser", Obeyed),
-    ("letAnySaslUserDoX", absent("", SASL)),
+    ("letAnySaslUserDoX", Obeyed),
     ("ensembleAuthName", Obeyed),
     ("IPAuthenticationProvider.usexforwardedfor", Moot),
     ("enforce.auth.enabled", Obeyed),
     ("enforce.auth.schemes", Obeyed),
-    ("sessionRequireClientSASLAuth", absent("false", SASL)),
-    ("allowSaslFailedClients", Moot),
-    ("sasl.serverconfig", Moot),
-    ("SASLAuthenticationProvider.superPassword", absent("", SASL)),
+    ("sessionRequireClientSASLAuth", Obeyed),
+    ("allowSaslFailedClients", Obeyed),
+    ("sasl.serverconfig", Obeyed),
+    ("SASLAuthenticationProvider.superPassword", Obeyed),
+    ("kerberos.removeHostFromPrincipal", Obeyed),
+    ("kerberos.removeRealmFromPrincipal", Obeyed),
     ("kerberos.*", Moot),
-    ("security.auth_to_local", Moot),
+    ("security.auth_to_local", Obeyed),
     ("requireKerberosConfig", Moot),
     ("kinit", Moot),
     ("ssl.protocol", Obeyed),
@@ -288,7 +291,9 @@ const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
     ("znode.container.maxNeverUsedIntervalMs", Obeyed),
     ("leader.nodelay", Moot),
     ("follower.nodelay", Moot),
-    ("java.security.auth.login.config", absent("", SASL)),
+    ("java.security.auth.login.config", Obeyed),
+    ("java.security.krb5.conf", Obeyed),
+    ("java.security.krb5.*", absent("", "settings of Kerberos outside krb5.conf")),
     ("java.net.preferIPv4Stack", Obeyed),
     ("java.net.preferIPv6Addresses", Obeyed),
 ];
@@ -302,12 +307,8 @@ pub const WITHOUT_PREFIX_TOO: &[&str] = &["fsync.warningthresholdms"];
 
 /// Keys without which a server would be open where its operator asked for it to be closed. Set to `true`, by whatever way,
 /// they stop the start instead of being warned about: a lock that is missing must not go unnoticed.
-pub const REFUSED_WHEN_TRUE: &[&str] = &[
-    "sslQuorum",
-    "quorum.auth.serverRequireSasl",
-    "quorum.auth.learnerRequireSasl",
-    "sessionRequireClientSASLAuth",
-];
+pub const REFUSED_WHEN_TRUE: &[&str] =
+    &["sslQuorum", "quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"];
 
 /// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
 pub fn in_file(key: &str) -> Option<(Treatment, Way)> {

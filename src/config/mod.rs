@@ -1,7 +1,7 @@
 //! What the operator asked for, as plain values: `zoo.cfg`, Java-style `-D` flags, and the bounds of the server.
 //!
 //! Read once at start, on the main thread, then shared read-only. This room opens the configuration file, the files of
-//! flags beside it, `myid` and a dynamic configuration file, and nothing else; it knows no socket, no clock and no other room above `wire`.
+//! flags beside it, `myid`, a JAAS file and a dynamic configuration file, and nothing else; it knows no socket, no clock and no other room above `wire`.
 
 pub mod admin;
 pub mod encoding;
@@ -15,6 +15,7 @@ pub mod my_id;
 pub mod properties;
 pub mod protection;
 mod reports;
+pub mod sasl;
 mod settings;
 mod shell;
 pub mod tls;

@@ -2,6 +2,7 @@
 
 use super::{
     ConfigError,
+    sasl::{self, SASL_PROVIDER},
     settings::Settings,
     tls::{self, X509_PROVIDER},
 };
@@ -152,6 +153,11 @@ impl Protection {
         self.large_request_bytes.is_some_and(|most| bytes > most)
     }
 
+    /// Whether this is one of the schemes of which a client must prove one (A18).
+    pub fn enforces(&self, scheme: &str) -> bool {
+        self.enforced_schemes.iter().any(|one| one == scheme)
+    }
+
     pub(super) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
         let digest_enabled = set.property_switch("DigestAuthenticationProvider.enabled", true);
         let digest_algorithm = match set.text("DigestAuthenticationProvider.digestAlg") {
@@ -192,12 +198,12 @@ fn ensemble_names(set: &mut Settings) -> EnsembleNames {
     let mut warnings = Vec::new();
     for setting in set.all().filter(|setting| setting.key.starts_with("authProvider.")) {
         match setting.value.strip_prefix(PACKAGE) {
-            _ if setting.value == X509_PROVIDER => {}
+            _ if setting.value == X509_PROVIDER || setting.value == SASL_PROVIDER => {}
             Some("EnsembleAuthenticationProvider") => has_scheme = true,
             Some("DigestAuthenticationProvider" | "IPAuthenticationProvider") => {}
             _ => warnings.push(format!(
                 "{setting} has no effect: zkfast has no authentication provider but those of world, ip, digest, auth, \
-                 x509 and ensemble."
+                 sasl, x509 and ensemble."
             )),
         }
     }
@@ -218,6 +224,11 @@ fn ensemble_names(set: &mut Settings) -> EnsembleNames {
 
 /// A18: a scheme that does not exist would lock everybody out, so it stops the start, as in Apache.
 fn enforced_schemes(set: &Settings, digest_enabled: bool) -> Result<Vec<String>, ConfigError> {
+    // It takes the place of the other two keys (`AuthenticationHelper`).
+    if set.property_switch("sessionRequireClientSASLAuth", false) {
+        sasl::require_jaas(set, "sessionRequireClientSASLAuth")?;
+        return Ok(vec!["sasl".to_owned()]);
+    }
     if !set.property_switch("enforce.auth.enabled", false) {
         return Ok(Vec::new());
     }
@@ -233,6 +244,7 @@ fn enforced_schemes(set: &Settings, digest_enabled: bool) -> Result<Vec<String>,
         let exists = match scheme.as_str() {
             "ip" => true,
             "digest" => digest_enabled,
+            "sasl" => sasl::require_jaas(set, "enforce.auth.schemes").map(|()| true)?,
             "x509" => tls::has_x509(set),
             _ => false,
         };

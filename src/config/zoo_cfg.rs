@@ -19,6 +19,7 @@ use super::my_id;
 use super::properties;
 use super::protection::Protection;
 use super::reports::ReportKeys;
+use super::sasl::SaslKeys;
 use super::settings::{Setting, Settings};
 use super::tls::ClientTls;
 use super::whitelist::Whitelist;
@@ -108,6 +109,8 @@ pub struct ZooCfg {
     pub reports: ReportKeys,
     /// Where clients speak TLS, and how.
     pub tls: ClientTls,
+    /// SASL for clients, and the JAAS file.
+    pub sasl: SaslKeys,
     /// `enforceQuota`: a hard limit refuses.
     pub enforce_quota: bool,
     /// `skipACL`: only the value `yes` turns checks off.
@@ -143,16 +146,24 @@ impl ZooCfg {
     /// Reads `path`, a dynamic file that it names, and `myid`. `data_dir` takes the place of `dataDir` (and of a
     /// `dataLogDir` that is not set).
     pub fn load(path: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
+        let mut cfg = Self::read(path, flags, data_dir)?;
+        cfg.server_id = my_id::read(&cfg.data_dir)?;
+        cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.warnings))?;
+        Ok(cfg)
+    }
+
+    /// The file alone, without `myid`: for whoever is none of its servers.
+    ///
+    /// # Errors
+    /// As [`Self::parse`], and if the file cannot be read.
+    pub fn read(path: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
         let bytes = fs::read(path).map_err(|error| {
             ConfigError::new(
                 format!("cannot read the configuration file {}: {error}", path.display()),
                 "Check the path and its permissions.",
             )
         })?;
-        let mut cfg = Self::parse(Some(path), &bytes, flags, data_dir)?;
-        cfg.server_id = my_id::read(&cfg.data_dir)?;
-        cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.warnings))?;
-        Ok(cfg)
+        Self::parse(Some(path), &bytes, flags, data_dir)
     }
 
     /// A standalone server without a file. As with Apache's `<port> <datadir>` arguments, connections per client
@@ -367,6 +378,7 @@ impl ZooCfg {
             admin: AdminKeys::read(&mut set)?,
             reports: ReportKeys::read(&mut set),
             tls: ClientTls::read(&mut set)?,
+            sasl: SaslKeys::read(&mut set, flags),
             enforce_quota: set.property_switch("enforceQuota", false),
             extended_types: set.property_switch("extendedTypesEnabled", false),
             skip_acl: set.text("skipACL") == Some("yes"),

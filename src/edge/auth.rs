@@ -6,8 +6,9 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
-use std::{borrow::Cow, sync::Arc};
-use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, ReplyHeader, Request, RequestHeader, Xid, Zxid, jute};
+use std::borrow::Cow;
+use subtle::ConstantTimeEq;
+use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, ReplyHeader, Request, RequestHeader, Xid, Zxid};
 
 /// The identity that `user:password` proves: the user and a digest of the whole (A4).
 ///
@@ -59,7 +60,8 @@ impl Core {
         let proved = match (&*request.scheme, request.auth) {
             ("digest", Some(credentials)) if self.options.protection.digest_enabled => {
                 let id = digest_identity(credentials, self.options.protection.digest_algorithm);
-                let is_super = self.options.super_digest.as_deref() == Some(&*id);
+                let is_super =
+                    self.options.super_digest.iter().any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
                 let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
                 // A6: the one who knows the password behind `superDigest` may do everything.
                 let more = is_super.then_some(Id::new("super", ""));
@@ -88,14 +90,7 @@ impl Core {
         };
         match proved {
             Some(ids) => {
-                let mut identities = connection.identities.to_vec();
-                for id in ids {
-                    if !identities.contains(&id) {
-                        identities.push(id);
-                    }
-                }
-                connection.outstanding.keep_identities(&connection.identities);
-                connection.identities = Arc::from(identities);
+                connection.prove(ids);
                 self.reply_outside(connection, xid, ErrorCode::OK, |_| {});
             }
             None => {
@@ -111,25 +106,11 @@ impl Core {
         }
     }
 
-    /// A21: without a SASL configuration a token is answered by a null token, and the client goes on without.
-    /// Without even a token the connection ends, as with Apache.
-    pub(super) fn answer_sasl(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) {
-        let Ok(Request::Sasl(Some(_))) = Request::decode(OpCode::Sasl, &mut Decoder::new(body)) else {
-            log::warn!("Closing {}: a SASL packet has no token.", connection.name());
-            self.counters.connections_dropped.increment();
-            return connection.kill();
-        };
-        self.reply_outside(connection, xid, ErrorCode::OK, |out| jute::put_buffer(out, None));
-    }
-
     /// A18: whether the connection may ask for anything but authentication.
     pub(super) fn may_ask(&self, connection: &Connection, op: Option<OpCode>) -> bool {
         self.options.protection.enforced_schemes.is_empty()
             || matches!(op, Some(OpCode::Auth | OpCode::Sasl))
-            || connection
-                .identities
-                .iter()
-                .any(|id| self.options.protection.enforced_schemes.iter().any(|one| *one == id.scheme))
+            || connection.identities.iter().any(|id| self.options.protection.enforces(&id.scheme))
     }
 
     pub(super) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
@@ -139,7 +120,7 @@ impl Core {
     }
 
     /// A reply outside the order of requests, which carries zxid 0 (C16).
-    fn reply_outside(
+    pub(super) fn reply_outside(
         &mut self,
         connection: &mut Connection,
         xid: Xid,

@@ -9,6 +9,7 @@ use crate::cores::{
     messages::{ConnectionId, Touched},
 };
 use std::{net::SocketAddr, sync::Arc};
+use zkfast_sasl::Accepting;
 use zkfast_wire::{Id, SessionId, Zxid};
 
 /// How far a connection has come.
@@ -29,6 +30,17 @@ pub enum Phase {
     Finishing,
     /// To be closed at once.
     Dead,
+}
+
+/// How far its SASL login has come.
+#[derive(Debug)]
+pub enum LoginStage {
+    /// It has sent no token.
+    Untried,
+    /// Its last token is answered.
+    Begun(Box<Accepting>),
+    /// Another thread judges a token.
+    Away,
 }
 
 /// Figures of one connection, for `cons`.
@@ -104,6 +116,8 @@ pub struct Connection {
     pub timeout_ms: i32,
     /// Who the client has proved to be; shared with the writes that are under way (G16).
     pub identities: Arc<[Id<'static>]>,
+    /// Its SASL login.
+    pub login: LoginStage,
     /// Bytes that came and have not been taken in: an incomplete frame, or frames that are held back.
     pub input: Vec<u8>,
     /// What waits to be sent.
@@ -143,6 +157,7 @@ impl Connection {
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),
+            login: LoginStage::Untried,
             input: Vec::new(),
             output: OutBuffer::default(),
             outstanding: Outstanding::default(),
@@ -157,6 +172,18 @@ impl Connection {
             accepted_wall_ms: clock::wall_ms(),
             figures: Figures::new(),
         }
+    }
+
+    /// Adds identities. Requests that wait keep those that they came with (G16).
+    pub fn prove(&mut self, proved: impl IntoIterator<Item = Id<'static>>) {
+        let mut identities = self.identities.to_vec();
+        for id in proved {
+            if !identities.contains(&id) {
+                identities.push(id);
+            }
+        }
+        self.outstanding.keep_identities(&self.identities);
+        self.identities = Arc::from(identities);
     }
 
     /// When it was heard of, for the pipeline.

@@ -13,6 +13,7 @@ use super::{
     connection::{Connection, Connections, Phase},
     lists::Lists,
     outstanding::Outstanding,
+    tickets::Tickets,
     uplink::{Load, Uplink},
     watches::{Interests, WatchTable},
 };
@@ -60,6 +61,9 @@ pub struct Core {
     /// `None` while nobody asks for an audit log.
     pub(super) audit: Option<AuditNotes>,
     pub(super) slow_line: RareLine,
+    pub(super) login_line: RareLine,
+    /// `None` unless clients log in with Kerberos.
+    pub(super) tickets: Option<Tickets>,
     pub(super) event: Vec<u8>,
     /// Bytes of connections' buffers that were freed since the last sweep.
     pub(super) freed_bytes: usize,
@@ -125,6 +129,8 @@ impl Core {
             lists: Lists::default(),
             audit,
             slow_line: RareLine::default(),
+            login_line: RareLine::default(),
+            tickets: None,
             event: Vec::new(),
             freed_bytes: 0,
             now_ns: 0,

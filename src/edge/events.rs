@@ -3,7 +3,7 @@
 use super::core::{Core, TreeInterests};
 use crate::config::limits;
 use bytes::BufMut;
-use zkfast_tree::{Change, ChangeKind, acl};
+use zkfast_tree::{Change, ChangeKind};
 use zkfast_wire::{Acl, EventKind, Perms, Zxid, watch};
 
 impl Core {
@@ -43,8 +43,7 @@ impl Core {
         if connection.is_ending() {
             return;
         }
-        let may_read = self.options.skip_acl
-            || acl.is_none_or(|acl| acl::allowed(acl, Perms::READ, &connection.identities));
+        let may_read = acl.is_none_or(|acl| self.options.allows(acl, Perms::READ, &connection.identities));
         if !may_read {
             return;
         }

@@ -21,6 +21,7 @@ mod dispatch;
 mod events;
 mod handshake;
 mod lists;
+mod login;
 mod out_buffer;
 mod outstanding;
 mod reads;
@@ -29,6 +30,7 @@ mod slow;
 mod socket;
 mod sweep;
 mod throttle;
+mod tickets;
 mod turn;
 mod uplink;
 pub mod watches;
@@ -55,7 +57,9 @@ use crate::{
     status::{CoreCounters, environment},
 };
 use std::{sync::Arc, time::Duration};
-use zkfast_tree::Reader;
+use zkfast_sasl::{Acceptor, Naming};
+use zkfast_tree::{Reader, acl};
+use zkfast_wire::{Acl, Id, Perms};
 
 /// Everything that a client core is made of.
 pub struct EdgeCore {
@@ -79,6 +83,19 @@ pub struct EdgeCore {
     pub counters: Arc<CoreCounters>,
     /// What the client cores share.
     pub shared: Arc<EdgeShared>,
+}
+
+/// How clients log in by SASL, and who they are then.
+#[derive(Clone, Debug)]
+pub struct Logins {
+    /// Judges their tokens.
+    pub acceptor: Acceptor,
+    /// Makes an identity of what they have proved.
+    pub naming: Naming,
+    /// Identities that may do everything (A7).
+    pub super_users: Vec<String>,
+    /// `allowSaslFailedClients` (A20).
+    pub allows_failed: bool,
 }
 
 /// What a client core needs to know of the configuration.
@@ -118,6 +135,10 @@ pub struct EdgeOptions {
     pub super_digest: Option<String>,
     /// The subject of the certificate of whom that is true too (A7).
     pub super_subject: Option<String>,
+    /// `None` without SASL.
+    pub logins: Option<Logins>,
+    /// `letAnySaslUserDoX` (A10).
+    pub sasl_anybody: Option<String>,
     /// How long a client may say nothing where it need not speak TLS.
     pub detection_timeout: Duration,
     /// What holds clients back.
@@ -131,6 +152,13 @@ pub struct EdgeOptions {
 }
 
 impl EdgeOptions {
+    /// Whether `list` gives one of `identities` one of the permissions `wanted` (A14).
+    fn allows(&self, list: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
+        self.skip_acl
+            || acl::allowed(list, wanted, identities)
+            || acl::allowed_any_sasl(self.sasl_anybody.as_deref(), list, wanted, identities)
+    }
+
     /// From the configuration.
     pub fn new(cfg: &ZooCfg, client_cores: usize, looks_out: bool, clock: Clock) -> Self {
         let ms = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);
@@ -154,6 +182,8 @@ impl EdgeOptions {
             super_subject: cfg.tls.super_user.clone(),
             detection_timeout: Duration::from_millis(cfg.tls.keys.detection_timeout_ms.into()),
             protection: cfg.protection.clone(),
+            logins: None,
+            sasl_anybody: cfg.sasl.anybody.clone(),
             audit: None,
             slow_request_ns: match cfg.reports.slow_request_ms {
                 0 => u64::MAX,

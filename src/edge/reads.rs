@@ -4,6 +4,7 @@
 //! at that view; whatever changes later lies in the lane, because the view moves only when the lane is drained (W18).
 
 use super::{
+    EdgeOptions,
     auth::user_name,
     connection::Connection,
     core::{Core, TreeInterests},
@@ -25,12 +26,12 @@ use zkfast_wire::{
 struct Sight<'a> {
     reader: &'a Reader,
     identities: &'a [Id<'static>],
-    skip_acl: bool,
+    options: &'a EdgeOptions,
 }
 
 impl<'a> Sight<'a> {
     fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
-        self.skip_acl || acl::allowed(node.acl(), wanted, self.identities)
+        self.options.allows(node.acl(), wanted, self.identities)
     }
 
     /// The node at `path`, if it exists and the connection has any of `wanted` on it.
@@ -202,7 +203,7 @@ impl Core {
         body: impl FnOnce(&Sight<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let identities = connection.identities.clone();
-        let sight = Sight { reader: &self.reader, identities: &identities, skip_acl: self.options.skip_acl };
+        let sight = Sight { reader: &self.reader, identities: &identities, options: &self.options };
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         let mut outcome = Ok(());
         write_reply(&mut self.spare, &self.counters, connection, header, |out| {

@@ -3,7 +3,10 @@
 //! Nothing is dropped and no queue grows without a bound: what cannot be taken stays in its socket. A connection whose
 //! frames are held back is asked again at the end of each turn.
 
-use super::{connection::Connection, core::Core};
+use super::{
+    connection::{Connection, LoginStage},
+    core::Core,
+};
 use crate::{config::limits, cores::messages::ConnectionId};
 use zkfast_wire::RequestHeader;
 
@@ -12,7 +15,10 @@ const HEADER_BYTES: usize = RequestHeader::ENCODED_BYTES;
 impl Core {
     /// Whether one more request of `connection` may be taken in now.
     pub(super) fn may_take(&self, connection: &Connection) -> bool {
-        if !self.uplink.has_room() || connection.output.unsent().len() >= limits::OUT_BUFFER_BYTES_PAUSE {
+        if !self.uplink.has_room()
+            || connection.output.unsent().len() >= limits::OUT_BUFFER_BYTES_PAUSE
+            || matches!(connection.login, LoginStage::Away)
+        {
             return false;
         }
         // As with Apache's globalOutstandingLimit, a connection that waits for nothing may always ask (O40).

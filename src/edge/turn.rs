@@ -15,6 +15,7 @@ use super::{
     connection::Phase,
     core::Core,
     socket::Socket,
+    tickets::Tickets,
 };
 use crate::{
     config::limits,
@@ -72,7 +73,7 @@ impl ClientCore {
     /// Sets a client core up. Nobody is let in before the first turn.
     ///
     /// # Errors
-    /// If the process has no file descriptors left.
+    /// If the process has no file descriptors or threads left.
     pub fn new(parts: EdgeCore) -> io::Result<Self> {
         let EdgeCore {
             index,
@@ -89,7 +90,7 @@ impl ClientCore {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
         let next_sweep_ms = options.clock.now_ms() + sweep_interval_ms(&options);
-        let core = Core::new(
+        let mut core = Core::new(
             index,
             Arc::clone(&options),
             Arc::clone(&shared),
@@ -99,6 +100,9 @@ impl ClientCore {
             touches,
             deliveries,
         );
+        if options.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos()) {
+            core.tickets = Some(Tickets::start(index, bell.doorbell())?);
+        }
         Ok(Self {
             options,
             shared,
@@ -145,6 +149,7 @@ impl ClientCore {
         self.read_queued();
         let now_ms = self.options.clock.now_ms();
         self.take_new();
+        self.core.take_judged();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
             if self.core.has_freed_much() {

@@ -11,6 +11,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
+use subtle::ConstantTimeEq;
 use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
 /// A list that nodes share. Only the tree's writer makes and drops owners, so a count of one means: unused.
@@ -41,8 +42,10 @@ pub(crate) fn entries(acl: &NodeAcl) -> &[Acl<'static>] {
 pub struct AclRules {
     /// `DigestAuthenticationProvider.enabled=false`: there is no scheme `digest` (A2).
     pub without_digest: bool,
-    /// Schemes of further providers (`sasl`, `x509` ...), whose ids are accepted if not empty (A2).
+    /// Schemes of further providers (A2): `sasl`, `x509`.
     pub extra_schemes: Vec<String>,
+    /// `letAnySaslUserDoX`: see [`allowed_any_sasl`].
+    pub sasl_anybody: Option<String>,
 }
 
 impl AclRules {
@@ -53,8 +56,8 @@ impl AclRules {
             "ip" => IpRange::parse(&id.id).is_some(),
             // IpAuthenticationProvider and Digest are built in; the `super` scheme exists only as an identity (A6).
             "x509" if !x500::is_name(&id.id) => false,
-            "x509" => self.extra_schemes.iter().any(|extra| extra == "x509"),
-            scheme => self.extra_schemes.iter().any(|extra| extra == scheme) && !id.id.is_empty(),
+            "sasl" if !sasl_id_is_valid(&id.id) => false,
+            scheme => self.extra_schemes.iter().any(|extra| extra == scheme),
         }
     }
 
@@ -67,6 +70,11 @@ impl AclRules {
 /// A5: exactly two parts, counted as Java's `String.split` counts them: empty parts at the end do not count.
 fn digest_id_is_valid(id: &str) -> bool {
     id.trim_end_matches(':').split(':').count() == 2 && !id.trim_end_matches(':').is_empty()
+}
+
+/// A10: anything without `@`, else `primary[/instance]@REALM`.
+fn sasl_id_is_valid(id: &str) -> bool {
+    id.split_once('@').is_none_or(|(own, realm)| own.matches('/').count() <= 1 && !realm.contains(['/', '@']))
 }
 
 /// Checks and completes a list that a client sent (A13).
@@ -123,11 +131,27 @@ pub fn allowed(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
         })
 }
 
+/// For those whom [`allowed`] refuses: an entry `sasl:<anybody>` means everybody who has logged in by SASL (A10).
+pub fn allowed_any_sasl(
+    anybody: Option<&str>,
+    acl: &[Acl<'_>],
+    wanted: Perms,
+    identities: &[Id<'_>],
+) -> bool {
+    anybody.is_some_and(|name| {
+        identities.iter().any(|identity| identity.scheme == "sasl")
+            && acl.iter().any(|entry| entry.perms.any(wanted) && entry.id == Id::new("sasl", name))
+    })
+}
+
 /// Whether an identity is the one that an ACL entry means.
 fn matches(identity: &Id<'_>, expected: &Id<'_>) -> bool {
     identity.scheme == expected.scheme
         && match &*expected.scheme {
             "ip" => ip_matches(&identity.id, &expected.id),
+            "digest" => identity.id.as_bytes().ct_eq(expected.id.as_bytes()).into(),
+            // A10: the user of this name is every other one too.
+            "sasl" if identity.id == "super" => true,
             _ => identity.id == expected.id,
         }
 }

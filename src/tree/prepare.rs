@@ -616,7 +616,15 @@ impl Tree {
         perms: Perms,
         identities: &[Id<'_>],
     ) -> Result<(), ErrorCode> {
-        require(self.config.skip_acl || acl::allowed(node.acl(), perms, identities), ErrorCode::NO_AUTH)
+        let may = self.config.skip_acl
+            || acl::allowed(node.acl(), perms, identities)
+            || acl::allowed_any_sasl(
+                self.config.acl_rules.sasl_anybody.as_deref(),
+                node.acl(),
+                perms,
+                identities,
+            );
+        require(may, ErrorCode::NO_AUTH)
     }
 
     fn fix_up<'a>(

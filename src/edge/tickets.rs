@@ -1,0 +1,61 @@
+//! The thread that judges a client core's tokens of Kerberos. The library reads the keytab and writes its replay cache for each
+//! ticket, and a client core waits for no file.
+
+use crate::cores::{lanes::Doorbell, messages::ConnectionId};
+use std::{
+    io,
+    sync::mpsc::{Receiver, SyncSender, sync_channel},
+};
+use zkfast_sasl::{Accepting, LoginStep, Refusal, TOKEN_BYTES_MAX};
+use zkfast_wire::Xid;
+
+/// Tokens that wait for one thread: less than a second of its work, and 64 MiB at the very most.
+const WAITING_MAX: usize = 1024;
+
+/// What came of a token.
+pub(super) struct Judged {
+    pub(super) connection: ConnectionId,
+    pub(super) xid: Xid,
+    pub(super) login: Box<Accepting>,
+    pub(super) step: Result<LoginStep, Refusal>,
+}
+
+/// The core's end. The thread ends with it.
+pub(super) struct Tickets {
+    tokens: SyncSender<(ConnectionId, Xid, Box<Accepting>, Vec<u8>)>,
+    judged: Receiver<Judged>,
+}
+
+impl Tickets {
+    /// For client core `index`, which `bell` wakes.
+    pub(super) fn start(index: u16, bell: Doorbell) -> io::Result<Self> {
+        let ((tokens, waiting), (answers, judged)) = (sync_channel(WAITING_MAX), sync_channel(WAITING_MAX));
+        let tickets = Self { tokens, judged };
+        std::thread::Builder::new().name(format!("tickets-{index}")).spawn(move || {
+            for (connection, xid, mut login, token) in waiting {
+                let step = login.step(&token);
+                if answers.send(Judged { connection, xid, login, step }).is_err() {
+                    return;
+                }
+                bell.ring_always();
+            }
+        })?;
+        Ok(tickets)
+    }
+
+    /// Whether there was room for the token. Of one that is too long enough is kept to refuse it.
+    pub(super) fn hand_in(
+        &self,
+        connection: ConnectionId,
+        xid: Xid,
+        login: Box<Accepting>,
+        token: &[u8],
+    ) -> bool {
+        let token = token[..token.len().min(TOKEN_BYTES_MAX + 1)].to_vec();
+        self.tokens.try_send((connection, xid, login, token)).is_ok()
+    }
+
+    pub(super) fn take(&self) -> Option<Judged> {
+        self.judged.try_recv().ok()
+    }
+}

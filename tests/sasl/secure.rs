@@ -1,0 +1,96 @@
+//! `zkfast secure`: its files, and its lines as they are printed.
+
+use crate::peers::{self, Kind, Server, Settings, script, server::free_port};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
+
+/// What the command has printed.
+pub struct Advice(String);
+
+fn secure(home: &Path, words: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_zkfast"));
+    command.arg("secure").arg(home.join("zoo.cfg")).args(words);
+    command
+}
+
+impl Advice {
+    pub fn of(home: &Path, config: &str) -> Self {
+        fs::write(home.join("zoo.cfg"), config).expect("a file");
+        Self(script::transcript(&mut secure(home, &[])))
+    }
+
+    /// Those under a heading.
+    pub fn lines(&self, heading: &str) -> Vec<String> {
+        let part = self.0.split("\n\n").find(|part| part.starts_with(&format!("# {heading}")));
+        part.expect(heading).lines().skip(1).map(str::to_owned).collect()
+    }
+
+    /// The client of its line, with further arguments.
+    pub fn kazoo(&self, more: &str) -> Command {
+        let call = format!("{}, {more})", self.lines("kazoo")[0].trim_end_matches(')'));
+        let mut command = Command::new(script::python());
+        command.arg(script::test_file("sasl/kazoo_login.py")).arg(call);
+        command
+    }
+}
+
+/// Danger: who follows the advice has an ensemble that does not start, or that no client reaches.
+#[test]
+fn its_lines_secure_every_port_of_an_ensemble() {
+    let directory = peers::directory();
+    let home = directory.path().join("J\u{fc}rgen's conf");
+    fs::create_dir(&home).expect("a directory");
+    let mut plain: Vec<_> =
+        (1..=3).map(|id| format!("server.{id}=127.0.0.{id}:{}:{}", free_port(), free_port())).collect();
+    plain.extend(["initLimit=50", "syncLimit=25"].map(str::to_owned));
+    plain.extend(["secureClientPort", "admin.serverPort"].map(|key| format!("{key}={}", free_port())));
+    let advice = Advice::of(&home, &format!("dataDir=data\n{}", plain.join("\n")));
+    let servers = [1, 2, 3].map(|id| {
+        let own = directory.path().join(id.to_string());
+        fs::create_dir_all(own.join("data")).expect("a directory");
+        fs::write(own.join("data/myid"), id.to_string()).expect("a file");
+        let here =
+            vec![format!("secureClientPortAddress=127.0.0.{id}"), format!("admin.enableServer={}", id == 1)];
+        let lines = [plain.clone(), here, advice.lines(&format!("server-{id}"))].concat();
+        Server::launch(Kind::Zkfast, &own, free_port(), &Settings { lines, ..Settings::default() })
+    });
+    servers[0].await_log(&["clients: TLS, certificate required, this machine only"]);
+    let curl = format!("{} --noproxy '*' --fail --retry 30 --retry-delay 1", advice.lines("curl")[0]);
+    script::transcript(Command::new("sh").args(["-c", &curl]));
+    assert_eq!(script::transcript(&mut advice.kazoo("")), "x509:CN=client\n");
+}
+
+/// Danger: a second run replaces the authority that everybody trusts; keys lie open; a client can pass for a server.
+#[test]
+fn a_second_run_adds_what_is_missing_and_keeps_the_rest() {
+    let home = peers::directory();
+    let file = |name: &str| home.path().join("tls").join(name);
+    Advice::of(home.path(), "dataDir=data\nclientPort=2181");
+    let kept =
+        || ["ca.key", "ca.pem", "ca-clients.key", "client.pem"].map(|name| fs::read(file(name)).expect(name));
+    let before = kept();
+    fs::remove_file(file("server.pem")).expect("a certificate");
+    let refusal = |words: &[&str]| {
+        let output = script::run(&mut secure(home.path(), words));
+        assert!(!output.status.success());
+        script::text(&output.stderr)
+    };
+    assert!(refusal(&["--name", "zk:2281"]).contains("cannot name \"zk:2281\""));
+    for name in ["../kafka", "server-1", "ca"] {
+        assert!(refusal(&["--client", name]).contains("--client"));
+    }
+    script::transcript(&mut secure(home.path(), &["--client", "kafka", "--name", "zk.example.org"]));
+    assert_eq!(kept(), before);
+    let holds = |words: &str| {
+        let mut command = Command::new("openssl");
+        command.args(["verify", "-x509_strict", "-CAfile"]).args(words.split(' ')).current_dir(file(""));
+        script::run(&mut command).status.success()
+    };
+    assert!(holds("ca.pem -purpose sslserver -verify_hostname zk.example.org server.pem"));
+    assert!(holds("trusted.pem -purpose sslclient kafka.pem"));
+    assert!(!holds("ca.pem kafka.pem"));
+    for name in ["ca.key", "ca-clients.key", "server.pem", "kafka.pem"] {
+        assert_eq!(fs::metadata(file(name)).expect(name).permissions().mode() & 0o077, 0, "{name}");
+    }
+    fs::rename(file("ca-clients.key"), file("ca.key")).expect("a key");
+    assert!(refusal(&[]).contains("no pair"));
+}
