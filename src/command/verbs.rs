@@ -49,8 +49,7 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
         Verb::Secure(arguments) => {
             let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
             let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-            let flags = JavaFlags::of(&Environment::of_process().with_files_beside(&config));
-            secure::run(arguments, &config, &ZooCfg::read(&config, &flags, None)?)?;
+            secure::run(arguments, &config)?;
             Ok(ExitCode::SUCCESS)
         }
         Verb::PrintCmd(arguments) => {

@@ -84,6 +84,14 @@ impl JavaFlags {
         }
     }
 
+    /// The same, as if a property that is not set had `value`.
+    pub fn assuming(mut self, name: &str, value: &str) -> Self {
+        self.properties
+            .entry(name.to_owned())
+            .or_insert(Flag { value: value.to_owned(), origin: PathBuf::new() });
+        self
+    }
+
     /// Value of the system property with this full name.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.properties.get(name).map(|flag| flag.value.as_str())

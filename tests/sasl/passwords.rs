@@ -1,16 +1,20 @@
 //! DIGEST-MD5, token by token: what a login opens, and what a failed one costs. Apache's server passes these too.
 
 use crate::{
-    peers::{self, Client, Server, client},
+    peers::{self, Client, Incoming, Server, client},
     start,
 };
 use zkfast_sasl::{Audience, Initiator};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
 
 /// Sends a token; the one that comes back.
-pub fn exchange(client: &mut Client, token: &[u8]) -> Result<Option<Vec<u8>>, i32> {
-    let body = client.call(OpCode::Sasl, &client::frame(token))?;
-    Ok(Decoder::new(&body).buffer("a token").expect("a token").map(<[u8]>::to_vec))
+fn exchange(client: &mut Client, token: &[u8]) -> Result<Option<Vec<u8>>, i32> {
+    client.submit(OpCode::Sasl, &client::frame(token));
+    client.flush().expect("a connection");
+    // Unlike any other refusal, this one has a body.
+    let Some(Incoming::Reply { err, body, .. }) = client.next() else { panic!("no answer") };
+    let token = Decoder::new(&body).buffer("a token").expect("a token").map(<[u8]>::to_vec);
+    if err == 0 { Ok(token) } else { Err(err) }
 }
 
 /// Whether the server has proved that it knows the password too.

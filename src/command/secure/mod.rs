@@ -6,7 +6,7 @@
 mod authority;
 
 use super::{arguments::SecureArguments, start_error::StartError};
-use crate::config::{ZooCfg, zoo_cfg::is_any};
+use crate::config::{Environment, JavaFlags, ZooCfg, zoo_cfg::is_any};
 use authority::{Authority, Folder};
 use std::{collections::BTreeSet, io::Write, path::Path};
 
@@ -24,11 +24,17 @@ struct Holder {
     secure_port: u16,
 }
 
-/// Makes the files for `cfg`, which was read from `config`, and prints what to do with them.
+/// Makes the files for the servers of `config`, and prints what to do with them.
 ///
 /// # Errors
 /// If a file cannot be written, a name fits no certificate, or the directory has an authority that was not made here.
-pub(super) fn run(arguments: &SecureArguments, config: &Path, cfg: &ZooCfg) -> Result<(), StartError> {
+pub(super) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), StartError> {
+    // It may ask for TLS already, and lack only what is made here.
+    let mut flags = JavaFlags::of(&Environment::of_process().with_files_beside(config));
+    for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
+        flags = flags.assuming(&format!("zookeeper.ssl.{store}.location"), "new.pem");
+    }
+    let cfg = &ZooCfg::read(config, &flags, None)?;
     let folder = Folder::open(&arguments.out.clone().unwrap_or_else(|| config.with_file_name("tls")))?;
     let (servers, clients) = (Authority::open(&folder, "ca")?, Authority::open(&folder, "ca-clients")?);
     // A server shows its own certificate when `status` asks it.
