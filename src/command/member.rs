@@ -1,8 +1,10 @@
-//! What a member of an ensemble is started with beyond a standalone server: the history that its disk holds.
+//! What a member of an ensemble is started with beyond a standalone server: the history that its disk holds, and its
+//! proofs for the others.
 
 use super::start_error::StartError;
 use crate::{
-    links::LinkError,
+    config::{ConfigError, ZooCfg},
+    links::{LinkError, LinkSecurity},
     storage::{
         DataDirs,
         epochs::{self, EpochFile},
@@ -11,10 +13,20 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use std::{fs, io};
+use std::{fs, io, sync::Arc};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Epoch, Zxid};
 use zkfast_zab::{RecoveredHistory, Tail, counts_alike};
+
+/// What protects the ports between servers, of which the log is told. A server alone has no such ports.
+pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
+    if !cfg.is_distributed() {
+        return Ok(Arc::default());
+    }
+    let security = LinkSecurity::load(cfg)?;
+    log::info!("between servers: {security}");
+    Ok(Arc::new(security))
+}
 
 /// What the disk holds, as the protocol sees it (P31, Q71).
 pub(super) fn history(

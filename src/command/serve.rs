@@ -79,6 +79,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let cfg = &options.cfg;
     let credentials = cfg.tls.is_on().then(|| Credentials::load(&cfg.tls.keys)).transpose()?;
     let logins = access::logins(cfg)?;
+    let security = member::security(cfg)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
     dirs.prepare(cfg.create_data_dir)
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
@@ -223,8 +224,11 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let last = tree.last_applied();
     let pipeline = match (&options.ensemble, history, &bell_end) {
         (Some(settings), Some(history), Some(bell_end)) => {
-            let links = Links::open(LinkOptions::of(settings, cfg.frame_bytes_limit), bell_end)
-                .map_err(|error| member::refused(&error))?;
+            let links = Links::open(
+                LinkOptions { security, ..LinkOptions::of(settings, cfg.frame_bytes_limit) },
+                bell_end,
+            )
+            .map_err(|error| member::refused(&error))?;
             let parts = MemberOptions {
                 config: Config {
                     keys: settings.keys.protocol.clone(),

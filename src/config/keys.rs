@@ -38,10 +38,8 @@ const fn absent(harmless: &'static str, feature: &'static str) -> Treatment {
     Treatment::Absent { harmless, feature }
 }
 
-const PEER_TLS: &str = "TLS between servers";
 const HTTPS: &str = "TLS for the AdminServer";
-const REVOCATION: &str = "check of revoked certificates";
-const SASL: &str = "SASL authentication";
+const REVOCATION: &str = "OCSP";
 const RECONFIG: &str = "dynamic reconfiguration";
 
 /// Keys that Apache's parser reads and a flag does not set. Names are as written in `zoo.cfg`; one that ends in `*`
@@ -76,18 +74,21 @@ const FILE_KEYS: &[(&str, Treatment)] = &[
     ("localSessionsUpgradingEnabled", Obeyed),
     ("autopurge.snapRetainCount", Obeyed),
     ("autopurge.purgeInterval", Obeyed),
-    ("sslQuorum", absent("false", PEER_TLS)),
-    ("portUnification", absent("false", PEER_TLS)),
-    ("sslQuorumReloadCertFiles", absent("false", PEER_TLS)),
+    ("sslQuorum", Obeyed),
+    ("portUnification", Obeyed),
+    ("sslQuorumReloadCertFiles", Moot),
     ("metricsProvider.className", Obeyed),
     ("metricsProvider.httpHost", Obeyed),
     ("metricsProvider.httpPort", Obeyed),
     ("metricsProvider.*", Moot),
     ("oraclePath", absent("", "quorum oracle")),
     ("jvm.pause.*", Moot),
-    ("quorum.auth.enableSasl", absent("false", SASL)),
-    ("quorum.auth.serverRequireSasl", absent("false", SASL)),
-    ("quorum.auth.learnerRequireSasl", absent("false", SASL)),
+    ("quorum.auth.enableSasl", Obeyed),
+    ("quorum.auth.serverRequireSasl", Obeyed),
+    ("quorum.auth.learnerRequireSasl", Obeyed),
+    ("quorum.auth.kerberos.servicePrincipal", Obeyed),
+    ("quorum.auth.learner.saslLoginContext", Obeyed),
+    ("quorum.auth.server.saslLoginContext", Obeyed),
     ("quorum.auth.*", Moot),
     ("quorum.cnxn.threads.size", Moot),
 ];
@@ -234,16 +235,38 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("ssl.trustStore.type", Obeyed),
     ("ssl.handshakeDetectionTimeoutMillis", Obeyed),
     ("ssl.authProvider", absent("x509", "other way to judge certificates")),
-    ("ssl.crl", absent("false", REVOCATION)),
+    ("ssl.crl", Obeyed),
+    ("ssl.crl.location", Obeyed),
+    ("ssl.hostnameVerification", Obeyed),
+    ("ssl.clientHostnameVerification", Obeyed),
+    ("ssl.allowReverseDnsLookup", Obeyed),
     ("ssl.ocsp", absent("false", REVOCATION)),
-    ("ssl.clientHostnameVerification", absent("false", "check of clients' addresses")),
     ("ssl.context.supplier.class", absent("", "way to load a class of Java")),
-    ("ssl.quorum.*", absent("", PEER_TLS)),
-    // For those who connect, and for Java's own machinery.
+    ("ssl.quorum.protocol", Obeyed),
+    ("ssl.quorum.enabledProtocols", Obeyed),
+    ("ssl.quorum.ciphersuites", Obeyed),
+    ("ssl.quorum.clientAuth", Obeyed),
+    ("ssl.quorum.handshakeDetectionTimeoutMillis", Obeyed),
+    ("ssl.quorum.keyStore.location", Obeyed),
+    ("ssl.quorum.keyStore.password", Obeyed),
+    ("ssl.quorum.keyStore.passwordPath", Obeyed),
+    ("ssl.quorum.keyStore.type", Obeyed),
+    ("ssl.quorum.trustStore.location", Obeyed),
+    ("ssl.quorum.trustStore.password", Obeyed),
+    ("ssl.quorum.trustStore.passwordPath", Obeyed),
+    ("ssl.quorum.trustStore.type", Obeyed),
+    ("ssl.quorum.crl", Obeyed),
+    ("ssl.quorum.crl.location", Obeyed),
+    ("ssl.quorum.hostnameVerification", Obeyed),
+    ("ssl.quorum.clientHostnameVerification", Obeyed),
+    ("ssl.quorum.allowReverseDnsLookup", Obeyed),
+    ("ssl.quorum.ocsp", absent("false", REVOCATION)),
+    ("ssl.quorum.context.supplier.class", absent("", "way to load a class of Java")),
+    // For Java's own machinery.
     ("ssl.*", Moot),
     ("client.portUnification", Obeyed),
     ("client.certReload", Moot),
-    ("fips-mode", Moot),
+    ("fips-mode", Obeyed),
     ("admin.enableServer", Obeyed),
     ("admin.serverAddress", Obeyed),
     ("admin.serverPort", Obeyed),
@@ -304,11 +327,6 @@ pub const FRAME_LIMIT: &str = "jute.maxbuffer";
 /// Keys of [`Way::Either`] that also count as `-D<key>`, without the prefix, if nothing else sets them
 /// (`FileTxnLog`, `ConfigUtils.getPropertyBackwardCompatibleWay`).
 pub const WITHOUT_PREFIX_TOO: &[&str] = &["fsync.warningthresholdms"];
-
-/// Keys without which a server would be open where its operator asked for it to be closed. Set to `true`, by whatever way,
-/// they stop the start instead of being warned about: a lock that is missing must not go unnoticed.
-pub const REFUSED_WHEN_TRUE: &[&str] =
-    &["sslQuorum", "quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"];
 
 /// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
 pub fn in_file(key: &str) -> Option<(Treatment, Way)> {

@@ -21,6 +21,10 @@ const BESIDE: &[(&str, &str)] = &[
     ("audit.enable", "true"),
     ("ssl.keyStore.location", "/k"),
     ("ssl.trustStore.location", "/t"),
+    ("ssl.quorum.keyStore.location", "/k"),
+    ("ssl.quorum.trustStore.location", "/t"),
+    ("ssl.crl.location", "/r"),
+    ("fips-mode", "false"),
 ];
 
 /// Everything that a configuration came to, or why it is refused, and its warnings; without the places.
@@ -125,5 +129,5 @@ fn passwords_are_not_told() {
     let flags = JavaFlags::parse("", "-Dzookeeper.ssl.quorum.keyStore.password=secret");
     let text = b"dataDir=/d\nssl.quorum.trustStore.password=secret\nssl.quorum.trustStore.password=secret2\n";
     let cfg = ZooCfg::parse(None, text, &flags, None).expect("good");
-    assert!(cfg.warnings.len() == 3 && !cfg.warnings.concat().contains("secret"), "{:?}", cfg.warnings);
+    assert!(cfg.warnings.len() == 1 && !cfg.warnings.concat().contains("secret"), "{:?}", cfg.warnings);
 }

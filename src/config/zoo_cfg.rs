@@ -238,7 +238,7 @@ impl ZooCfg {
                 set.warnings.push(format!("{key}={} is relative to the working directory.", dir.display()));
             }
         }
-        check_treatments(&mut set)?;
+        check_treatments(&mut set);
 
         let client_port = set.port("clientPort")?;
         let client_host = set.text("clientPortAddress").filter(|text| !text.is_empty()).map(str::to_owned);
@@ -502,19 +502,12 @@ pub fn is_any(host: &str) -> bool {
     literal(host).is_some_and(|address| address.is_unspecified())
 }
 
-/// Names in a warning every setting that will not do what it says; refuses those that would leave a door open.
-fn check_treatments(set: &mut Settings) -> Result<(), ConfigError> {
+/// Names in a warning every setting that will not do what it says.
+fn check_treatments(set: &mut Settings) {
     let mut warnings = Vec::new();
     let idle = set.idle.iter().map(|(setting, way)| (setting, Some(*way)));
     for (setting, idle) in set.all().map(|setting| (setting, None)).chain(idle) {
         let Setting { key, value, treatment, .. } = setting;
-        if keys::REFUSED_WHEN_TRUE.contains(&key.as_str()) && value.eq_ignore_ascii_case("true") {
-            return Err(set.error(
-                key,
-                format!("{key}=true asks for protection that zkfast does not have yet"),
-                "To start would leave the server open. Set it to false if that is what you want.",
-            ));
-        }
         if !value.is_ascii() || !key.is_ascii() {
             warnings.push(format!(
                 "{setting} has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX."
@@ -544,7 +537,6 @@ fn check_treatments(set: &mut Settings) -> Result<(), ConfigError> {
         }
     }
     set.warnings.extend(warnings);
-    Ok(())
 }
 
 /// The member lines, from this file or from the dynamic file that it names (row Q67).

@@ -76,7 +76,7 @@ fn fatal_lines_are_named_with_file_line_and_cure() {
     check("dataDir=/d\nminSessionTimeout=9\nmaxSessionTimeout=8\n", &["zoo.cfg:2: ", "9 ms", "8 ms"]);
     check("dataDir=/d\nmaxSessionTimeout=8\n", &["zoo.cfg:2: ", "6000 ms", "8 ms"]);
     check("dataDir=/d\nserver.1=here:2888\n", &["zoo.cfg:2: ", "needed", "Write server.<id>"]);
-    check("dataDir=/d\nsslQuorum=true\n", &["zoo.cfg:2: ", "protection"]);
+    check("dataDir=/d\nsslQuorum=true\n", &["zoo.cfg:2: ", "ssl.quorum.keyStore.location"]);
     check("dataDir=/d\nsessionRequireClientSASLAuth=TRUE\n", &["zoo.cfg:2: ", "no JAAS file"]);
     // A18: what would let nobody in stops the start, as in Apache.
     check("dataDir=/d\nenforce.auth.enabled=TRUE\n", &["zoo.cfg:2: ", "enforce.auth.schemes"]);

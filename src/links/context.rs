@@ -1,14 +1,15 @@
 //! What every part of the links stands on: the epoll with the place of each token, the clock of this turn, settings,
-//! lookups.
+//! lookups, proofs.
 
 use super::{
     names::Lookups,
     options::LinkOptions,
     poller::{Poller, Token, Waker},
+    proofs::Proofs,
     threads::Threads,
 };
 use crate::config::limits;
-use std::{collections::BTreeMap, io, os::fd::AsFd, time::Instant};
+use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc, time::Instant};
 use zkfast_wire::ServerId;
 use zkfast_zab::LinkId;
 
@@ -45,6 +46,7 @@ pub(super) struct LinkContext {
     pub(super) poller: Poller,
     places: BTreeMap<Token, SocketOwner>,
     pub(super) lookups: Lookups,
+    pub(super) proofs: Proofs,
     pub(super) threads: Threads,
     pub(super) waker: Waker,
     /// When this turn began.
@@ -61,12 +63,14 @@ impl LinkContext {
         let mut poller = Poller::new()?;
         let waker = Waker::new()?;
         let token = poller.add(waker.event(), true, false)?;
+        let threads = Threads::like_this_one();
         Ok(Self {
+            proofs: Proofs::new(Arc::clone(&options.security), threads, waker.clone()),
             lookups: Lookups::new(options.names.clone()),
             options,
             poller,
             places: BTreeMap::from([(token, SocketOwner::Waker)]),
-            threads: Threads::like_this_one(),
+            threads,
             waker,
             now: Instant::now(),
             is_reachable: false,
@@ -85,13 +89,6 @@ impl LinkContext {
         let token = self.poller.add(fd, readable, writable)?;
         self.places.insert(token, place);
         Ok(token)
-    }
-
-    /// Gives a registered descriptor to another owner, who reads it.
-    pub(super) fn hand_over(&mut self, fd: impl AsFd, token: Token, place: SocketOwner) -> io::Result<()> {
-        self.poller.change(fd, token, true, false)?;
-        self.places.insert(token, place);
-        Ok(())
     }
 
     pub(super) fn unwatch(&mut self, fd: impl AsFd, token: Token) {

@@ -1,4 +1,4 @@
-//! One attempt to reach a server at any of its addresses: lookup, then non-blocking connects, all before one deadline.
+//! One attempt to reach a server at any of its addresses: lookup, then non-blocking connects, then proofs, all before one deadline.
 //!
 //! Addresses are tried one after the other, but the next one does not wait for a silent one to time out (RFC 8305): a
 //! packet that is dropped by a firewall costs a quarter of a second, not `cnxTimeout`.
@@ -7,13 +7,15 @@ use super::{
     context::{DialOwner, LinkContext, SocketOwner},
     names::Found,
     poller::Token,
+    proofs::{Opened, ProofId},
+    security::Errand,
 };
 use crate::config::{ensemble::HostPort, limits};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::VecDeque,
     fmt, io,
-    net::{IpAddr, SocketAddr, TcpStream},
+    net::{IpAddr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -29,6 +31,8 @@ pub(super) enum DialFailure {
     Connect(SocketAddr, io::ErrorKind, String),
     /// Nothing answered in time.
     Deadline(Duration),
+    /// A connection stood, but its proofs did not end in time.
+    Unproven(Duration),
     /// There is nothing to dial.
     NoAddress,
 }
@@ -39,16 +43,12 @@ impl fmt::Display for DialFailure {
             Self::Name(reason) => f.write_str(reason),
             Self::Connect(address, _, reason) => write!(f, "{address}: {reason}"),
             Self::Deadline(limit) => write!(f, "nothing answered within {} ms", limit.as_millis()),
+            Self::Unproven(limit) => {
+                write!(f, "handshake and login did not end within {} ms", limit.as_millis())
+            }
             Self::NoAddress => f.write_str("no address is known"),
         }
     }
-}
-
-/// A connection that a dial has opened.
-pub(super) struct Opened {
-    pub(super) stream: TcpStream,
-    pub(super) token: Token,
-    pub(super) address: SocketAddr,
 }
 
 struct Attempt {
@@ -66,6 +66,9 @@ pub(super) struct Dial {
     attempts: Vec<Attempt>,
     next_at: Option<Instant>,
     failure: Option<DialFailure>,
+    errand: Errand,
+    /// A connection stands, and a thread has it. No other address is tried meanwhile.
+    proof: Option<ProofId>,
 }
 
 impl Dial {
@@ -73,6 +76,7 @@ impl Dial {
     pub(super) fn start(
         owner: DialOwner,
         hosts: impl IntoIterator<Item = HostPort>,
+        errand: Errand,
         limit: Duration,
         context: &mut LinkContext,
     ) -> Self {
@@ -85,6 +89,8 @@ impl Dial {
             attempts: Vec::new(),
             next_at: None,
             failure: None,
+            errand,
+            proof: None,
         };
         for host in hosts {
             match context.look_up(&host.host) {
@@ -122,11 +128,11 @@ impl Dial {
 
     /// When to look again though nothing was reported.
     pub(super) fn look_at(&self) -> Instant {
-        let stagger = self.next_at.filter(|_| !self.candidates.is_empty());
+        let stagger = self.next_at.filter(|_| !self.candidates.is_empty() && self.proof.is_none());
         stagger.map_or(self.deadline, |at| at.min(self.deadline))
     }
 
-    /// A socket of this dial was reported.
+    /// A socket of this dial was reported. The connection, if it stands and nothing is to be proved on it.
     pub(super) fn ready(&mut self, token: Token, context: &mut LinkContext) -> Option<Opened> {
         let index = self.attempts.iter().position(|attempt| attempt.token == token)?;
         let Attempt { socket, token, address } = self.attempts.swap_remove(index);
@@ -134,16 +140,38 @@ impl Dial {
             Ok(None) => socket.peer_addr().map(|_| ()),
             Ok(Some(error)) | Err(error) => Err(error),
         };
+        context.unwatch(&socket, token);
         match outcome {
             // TCP can connect a port to itself where nobody listens on it.
             Ok(()) if is_own_echo(&socket) => {
                 self.fail(address, &io::ErrorKind::ConnectionRefused.into());
             }
-            Ok(()) => return Some(Opened { stream: socket.into(), token, address }),
+            Ok(()) if context.options.security.concerns_calls() => {
+                self.prove(Opened::new(socket.into(), address), context)
+            }
+            Ok(()) => return Some(Opened::new(socket.into(), address)),
             Err(error) => self.fail(address, &error),
         }
-        context.unwatch(&socket, token);
         None
+    }
+
+    fn prove(&mut self, opened: Opened, context: &mut LinkContext) {
+        // A second greeting would make the other side give up the connection of the first.
+        for attempt in self.attempts.drain(..) {
+            context.unwatch(&attempt.socket, attempt.token);
+            self.candidates.push_back(attempt.address);
+        }
+        let address = opened.address;
+        match context.proofs.call(self.owner, opened, self.errand.clone(), self.deadline) {
+            Ok(proof) => self.proof = Some(proof),
+            Err(error) => self.fail(address, &error),
+        }
+    }
+
+    /// The proof has ended. After a failure the dial goes on with the next address.
+    pub(super) fn proved(&mut self, outcome: Result<Opened, (SocketAddr, io::Error)>) -> Option<Opened> {
+        self.proof = None;
+        outcome.map_err(|(address, error)| self.fail(address, &error)).ok()
     }
 
     /// Starts what is due.
@@ -152,8 +180,14 @@ impl Dial {
     /// When nothing is left to be tried: the dial is over.
     pub(super) fn progress(&mut self, context: &mut LinkContext) -> Result<(), DialFailure> {
         if context.now >= self.deadline {
+            if self.proof.is_some() {
+                self.failure = Some(DialFailure::Unproven(self.limit));
+            }
             self.cancel(context);
             return Err(self.failure.take().unwrap_or(DialFailure::Deadline(self.limit)));
+        }
+        if self.proof.is_some() {
+            return Ok(());
         }
         while self.attempts.is_empty() || self.next_at.is_some_and(|at| context.now >= at) {
             let Some(address) = self.candidates.pop_front() else { break };
@@ -192,9 +226,17 @@ impl Dial {
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
         }
+        if let Some(proof) = self.proof.take() {
+            context.proofs.cancel(proof);
+        }
         self.candidates.clear();
         self.unresolved.clear();
     }
+}
+
+/// The hosts alone.
+pub(super) fn hosts_of(addresses: &[HostPort]) -> Vec<String> {
+    addresses.iter().map(|address| address.host.clone()).collect()
 }
 
 fn is_own_echo(socket: &Socket) -> bool {

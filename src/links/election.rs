@@ -9,11 +9,13 @@
 
 use super::{
     context::{DialOwner, LinkContext, SocketOwner},
-    dial::{Dial, DialFailure, Opened, address_told},
+    dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
     peer::{Peer, PeerState},
     poller::{Ready, Token},
+    proofs::Opened,
     quorum::is_transient,
+    security::Errand,
 };
 use crate::{
     config::{
@@ -21,12 +23,13 @@ use crate::{
         limits,
     },
     status::links::{LinkTroubles, PeerFigures},
+    transport::SharedStream,
 };
 use bytes::{BufMut, Bytes};
 use std::{
     collections::BTreeMap,
     io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::SocketAddr,
     time::{Duration, Instant},
 };
 use zkfast_wire::{Notification, ServerId, vote::Greeting};
@@ -41,9 +44,7 @@ const GREETING_BYTES_MAX: usize = Greeting::HEAD_BYTES + Greeting::ADDRESS_BYTES
 
 /// Somebody who has not said yet who it is.
 struct Caller {
-    stream: TcpStream,
-    address: SocketAddr,
-    bytes: Vec<u8>,
+    opened: Opened,
     deadline: Instant,
 }
 
@@ -103,35 +104,32 @@ impl ElectionPort {
 
     // Callers
 
-    /// Somebody came to the election port.
-    pub(super) fn accepted(&mut self, stream: TcpStream, address: SocketAddr, context: &mut LinkContext) {
+    /// Somebody came to the election port, where nothing is to be proved.
+    pub(super) fn accepted(&mut self, opened: Opened, context: &mut LinkContext) {
         if self.callers.len() >= limits::ELECTION_CALLERS_MAX
             && let Some(oldest) = self.callers.keys().next().copied()
         {
             self.troubles.refused += 1;
             self.hang_up(oldest, context);
         }
-        let watched = stream
-            .set_nonblocking(true)
-            .and_then(|()| context.watch(&stream, SocketOwner::Caller, true, false));
-        match watched {
+        match context.watch(&opened.stream, SocketOwner::Caller, true, false) {
             Ok(token) => {
                 let deadline = context.now + context.options.greeting_limit;
-                self.callers.insert(token, Caller { stream, address, bytes: Vec::new(), deadline });
+                self.callers.insert(token, Caller { opened, deadline });
             }
-            Err(error) => log::warn!("a caller at {address} cannot be served: {error}"),
+            Err(error) => log::warn!("a caller at {} cannot be served: {error}", opened.address),
         }
     }
 
     fn hang_up(&mut self, token: Token, context: &mut LinkContext) {
         if let Some(caller) = self.callers.remove(&token) {
-            context.unwatch(&caller.stream, token);
+            context.unwatch(&caller.opened.stream, token);
         }
     }
 
     pub(super) fn caller_ready(&mut self, token: Token, context: &mut LinkContext, events: &mut Vec<Event>) {
-        let Some(caller) = self.callers.get_mut(&token) else { return };
-        let read = match caller.stream.read(&mut context.scratch[..GREETING_BYTES_MAX]) {
+        let Some(Caller { opened: caller, .. }) = self.callers.get_mut(&token) else { return };
+        let read = match (&*caller.stream).read(&mut context.scratch[..GREETING_BYTES_MAX]) {
             Ok(0) => {
                 log::debug!("{} called on the election port and said nothing", caller.address);
                 return self.hang_up(token, context);
@@ -143,13 +141,14 @@ impl ElectionPort {
                 return self.hang_up(token, context);
             }
         };
-        caller.bytes.extend_from_slice(&context.scratch[..read]);
-        match Greeting::decode(&caller.bytes) {
+        caller.heard.extend_from_slice(&context.scratch[..read]);
+        match Greeting::decode(&caller.heard) {
             Ok(None) => {}
             Ok(Some((greeting, taken))) => {
-                let mut caller = self.callers.remove(&token).expect("looked up above");
-                caller.bytes.drain(..taken);
-                self.greeted(&greeting, caller, token, context, events);
+                let mut caller = self.callers.remove(&token).expect("looked up above").opened;
+                caller.heard.drain(..taken);
+                context.unwatch(&caller.stream, token);
+                self.greeted(&greeting, caller, context, events);
             }
             Err(error) => {
                 self.troubles.garbage += 1;
@@ -160,11 +159,10 @@ impl ElectionPort {
     }
 
     /// Row Q13.
-    fn greeted(
+    pub(super) fn greeted(
         &mut self,
         greeting: &Greeting,
-        caller: Caller,
-        token: Token,
+        caller: Opened,
         context: &mut LinkContext,
         events: &mut Vec<Event>,
     ) {
@@ -174,7 +172,6 @@ impl ElectionPort {
             ServerId(self.nameless)
         });
         if id == me {
-            context.unwatch(&caller.stream, token);
             if !std::mem::replace(&mut self.own_id_told, true) {
                 log::warn!(
                     "{} calls itself server {me}, as this one does: two servers have the same myid",
@@ -186,7 +183,6 @@ impl ElectionPort {
         if !self.peers.contains_key(&id) {
             if self.peers.len() >= limits::ELECTION_PEERS_MAX {
                 self.troubles.refused += 1;
-                context.unwatch(&caller.stream, token);
                 return;
             }
             self.peers.insert(id, Peer::new(id));
@@ -195,10 +191,8 @@ impl ElectionPort {
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // Whoever has no number counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
-            let opened = Opened { stream: caller.stream, token, address: caller.address };
-            return self.adopt(id, opened, &caller.bytes, Vec::new(), context, events);
+            return self.adopt(id, caller, Vec::new(), context, events);
         }
-        context.unwatch(&caller.stream, token);
         drop(caller);
         if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
             return;
@@ -218,22 +212,23 @@ impl ElectionPort {
         &mut self,
         id: ServerId,
         opened: Opened,
-        read_already: &[u8],
         first: Vec<u8>,
         context: &mut LinkContext,
         events: &mut Vec<Event>,
     ) {
         let peer = self.peers.get_mut(&id).expect("only known peers are adopted");
-        let Opened { stream, token, address } = opened;
-        if let Err(error) = context.hand_over(&stream, token, SocketOwner::Peer(id)) {
-            log::warn!("the connection with server {id} at {address} cannot be used: {error}");
-            context.unwatch(&stream, token);
-            return self.rest(id, context);
-        }
+        let Opened { stream, address, heard } = opened;
+        let token = match context.watch(&stream, SocketOwner::Peer(id), true, false) {
+            Ok(token) => token,
+            Err(error) => {
+                log::warn!("the connection with server {id} at {address} cannot be used: {error}");
+                return self.rest(id, context);
+            }
+        };
         peer.connect(stream, token, address, first, context);
         events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
-        self.feed(id, read_already, context, events);
+        self.feed(id, &heard, context, events);
     }
 
     pub(super) fn peer_ready(
@@ -324,7 +319,20 @@ impl ElectionPort {
     ) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(opened) = peer.dial.as_mut().and_then(|dial| dial.ready(ready.token, context)) {
-            self.opened(id, opened, context, events);
+            self.opened(id, opened, own_greeting(context), context, events);
+        }
+    }
+
+    pub(super) fn dial_proved(
+        &mut self,
+        id: ServerId,
+        outcome: Result<Opened, (SocketAddr, io::Error)>,
+        context: &mut LinkContext,
+        events: &mut Vec<Event>,
+    ) {
+        let dial = self.peers.get_mut(&id).and_then(|peer| peer.dial.as_mut());
+        if let Some(opened) = dial.and_then(|dial| dial.proved(outcome)) {
+            self.opened(id, opened, Vec::new(), context, events);
         }
     }
 
@@ -365,7 +373,10 @@ impl ElectionPort {
                 return;
             }
             let limit = context.options.election_dial_limit;
-            peer.dial = Some(Dial::start(DialOwner::Peer(id), peer.addresses(), limit, context));
+            // What it must prove is not for itself to say.
+            let hosts = hosts_of(if peer.configured.is_empty() { &peer.announced } else { &peer.configured });
+            let errand = Errand { hosts, greeting: own_greeting(context), is_knock: context.options.me < id };
+            peer.dial = Some(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, limit, context));
             peer.retry_at = None;
         }
         let Some(dial) = &mut peer.dial else { return };
@@ -381,24 +392,29 @@ impl ElectionPort {
         self.rest(id, context);
     }
 
-    fn opened(&mut self, id: ServerId, opened: Opened, context: &mut LinkContext, events: &mut Vec<Event>) {
+    /// `greeting` is empty where it was said between the proofs.
+    fn opened(
+        &mut self,
+        id: ServerId,
+        opened: Opened,
+        greeting: Vec<u8>,
+        context: &mut LinkContext,
+        events: &mut Vec<Event>,
+    ) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(mut dial) = peer.dial.take() {
             dial.cancel(context);
         }
         if peer.is_up() {
             // It was faster. To greet it now would make it give up the connection that stands.
-            context.unwatch(&opened.stream, opened.token);
             return;
         }
-        let greeting = own_greeting(context);
         if context.options.me > id {
-            return self.adopt(id, opened, &[], greeting, context, events);
+            return self.adopt(id, opened, greeting, context, events);
         }
         // Only a knock: who has the larger id dials back.
         let address = opened.address;
-        context.unwatch(&opened.stream, opened.token);
-        match knock(opened.stream, &greeting) {
+        match knock(&opened.stream, &greeting) {
             Ok(()) => peer.knocked(context.now),
             Err(error) => {
                 let failure = DialFailure::Connect(address, error.kind(), error.to_string());
@@ -431,7 +447,7 @@ fn own_greeting(context: &LinkContext) -> Vec<u8> {
     bytes
 }
 
-fn knock(mut stream: TcpStream, greeting: &[u8]) -> io::Result<()> {
+fn knock(mut stream: &SharedStream, greeting: &[u8]) -> io::Result<()> {
     // A new socket takes two kilobytes at once; one that does not is of no use.
-    if stream.write(greeting)? == greeting.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+    stream.write_all(greeting)
 }

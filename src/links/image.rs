@@ -7,13 +7,12 @@
 //! link.
 
 use super::poller::Waker;
+use crate::transport::SharedStream;
 use bytes::Bytes;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::{
     io::{self, Read},
-    net::{Shutdown, TcpStream},
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use zkfast_wire::{ImageExtent, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::LinkId;
@@ -31,7 +30,7 @@ pub type GivenUp = Arc<Mutex<Vec<(LinkId, String)>>>;
 struct Hold {
     link: LinkId,
     /// Where the rest of the image comes from; `None` where all of it is there.
-    stream: Option<Arc<TcpStream>>,
+    stream: Option<Arc<SharedStream>>,
     given_up: GivenUp,
     waker: Waker,
     /// Why the link is closed, if it is.
@@ -45,7 +44,7 @@ impl Drop for Hold {
             return;
         }
         if let Some(stream) = &self.stream {
-            let _ = stream.shutdown(Shutdown::Both);
+            stream.close();
         }
         let reason = std::mem::take(&mut self.reason);
         self.given_up.lock().unwrap_or_else(PoisonError::into_inner).push((self.link, reason));
@@ -82,7 +81,7 @@ pub struct ImageEnd {
 impl ImageReader {
     pub(super) fn new(
         link: LinkId,
-        stream: Arc<TcpStream>,
+        stream: Arc<SharedStream>,
         read_already: Bytes,
         silence_limit: Duration,
         given_up: GivenUp,
@@ -99,7 +98,7 @@ impl ImageReader {
 
     fn begin(
         link: LinkId,
-        stream: Option<Arc<TcpStream>>,
+        stream: Option<Arc<SharedStream>>,
         read_already: Bytes,
         silence_limit: Duration,
         given_up: GivenUp,
@@ -155,7 +154,7 @@ impl ImageReader {
         let before = self.buffer.len();
         self.buffer.resize(before + READ_BYTES, 0);
         let outcome = match &self.hold.stream {
-            Some(stream) => read_some(stream, &mut self.buffer[before..], self.silence_limit),
+            Some(stream) => stream.read_by(&mut self.buffer[before..], Instant::now() + self.silence_limit),
             None => Ok(0),
         };
         self.buffer.truncate(before + *outcome.as_ref().unwrap_or(&0));
@@ -234,25 +233,5 @@ impl std::fmt::Debug for ImageReader {
 impl std::fmt::Debug for ImageEnd {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ImageEnd").field("link", &self.hold.link).finish_non_exhaustive()
-    }
-}
-
-/// Reads from a non-blocking socket, waiting at most `limit` for a byte.
-fn read_some(mut stream: &TcpStream, out: &mut [u8], limit: Duration) -> io::Result<usize> {
-    loop {
-        match stream.read(out) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            outcome => return outcome,
-        }
-        let limit = Timespec {
-            tv_sec: i64::try_from(limit.as_secs()).unwrap_or(i64::MAX),
-            tv_nsec: limit.subsec_nanos().into(),
-        };
-        match poll(&mut [PollFd::new(stream, PollFlags::IN)], Some(&limit)) {
-            Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
     }
 }

@@ -38,7 +38,7 @@ pub(super) enum Port {
 }
 
 impl Port {
-    const fn purpose(self) -> &'static str {
+    pub(super) const fn purpose(self) -> &'static str {
         match self {
             Self::ElectionPort => "election connections",
             Self::QuorumPort => "learners",

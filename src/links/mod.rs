@@ -17,6 +17,7 @@
 //! poller     one epoll, and its wake-up          inbox, outbox    bytes to packets; what waits to be sent
 //! listener   the two ports                       stream, image    what threads read for a learner, and from a leader
 //! dial       reaching a server                   names, threads   lookups, and where threads run
+//! proofs     connections not proven yet          security, login  TLS and SASL on one of them, over an `exchange`
 //! ```
 //!
 //! [`limits`]: crate::config::limits
@@ -24,16 +25,20 @@
 mod context;
 mod dial;
 mod election;
+mod exchange;
 mod image;
 mod inbox;
 mod listener;
+mod login;
 mod names;
 mod options;
 mod outbox;
 mod peer;
 mod peer_links;
 mod poller;
+mod proofs;
 mod quorum;
+mod security;
 mod stream;
 mod threads;
 
@@ -42,6 +47,7 @@ pub use names::{Names, SystemNames};
 pub use options::{EXIT_CODE_OF_PORTS, LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;
+pub use security::LinkSecurity;
 pub use stream::Source;
 
 use crate::{
@@ -52,6 +58,7 @@ use bytes::Bytes;
 use context::{DialOwner, LinkContext, SocketOwner};
 use election::ElectionPort;
 use listener::{Listener, Port};
+use proofs::{Opened, Proved};
 use quorum::{QuorumPort, put_packet};
 use std::{
     io,
@@ -124,10 +131,36 @@ impl Links {
         let Some(listener) = self.listeners.get_mut(index) else { return };
         let (context, election, quorum) = (&mut self.context, &mut self.election, &mut self.quorum);
         let port = listener.port;
-        listener.accept(context, |stream, address, context| match port {
-            Port::ElectionPort => election.accepted(stream, address, context),
-            Port::QuorumPort => quorum.accepted(stream, address, context, events),
+        listener.accept(context, |socket, address, context| {
+            if let Err(error) = socket.set_nonblocking(true) {
+                return log::warn!("a caller at {address} cannot be served: {error}");
+            }
+            let opened = Opened::new(socket, address);
+            match port {
+                _ if context.options.security.concerns_callers() => {
+                    context.proofs.admit(port, opened, &context.options)
+                }
+                Port::ElectionPort => election.accepted(opened, context),
+                Port::QuorumPort => quorum.accepted(opened, context, events),
+            }
         });
+    }
+
+    /// Gives connections whose proofs have ended to their ports.
+    fn take_proved(&mut self, events: &mut Vec<Event>) {
+        let context = &mut self.context;
+        while let Some(proved) = context.proofs.take_finished() {
+            match proved {
+                Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context, events),
+                Proved::Learner(opened) => self.quorum.accepted(opened, context, events),
+                Proved::Call(DialOwner::Peer(id), outcome) => {
+                    self.election.dial_proved(id, outcome, context, events)
+                }
+                Proved::Call(DialOwner::Learner, outcome) => {
+                    self.quorum.dial_proved(outcome, context, events)
+                }
+            }
+        }
     }
 
     /// Takes over another set of servers and addresses. Connections stay; listeners stay too, unless this server's own
@@ -158,7 +191,7 @@ impl Links {
         let now = Instant::now();
         let (mut troubles, votes) = (self.quorum.troubles, self.election.troubles);
         troubles.garbage += votes.garbage;
-        troubles.refused += votes.refused;
+        troubles.refused += votes.refused + self.context.proofs.refused;
         troubles.silent += votes.silent;
         LinksFigures { links: self.quorum.figures(now), peers: self.election.figures(now), troubles }
     }
@@ -187,6 +220,7 @@ impl PeerLinks for Links {
                 SocketOwner::Waker => {
                     context.waker.silence();
                     self.quorum.woken(context, events);
+                    self.take_proved(events);
                 }
                 SocketOwner::Listener(index) => self.accept(index, events),
                 SocketOwner::Caller => self.election.caller_ready(ready.token, context, events),

@@ -1,6 +1,9 @@
 //! What the links are told at their start, and why they may refuse to.
 
-use super::names::{Names, SystemNames};
+use super::{
+    names::{Names, SystemNames},
+    security::LinkSecurity,
+};
 use crate::config::{
     ensemble::{EnsembleSettings, HostPort, PeerAddress},
     limits,
@@ -23,7 +26,7 @@ pub struct LinkOptions {
     pub listen_on_all: bool,
     /// `cnxTimeout`: how long opening an election connection may take, the lookup of the name included (row Q17).
     pub election_dial_limit: Duration,
-    /// How long a caller on the election port may take to say who it is: `quorumCnxnTimeoutMs`, else syncLimit (Q17).
+    /// How long a caller may take to say who it is, and to prove it: `quorumCnxnTimeoutMs`, else syncLimit (Q17).
     pub greeting_limit: Duration,
     /// How long opening a learner connection may take: syncLimit, and no longer than connectToLearnerMasterLimit, which is
     /// for all dials together (row Q46). Apache gives all of it to the first dial; a second one sends another SYN.
@@ -48,6 +51,8 @@ pub struct LinkOptions {
     pub links_max: usize,
     /// Who looks up names.
     pub names: Arc<dyn Names>,
+    /// What servers prove to each other.
+    pub security: Arc<LinkSecurity>,
 }
 
 impl LinkOptions {
@@ -70,6 +75,7 @@ impl LinkOptions {
             queue_bytes_max: limits::LINK_QUEUE_BYTES,
             links_max: limits::QUORUM_LINKS_MAX,
             names: Arc::new(SystemNames),
+            security: Arc::default(),
         }
     }
 

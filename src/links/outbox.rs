@@ -5,12 +5,11 @@
 //! it.
 
 use super::stream::{Produced, StreamEnd};
-use crate::config::limits;
+use crate::{config::limits, transport::SharedStream};
 use bytes::{Buf, Bytes};
 use std::{
     collections::VecDeque,
     io::{self, IoSlice, Write},
-    net::TcpStream,
     time::Instant,
 };
 use zkfast_wire::{Zxid, quorum};
@@ -139,7 +138,7 @@ impl Outbox {
     /// Of the socket, and of the thread that a stream comes from.
     pub(super) fn write(
         &mut self,
-        stream: &TcpStream,
+        stream: &SharedStream,
         done: &mut Vec<Zxid>,
     ) -> Result<(WriteOutcome, usize), WriteError> {
         let starved = self.pull(done)?;

@@ -4,11 +4,13 @@ use super::{context::LinkContext, dial::Dial, poller::Token};
 use crate::{
     config::ensemble::HostPort,
     status::links::{PeerFigures, Traffic},
+    transport::SharedStream,
 };
 use bytes::Bytes;
 use std::{
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use zkfast_wire::{Notification, ServerId};
@@ -32,7 +34,7 @@ pub(super) enum PeerState {
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: Arc<SharedStream>,
     token: Token,
     address: SocketAddr,
     up_at: Instant,
@@ -126,7 +128,7 @@ impl Peer {
     /// Takes a connection in place of the one that there may be. `first` is sent before anything else.
     pub(super) fn connect(
         &mut self,
-        stream: TcpStream,
+        stream: Arc<SharedStream>,
         token: Token,
         address: SocketAddr,
         first: Vec<u8>,
@@ -136,8 +138,12 @@ impl Peer {
         if let Some(mut dial) = self.dial.take() {
             dial.cancel(context);
         }
-        if let Err(error) = tune(&stream, context) {
+        if let Err(error) = tune(stream.socket(), context) {
             log::debug!("{address} refuses a socket option: {error}");
+        }
+        // With TLS 1.3 the other side may still refuse this one's certificate: the pause goes on growing until it has spoken.
+        if !stream.is_secure() {
+            self.pause = DIAL_PAUSE_MIN;
         }
         self.connection = Some(Connection {
             stream,
@@ -149,7 +155,6 @@ impl Peer {
             wants_write: false,
         });
         self.connects += 1;
-        self.pause = DIAL_PAUSE_MIN;
         self.retry_at = None;
         self.say(PeerState::Up(address));
     }
@@ -163,7 +168,7 @@ impl Peer {
 
     pub(super) fn read(&mut self, scratch: &mut [u8]) -> io::Result<usize> {
         let connection = self.connection.as_mut().expect("only connected peers are read");
-        let read = connection.stream.read(scratch)?;
+        let read = (&*connection.stream).read(scratch)?;
         self.traffic.bytes_received += read as u64;
         Ok(read)
     }
@@ -186,6 +191,7 @@ impl Peer {
             };
             let Some(message) = rest.get(..bytes) else { break Ok(()) };
             take(Bytes::copy_from_slice(message));
+            self.pause = DIAL_PAUSE_MIN;
             self.traffic.packets_received += 1;
             at += 4 + bytes;
         };
@@ -205,7 +211,7 @@ impl Peer {
                 self.traffic.packets_sent += 1;
                 connection.out = message;
             }
-            match connection.stream.write(&connection.out) {
+            match (&*connection.stream).write(&connection.out) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(sent) => {
                     self.traffic.bytes_sent += sent as u64;
@@ -216,7 +222,7 @@ impl Peer {
                 Err(error) => return Err(error),
             }
         }
-        let wants_write = !connection.out.is_empty();
+        let wants_write = !connection.out.is_empty() || connection.stream.push()?;
         if connection.wants_write != wants_write {
             connection.wants_write = wants_write;
             context.poller.change(&connection.stream, connection.token, true, wants_write)?;

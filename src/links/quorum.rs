@@ -4,12 +4,14 @@
 
 use super::{
     context::{DialOwner, LinkContext, SocketOwner},
-    dial::{Dial, DialFailure, Opened},
+    dial::{Dial, DialFailure, hosts_of},
     image::{GivenUp, ImageEnd, ImageReader},
     inbox::{Garbage, Inbox},
     names::Found,
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
+    proofs::Opened,
+    security::Errand,
     stream::{self, Source},
 };
 use crate::{
@@ -19,12 +21,13 @@ use crate::{
         links::{LinkFigures, LinkTroubles, Traffic},
         picture::LearnerPicture,
     },
+    transport::SharedStream,
 };
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read},
-    net::{Shutdown, SocketAddr, TcpStream},
+    net::{SocketAddr, TcpStream},
     sync::{Arc, PoisonError},
     time::Instant,
 };
@@ -62,7 +65,7 @@ enum Incoming {
 }
 
 struct Link {
-    stream: Arc<TcpStream>,
+    stream: Arc<SharedStream>,
     token: Token,
     address: SocketAddr,
     dialled: Option<ServerId>,
@@ -122,14 +125,8 @@ pub(super) struct QuorumPort {
 impl QuorumPort {
     // Coming up
 
-    /// Somebody came to the quorum port.
-    pub(super) fn accepted(
-        &mut self,
-        stream: TcpStream,
-        address: SocketAddr,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    /// Somebody came to the quorum port, and has proved what it must.
+    pub(super) fn accepted(&mut self, opened: Opened, context: &mut LinkContext, events: &mut Vec<Event>) {
         if self.links.len() >= context.options.links_max {
             self.troubles.refused += 1;
             if !std::mem::replace(&mut self.refusal_told, true) {
@@ -138,34 +135,30 @@ impl QuorumPort {
             return;
         }
         self.refusal_told = false;
-        let link = LinkId(self.next);
-        let watched = stream
-            .set_nonblocking(true)
-            .and_then(|()| context.watch(&stream, SocketOwner::Link(link), true, false));
-        match watched {
-            Ok(token) => self.up(stream, token, address, None, context, events),
-            Err(error) => log::warn!("a learner at {address} cannot be served: {error}"),
+        let address = opened.address;
+        if let Err(error) = self.up(opened, None, context, events) {
+            log::warn!("a learner at {address} cannot be served: {error}");
         }
     }
 
     fn up(
         &mut self,
-        stream: TcpStream,
-        token: Token,
-        address: SocketAddr,
+        opened: Opened,
         dialled: Option<ServerId>,
-        context: &LinkContext,
+        context: &mut LinkContext,
         events: &mut Vec<Event>,
-    ) {
-        if let Err(error) = tune(&stream, context) {
+    ) -> io::Result<()> {
+        let Opened { stream, address, heard } = opened;
+        if let Err(error) = tune(stream.socket(), context) {
             // The link works without them, only slower, or longer when the other side is dead.
             log::debug!("{address} refuses a socket option: {error}");
         }
         let id = LinkId(self.next);
+        let token = context.watch(&stream, SocketOwner::Link(id), true, false)?;
         self.next += 1;
         let direction = if dialled.is_some() { Direction::ToLearner } else { Direction::ToLeader };
         let link = Link {
-            stream: Arc::new(stream),
+            stream,
             token,
             address,
             dialled,
@@ -176,10 +169,12 @@ impl QuorumPort {
             outbox: Outbox::default(),
             wants_write: false,
             is_dirty: false,
-            traffic: Traffic::default(),
+            traffic: Traffic { bytes_received: heard.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
         events.push(Event::Up { link: id, dialled });
+        self.feed(id, &heard, context, events);
+        Ok(())
     }
 
     /// Connects to a leader; what was being dialled before is given up.
@@ -192,13 +187,27 @@ impl QuorumPort {
             .map(|address| HostPort { host: address.host.clone(), port: address.quorum_port })
             .collect();
         let limit = context.options.leader_dial_limit;
-        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, limit, context)));
+        let errand = Errand { hosts: hosts_of(&hosts), ..Errand::default() };
+        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, limit, context)));
     }
 
     pub(super) fn dial_ready(&mut self, ready: Ready, context: &mut LinkContext, events: &mut Vec<Event>) {
         let Some((leader, dial)) = &mut self.dial else { return };
         let leader = *leader;
         if let Some(opened) = dial.ready(ready.token, context) {
+            self.opened(leader, opened, context, events);
+        }
+    }
+
+    pub(super) fn dial_proved(
+        &mut self,
+        outcome: Result<Opened, (SocketAddr, io::Error)>,
+        context: &mut LinkContext,
+        events: &mut Vec<Event>,
+    ) {
+        let Some((leader, dial)) = &mut self.dial else { return };
+        let leader = *leader;
+        if let Some(opened) = dial.proved(outcome) {
             self.opened(leader, opened, context, events);
         }
     }
@@ -228,14 +237,10 @@ impl QuorumPort {
         if let Some((_, mut dial)) = self.dial.take() {
             dial.cancel(context);
         }
-        let Opened { stream, token, address } = opened;
-        match context.hand_over(&stream, token, SocketOwner::Link(LinkId(self.next))) {
-            Ok(()) => self.up(stream, token, address, Some(leader), context, events),
-            Err(error) => {
-                context.unwatch(&stream, token);
-                let failure = DialFailure::Connect(address, error.kind(), error.to_string());
-                self.dial_failed(leader, &failure, events);
-            }
+        let address = opened.address;
+        if let Err(error) = self.up(opened, Some(leader), context, events) {
+            let failure = DialFailure::Connect(address, error.kind(), error.to_string());
+            self.dial_failed(leader, &failure, events);
         }
     }
 
@@ -427,6 +432,11 @@ impl QuorumPort {
                 false
             }
         };
+        // TLS may hold the end of what it took.
+        let wants_write = match link.stream.push() {
+            Ok(is_held) => wants_write || is_held,
+            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context, events),
+        };
         if !link.is_watched() {
             if wants_write {
                 // Nobody tells when there is room: the next turn tries again.
@@ -481,7 +491,7 @@ impl QuorumPort {
     pub(super) fn close(&mut self, id: LinkId, context: &mut LinkContext) {
         if let Some(link) = self.links.remove(&id) {
             // The thread that reads an image holds the socket too; this ends it.
-            let _ = link.stream.shutdown(Shutdown::Both);
+            link.stream.close();
             context.unwatch(&*link.stream, link.token);
             self.starved.remove(&id);
         }

@@ -15,6 +15,7 @@ pub mod handshake;
 pub mod ids;
 pub mod image;
 pub mod jute;
+pub mod login;
 pub mod multi;
 pub mod op;
 pub mod quorum;

@@ -208,6 +208,11 @@ impl Cluster {
         self.shape.unnamed = 0;
     }
 
+    /// From its next start on each server has these further lines, in place of those before.
+    pub fn set_lines(&mut self, lines: Vec<String>) {
+        self.shape.lines = lines;
+    }
+
     /// Starts a server that does not run, and does not wait for it.
     pub fn launch(&mut self, index: usize) {
         let mut lines = self.server_lines(index);

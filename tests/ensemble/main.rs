@@ -11,6 +11,9 @@
 mod peers;
 
 mod apaches_race;
+#[allow(dead_code, reason = "the tests of clients make more kinds of certificates")]
+#[path = "../tls/authority.rs"]
+mod authority;
 mod catch_up;
 mod cluster;
 mod disks;
@@ -33,6 +36,7 @@ mod proxy;
 mod puppet;
 mod read_only;
 mod rollover;
+mod secured;
 mod session;
 mod sessions;
 mod shapes;

@@ -43,7 +43,7 @@ impl Sync {
 }
 
 /// Has this server lead, by restarting whoever else leads.
-fn make_lead(cluster: &mut Cluster, wanted: impl Fn(&Cluster, usize) -> bool) -> usize {
+pub fn make_lead(cluster: &mut Cluster, wanted: impl Fn(&Cluster, usize) -> bool) -> usize {
     for _ in 0..20 {
         let leader = cluster.leader();
         if wanted(cluster, leader) {
@@ -59,7 +59,7 @@ fn make_lead(cluster: &mut Cluster, wanted: impl Fn(&Cluster, usize) -> bool) ->
 
 /// What came of a scene, which is set once more if a server of Apache's lost something by itself. Nothing excuses the loss
 /// of a session.
-fn play(scene: impl Fn() -> Report) -> Report {
+pub fn play(scene: impl Fn() -> Report) -> Report {
     let set = || {
         let report = scene();
         assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);

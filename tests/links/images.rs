@@ -73,7 +73,10 @@ fn await_image(
 /// Danger: the packets behind an image are lost, read as nodes, or come before the image is installed.
 #[test]
 fn an_image_and_what_follows_it() {
-    let (mut leader, down, mut learner, up) = connected();
+    send_an_image(connected());
+}
+
+pub fn send_an_image((mut leader, down, mut learner, up): (Host, LinkId, Host, LinkId)) {
     let expected = image(20_000);
     let mut bytes = signed(expected.clone());
     leader.links.send(down, &Packet::Snap { zxid: Zxid(9) });

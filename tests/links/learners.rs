@@ -21,7 +21,11 @@ use zkfast_zab::{Event, LinkId};
 /// A leader (server 2) and a learner (server 1) that has dialled it; the links of both.
 pub fn connected() -> (Host, LinkId, Host, LinkId) {
     let ensemble = ensemble(2);
-    let (mut learner, mut leader) = (Host::open(options(&ensemble, 1)), Host::open(options(&ensemble, 2)));
+    connect(Host::open(options(&ensemble, 1)), Host::open(options(&ensemble, 2)))
+}
+
+/// The same of servers 1 and 2 that the test has opened.
+pub fn connect(mut learner: Host, mut leader: Host) -> (Host, LinkId, Host, LinkId) {
     learner.links.dial(ServerId(2));
     run(&mut [&mut learner, &mut leader], "a learner link", |hosts| {
         hosts.iter().all(|host| host.link().is_some())
@@ -35,7 +39,10 @@ pub fn connected() -> (Host, LinkId, Host, LinkId) {
 /// Danger: packets are lost, reordered or torn between small ones that are copied and large ones that are not.
 #[test]
 fn packets_of_all_sizes_arrive_in_order() {
-    let (mut leader, down, mut learner, up) = connected();
+    send_all_sizes(connected());
+}
+
+pub fn send_all_sizes((mut leader, down, mut learner, up): (Host, LinkId, Host, LinkId)) {
     let info = LearnerInfo {
         server: Some(ServerId(1)),
         protocol_version: 0x10000,

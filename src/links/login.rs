@@ -1,0 +1,178 @@
+//! Logins between servers by SASL (row A27; Apache's `SaslQuorumAuthServer` and `SaslQuorumAuthLearner`).
+
+use super::exchange::Exchange;
+use crate::config::{
+    ConfigError,
+    ensemble::{LoginStage, QuorumSasl},
+    sasl::SaslKeys,
+};
+use std::io::{self, ErrorKind};
+use zkfast_sasl::{Acceptor, Audience, Initiator, LoginStep, UnfitSection};
+use zkfast_wire::login::{LoginPacket, LoginStatus};
+
+/// Tokens that a caller may send, as with Apache. Kerberos needs three.
+const STEPS_MAX: usize = 6;
+
+/// How this server judges logins, and logs in itself.
+pub(super) struct Logins {
+    /// Judges callers.
+    acceptor: Acceptor,
+    pub(super) stage: LoginStage,
+    /// With what this server logs in where it calls; `None` if it does not.
+    initiator: Option<Initiator>,
+    /// `quorum.auth.kerberos.servicePrincipal`.
+    service_principal: String,
+}
+
+impl Logins {
+    /// With the sections of the JAAS file that `keys` name.
+    pub(super) fn load(keys: &QuorumSasl, files: &SaslKeys) -> Result<Self, ConfigError> {
+        let path = files.jaas.as_ref().map(|(path, _)| path.as_path());
+        let unfit = |unfit: UnfitSection| ConfigError::new(unfit.what, unfit.cure).at(path, None);
+        let acceptor =
+            Acceptor::new(files.section(&keys.server_section)?, Audience::QUORUM).map_err(unfit)?;
+        let initiator =
+            || Initiator::new(files.section(&keys.learner_section)?, Audience::QUORUM).map_err(unfit);
+        let initiator = (keys.stage >= LoginStage::Used).then(initiator).transpose()?;
+        Ok(Self { acceptor, stage: keys.stage, initiator, service_principal: keys.service_principal.clone() })
+    }
+
+    /// Has a caller log in, if it must or wants to. One that tries and fails is refused either way. Apache lets it pass where no
+    /// login is required, but its own servers hang up then.
+    pub(super) fn admit(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<()> {
+        let begins =
+            exchange.hear(|bytes| Ok(bytes.first_chunk().map(|first| (*first == LoginPacket::MAGIC, 0))));
+        let begins = match begins {
+            // It has only knocked, or has no vote to tell.
+            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::TimedOut) => false,
+            other => other?,
+        };
+        match (begins, self.stage == LoginStage::Required) {
+            (false, false) => Ok(()),
+            (false, true) => {
+                Err(io::Error::other("it does not log in, which quorum.auth.serverRequireSasl asks for"))
+            }
+            (true, _) => self.judge(exchange, members).map_err(|error| {
+                // If it does not hear this, it has gone.
+                let _ = say(exchange, LoginStatus::Failure, &[]);
+                io::Error::other(format!("its login failed: {error}"))
+            }),
+        }
+    }
+
+    fn judge(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<()> {
+        let mut accepting = self.acceptor.begin();
+        for _ in 0..STEPS_MAX {
+            let (_, token) = hear(exchange)?;
+            match accepting.step(&token).map_err(io::Error::other)? {
+                LoginStep::Challenge(token) => say(exchange, LoginStatus::InProgress, &token)?,
+                LoginStep::Proven { name, .. }
+                    if self.acceptor.is_kerberos() && !is_of_member(&name, members) =>
+                {
+                    return Err(io::Error::other(format!(
+                        "{name} is not NAME/HOST@REALM with the host of a server line"
+                    )));
+                }
+                LoginStep::Proven { token, name } => {
+                    log::info!(
+                        "Successfully authenticated learner: authenticationID={name};  authorizationID={name}."
+                    );
+                    return say(exchange, LoginStatus::Success, &token.unwrap_or_default());
+                }
+            }
+        }
+        Err(io::Error::other("it takes too many steps"))
+    }
+
+    /// Logs in with the server on `host`, if this one does so.
+    pub(super) fn log_in(&self, exchange: &mut Exchange<'_>, host: &str) -> io::Result<()> {
+        let Some(initiator) = &self.initiator else { return Ok(()) };
+        prove(initiator, &principal_on(host, &self.service_principal), exchange)
+            .map_err(|error| io::Error::other(format!("the login there failed: {error}")))
+    }
+}
+
+fn prove(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> io::Result<()> {
+    let (mut initiating, mut token) = initiator.begin(service).map_err(io::Error::other)?;
+    for _ in 0..STEPS_MAX {
+        say(exchange, LoginStatus::InProgress, &token)?;
+        let (status, answer) = hear(exchange)?;
+        if status == LoginStatus::Failure {
+            return Err(io::Error::other("it was refused; that server's log says why"));
+        }
+        if !initiating.is_complete() {
+            token = initiating.step(&answer).map_err(io::Error::other)?.unwrap_or_default();
+        }
+        // Anybody can say "success": only the mechanism knows whether the other side has proved itself.
+        match (status, initiating.is_complete()) {
+            (LoginStatus::Success, true) => return Ok(()),
+            (LoginStatus::Success, false) => break,
+            (LoginStatus::InProgress | LoginStatus::Failure, _) => {}
+        }
+    }
+    Err(io::Error::other("that server does not prove itself"))
+}
+
+fn say(exchange: &Exchange<'_>, status: LoginStatus, token: &[u8]) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    LoginPacket { status, token }.encode(&mut bytes);
+    exchange.say(&bytes)
+}
+
+fn hear(exchange: &mut Exchange<'_>) -> io::Result<(LoginStatus, Vec<u8>)> {
+    exchange.hear(|bytes| {
+        Ok(LoginPacket::decode(bytes)?.map(|(packet, taken)| ((packet.status, packet.token.to_vec()), taken)))
+    })
+}
+
+/// Everybody in the realm can get a ticket for this server; only those on the ensemble's hosts may take part.
+fn is_of_member(principal: &str, members: &[String]) -> bool {
+    let parts: Vec<&str> = principal.split(['/', '@']).collect();
+    // With a backslash a part has one of the separators in it.
+    !principal.contains('\\')
+        && matches!(parts[..], [_, host, _] if members.iter().any(|member| member == host))
+}
+
+fn principal_on(host: &str, pattern: &str) -> String {
+    match pattern.split_once("/_HOST") {
+        Some((name, realm)) if realm.is_empty() || realm.starts_with('@') => {
+            format!("{name}/{}{realm}", host.to_lowercase())
+        }
+        _ => pattern.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A27. Danger: any user of the realm joins the ensemble.
+    #[test]
+    fn a_principal_must_be_on_a_host_of_the_ensemble() {
+        let members = ["zoo1".to_owned(), "zoo2".to_owned()];
+        assert!(is_of_member("zkquorum/zoo2@R", &members));
+        for other in [
+            "zoo1@R",
+            "alice@zoo1",
+            "zkquorum/zoo3@R",
+            "a/zoo1/b@R",
+            "zkquorum/zoo1.evil@R",
+            "a\\/zoo1@R",
+            "",
+        ] {
+            assert!(!is_of_member(other, &members), "{other}");
+        }
+    }
+
+    #[test]
+    fn the_host_that_is_called_stands_in_its_principal() {
+        for (pattern, expected) in [
+            ("zk/_HOST", "zk/zoo1"),
+            ("zk/_HOST@R", "zk/zoo1@R"),
+            ("zk/_HOSTS", "zk/_HOSTS"),
+            ("zk/all", "zk/all"),
+        ] {
+            assert_eq!(principal_on("Zoo1", pattern), expected);
+        }
+    }
+}

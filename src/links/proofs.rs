@@ -1,0 +1,285 @@
+//! Connections on which something is still to be proved (`security`), and the threads that wait for them.
+//!
+//! The ports learn of a connection when it is proven, so one that is not displaces nothing. Callers and this server's own calls have
+//! threads of their own: strangers cannot keep it from calling. Threads are started as they are needed, and stay.
+
+use super::{
+    context::DialOwner,
+    exchange::Exchange,
+    listener::Port,
+    options::LinkOptions,
+    poller::Waker,
+    security::{Errand, LinkSecurity},
+    threads::Threads,
+};
+use crate::transport::SharedStream;
+use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    io,
+    net::{SocketAddr, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+    time::{Duration, Instant},
+};
+use zkfast_wire::vote::Greeting;
+
+/// Callers that prove themselves at once, each on a thread; and as many own calls. For one caller more, the oldest one of the
+/// address that has most is closed.
+const PROOFS_MAX: usize = 64;
+
+/// The least time between two log lines about callers that were refused.
+const COMPLAINT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The scheduler gives such a thread a third of what it gives the pipeline.
+const NICE: i32 = 5;
+
+/// Names a proof; never used twice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct ProofId(u64);
+
+/// A connection on which nothing is left to prove. The epoll does not know it.
+pub(super) struct Opened {
+    pub(super) stream: Arc<SharedStream>,
+    pub(super) address: SocketAddr,
+    /// What was read of that which follows.
+    pub(super) heard: Vec<u8>,
+}
+
+impl Opened {
+    /// Before its first byte.
+    pub(super) fn new(socket: TcpStream, address: SocketAddr) -> Self {
+        Self { stream: Arc::new(SharedStream::new(socket)), address, heard: Vec::new() }
+    }
+}
+
+/// What the ports are told.
+pub(super) enum Proved {
+    /// A caller on the election port.
+    Voter(Greeting, Opened),
+    /// A caller on the quorum port.
+    Learner(Opened),
+    /// How a call of this server has ended.
+    Call(DialOwner, Result<Opened, (SocketAddr, io::Error)>),
+}
+
+enum Task {
+    Admit { port: Port, members: Vec<String> },
+    Call(Errand),
+}
+
+struct ProofJob {
+    id: ProofId,
+    stream: Arc<SharedStream>,
+    task: Task,
+    deadline: Instant,
+}
+
+/// A caller's greeting, and what was heard behind the proof.
+type Finding = (ProofId, io::Result<(Option<Greeting>, Vec<u8>)>);
+
+/// Threads that take jobs from one queue. They end with it.
+struct Crew {
+    jobs: (Sender<ProofJob>, Receiver<ProofJob>),
+    /// Jobs that wait or run.
+    unfinished: Arc<AtomicUsize>,
+    threads: usize,
+}
+
+impl Crew {
+    fn new() -> Self {
+        Self { jobs: bounded(2 * PROOFS_MAX), unfinished: Arc::default(), threads: 0 }
+    }
+}
+
+pub(super) struct Proofs {
+    security: Arc<LinkSecurity>,
+    threads: Threads,
+    waker: Waker,
+    callers: BTreeMap<ProofId, (Port, Opened)>,
+    calls: BTreeMap<ProofId, (DialOwner, Opened)>,
+    for_callers: Crew,
+    for_calls: Crew,
+    /// One for each job, so it has their bound.
+    findings: (Sender<Finding>, Receiver<Finding>),
+    last: u64,
+    /// Callers that were refused since the start.
+    pub(super) refused: u64,
+    complained_at: Option<Instant>,
+}
+
+impl Proofs {
+    pub(super) fn new(security: Arc<LinkSecurity>, threads: Threads, waker: Waker) -> Self {
+        Self {
+            security,
+            threads,
+            waker,
+            callers: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            for_callers: Crew::new(),
+            for_calls: Crew::new(),
+            findings: unbounded(),
+            last: 0,
+            refused: 0,
+            complained_at: None,
+        }
+    }
+
+    /// Has a caller prove itself.
+    pub(super) fn admit(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
+        if self.callers.len() >= PROOFS_MAX {
+            self.make_room();
+        }
+        let members = options.addresses.values().flatten().map(|address| address.host.clone()).collect();
+        match self.give(&opened, Task::Admit { port, members }, Instant::now() + options.greeting_limit) {
+            Ok(id) => drop(self.callers.insert(id, (port, opened))),
+            Err(error) => self.complain(port, opened.address, &error),
+        }
+    }
+
+    fn make_room(&mut self) {
+        let mut by_address = BTreeMap::new();
+        for (id, (_, caller)) in &self.callers {
+            by_address.entry(caller.address.ip()).or_insert((0, Reverse(*id))).0 += 1;
+        }
+        let (_, Reverse(oldest)) = by_address.into_values().max().expect("there are callers");
+        let (port, caller) = self.callers.remove(&oldest).expect("found above");
+        caller.stream.close();
+        self.complain(
+            port,
+            caller.address,
+            &io::Error::other("too many callers have not proved themselves yet"),
+        );
+    }
+
+    /// Begins the proofs on a connection that this server has opened.
+    pub(super) fn call(
+        &mut self,
+        owner: DialOwner,
+        opened: Opened,
+        errand: Errand,
+        deadline: Instant,
+    ) -> io::Result<ProofId> {
+        let id = self.give(&opened, Task::Call(errand), deadline)?;
+        self.calls.insert(id, (owner, opened));
+        Ok(id)
+    }
+
+    /// Gives a call up; nothing more is told of it.
+    pub(super) fn cancel(&mut self, id: ProofId) {
+        if let Some((_, call)) = self.calls.remove(&id) {
+            call.stream.close();
+        }
+    }
+
+    fn give(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<ProofId> {
+        let crew = match task {
+            Task::Admit { .. } => &mut self.for_callers,
+            Task::Call(_) => &mut self.for_calls,
+        };
+        if crew.jobs.0.is_full() {
+            return Err(io::Error::other("too many handshakes and logins are under way"));
+        }
+        if crew.unfinished.load(SeqCst) >= crew.threads && crew.threads < PROOFS_MAX {
+            let prover = Prover {
+                security: Arc::clone(&self.security),
+                jobs: crew.jobs.1.clone(),
+                unfinished: Arc::clone(&crew.unfinished),
+                findings: self.findings.0.clone(),
+                waker: self.waker.clone(),
+            };
+            self.threads.start("peer-proof", move || prover.run())?;
+            crew.threads += 1;
+        }
+        self.last += 1;
+        let id = ProofId(self.last);
+        crew.unfinished.fetch_add(1, SeqCst);
+        let job = ProofJob { id, stream: Arc::clone(&opened.stream), task, deadline };
+        crew.jobs.0.try_send(job).expect("there was room, and nobody else sends");
+        Ok(id)
+    }
+
+    /// The next proof that has ended. A thread wakes the pipeline when there is one.
+    pub(super) fn take_finished(&mut self) -> Option<Proved> {
+        loop {
+            let (id, found) = self.findings.1.try_recv().ok()?;
+            if let Some((owner, call)) = self.calls.remove(&id) {
+                let found = found.map_err(|error| (call.address, error));
+                return Some(Proved::Call(owner, found.map(|(_, heard)| Opened { heard, ..call })));
+            }
+            let Some((port, caller)) = self.callers.remove(&id) else { continue };
+            match found {
+                Ok((Some(greeting), heard)) => {
+                    return Some(Proved::Voter(greeting, Opened { heard, ..caller }));
+                }
+                Ok((None, heard)) => return Some(Proved::Learner(Opened { heard, ..caller })),
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => {
+                    log::debug!("{} called and left", caller.address)
+                }
+                Err(error) => self.complain(port, caller.address, &error),
+            }
+        }
+    }
+
+    fn complain(&mut self, port: Port, address: SocketAddr, error: &io::Error) {
+        self.refused += 1;
+        if self.complained_at.is_none_or(|at| at.elapsed() >= COMPLAINT_PAUSE) {
+            self.complained_at = Some(Instant::now());
+            // A stranger may have chosen some of the words.
+            let reason: String =
+                error.to_string().chars().filter(|char| !char.is_control()).take(500).collect();
+            log::warn!(
+                "refused {address} on the port for {}: {reason} ({} refused so far)",
+                port.purpose(),
+                self.refused
+            );
+        }
+    }
+}
+
+impl Drop for Proofs {
+    fn drop(&mut self) {
+        self.callers.values().for_each(|(_, caller)| caller.stream.close());
+        self.calls.values().for_each(|(_, call)| call.stream.close());
+    }
+}
+
+/// One thread.
+struct Prover {
+    security: Arc<LinkSecurity>,
+    jobs: Receiver<ProofJob>,
+    unfinished: Arc<AtomicUsize>,
+    findings: Sender<Finding>,
+    waker: Waker,
+}
+
+impl Prover {
+    fn run(self) {
+        // Of this thread alone, on Linux. Where the system refuses, it is felt.
+        let _ = rustix::process::nice(NICE);
+        let mut scratch = vec![0; SharedStream::READ_BYTES_MIN];
+        for ProofJob { id, stream, task, deadline } in &self.jobs {
+            // Without it a proof is only slower.
+            let _ = stream.socket().set_nodelay(true);
+            let mut exchange =
+                Exchange { stream: &stream, deadline, heard: Vec::new(), scratch: &mut scratch };
+            let found = match task {
+                // A caller that is refused may read why; what it answers does not matter.
+                Task::Admit { port, members } => {
+                    self.security.admit(&mut exchange, port, &members).inspect_err(|_| drop(exchange.leave()))
+                }
+                Task::Call(errand) => self.security.call(&mut exchange, &errand).map(|()| None),
+            };
+            let found = found.map(|greeting| (greeting, exchange.heard));
+            // From here on the connection ends when the pipeline drops it.
+            drop(stream);
+            self.unfinished.fetch_sub(1, SeqCst);
+            if self.findings.send((id, found)).is_ok() {
+                self.waker.wake();
+            }
+        }
+    }
+}
