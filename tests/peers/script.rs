@@ -33,7 +33,8 @@ pub fn java_words(words: &[&str]) -> Vec<String> {
             Path::new(ZOOKEEPER_JAR).exists(),
             "{ZOOKEEPER_JAR} is missing: install Debian's package zookeeper"
         );
-        format!("{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar")
+        // Between servers Netty tells TLS from plain text, and Debian's jar does not name this part of it.
+        format!("{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar:/usr/share/java/netty-codec.jar")
     });
     let mut all: Vec<String> = [
         "java",
