@@ -7,10 +7,11 @@
 
 use hdrhistogram::Histogram;
 use memmap2::MmapMut;
+use rustix::event::{EventfdFlags, eventfd};
 use std::{
     fs::File,
     io::Read,
-    os::{fd::AsRawFd, unix::fs::FileExt, unix::net::UnixStream},
+    os::{fd::AsRawFd, unix::fs::FileExt},
     path::{Path, PathBuf},
     time::Instant,
 };
@@ -33,8 +34,7 @@ trait Way {
 struct Window {
     log: TxnLog,
     zxid: i64,
-    wake: UnixStream,
-    _sender: UnixStream,
+    wake: File,
     sleeps: bool,
     durability: Durability,
 }
@@ -42,10 +42,10 @@ struct Window {
 impl Window {
     fn new(directory: PathBuf, durability: Durability, sleeps: bool) -> Self {
         std::fs::create_dir_all(&directory).expect("a writable directory");
-        let (wake, sender) = UnixStream::pair().expect("a socket pair");
+        let wake = File::from(eventfd(0, EventfdFlags::CLOEXEC).expect("a descriptor"));
         let config = LogConfig::new(directory);
-        let log = TxnLog::open_with(config, Some(durability), Zxid::ZERO, sender.as_raw_fd()).expect("a log");
-        Self { log, zxid: 0, wake, _sender: sender, sleeps, durability }
+        let log = TxnLog::open_with(config, Some(durability), Zxid::ZERO, wake.as_raw_fd()).expect("a log");
+        Self { log, zxid: 0, wake, sleeps, durability }
     }
 }
 

@@ -2,10 +2,12 @@
 //! starts again.
 //!
 //! The real log (`TxnLog`, `Preparer`) runs over a simulated disk that remembers what was synced. At random moments the
-//! power fails; directory images are built from the synced bytes, a random subset of the 512-byte sectors of the write
-//! in flight, and a random prefix of the unsynced changes of names and sizes. Each image is recovered by the real
+//! power fails; directory images are built from the synced bytes, a random subset of the 512-byte sectors of up to 8
+//! writes in flight, and a random prefix of the unsynced changes of names and sizes. Each image is recovered by the real
 //! recovery, part of which is interrupted once; one image of each crash is carried on with, so that torn tails, cuts
 //! and reused zxids of several generations pile up in one directory.
+//!
+//! Each image is also damaged, and must be refused then. And what a killed process would leave is read as Apache reads it.
 //!
 //! `ZKFAST_CRASH_IMAGES=1000000 cargo test --release --test crash_images` for longer runs;
 //! `ZKFAST_CRASH_SEED=n` repeats one seed.
@@ -16,25 +18,65 @@ mod support {
     pub mod split_mix;
 }
 
+#[path = "storage/naive_log.rs"]
+mod naive_log;
+
 use std::{collections::BTreeMap, fs, io, path::Path, time::Instant};
 use support::{
     simulated_disk::{Disk, Image, Random},
     simulated_log::{SimulatedLog, Sizes},
 };
 use zkfast::storage::{
-    LogFailure,
+    LogFailure, Overlap,
     data_dirs::DataDirs,
+    disk::LogWrite,
+    records::Records,
     replay::{ReplayError, repair, replay},
+    segment::{ProgressMark, SECTOR_BYTES, is_zero},
+    tail,
 };
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
 const SIZES: Sizes = Sizes { segment: 64 * 1024, half: 16 * 1024 };
+/// With room for 8 writes in flight.
+const WIDE: Sizes = Sizes { segment: 256 * 1024, half: 64 * 1024 };
 
 /// What was appended, and how much of it was acknowledged.
 #[derive(Clone, Default)]
 struct Truth {
     appended: BTreeMap<i64, Vec<u8>>,
     acknowledged: i64,
+    /// By the number of each progress mark of this life: what was acknowledged when it was started, and what appended.
+    marks: BTreeMap<u64, (i64, i64)>,
+}
+
+impl Truth {
+    /// The last record of which a durable progress mark knows that it was acknowledged.
+    fn vouched(&self) -> i64 {
+        self.marks.values().rfind(|(_, appended)| *appended <= self.acknowledged).map_or(0, |mark| mark.0)
+    }
+}
+
+/// What was checked.
+#[derive(Default, Debug)]
+struct Tally {
+    /// Images, by the batches that were in flight.
+    images: [u64; 9],
+    flipped_bits: u64,
+    zeroed_sectors: u64,
+}
+
+fn is_mark<F>(write: &LogWrite<F>) -> bool {
+    ProgressMark::decode(write.bytes().last_chunk().unwrap(), write.offset + write.length as u64).is_some()
+}
+
+/// A log with one batch in flight, or several.
+fn open_any(image: &Image, last: i64, random: &mut Random) -> SimulatedLog {
+    let (in_flight_max, sizes) =
+        [(1, SIZES), (2, SIZES), (8, SIZES), (4, WIDE), (8, WIDE), (8, WIDE)][random.below(6) as usize];
+    let mut life = SimulatedLog::open(Disk::new(image), Zxid(last), sizes);
+    life.log.allow(Overlap { in_flight_max, from_bytes: 0 }).unwrap();
+    life
 }
 
 /// The log of one life of a server, between two power cuts.
@@ -44,8 +86,39 @@ fn open(image: &Image, last: i64) -> SimulatedLog {
 
 impl SimulatedLog {
     fn append(&mut self, random: &mut Random, truth: &mut Truth) {
+        let padding = match random.below(20) {
+            0..=9 => random.below(200),
+            10..=15 => random.below(1200),
+            16..=18 => random.below(6000),
+            _ => random.below(3 * SIZES.half as u64),
+        };
+        self.append_with(padding, random.below(6) == 0, random, truth);
+    }
+
+    /// Many short records, while the disk ends a write behind one of so many.
+    fn press(&mut self, slowness: u64, random: &mut Random, truth: &mut Truth) -> Result<(), LogFailure> {
+        for _ in 0..random.below(80) {
+            self.append_with(random.below(2000), false, random, truth);
+            if random.below(slowness) == 0 {
+                self.disk.complete_any(random);
+                self.poll(truth)?;
+            }
+            self.flush(truth)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, truth: &mut Truth) -> Result<(), LogFailure> {
+        self.log.flush()?;
+        for number in self.disk.under_way(is_mark) {
+            truth.marks.entry(number).or_insert((truth.acknowledged, self.log.appended().0));
+        }
+        Ok(())
+    }
+
+    fn append_with(&mut self, padding: u64, is_zeros: bool, random: &mut Random, truth: &mut Truth) {
         let zxid = self.log.appended().0 + 1;
-        let bytes = transaction(zxid, random);
+        let bytes = transaction(zxid, padding as usize, is_zeros, random);
         if self.log.room(bytes.len()) {
             self.log.append(Zxid(zxid), &bytes);
             truth.appended.insert(zxid, bytes);
@@ -64,8 +137,8 @@ impl SimulatedLog {
     fn turn(&mut self, random: &mut Random, truth: &mut Truth) -> Result<(), LogFailure> {
         match random.below(16) {
             0..=5 => self.append(random, truth),
-            6..=8 => self.log.flush()?,
-            9..=10 => self.disk.complete(),
+            6..=8 => self.flush(truth)?,
+            9..=10 => _ = self.disk.complete_any(random),
             11..=12 => self.poll(truth)?,
             13..=14 => self.help(Instant::now()),
             _ if random.below(8) == 0 => self.log.roll(),
@@ -80,7 +153,7 @@ impl SimulatedLog {
     }
 }
 
-fn transaction(zxid: i64, random: &mut Random) -> Vec<u8> {
+fn transaction(zxid: i64, padding: usize, is_zeros: bool, random: &mut Random) -> Vec<u8> {
     let header = TxnHeader {
         session: SessionId(random.next() as i64),
         cxid: 1,
@@ -90,14 +163,11 @@ fn transaction(zxid: i64, random: &mut Random) -> Vec<u8> {
     };
     let mut out = Vec::new();
     Txn::Error(ErrorCode::NO_NODE).encode_record(&header, &mut out);
-    let padding = match random.below(20) {
-        0..=9 => random.below(200),
-        10..=15 => random.below(1200),
-        16..=18 => random.below(6000),
-        _ => random.below(3 * SIZES.half as u64),
-    };
-    let is_zeros = random.below(6) == 0;
-    out.extend((0..padding).map(|_| if is_zeros { 0 } else { random.next() as u8 }));
+    let length = out.len() + padding;
+    while !is_zeros && out.len() < length {
+        out.extend_from_slice(&random.next().to_be_bytes());
+    }
+    out.resize(length, 0);
     out
 }
 
@@ -154,58 +224,123 @@ fn recover(dirs: &DataDirs, truth: &Truth, random: &mut Random) -> i64 {
     third.last.0
 }
 
+/// Damages one of the last acknowledged records of the image in `dirs`, which must be refused then, and mends it. Left out is what
+/// `tail` calls ambiguous. `before` is the last record of earlier lives.
+fn damage(
+    image: &Image,
+    dirs: &DataDirs,
+    before: i64,
+    truth: &Truth,
+    random: &mut Random,
+    tally: &mut Tally,
+) {
+    let flips = random.below(2) == 0;
+    let zxid = Zxid(if flips { truth.acknowledged } else { truth.vouched() } - random.below(3) as i64);
+    let Some(log) = dirs.logs().unwrap().into_iter().rfind(|log| before < log.zxid.0 && log.zxid <= zxid)
+    else {
+        return;
+    };
+    let good = &image[log.path.file_name().unwrap().to_str().unwrap()];
+    let record = Records::new(good).find(|record| record.zxid == zxid).expect("it was acknowledged");
+    let has_progress = tail::progress(good).is_some();
+    let mut bad = good.clone();
+    if flips {
+        let bytes = [12, record.end - record.offset][random.below(2) as usize];
+        let at = random.below(bytes as u64) as usize;
+        bad[record.offset + at] ^= 1 << random.below(8);
+        let head = &bad[record.offset + 4..(record.offset + 5).next_multiple_of(SECTOR_BYTES)];
+        let has_zeros = is_zero(head) || record.transaction.ends_with(&[0; 400]);
+        if has_zeros || (8..12).contains(&at) && !has_progress {
+            return;
+        }
+        tally.flipped_bits += 1;
+    } else if has_progress {
+        bad[(record.end - 1) / SECTOR_BYTES * SECTOR_BYTES..][..SECTOR_BYTES].fill(0);
+        tally.zeroed_sectors += 1;
+    } else {
+        return;
+    }
+    fs::write(&log.path, bad).unwrap();
+    let outcome = replay::<ReplayError>(dirs, Zxid(log.zxid.0 - 1), |_| Ok(()));
+    assert!(outcome.is_err(), "a start though {zxid} is damaged (by a flipped bit: {flips}): {outcome:?}");
+    fs::write(&log.path, good).unwrap();
+}
+
+/// The process is killed: each write was made whole or not at all. Apache finds all that was acknowledged.
+fn kill(life: &mut SimulatedLog, dirs: &DataDirs, before: i64, truth: &Truth) {
+    life.log.poll().unwrap();
+    // A write without room is torn as by a power cut.
+    if life.log.is_starved() {
+        return;
+    }
+    let mut image = life.disk.contents();
+    image.retain(|name, _| i64::from_str_radix(&name["log.".len()..], 16).unwrap() > before);
+    write_image(&image, &dirs.logs);
+    let found = naive_log::read_all(&dirs.logs);
+    assert!(before + found.len() as i64 >= truth.acknowledged);
+    assert!(found.iter().zip(before + 1..).all(|(record, zxid)| record.transaction == truth.appended[&zxid]));
+}
+
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Runs one seed: several lives in one directory. Returns the number of images checked.
-fn run(seed: u64, root: &Path) -> u64 {
+/// Runs one seed: several lives in one directory.
+fn run(seed: u64, root: &Path, tally: &mut Tally) {
     let mut random = Random::new(seed);
     let mut truth = Truth::default();
     let mut image = Image::new();
     let mut last = 0;
-    let mut images = 0;
     // The directory of a server: `version-2` below a root.
     let dirs = DataDirs::new(root, None);
     for _ in 0..1 + random.below(5) {
-        let mut life = open(&image, last);
+        let (mut life, before) = (open_any(&image, last, &mut random), last);
+        truth.marks.clear();
         for _ in 0..random.below(400) {
             life.turn(&mut random, &mut truth).unwrap();
         }
+        for slowness in [3, 40].into_iter().take(random.below(3) as usize) {
+            life.press(slowness, &mut random, &mut truth).unwrap();
+        }
+        kill(&mut life, &dirs, before, &truth);
         for _ in 0..4 {
             image = life.disk.crash(&mut random);
             write_image(&image, &dirs.logs);
+            damage(&image, &dirs, before, &truth, &mut random, tally);
             last = recover(&dirs, &truth, &mut random);
-            images += 1;
+            tally.images[life.disk.under_way(|write| !is_mark(write)).len()] += 1;
         }
         image = read_image(&dirs.logs);
         // What was not recovered never happened; its zxids are given out again.
         truth.appended.split_off(&(last + 1));
         truth.acknowledged = last;
     }
-    images
 }
 
 #[test]
 fn no_acknowledged_record_is_lost_in_any_crash_image() {
     let root = tempfile::tempdir_in(if Path::new("/dev/shm").is_dir() { "/dev/shm" } else { "." }).unwrap();
     if let Some(seed) = number("ZKFAST_CRASH_SEED") {
-        run(seed, root.path());
+        run(seed, root.path(), &mut Tally::default());
         return;
     }
     let wanted = number("ZKFAST_CRASH_IMAGES").unwrap_or(10_000);
-    let (mut seed, mut images) = (0, 0);
-    while images < wanted {
-        let outcome = std::panic::catch_unwind(|| run(seed, root.path()));
-        match outcome {
-            Ok(checked) => images += checked,
-            Err(panic) => {
-                eprintln!("ZKFAST_CRASH_SEED={seed}");
-                std::panic::resume_unwind(panic);
-            }
+    let (mut seed, mut tally, begun) = (0, Tally::default(), Instant::now());
+    while tally.images.iter().sum::<u64>() < wanted {
+        let outcome =
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, root.path(), &mut tally)));
+        if let Err(panic) = outcome {
+            eprintln!("ZKFAST_CRASH_SEED={seed}");
+            std::panic::resume_unwind(panic);
         }
         seed += 1;
+        if seed % 1000 == 0 {
+            println!("{seed} seeds so far: {tally:?}");
+        }
     }
+    println!("{seed} seeds in {:.1} s: {tally:?}", begun.elapsed().as_secs_f64());
+    let is_much = !tally.images.contains(&0) && tally.flipped_bits > 0 && tally.zeroed_sectors > 0;
+    assert!(is_much || wanted < 2000, "nothing much happened");
 }
 
 /// After a failed or a short write nothing more may be reported, ever: what the disk holds is unknown (ATC'20).
@@ -214,12 +349,13 @@ fn a_failed_or_short_write_is_fatal_and_never_retried() {
     for seed in 0..300 {
         let mut random = Random::new(seed);
         let mut truth = Truth::default();
-        let mut life = open(&Image::new(), 0);
+        let mut life = open_any(&Image::new(), 0, &mut random);
         let fatal_write = 1 + random.below(20);
         let is_short = random.below(2) == 0;
         life.disk.fail_write(fatal_write, is_short);
         let failure = (0..5000).find_map(|_| life.turn(&mut random, &mut truth).err());
         let failure = failure.expect("the fault was met");
+        let started = life.disk.writes_started();
         for _ in 0..100 {
             let _ = life.turn(&mut random, &mut truth);
             assert!(life.log.flush().is_err() && life.log.poll().is_err(), "failed for good");
@@ -230,7 +366,7 @@ fn a_failed_or_short_write_is_fatal_and_never_retried() {
             _ => false,
         };
         assert!(expected, "seed {seed}: {failure}");
-        assert_eq!(life.disk.writes_started(), fatal_write, "seed {seed}: no write after the failed one");
+        assert_eq!(life.disk.writes_started(), started, "seed {seed}: no write after the failed one");
     }
 }
 
@@ -240,10 +376,11 @@ fn a_write_without_room_is_made_again_and_nothing_is_reported_before() {
     for seed in 0..300 {
         let mut random = Random::new(seed);
         let mut truth = Truth::default();
-        let mut life = open(&Image::new(), 0);
+        let mut life = open_any(&Image::new(), 0, &mut random);
         for _ in 0..random.below(200) {
             life.turn(&mut random, &mut truth).unwrap();
         }
+        life.press(4, &mut random, &mut truth).unwrap();
         life.disk.starve(true);
         life.append(&mut random, &mut truth);
         for _ in 0..4 {

@@ -11,9 +11,9 @@ use rustix::process::Resource;
 use super::options::ServeOptions;
 use super::ring_check::{raise_to_hard, ring_works};
 use super::start_error::StartError;
-use crate::config::limits;
+use crate::config::{limits, log_writes::LogWay};
 
-/// Checks limits, io_uring if the log is going to use it, and both data directories; raises the soft limits on open files and locked memory.
+/// Checks limits, io_uring if the log must use it, and both data directories; raises the soft limits on open files and locked memory.
 ///
 /// # Errors
 /// The first thing that is not in order.
@@ -25,8 +25,8 @@ pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
             "Raise the limit (ulimit -n, or LimitNOFILE= of its service): each client needs one.",
         ));
     }
-    // A pipeline with a thread of its own waits for its writes itself.
-    if !options.has_own_pipeline_thread() {
+    raise_to_hard(Resource::Memlock);
+    if options.cfg.log_writes.way == Some(LogWay::Ring) {
         ring_works()?;
     }
     let cfg = &options.cfg;

@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use super::address;
 use super::arguments::Arguments;
 use super::start_error::StartError;
-use super::{address, ring_check};
 use crate::config::{EnsembleSettings, JavaFlags, ZooCfg, limits};
 use crate::cores::placement::{self, Pinning};
 
@@ -91,7 +91,7 @@ impl ServeOptions {
         let secure_address = cfg.tls.port.map(|port| address::of_secure(&cfg, port)).transpose()?;
         let ensemble = cfg.ensemble_settings();
         let Cores { count: cores, overprovisioned, notice } =
-            cores(arguments.cores.map(usize::from), arguments.overprovisioned, ensemble.is_some())?;
+            cores(arguments.cores.map(usize::from), arguments.overprovisioned)?;
         Ok(Self {
             cores,
             overprovisioned,
@@ -124,18 +124,16 @@ struct Cores {
     notice: Option<String>,
 }
 
-fn cores(wanted: Option<usize>, overprovisioned: bool, is_member: bool) -> Result<Cores, StartError> {
+fn cores(wanted: Option<usize>, overprovisioned: bool) -> Result<Cores, StartError> {
     let (allowed, usable) = (placement::allowed_cpus().len(), placement::usable_cpus());
-    judge_cores(wanted, overprovisioned, allowed, usable, || is_member || ring_check::ring_works().is_ok())
+    judge_cores(wanted, overprovisioned, allowed, usable)
 }
 
-/// `may_be_one` tells whether one thread can do everything here, which takes io_uring.
 fn judge_cores(
     wanted: Option<usize>,
     overprovisioned: bool,
     allowed: usize,
     usable: usize,
-    may_be_one: impl FnOnce() -> bool,
 ) -> Result<Cores, StartError> {
     let most = limits::CLIENT_CORES_MAX + 1;
     let count = wanted.unwrap_or_else(|| usable.clamp(limits::CORES_MIN, CORES_DEFAULT_MAX));
@@ -150,18 +148,9 @@ fn judge_cores(
     }
     let given = count.min(usable).min(most).max(limits::CORES_MIN);
     let quota = if usable < allowed { " by its cgroup's quota" } else { "" };
-    let notice = |count: usize, more: &str| {
-        let wanted = wanted.unwrap_or(count);
-        Some(format!(
-            "--cores {wanted}: started with {given}, for this process may use {usable} CPUs{quota}{more}"
-        ))
-    };
-    if given == 1 && !may_be_one() {
-        // Both threads share the CPU then.
-        let notice = notice(1, "; as two threads, since io_uring cannot be had");
-        return Ok(Cores { count: 2, overprovisioned: true, notice });
-    }
-    let notice = if given < count { notice(count, "") } else { None };
+    let notice = (given < count).then(|| {
+        format!("--cores {count}: started with {given}, for this process may use {usable} CPUs{quota}")
+    });
     Ok(Cores { count: given, overprovisioned, notice })
 }
 
@@ -228,31 +217,28 @@ mod tests {
     /// Danger: the command of every example refuses to start on a small machine.
     #[test]
     fn with_fewer_cpus_than_cores_it_starts_with_what_there_is_and_says_so() {
-        let judge = |wanted, overprovisioned, allowed, usable, has_ring: bool| {
-            let cores = judge_cores(wanted, overprovisioned, allowed, usable, || has_ring);
+        let judge = |wanted, overprovisioned, allowed, usable| {
+            let cores = judge_cores(wanted, overprovisioned, allowed, usable);
             let cores = cores.map_err(|error| error.to_string())?;
             Ok((cores.count, cores.overprovisioned, cores.notice))
         };
         let quiet = |count, overprovisioned| Ok::<_, String>((count, overprovisioned, None));
-        assert_eq!(judge(None, false, 2, 2, true), quiet(2, false));
-        assert_eq!(judge(None, false, 64, 64, true), quiet(8, false));
-        assert_eq!(judge(Some(4), false, 4, 4, true), quiet(4, false));
-        assert_eq!(judge(Some(64), true, 2, 2, true), quiet(64, true));
-        assert_eq!(judge(None, false, 1, 1, true), quiet(1, false));
-        // Who asks for one is told why one cannot be had, later.
-        assert_eq!(judge(Some(1), false, 1, 1, false), quiet(1, false));
-        let said = |wanted, allowed, usable, has_ring, count, overprovisioned, words: &[&str]| {
-            let (given, unpinned, notice) =
-                judge(wanted, false, allowed, usable, has_ring).expect("it starts");
+        assert_eq!(judge(None, false, 2, 2), quiet(2, false));
+        assert_eq!(judge(None, false, 64, 64), quiet(8, false));
+        assert_eq!(judge(Some(4), false, 4, 4), quiet(4, false));
+        assert_eq!(judge(Some(64), true, 2, 2), quiet(64, true));
+        assert_eq!(judge(None, false, 1, 1), quiet(1, false));
+        assert_eq!(judge(Some(1), false, 1, 1), quiet(1, false));
+        let said = |wanted, allowed, usable, count, overprovisioned, words: &[&str]| {
+            let (given, unpinned, notice) = judge(wanted, false, allowed, usable).expect("it starts");
             let notice = notice.expect("a word about it");
             assert!((given, unpinned) == (count, overprovisioned), "{given} {unpinned}");
             assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
         };
-        said(Some(8), 2, 2, true, 2, false, &["--cores 8: started with 2", "CPUs"]);
-        said(Some(3), 4, 2, true, 2, false, &["--cores 3: started with 2", "quota"]);
-        said(Some(65), 128, 128, true, 64, false, &["--cores 65: started with 64"]);
-        said(Some(8), 1, 1, false, 2, true, &["--cores 8: started with 1", "two threads"]);
-        said(None, 1, 1, false, 2, true, &["two threads"]);
-        assert!(judge(Some(65), true, 128, 128, true).expect_err("masks").contains("more than 64"));
+        said(Some(8), 2, 2, 2, false, &["--cores 8: started with 2", "CPUs"]);
+        said(Some(3), 4, 2, 2, false, &["--cores 3: started with 2", "quota"]);
+        said(Some(65), 128, 128, 64, false, &["--cores 65: started with 64"]);
+        said(Some(8), 1, 1, 1, false, &["--cores 8: started with 1"]);
+        assert!(judge(Some(65), true, 128, 128).expect_err("masks").contains("more than 64"));
     }
 }

@@ -6,7 +6,7 @@ use io_uring::{IoUring, Probe, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{fs, io, path::Path};
 
-/// Can the log of a server with one thread have the ring that it writes through?
+/// Can the log have the ring that `txnLogWriter=io_uring` asks for?
 ///
 /// # Errors
 /// What is in the way.
@@ -35,7 +35,7 @@ fn judge_memlock(bytes: u64) -> Result<(), StartError> {
             bytes / 1024,
             limits::MEMLOCK_BYTES_MIN / 1024
         ),
-        "Start with --cores 2 or more, which needs none; or raise the hard limit: ulimit -l 8192 in the shell, \
+        "Remove txnLogWriter=io_uring, and threads write the log; or raise the hard limit: ulimit -l 8192 in the shell, \
          LimitMEMLOCK=8M in a systemd unit, --ulimit memlock=8388608 for a container.",
     ))
 }
@@ -74,12 +74,12 @@ fn judge_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartErro
     const EPERM: i32 = rustix::io::Errno::PERM.raw_os_error();
     const EACCES: i32 = rustix::io::Errno::ACCESS.raw_os_error();
     const ENOMEM: i32 = rustix::io::Errno::NOMEM.raw_os_error();
-    let sandbox = "Start with --cores 2 or more, which needs no io_uring; or allow io_uring_setup, io_uring_enter and io_uring_register in its seccomp profile (Docker: \
+    let sandbox = "Remove txnLogWriter=io_uring, and threads write the log; or allow io_uring_setup, io_uring_enter and io_uring_register in its seccomp profile (Docker: \
                    --security-opt seccomp=<profile>, or unconfined to try; systemd: SystemCallFilter=).";
     match error.raw_os_error() {
         Some(EPERM | EACCES) if matches!(disabled, "1" | "2") => StartError::new(
             format!("io_uring is switched off on this machine (kernel.io_uring_disabled is {disabled})"),
-            "Start with --cores 2 or more, which needs no io_uring; or switch it on: sysctl -w kernel.io_uring_disabled=0 (or 1 with kernel.io_uring_group set to a group of \
+            "Remove txnLogWriter=io_uring, and threads write the log; or switch it on: sysctl -w kernel.io_uring_disabled=0 (or 1 with kernel.io_uring_group set to a group of \
              this user).",
         ),
         Some(EPERM | EACCES) => StartError::new(

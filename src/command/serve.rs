@@ -30,7 +30,7 @@ use crate::{
     status::{Board, picture::StartPicture},
     storage::{
         DataDirs, LogConfig, LogFailure, LogGauges, TxnLog,
-        lock::{DirectoryLock, LockError},
+        lock::{DirectoryLock, LockError, await_last_writes},
         proven,
         purge::PurgeMark,
         recovery::{self, Recovered, RecoveryOptions},
@@ -84,6 +84,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     dirs.prepare(cfg.create_data_dir)
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
     let _locks = lock(&dirs)?;
+    await_last_writes(&dirs.logs);
     let mut audit = open_audit(options)?;
     let audit_sender = audit.as_ref().map(AuditLog::sender);
     signals.reopen(audit_sender.clone());
@@ -118,6 +119,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         },
         grows: !cfg.is_set.prealloc,
         force_sync: cfg.force_sync,
+        writes: cfg.log_writes,
         size_limit_kib: u64::try_from(cfg.log_file_kib_max).ok(),
         // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
         // turn's packets to its sockets before.
@@ -125,6 +127,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         gauges: Arc::clone(&gauges),
     };
     let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
+    let log_device = log.device().to_string();
     let clock = Clock::start();
     let history = match &options.ensemble {
         Some(settings) => Some(member::history(&recovered, &dirs, &settings.ensemble).map_err(refused)?),
@@ -288,7 +291,8 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let purging = purge::start(cfg, purges_unasked, &dirs, purged).map_err(StartError::thread)?;
 
     log::info!(
-        "{} on {}: {} cores {placement}, data in {}, {znodes} znodes, last zxid {last}, started in {} ms",
+        "{} on {}: {} cores {placement}, data in {}, {znodes} znodes, last zxid {last}, started in {} ms, log written by \
+         {log_device}",
         if options.ensemble.is_some() { "looking for a leader; clients" } else { "serving" },
         entrances.iter().map(shown).collect::<Vec<_>>().join(" and "),
         options.cores,

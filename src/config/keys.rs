@@ -112,6 +112,8 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("fsync.warningthresholdms", Obeyed),
     // zkfast's own; Apache takes it for a property of somebody else's.
     ("request.warningthresholdms", Obeyed),
+    ("txnLogWriter", Obeyed),
+    ("txnLogWritesInFlight", Obeyed),
     ("flushDelay", Moot),
     ("maxWriteQueuePollTime", Moot),
     ("maxBatchSize", Moot),

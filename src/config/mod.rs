@@ -11,6 +11,7 @@ pub mod error;
 pub mod java_flags;
 pub mod keys;
 pub mod limits;
+pub mod log_writes;
 pub mod my_id;
 pub mod properties;
 pub mod protection;

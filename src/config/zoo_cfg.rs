@@ -15,6 +15,7 @@ use super::error::ConfigError;
 use super::java_flags::JavaFlags;
 use super::keys::{self, Treatment, Way};
 use super::limits;
+use super::log_writes::LogWriteKeys;
 use super::my_id;
 use super::properties;
 use super::protection::Protection;
@@ -82,6 +83,8 @@ pub struct ZooCfg {
     pub log_file_kib_max: i64,
     /// `forceSync`: a transaction is on the disk before it is acknowledged. Off only if the value is `no`.
     pub force_sync: bool,
+    /// Who writes the log, and how much at once.
+    pub log_writes: LogWriteKeys,
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
     /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
@@ -366,6 +369,7 @@ impl ZooCfg {
             prealloc_kib: set.property_number("preAllocSize", 65_536, 0, limits::PREALLOC_KIB_MAX) as u32,
             log_file_kib_max: set.property_number("txnLogSizeLimitInKb", -1, -1, i64::MAX / 1024),
             force_sync: set.text("forceSync") != Some("no"),
+            log_writes: LogWriteKeys::read(&mut set),
             flush_warning_ms: set.property_number("fsync.warningthresholdms", 1000, 0, most) as u32,
             trust_empty_snapshot: set.property_switch("snapshot.trust.empty", false),
             digest_enabled: set.property_switch("digest.enabled", true),

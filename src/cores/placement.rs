@@ -49,7 +49,9 @@ impl Everywhere {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<std::thread::JoinHandle<T>> {
+        let (alive, ended) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            let _alive = alive;
             if self.time.is_some_and(|time| !time.may_work()) {
                 // Whoever joins it hears that nothing came of it.
                 std::panic::resume_unwind(Box::new("given up"));
@@ -61,6 +63,8 @@ impl Everywhere {
             work()
         })?;
         while self.time.is_some_and(ManualTime::awaits_work) && !thread.is_finished() {
+            // Asleep until its work is done; its last steps take a moment more.
+            let _ = ended.recv();
             std::thread::yield_now();
         }
         Ok(thread)
@@ -77,8 +81,10 @@ impl Everywhere {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<std::thread::JoinHandle<T>> {
         self.spawn(name, move || {
-            // Of this thread alone, on Linux. Where the system refuses, it is felt.
-            let _ = rustix::process::nice(BACKGROUND_NICE);
+            // Of this thread alone, on Linux. Where the system refuses, it is felt. A simulated server waits for it.
+            if self.time.is_none() {
+                let _ = rustix::process::nice(BACKGROUND_NICE);
+            }
             work()
         })
     }

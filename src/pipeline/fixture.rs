@@ -12,12 +12,11 @@ use crate::{
     links::{LinkOptions, Links, PeerAddresses, PeerLinks},
     status::Board,
     storage::{
-        DataDirs, LogConfig, TxnLog,
+        DataDirs, LogConfig, LogDevice, TxnLog,
         disk::{Durability, LogDirectory, SegmentFile},
         preparer::{Preparer, REQUESTS_MAX, Shared},
         purge::PurgeMark,
         recovery::{RecoveryOptions, recover},
-        ring::Ring,
         window::Half,
     },
 };
@@ -235,17 +234,19 @@ impl Fixture {
         let shared = Shared::new(None);
         let elsewhere = self.home.path().join("elsewhere");
         std::fs::create_dir(&elsewhere).expect("a directory");
-        let directory = LogDirectory::open(&elsewhere, Some(Durability::None)).expect("a directory");
+        let directory = LogDirectory::open(&elsewhere, Durability::None).expect("a directory");
         let mut first = Preparer::new(directory, Arc::clone(&shared), HALF_BYTES as u64)
             .first_segment(0)
             .expect("a disk");
         first.reserved_bytes = 0;
-        let halves = [Half::new(HALF_BYTES).expect("memory"), Half::new(HALF_BYTES).expect("memory")];
+        let mut halves = [Half::new(HALF_BYTES).expect("memory"), Half::new(HALF_BYTES).expect("memory")];
         let (requests, _) = sync_channel(REQUESTS_MAX);
         let (bell, _bell_end) = doorbell().expect("a bell");
-        let ring = Ring::in_place(bell.wake_fd()).expect("a thread");
+        let config = LogConfig { writes_in_place: true, ..LogConfig::new(elsewhere) };
+        let device = LogDevice::open(&config, bell.wake_fd(), &mut halves).expect("a thread");
         let last = self.pipeline.log.appended();
-        self.pipeline.log = TxnLog::assemble(ring, halves, Arc::clone(&shared), requests, first, last, None);
+        self.pipeline.log =
+            TxnLog::assemble(device, halves, Arc::clone(&shared), requests, first, last, None);
         shared
     }
 

@@ -54,7 +54,7 @@ use crate::{
     },
     links::{Links, PeerLinks},
     status::PipelineCounters,
-    storage::{DataDirs, LogConfig, LogError, LogFailure, TxnLog, disk::Flusher, ring::Ring},
+    storage::{DataDirs, LogConfig, LogDevice, LogError, LogFailure, TxnLog, disk::Flusher},
 };
 pub use backlog::Backlog;
 use bytes::{Bytes, BytesMut};
@@ -156,7 +156,7 @@ pub trait LogDisk: Flusher + Sized {
     fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError>;
 }
 
-impl LogDisk for Ring {
+impl LogDisk for LogDevice {
     type Links = Links;
 
     fn shut(log: &mut TxnLog, _: &DataDirs) -> Result<(), LogFailure> {
@@ -197,7 +197,7 @@ struct Proposed {
 }
 
 /// The state of the pinned core.
-pub struct Pipeline<F: LogDisk = Ring> {
+pub struct Pipeline<F: LogDisk = LogDevice> {
     options: PipelineOptions,
     clock: Clock,
     tree: Tree,

@@ -3,7 +3,8 @@
 //! Short writes of the log are made by the thread that takes the turns: to hand them to another one costs more than most
 //! of them take (docs/design-decisions.md, "Log writes"). But a disk may hang for seconds: a volume that is frozen for a
 //! backup, a slow neighbour. So before each write the pipeline is left in the [`Relay`]. Nearly always its thread finds it there again.
-//! If not, the other thread has gone on with it, and the one that was stuck stands by when its write is over.
+//! If not, the other thread has gone on with it, and the one that was stuck stands by when its write is over. The call that
+//! hands writes to io_uring is made in the same way.
 //!
 //! The worked failure without it: 1. A follower's disk hangs, and its pipeline with it. 2. Its client cores go on
 //! answering pings. 3. The leader hears of none of its sessions, and expires them: a lock goes to the next client, while
@@ -132,11 +133,10 @@ impl PipelineThread {
             let shift = match first.take() {
                 Some(shift) => shift,
                 None => match relay.stand_by(PATIENCE) {
-                    Some(mut shift) => {
+                    Some(shift) => {
                         log::warn!(
                             "the log's disk has not finished a short write in {PATIENCE:?}: going on without it"
                         );
-                        shift.pipeline.log.go_on();
                         shift
                     }
                     None => return Ok(()),
@@ -157,13 +157,10 @@ fn take_turns(relay: &Relay<Box<Shift>>, mut shift: Box<Shift>) -> Result<Option
         if let Some(due) = shift.pipeline.log.take_due() {
             shift.pipeline.counters.activity.go_on(Doing::Writing);
             relay.leave(shift);
-            let made = due.make();
-            let Some(back) = relay.take_back() else {
-                made.report();
-                return Ok(None);
-            };
+            due.make();
+            // What the other thread has left there for a write of its own is as good: that one stands by then.
+            let Some(back) = relay.take_back() else { return Ok(None) };
             shift = back;
-            shift.pipeline.log.take_back(made);
             continue;
         }
         match work {

@@ -6,7 +6,7 @@
 //! 2. What the other servers have said becomes events, one after the other.
 //! 3. Requests of learners, then of the own clients, are ordered or forwarded, a bounded number a turn.
 //! 4. The packets of the turn go to the sockets, then the records of the turn to the log: network and disk run side by
-//!    side. If no flush is in flight, one is started for all that lies in the window: group commit without a timer.
+//!    side. If the log may start a flush, it does so for what lies in the window: group commit without a timer.
 //!
 //! The next turn begins with the end of that flush: acknowledgements and commits leave at once. With nothing to do the thread
 //! sleeps until its bell rings, or looks for a moment if work is expected soon ([`Expectation`]).
@@ -23,7 +23,7 @@ use crate::{
     cores::{expectation::LOOK_NS_MAX, trail::Milestone},
     lapse::Lapse,
     status::Doing,
-    storage::{LogFailure, ring::IN_PLACE_BYTES_MAX},
+    storage::{LogFailure, device::IN_PLACE_BYTES_MAX},
 };
 use std::time::Duration;
 use zkfast_zab::Event;

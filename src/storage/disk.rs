@@ -19,25 +19,48 @@ use std::{
     sync::Arc,
 };
 
-/// Writes batches, one at a time. Lives on the pipeline core.
+/// One write of the log. Its memory belongs to whoever has this.
+#[derive(Debug)]
+pub struct LogWrite<F = Arc<SegmentFile>> {
+    /// Counts the writes of a log. One that is made again keeps its number.
+    pub number: u64,
+    /// The segment.
+    pub file: F,
+    /// Where in it, bytes; whole blocks.
+    pub offset: u64,
+    /// The bytes, from its start.
+    pub half: Half,
+    /// How many of them; whole blocks.
+    pub length: usize,
+    /// No other write is in flight, and none is started before this one is over.
+    pub is_alone: bool,
+}
+
+impl<F> LogWrite<F> {
+    /// What is written.
+    pub fn bytes(&self) -> &[u8] {
+        &self.half.memory()[..self.length]
+    }
+}
+
+/// A write that is over, and how many of its bytes were written.
+pub type EndedWrite<F = Arc<SegmentFile>> = (LogWrite<F>, io::Result<usize>);
+
+/// Makes writes, which end in any order. Those in flight share no block. Lives on the pipeline core.
 pub trait Flusher: Send {
     /// An open segment.
-    type File: Clone + Send;
+    type File: Clone + Send + std::fmt::Debug;
 
-    /// Starts one write of the first `length` bytes of `half` at `offset` of `file`, durable when it has finished
-    /// (unless the file was opened without sync).
-    ///
-    /// # Panics
-    /// If a write is in flight.
-    fn start(&mut self, file: &Self::File, offset: u64, half: Half, length: usize) -> Result<(), LogFailure>;
+    /// Starts a write, durable when it has finished (unless the file was opened without sync).
+    fn start(&mut self, write: LogWrite<Self::File>) -> Result<(), LogFailure>;
 
-    /// The half and the outcome of the write in flight, once it has finished. Makes no system call.
-    fn finished(&mut self) -> Result<Option<(Half, io::Result<usize>)>, LogFailure>;
+    /// One of the writes that have finished. Makes no system call.
+    fn finished(&mut self) -> Result<Option<EndedWrite<Self::File>>, LogFailure>;
 
-    /// Adds 1 to the eventfd that wakes when the write in flight has finished (at once if there is none).
-    fn wake_when_finished(&mut self) -> Result<(), LogFailure>;
+    /// Adds 1 to the eventfd that wakes when a write has finished, at once if one has.
+    fn wake_when_finished(&mut self);
 
-    /// Waits until the write in flight has finished; returns at once if there is none.
+    /// Waits until all writes have finished.
     fn wait(&mut self) -> Result<(), LogFailure>;
 }
 
@@ -104,21 +127,18 @@ pub enum Durability {
     Fsync,
 }
 
-impl Durability {
-    /// What suits the device under `directory`.
-    pub fn of_device(directory: &File) -> Self {
-        let Ok(metadata) = directory.metadata() else { return Self::Fsync };
-        let device = metadata.dev();
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let block = format!("/sys/dev/block/{major}:{minor}");
-        // A partition has no queue of its own; its disk, one level up, has.
-        let read = |name: &str| {
-            let own = std::fs::read_to_string(format!("{block}/queue/{name}"));
-            own.or_else(|_| std::fs::read_to_string(format!("{block}/../queue/{name}"))).unwrap_or_default()
-        };
-        let writes_through = read("fua").trim() == "1" || read("write_cache").trim() == "write through";
-        if writes_through { Self::Dsync } else { Self::Fsync }
-    }
+/// Whether the device under `directory` makes a write durable in one request: it has FUA, or no cache to write back.
+pub(super) fn writes_through(directory: &Path) -> bool {
+    let Ok(metadata) = directory.metadata() else { return false };
+    let device = metadata.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let block = format!("/sys/dev/block/{major}:{minor}");
+    // A partition has no queue of its own; its disk, one level up, has.
+    let read = |name: &str| {
+        let own = std::fs::read_to_string(format!("{block}/queue/{name}"));
+        own.or_else(|_| std::fs::read_to_string(format!("{block}/../queue/{name}"))).unwrap_or_default()
+    };
+    read("fua").trim() == "1" || read("write_cache").trim() == "write through"
 }
 
 /// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Room that was
@@ -140,12 +160,11 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// Opens `path`, which must exist. Without `durability`, the one that suits its device is used.
-    pub fn open(path: &Path, durability: Option<Durability>) -> Result<Self, LogError> {
+    /// Opens `path`, which must exist.
+    pub fn open(path: &Path, durability: Durability) -> Result<Self, LogError> {
         let io_error = |action| move |source| LogError::Io { action, path: path.to_owned(), source };
         let names = File::open(path).map_err(io_error("open the log directory"))?;
         let zero_chunk = MmapMut::map_anon(ZERO_CHUNK_BYTES as usize).map_err(io_error("map memory"))?;
-        let durability = durability.unwrap_or_else(|| Durability::of_device(&names));
         let kind = rustix::fs::fstatfs(&names).map_or(0, |found| found.f_type as u32);
         let mut directory = Self {
             path: path.to_owned(),
@@ -227,6 +246,8 @@ impl Directory for LogDirectory {
             .mode(0o644)
             .custom_flags(self.flags(self.durability == Durability::Dsync))
             .open(&path)?;
+        // For `lock::await_last_writes`. A file system without locks goes without.
+        let _ = batches.try_lock();
         let zeros = OpenOptions::new().write(true).custom_flags(self.flags(false)).open(&path)?;
         if self.copies_on_write {
             self.ask_for_place(&zeros);

@@ -9,27 +9,18 @@ use std::{io, path::PathBuf, sync::Arc};
 /// Why a log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The kernel refuses io_uring altogether.
+    /// There is no file descriptor for the log's wake-up.
     #[error(
-        "io_uring is refused by this kernel or sandbox ({source}): zkfast writes its log through io_uring. Allow the \
-         io_uring_setup, io_uring_enter and io_uring_register system calls (container: a seccomp profile that has \
-         them; host: sysctl kernel.io_uring_disabled=0), or use Linux 5.8 or newer"
+        "cannot open the log: {source}; raise the limit on open files (ulimit -n, or LimitNOFILE= of its service)"
     )]
-    RingRefused {
-        /// EPERM (seccomp, sysctl) or ENOSYS (kernel too old).
+    Wake {
+        /// What the system said.
         source: io::Error,
     },
-    /// The ring's memory does not fit into RLIMIT_MEMLOCK (kernels before 5.12 count it there).
+    /// io_uring is asked for, and cannot be had.
     #[error(
-        "not enough lockable memory for the log's io_uring ring ({source}): raise RLIMIT_MEMLOCK, for example \
-         `ulimit -l 65536`, systemd LimitMEMLOCK=64M, docker --ulimit memlock=67108864"
+        "txnLogWriter=io_uring, but there is no ring to be had: {source}; remove that setting, and threads write the log"
     )]
-    LockedMemory {
-        /// ENOMEM.
-        source: io::Error,
-    },
-    /// The ring could not be set up for another reason.
-    #[error("cannot set up the log's io_uring ring: {source}; check the limits on open files and memory")]
     Ring {
         /// What the kernel said.
         source: io::Error,

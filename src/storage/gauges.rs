@@ -46,7 +46,7 @@ impl LogGauges {
         self.reserved_bytes.store(reserved_bytes, Relaxed);
     }
 
-    /// A write of `bytes`, up to `end` of the file, is under way.
+    /// A write of `bytes`, up to `end` of the file, is the oldest one under way.
     pub(super) fn begin_write(&self, started: Instant, bytes: usize, end: u64) {
         let since = started.saturating_duration_since(self.origin);
         self.flight_ns.store(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX), Relaxed);
@@ -59,7 +59,7 @@ impl LogGauges {
         self.lacks_room.store(true, Relaxed);
     }
 
-    /// It is over.
+    /// No write is under way.
     pub(super) fn end_write(&self) {
         self.flight_bytes.store(0, Relaxed);
         self.lacks_room.store(false, Relaxed);

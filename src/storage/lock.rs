@@ -122,6 +122,27 @@ pub fn is_held_by(directory: &Path, process: i32) -> bool {
     open.flatten().any(|entry| File::open(&path).is_ok_and(|file| is_at(&file, &entry.path())))
 }
 
+/// Waits until the writes that an earlier server has started in this directory of logs are over. Call it with the directory
+/// locked, before the logs are read; what cannot be opened is left to the reader to name.
+///
+/// The worked failure: 1. A server is killed while its disk hangs with record 8, written through io_uring. The process ends at
+/// once. 2. The next one reads up to 7, and acknowledges another 8 in a new file. 3. The old 8 arrives. 4. The start after that takes
+/// it, and passes over the new one. So a segment is locked by its writer, and the kernel keeps that lock for as long as a write is
+/// in flight.
+pub fn await_last_writes(logs: &Path) {
+    // A file may get its name while the last write to the one before is in flight.
+    for log in super::data_dirs::logs_in(logs).unwrap_or_default().iter().rev().take(2) {
+        let Ok(file) = File::open(&log.path) else { continue };
+        if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+            log::warn!(
+                "{} is locked: waiting until the disk has finished the writes of the server before",
+                log.path.display()
+            );
+            while file.lock_shared().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {}
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

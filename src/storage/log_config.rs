@@ -6,6 +6,7 @@ use super::{
     preparer::{SEGMENT_BYTES_FIRST, SEGMENT_BYTES_MIN},
     segment::BLOCK_BYTES,
 };
+use crate::config::log_writes::LogWriteKeys;
 use std::{io, path::PathBuf, sync::Arc};
 
 /// How the log is kept.
@@ -21,7 +22,9 @@ pub struct LogConfig {
     pub force_sync: bool,
     /// `txnLogSizeLimitInKb` (P12): a new file once this many KiB are in one.
     pub size_limit_kib: Option<u64>,
-    /// Short writes are left to the caller, between `TxnLog::flush` and `TxnLog::poll` (`TxnLog::take_due`).
+    /// What is forced of how the log is written.
+    pub writes: LogWriteKeys,
+    /// Short writes and the calls of the ring are left to the caller, between `TxnLog::flush` and `TxnLog::poll` (`TxnLog::take_due`).
     pub writes_in_place: bool,
     /// Where the log says what it does.
     pub gauges: Arc<LogGauges>,
@@ -36,6 +39,7 @@ impl LogConfig {
             grows: false,
             force_sync: true,
             size_limit_kib: None,
+            writes: LogWriteKeys::default(),
             writes_in_place: false,
             gauges: Arc::default(),
         }

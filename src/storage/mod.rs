@@ -5,8 +5,10 @@
 //! | `txnlog` | the append side of the log: window, flush, report | the pipeline core |
 //! | `log_config` | what the log is opened with | before serving |
 //! | `window` | the memory in which a batch is laid out | the pipeline core |
-//! | `ring` | io_uring: one write in flight, one wake-up | the pipeline core |
-//! | `writer` | makes long writes while the pipeline goes on | a helper thread |
+//! | `flights` | the writes in flight: they end in any order and count in their own | the pipeline core |
+//! | `device` | who writes to this disk, and how much at once | the pipeline core |
+//! | `ring` | writes through io_uring | the pipeline core |
+//! | `writer` | writes by threads, while the pipeline goes on | helper threads |
 //! | `disk` | the few things that a log asks of a disk, and the real one | both |
 //! | `preparer` | makes, names and trims segments ahead of need | a helper thread |
 //! | `gauges` | what the log does at this moment | written by the pipeline, read by any |
@@ -24,9 +26,11 @@
 
 pub mod compression;
 pub mod data_dirs;
+pub mod device;
 pub mod disk;
 pub mod epochs;
 pub mod failure;
+mod flights;
 pub mod gauges;
 pub mod history;
 pub mod lock;
@@ -42,7 +46,7 @@ pub mod records;
 pub mod recovery;
 pub mod replay;
 #[allow(unsafe_code)]
-pub mod ring;
+mod ring;
 pub mod segment;
 pub mod snapshot;
 pub mod tail;
@@ -51,8 +55,8 @@ pub mod window;
 mod writer;
 
 pub use data_dirs::DataDirs;
+pub use device::{DueWrite, LogDevice};
 pub use failure::{LogError, LogFailure};
 pub use gauges::LogGauges;
 pub use log_config::LogConfig;
-pub use txnlog::{Flushed, TxnLog};
-pub use writer::{DueWrite, MadeWrite};
+pub use txnlog::{Flushed, Overlap, TxnLog};

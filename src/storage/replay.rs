@@ -5,7 +5,7 @@
 //! repair may be interrupted and done again.
 //!
 //! Promises: records come in strictly rising zxid order; none that was logged is missing, from the snapshot on, as far as
-//! the files can tell; only the last log with anything in it may be torn.
+//! the files can tell; only the last log with anything in it may be torn, or one that Apache took over so.
 //!
 //! A zxid that is not there need not be lost. Apache's leader uses one up without logging anything when it fails to
 //! prepare a multi (a part without a path, say), and its own followers and restarts take no notice. Within a file nothing
@@ -17,7 +17,7 @@ use super::{
     data_dirs::{DataDirs, NamedFile, first_log_for, sync_names},
     map::FileMap,
     records::{Ending, Records},
-    segment::LOG_HEADER,
+    segment::{BLOCK_BYTES, LOG_HEADER, is_own},
     tail::{self, Verdict},
 };
 use std::{
@@ -270,7 +270,7 @@ pub fn replay<E: From<ReplayError>>(
         outcome.gaps.extend(gap_inside);
         let end = records.offset();
         let last = newest.unwrap_or(Zxid(log.zxid.0 - 1));
-        let may_be_torn = index + 1 == used;
+        let may_be_torn = index + 1 == used || was_taken_over(&bytes, &needed[index + 1])?;
         match tail::judge(&bytes, end, records.ending(), last) {
             Verdict::Clean => {}
             Verdict::Torn if may_be_torn && end == LOG_HEADER.len() => {
@@ -292,6 +292,15 @@ pub fn replay<E: From<ReplayError>>(
     let removals = needed[used..].iter().map(|log| Repair::Remove { path: log.path.clone() });
     outcome.repairs = removals.rev().chain(outcome.repairs).collect();
     Ok(outcome)
+}
+
+/// Whether a server was killed with several writes to this file in flight, and Apache went on in `next`: it leaves a torn tail as it is.
+fn was_taken_over(bytes: &[u8], next: &NamedFile) -> Result<bool, ReplayError> {
+    // A finished file ends with a flush mark, or with a record.
+    let is_unfinished = tail::progress(bytes).is_some() || bytes.ends_with(&[0; BLOCK_BYTES]);
+    Ok(is_own(bytes)
+        && is_unfinished
+        && !is_own(&FileMap::open(&next.path).map_err(io_error("open", &next.path))?))
 }
 
 /// A record and where it was found.

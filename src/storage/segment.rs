@@ -15,6 +15,9 @@
 //! - which transaction was the last in the log before this file: that tells a lost file from a zxid that no transaction
 //!   ever had.
 //!
+//! Writes that are in flight together have no room for flush marks (`txnlog/overlap`). The last 32 bytes of the file hold a
+//! *progress mark* for them, which says how far the file was durable when they began. It goes when the file is trimmed.
+//!
 //! Pure: bytes in, bytes out.
 
 use zkfast_wire::Zxid;
@@ -43,6 +46,7 @@ pub const MARK_BYTES: usize = 32;
 pub const MARK_GAP_BYTES: usize = 12;
 
 const MARK_MAGIC: [u8; 4] = *b"zkM2";
+const PROGRESS_MAGIC: [u8; 4] = *b"zkP1";
 
 /// What a portion of a flush is: as much of it as lies in one sector, the unit in which a disk loses what was being
 /// written.
@@ -86,7 +90,7 @@ pub const fn block_floor(bytes: u64) -> u64 {
 /// What one flush says about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FlushMark {
-    /// File offset of the first byte that the flush added: all before it was durable when the flush began. Below 2^48.
+    /// File offset of the first record that the flush completed: all before it was durable when the flush began. Below 2^48.
     pub begin: u64,
     /// File offset behind the last record of the flush. Below 2^48.
     pub end: u64,
@@ -109,9 +113,13 @@ impl FlushMark {
 
     /// The mark's bytes.
     pub fn encode(&self) -> [u8; MARK_BYTES] {
+        self.encode_as(MARK_MAGIC)
+    }
+
+    fn encode_as(&self, magic: [u8; 4]) -> [u8; MARK_BYTES] {
         assert!(self.end >> 48 == 0, "a log file is shorter than 256 TiB");
         let mut bytes = [0; MARK_BYTES];
-        bytes[..4].copy_from_slice(&MARK_MAGIC);
+        bytes[..4].copy_from_slice(&magic);
         bytes[4..8].copy_from_slice(&self.zero_portions.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.previous.0.to_be_bytes());
         bytes[16..22].copy_from_slice(&self.begin.to_be_bytes()[2..]);
@@ -124,6 +132,10 @@ impl FlushMark {
     /// Reads the mark at the end of the block that ends at file offset `block_end`; `None` if there is none, or one
     /// that does not belong there.
     pub fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
+        Self::decode_as(MARK_MAGIC, bytes).filter(|mark| Self::file_end(mark.end) == block_end)
+    }
+
+    fn decode_as(magic: [u8; 4], bytes: &[u8; MARK_BYTES]) -> Option<Self> {
         let offset = |at: usize| bytes[at..at + 6].iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
         let word = |at: usize| u32::from_be_bytes(*bytes[at..].first_chunk().expect("within 32 bytes"));
         let mark = Self {
@@ -132,12 +144,34 @@ impl FlushMark {
             previous: Zxid(i64::from_be_bytes(*bytes[8..].first_chunk().expect("within 32 bytes"))),
             zero_portions: word(4),
         };
-        let plausible = bytes[..4] == MARK_MAGIC
+        let plausible = bytes[..4] == magic
             && word(28) == checksum(&bytes[..28])
             && mark.begin >= LOG_HEADER.len() as u64
-            && mark.begin < mark.end
-            && Self::file_end(mark.end) == block_end;
+            && mark.begin < mark.end;
         plausible.then_some(mark)
+    }
+}
+
+/// How far a file was durable when a write began. Laid out as a flush mark with another magic, which ends where its block does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProgressMark {
+    /// File offset behind the last record that was durable, with all before it.
+    pub durable: u64,
+    /// As [`FlushMark::previous`].
+    pub previous: Zxid,
+}
+
+impl ProgressMark {
+    /// The last bytes of the block that ends at file offset `block_end`.
+    pub fn encode(&self, block_end: u64) -> [u8; MARK_BYTES] {
+        FlushMark { begin: self.durable, end: block_end, previous: self.previous, zero_portions: 0 }
+            .encode_as(PROGRESS_MAGIC)
+    }
+
+    /// As [`FlushMark::decode`].
+    pub fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
+        let fields = FlushMark::decode_as(PROGRESS_MAGIC, bytes).filter(|fields| fields.end == block_end)?;
+        Some(Self { durable: fields.begin, previous: fields.previous })
     }
 }
 

@@ -5,12 +5,17 @@
 //! looks alike, and cutting there loses writes that clients rely on (FAST'18, "Protocol-Aware Recovery").
 //!
 //! What tells them apart is the flush mark: the newest one says where the last flush that left one began and ended.
-//! One flush is in flight at a time, so all before its beginning was durable when it began and must be intact. Within
+//! Such a flush is alone in flight, so all before its beginning was durable when it began and must be intact. Within
 //! that flush the lost sectors testify: they still read as what was there before, zeros or an older mark. A record may
 //! hold zeros of its own; how many portions of the flush do is in the mark, so a lost one makes more than that.
 //!
+//! Writes that are in flight together (`txnlog/overlap`) leave a progress mark in place of theirs. A hole before the offset that it
+//! names is damage (0). Behind it they are judged as one flush without a mark (8): they are no longer than one, and have no
+//! sector of zeros of their own.
+//!
 //! | # | whose file | newest mark | first bad byte | behind it | verdict |
 //! |---|---|---|---|---|---|
+//! | 0 | with a progress mark | any | before its offset, or the length of a whole record | anything | damage |
 //! | 1 | any | ends there, or none | anything | only zeros | clean |
 //! | 2 | any | any | at or behind its end | anything | torn: a later flush |
 //! | 3 | any | any | inside | a good record behind its end | damage: it had completed |
@@ -23,7 +28,8 @@
 //! | 10 | another's | none | anything | a lost sector, no good record | torn |
 //! | 11 | any | none | anything | else | damage |
 //!
-//! What stays ambiguous: bytes of the very last flush that rotted into nothing but zeros, a whole sector of them, are
+//! What stays ambiguous: bytes of the very last flush, or behind the offset of a progress mark, that rotted
+//! into nothing but zeros, a whole sector of them, are
 //! taken for a sector that never arrived (4); so is damage to that flush where its mark is gone as well (8), and to the
 //! last record of another server's log, whose zeros nobody counted (10). Not ambiguous: flipped bits anywhere in a log
 //! with its mark, and whatever lies before the last flush. A file of ours that was cut has no mark and no whole blocks,
@@ -34,8 +40,8 @@
 use super::{
     records::{self, Ending},
     segment::{
-        BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_own, is_zero,
-        portions,
+        BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, ProgressMark, RECORD_END, RECORD_OVERHEAD_BYTES,
+        SECTOR_BYTES, is_own, is_zero, portions,
     },
     window::HALF_BYTES,
 };
@@ -58,6 +64,11 @@ pub enum Verdict {
 /// Judges what lies at and behind `end`, the offset behind the last good record, where reading stopped with `ending`;
 /// `last` is the zxid before it.
 pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
+    if progress(bytes)
+        .is_some_and(|mark| (end as u64) < mark.durable || is_whole_but_for_its_length(bytes, end))
+    {
+        return Verdict::Damage;
+    }
     let mark = newest_mark(bytes, end);
     let marked_end = mark.map(|mark| mark.end as usize);
     let is_blank = is_blank(bytes, end);
@@ -89,6 +100,26 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
     }
 }
 
+/// The progress mark of a file in which several writes were in flight, and which was never finished.
+pub fn progress(bytes: &[u8]) -> Option<ProgressMark> {
+    ProgressMark::decode(bytes.last_chunk()?, bytes.len() as u64)
+}
+
+/// Whether the bad record at `at` has its checksum and its end byte with another length. No lost sector does that, and a length
+/// that reaches into the zeros behind the log would pass for one.
+fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
+    let Some((prefix, rest)) = bytes[at..].split_first_chunk::<12>() else { return false };
+    let expected = u64::from_be_bytes(*prefix.first_chunk().expect("12 bytes"));
+    let (mut sum, mut summed) = (simd_adler32::Adler32::new(), 0);
+    let mut ends =
+        (TxnHeader::ENCODED_BYTES..rest.len().min(FLUSH_BYTES_MAX)).filter(|&end| rest[end] == RECORD_END);
+    expected != 0
+        && ends.any(|end| {
+            sum.write(&rest[std::mem::replace(&mut summed, end)..end]);
+            u64::from(sum.finish()) == expected
+        })
+}
+
 /// The last transaction in the log before this file's first, if the file is ours and has a mark to say so.
 pub fn previous(bytes: &[u8]) -> Option<Zxid> {
     if is_own(bytes) { previous_of_blocks(bytes, 0) } else { None }
@@ -97,12 +128,28 @@ pub fn previous(bytes: &[u8]) -> Option<Zxid> {
 /// The same of whole blocks that begin at `offset` of a file of ours; what is behind the last whole one counts for nothing.
 pub fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
     let blocks = bytes.chunks_exact(BLOCK_BYTES).enumerate();
-    // The newest is the last one.
-    let newest = blocks.rev().find_map(|(block, bytes)| {
-        let end = offset + ((block + 1) * BLOCK_BYTES) as u64;
-        FlushMark::decode(bytes.last_chunk::<MARK_BYTES>()?, end)
-    });
-    newest.map(|mark| mark.previous)
+    // All marks of a file say the same, and lie near its end.
+    blocks
+        .rev()
+        .find_map(|(block, bytes)| previous_of_mark(bytes, offset + ((block + 1) * BLOCK_BYTES) as u64))
+}
+
+/// The same of a mark of either kind with which `bytes` end, at file offset `end`.
+fn previous_of_mark(bytes: &[u8], end: u64) -> Option<Zxid> {
+    let bytes = bytes.last_chunk::<MARK_BYTES>()?;
+    let of_flush = FlushMark::decode(bytes, end).map(|mark| mark.previous);
+    of_flush.or_else(|| ProgressMark::decode(bytes, end).map(|mark| mark.previous))
+}
+
+/// Where the bytes before `end` stop, a mark of either kind left out.
+fn without_mark(bytes: &[u8], end: usize) -> usize {
+    let has_mark = end.is_multiple_of(BLOCK_BYTES) && previous_of_mark(&bytes[..end], end as u64).is_some();
+    if has_mark { end - MARK_BYTES } else { end }
+}
+
+/// End of the sector in which `at` lies, or of the file.
+fn sector_end(bytes: &[u8], at: usize) -> usize {
+    (at + 1).next_multiple_of(SECTOR_BYTES).min(bytes.len())
 }
 
 /// Ends of the blocks behind `from`, and of the block in which it lies.
@@ -124,10 +171,7 @@ fn newest_mark(bytes: &[u8], from: usize) -> Option<FlushMark> {
 fn is_blank(bytes: &[u8], from: usize) -> bool {
     let mut at = from;
     for block_end in block_ends(bytes, from).chain([bytes.len()]) {
-        let zeros_end = match mark_before(bytes, block_end) {
-            Some(_) if block_end % BLOCK_BYTES == 0 => block_end - MARK_BYTES,
-            _ => block_end,
-        };
+        let zeros_end = without_mark(bytes, block_end);
         if at < zeros_end && !is_zero(&bytes[at..zeros_end]) {
             return false;
         }
@@ -141,19 +185,13 @@ fn is_blank(bytes: &[u8], from: usize) -> bool {
 fn has_lost_portion(bytes: &[u8], mark: FlushMark) -> bool {
     let mut zeros = 0;
     for portion in portions(mark.begin as usize, mark.end as usize) {
-        if mark_in_sector(bytes, portion.start).is_some_and(|old| old.end < mark.end) {
+        let end = sector_end(bytes, portion.start);
+        if (end as u64) < FlushMark::file_end(mark.end) && without_mark(bytes, end) < end {
             return true;
         }
         zeros += u32::from(is_zero(&bytes[portion]));
     }
     zeros > mark.zero_portions
-}
-
-/// The mark at the end of the sector in which `at` lies.
-fn mark_in_sector(bytes: &[u8], at: usize) -> Option<FlushMark> {
-    let sector_end = at / SECTOR_BYTES * SECTOR_BYTES + SECTOR_BYTES;
-    let has_place = sector_end.is_multiple_of(BLOCK_BYTES) && sector_end <= bytes.len();
-    has_place.then(|| mark_before(bytes, sector_end))?
 }
 
 /// Whether a sector of the bad record at `at`, which ends at `bound` or before, still reads as zeros, or zeros and an
@@ -172,14 +210,10 @@ fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
     .min(bound)
     .min(bytes.len());
     portions(start, end).any(|portion| {
-        let zeros_end = match mark_in_sector(bytes, portion.start) {
-            Some(_) => {
-                let sector_end = portion.start / SECTOR_BYTES * SECTOR_BYTES + SECTOR_BYTES;
-                portion.end.min(sector_end - MARK_BYTES).max(portion.start)
-            }
-            None => portion.end,
-        };
-        is_zero(&bytes[portion.start..zeros_end])
+        let zeros_end = without_mark(bytes, sector_end(bytes, portion.start));
+        // We write whole sectors: one with anything behind the record has arrived.
+        let zeros_end = if is_own(bytes) { zeros_end } else { zeros_end.min(portion.end) };
+        is_zero(&bytes[portion.start..zeros_end.max(portion.start)])
     })
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Lives on the pipeline core. Records are laid out in the filling half of the window; [`TxnLog::flush`] hands that
 //! half to the flusher as one write if none is in flight, so whatever arrives during a flush is the next batch: group
-//! commit without a timer.
+//! commit without a timer. Under load several batches may be in flight ([`overlap`]).
 //!
 //! Promises: reported durable <= written <= appended, in zxid order; nothing is reported before the name of its file
 //! is durable too; after the first failure every call fails. It must not know what a transaction means.
@@ -16,32 +16,27 @@
 //! and acknowledged. 3. The power fails before the rename to `log.<zxid>` is durable. 4. Recovery looks for `log.*`
 //! and finds nothing. So step 2 waits for the rename and the directory's fsync, which a helper does meanwhile.
 
+mod open;
+mod overlap;
+
 use super::{
-    disk::{Durability, Flusher, LogDirectory},
-    failure::{LogError, LogFailure},
+    device::LogDevice,
+    disk::{Flusher, LogWrite},
+    failure::LogFailure,
+    flights::{Cargo, Flight, Flights, RecordRun},
     gauges::LogGauges,
-    log_config::LogConfig,
-    preparer::{Answer, Preparer, REQUESTS_MAX, Request, SEGMENT_BYTES_MIN, Segment, Shared, is_full},
-    ring::Ring,
+    preparer::{Answer, Request, Segment, Shared, is_full},
     segment::{FlushMark, LOG_HEADER, block_floor, log_name},
-    window::{HALF_BYTES, Half},
-    writer::{DueWrite, MadeWrite},
+    window::Half,
 };
+pub use overlap::Overlap;
 use std::{
     io,
-    os::fd::RawFd,
-    path::Path,
-    sync::{
-        Arc,
-        mpsc::{SyncSender, sync_channel},
-    },
+    sync::{Arc, mpsc::SyncSender},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 use zkfast_wire::Zxid;
-
-/// Zeros written while the server starts; the helper makes a whole segment meanwhile.
-const FIRST_ZEROED_BYTES: u64 = 8 * 1024 * 1024;
 
 /// How long a record waits at most for a segment on a disk that is nearly full.
 const HELPER_PATIENCE: Duration = Duration::from_secs(2);
@@ -61,34 +56,8 @@ pub struct Flushed {
     pub records: u64,
     /// Their bytes in the file.
     pub bytes: u64,
-    /// Time from the start of the write to its completion being seen, nanoseconds; of several writes, the sum.
+    /// Time from the start of the write to its completion being seen, nanoseconds; of several writes, the longest.
     pub elapsed_ns: u64,
-}
-
-/// Records that were laid out since the last flush was started.
-#[derive(Clone, Copy, Debug, Default)]
-struct Batch {
-    records: u64,
-    bytes: u64,
-    last: Zxid,
-}
-
-/// The write in flight found no room on the disk.
-#[derive(Debug)]
-struct Starved {
-    half: Half,
-    not_before: Instant,
-    failure: LogFailure,
-}
-
-/// A write in flight.
-#[derive(Debug)]
-struct Flight {
-    batch: Batch,
-    sequence: u64,
-    offset: u64,
-    length: usize,
-    started: Instant,
 }
 
 /// The segment in use.
@@ -99,7 +68,7 @@ struct Current<F> {
     name: String,
     /// File offset of the filling half's first byte.
     base: u64,
-    /// File offset behind the last byte of which the write was started.
+    /// File offset behind the last record of which all is written or in flight. Before `base` where the next one is so in part.
     written: u64,
     records: u64,
     /// The last record of the log before this file's first.
@@ -110,21 +79,32 @@ struct Current<F> {
 
 /// The append side of the log.
 #[derive(Debug)]
-pub struct TxnLog<F: Flusher = Ring> {
+pub struct TxnLog<F: Flusher = LogDevice> {
     flusher: F,
     shared: Arc<Shared<F::File>>,
     requests: SyncSender<Request<F::File>>,
     helper: Option<JoinHandle<()>>,
     /// Laid out from here. Always ours.
     filling: Half,
-    /// The other half, while no write is in flight.
-    spare: Option<Half>,
+    /// Halves that are not in flight; the last one was used last.
+    spare: Vec<Half>,
+    /// The block of the progress mark, where writes may overlap and it is not in flight.
+    mark_block: Option<Half>,
+    overlap: Overlap,
     /// Standard halves whose places oversized ones have taken.
     parked: Vec<Half>,
-    pending: Batch,
-    flight: Option<Flight>,
-    starved: Option<Starved>,
-    /// It found no room when it was tried last, and is not over yet.
+    /// The records that end in the filling half.
+    pending: RecordRun,
+    /// Those of them that end before its last block.
+    leading: RecordRun,
+    flights: Flights<F::File>,
+    /// The last write ended before its last block: others may join it.
+    is_open: bool,
+    /// Batches since the log last had nothing to write.
+    streak: u32,
+    /// When writes that found no room are made again.
+    retry_at: Instant,
+    /// A write found no room, and those that were in flight then are not all durable yet.
     lacks_room: bool,
     current: Current<F::File>,
     /// The next segment, once the helper has handed it over.
@@ -145,111 +125,6 @@ pub struct TxnLog<F: Flusher = Ring> {
     half_bytes: usize,
     gauges: Arc<LogGauges>,
     failed: Option<LogFailure>,
-}
-
-impl TxnLog {
-    /// Opens the log behind `last`, the last zxid that recovery found: the next record goes to a new file, an older
-    /// one is never appended to. `wake` is an eventfd; see [`TxnLog::arm_wake`]. It is duplicated.
-    ///
-    /// Prepared files of an earlier process are removed, the first segment is made, the helper thread is started.
-    ///
-    /// # Errors
-    /// [`LogError`]: no io_uring, no memory, no space, no access.
-    pub fn open(config: LogConfig, last: Zxid, wake: RawFd) -> Result<Self, LogError> {
-        let durability = match (config.force_sync, config.writes_in_place) {
-            (false, _) => Some(Durability::None),
-            // No worker takes part in a write that is waited for: O_DSYNC is one call.
-            (true, true) => Some(Durability::Dsync),
-            (true, false) => None,
-        };
-        Self::open_with(config, durability, last, wake)
-    }
-
-    /// The same with a chosen way to make batches durable; `None` for what suits the device.
-    ///
-    /// # Errors
-    /// As [`TxnLog::open`].
-    pub fn open_with(
-        config: LogConfig,
-        durability: Option<Durability>,
-        last: Zxid,
-        wake: RawFd,
-    ) -> Result<Self, LogError> {
-        let at = |action: &'static str| {
-            let path = config.log_dir.clone();
-            move |source| LogError::Io { action, path, source }
-        };
-        let mut halves = [new_half(&config.log_dir, HALF_BYTES)?, new_half(&config.log_dir, HALF_BYTES)?];
-        let ring = match config.writes_in_place {
-            true => Ring::in_place(wake)?,
-            false => Ring::new(wake, &mut halves)?,
-        };
-        let shared = Shared::new(Some(ring.wake_event()));
-
-        let mut directory = LogDirectory::open(&config.log_dir, durability)?;
-        directory.remove_prepared().map_err(at("remove a prepared segment"))?;
-        let (segment_bytes, most) = config.segment_bytes(&directory).map_err(at("look for logs"))?;
-        let preparer = Preparer::new(directory, Arc::clone(&shared), segment_bytes);
-        let mut preparer = if config.grows { preparer.growing_to(most) } else { preparer };
-        let first = preparer.first_segment(FIRST_ZEROED_BYTES).map_err(|source| match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                let bytes = segment_bytes.min(SEGMENT_BYTES_MIN);
-                LogError::NoSpace { path: config.log_dir.clone(), bytes, source }
-            }
-            io::ErrorKind::FileTooLarge => {
-                LogError::TooLarge { path: config.log_dir.clone(), bytes: segment_bytes, source }
-            }
-            _ => at("make a log segment")(source),
-        })?;
-
-        let (requests, receiver) = sync_channel(REQUESTS_MAX);
-        let helper = std::thread::Builder::new()
-            .name("log-preparer".into())
-            .spawn(move || preparer.run(&receiver))
-            .map_err(|source| LogError::Helper { source })?;
-        let mut log = Self::assemble(ring, halves, shared, requests, first, last, config.size_limit_kib);
-        log.helper = Some(helper);
-        log.gauges = config.gauges;
-        log.gauges.note_durable(last);
-        Ok(log)
-    }
-}
-
-impl TxnLog {
-    /// Goes on behind `last` in a new file, after [`TxnLog::shut`] and whatever was done to the files.
-    ///
-    /// # Errors
-    /// As [`TxnLog::open`]; the log stays shut then.
-    pub fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
-        assert!(self.helper.is_none() && !self.is_busy(), "a log is shut before it is opened again");
-        *self = Self::open(config, last, wake)?;
-        Ok(())
-    }
-
-    /// The short write that [`flush`](Self::flush) has started and left to the caller: make it, then
-    /// [`take_back`](Self::take_back). Where it takes long the log may [go on](Self::go_on) without it.
-    pub fn take_due(&mut self) -> Option<DueWrite> {
-        self.flusher.take_due()
-    }
-
-    /// The write that was due is over; [`poll`](Self::poll) reports it.
-    pub fn take_back(&mut self, made: MadeWrite) {
-        self.flusher.take_back(made);
-    }
-
-    /// The write that was due takes long: whoever makes it will [report](MadeWrite::report) it, and
-    /// [`arm_wake`](Self::arm_wake) wakes then.
-    pub fn go_on(&mut self) {
-        self.flusher.go_on();
-    }
-}
-
-fn new_half(log_dir: &Path, bytes: usize) -> Result<Half, LogError> {
-    Half::new(bytes).map_err(|source| LogError::Io {
-        action: "map memory for the log's window",
-        path: log_dir.to_owned(),
-        source,
-    })
 }
 
 impl<F: Flusher> TxnLog<F> {
@@ -274,11 +149,16 @@ impl<F: Flusher> TxnLog<F> {
             requests,
             helper: None,
             filling,
-            spare: Some(spare),
+            spare: vec![spare],
+            mark_block: None,
+            overlap: Overlap::NONE,
             parked: Vec::new(),
-            pending: Batch::default(),
-            flight: None,
-            starved: None,
+            pending: RecordRun::default(),
+            leading: RecordRun::default(),
+            flights: Flights::new(),
+            is_open: false,
+            streak: 0,
+            retry_at: Instant::now(),
             lacks_room: false,
             current: Current::new(first, 0),
             ready: None,
@@ -313,7 +193,10 @@ impl<F: Flusher> TxnLog<F> {
     pub fn room(&self, transaction_bytes: usize) -> bool {
         // Nothing joins an oversized record: recovery relies on every longer write being a single record.
         let is_standard = self.filling.memory().len() == self.half_bytes;
-        self.pending.records == 0 || (is_standard && self.filling.fits(transaction_bytes))
+        // Nor is a batch longer with the beginning of its first record, which an open write took.
+        let taken_bytes = self.current.base.saturating_sub(self.current.written) as usize;
+        self.pending.records == 0
+            || (is_standard && self.filling.fits(transaction_bytes.saturating_add(taken_bytes)))
     }
 
     /// Whether the disk had no room for the next segment, or for the write under way: refuse writes, go on with reads. The
@@ -391,7 +274,7 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Whether a write is in flight or one that is done waits for its file's name.
     pub fn is_in_flight(&self) -> bool {
-        self.flight.is_some() || self.held.is_some()
+        !self.flights.is_empty() || self.held.is_some()
     }
 
     /// Lays out one record: checksum, length, bytes, end byte.
@@ -403,7 +286,11 @@ impl<F: Flusher> TxnLog<F> {
         if self.pending.records == 0 {
             self.begin_batch(zxid, transaction.len());
         }
+        let last_block = self.filling.last_block();
         let bytes = self.filling.append(transaction);
+        if self.filling.last_block() != last_block {
+            self.leading = self.pending;
+        }
         self.pending.records += 1;
         self.pending.bytes += bytes as u64;
         self.pending.last = zxid;
@@ -455,7 +342,7 @@ impl<F: Flusher> TxnLog<F> {
         let old = std::mem::replace(&mut self.current, next);
         assert!(old.segment.sequence < self.current.segment.sequence);
         assert!(self.retiring.is_none(), "a switch waits for the name, which waits for the trim before it");
-        if self.flight.is_some() {
+        if !self.flights.is_empty() {
             self.retiring = Some((old.segment, FlushMark::file_end(old.written)));
         } else {
             self.request(Request::Trim { segment: old.segment, bytes: FlushMark::file_end(old.written) });
@@ -488,61 +375,77 @@ impl<F: Flusher> TxnLog<F> {
         }
     }
 
-    /// Starts one write of everything appended, if none is in flight. Cheap when there is nothing to do.
+    /// Starts one write of everything appended, if none is in flight; or of most of it, where writes may overlap. Cheap when there is
+    /// nothing to do.
     ///
     /// # Errors
     /// [`LogFailure`]: end the process.
     pub fn flush(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
-        if self.flight.is_some() {
-            return if self.starved.is_some() { self.write_again() } else { Ok(()) };
+        if self.lacks_room {
+            return self.write_again();
         }
         if self.pending.records == 0 {
+            return Ok(());
+        }
+        if self.may_write_open() {
+            return self.write_open();
+        }
+        if !self.flights.is_empty() {
             return Ok(());
         }
         let current = &mut self.current;
         let offset = current.base;
         let length = self.filling.seal(offset, current.written, current.previous);
-        let end = offset + self.filling.filled_bytes() as u64;
-        current.written = end;
-        current.base = block_floor(end);
+        current.written += self.pending.bytes;
+        assert!(current.written == offset + self.filling.filled_bytes() as u64);
+        current.base = block_floor(current.written);
 
-        let mut next = self.spare.take().expect("both halves are ours while nothing is in flight");
+        let mut next = self.spare.pop().expect("all halves are ours while nothing is in flight");
         next.begin_behind(&self.filling);
         let full = std::mem::replace(&mut self.filling, next);
         let batch = std::mem::take(&mut self.pending);
         assert!(batch.last > self.written && batch.last <= self.appended);
-        let sequence = current.segment.sequence;
-        let started = Instant::now();
-        self.gauges.begin_write(started, length, end);
-        self.flight = Some(Flight { batch, sequence, offset, length, started });
-        let started = self.flusher.start(&self.current.segment.file, offset, full, length);
+        self.leading = RecordRun::default();
+        self.is_open = false;
+        self.start(Cargo::Records(batch), offset, full, length)
+    }
+
+    /// Starts a write to the segment in use.
+    fn start(&mut self, cargo: Cargo, offset: u64, half: Half, length: usize) -> Result<(), LogFailure> {
+        let (file, sequence) = (self.current.segment.file.clone(), self.current.segment.sequence);
+        let place = offset..offset + length as u64;
+        let number = self.flights.begin(Flight { cargo, sequence, place, started: Instant::now() });
+        self.show_flights();
+        let started =
+            self.flusher.start(LogWrite { number, file, offset, half, length, is_alone: !self.is_open });
         self.note(started)
+    }
+
+    fn show_flights(&self) {
+        match self.flights.oldest() {
+            Some(Flight { place, started, .. }) => {
+                self.gauges.begin_write(*started, (place.end - place.start) as usize, self.current.written);
+            }
+            None => self.gauges.end_write(),
+        }
     }
 
     /// There may be room: a write that found none is made again with the next flush, however short ago the last try was.
     pub fn retry_now(&mut self) {
-        if let Some(starved) = &mut self.starved {
-            starved.not_before = Instant::now();
-        }
+        self.retry_at = Instant::now();
     }
 
-    /// The write in flight once more, if it is time: the same bytes to the same place.
+    /// The writes that found no room once more, if it is time: the same bytes to the same places.
     #[cold]
     fn write_again(&mut self) -> Result<(), LogFailure> {
-        let Some(Starved { half, .. }) = self.starved.take_if(|starved| Instant::now() >= starved.not_before)
-        else {
-            return Ok(());
-        };
-        let flight = self.flight.as_mut().expect("it was this one that found no room");
-        flight.started = Instant::now();
-        let segment = match &self.retiring {
-            Some((segment, _)) => segment,
-            None => &self.current.segment,
-        };
-        assert!(segment.sequence == flight.sequence, "a segment stays until its last write is over");
-        let started = self.flusher.start(&segment.file, flight.offset, half, flight.length);
-        self.note(started)
+        while Instant::now() >= self.retry_at
+            && let Some(write) = self.flights.take_starved()
+        {
+            let started = self.flusher.start(write);
+            self.note(started)?;
+        }
+        Ok(())
     }
 
     /// What has become durable since the last call, if anything. Makes no system call.
@@ -554,10 +457,10 @@ impl<F: Flusher> TxnLog<F> {
         if !self.is_in_flight() {
             return Ok(None);
         }
-        if self.flight.is_some() {
+        while !self.flights.is_empty() {
             match self.flusher.finished() {
-                Ok(None) => {}
-                Ok(Some((half, outcome))) => self.finish(half, outcome)?,
+                Ok(None) => break,
+                Ok(Some((write, outcome))) => self.finish(write, outcome)?,
                 Err(failure) => return self.note(Err(failure)).map(|()| None),
             }
         }
@@ -576,69 +479,63 @@ impl<F: Flusher> TxnLog<F> {
         Ok(Some(flushed))
     }
 
-    /// Takes the outcome of the write in flight.
-    fn finish(&mut self, half: Half, outcome: io::Result<usize>) -> Result<(), LogFailure> {
+    /// Takes the outcome of a write.
+    fn finish(&mut self, write: LogWrite<F::File>, outcome: io::Result<usize>) -> Result<(), LogFailure> {
         let lacks_room = matches!(&outcome, Err(error) if is_full(error));
-        let flight = self.flight.take().expect("the flusher finishes what was started");
         let file = || match &self.retiring {
             Some(_) => format!("the log before {}", self.current.name),
             None => self.current.name.clone(),
         };
+        let LogWrite { offset, length, .. } = write;
         let failure = match outcome {
-            Ok(written) if written == flight.length => None,
-            Ok(written) => Some(LogFailure::Short {
-                file: file(),
-                offset: flight.offset,
-                length: flight.length,
-                written,
-            }),
-            Err(source) => Some(LogFailure::Write {
-                file: file(),
-                offset: flight.offset,
-                length: flight.length,
-                source: Arc::new(source),
-            }),
+            Ok(written) if written == length => None,
+            Ok(written) => Some(LogFailure::Short { file: file(), offset, length, written }),
+            Err(source) => Some(LogFailure::Write { file: file(), offset, length, source: Arc::new(source) }),
         };
-        match failure {
-            Some(failure) if lacks_room => {
-                self.gauges.starve();
-                self.lacks_room = true;
-                self.starved = Some(Starved { half, not_before: Instant::now() + ROOM_RETRY, failure });
-                self.flight = Some(flight);
-                return Ok(());
-            }
-            Some(failure) => return self.note(Err(failure)),
-            None => {}
+        if lacks_room {
+            self.gauges.starve();
+            self.lacks_room = true;
+            self.retry_at = Instant::now() + ROOM_RETRY;
+        } else if let Some(failure) = failure {
+            return self.note(Err(failure));
         }
+        self.flights.end(write, failure);
+        while let Some((flight, write)) = self.flights.take_written() {
+            match flight.cargo {
+                Cargo::Records(batch) => self.count(batch, &flight, write.half),
+                Cargo::Mark => self.mark_block = Some(write.half),
+            }
+            self.show_flights();
+        }
+        if self.flights.is_empty() {
+            self.lacks_room = false;
+            if let Some((segment, bytes)) = self.retiring.take() {
+                self.request(Request::Trim { segment, bytes });
+            }
+        }
+        Ok(())
+    }
+
+    /// A batch is on the disk, and so are all before it.
+    fn count(&mut self, batch: RecordRun, flight: &Flight, half: Half) {
         // An oversized half goes, the standard one it replaced comes back.
-        self.spare = Some(if half.memory().len() == self.half_bytes {
+        self.spare.push(if half.memory().len() == self.half_bytes {
             half
         } else {
             self.parked.pop().expect("an oversized half parked the one it replaced")
         });
-        self.gauges.end_write();
-        self.lacks_room = false;
-        let Flight { batch, sequence, started, .. } = flight;
         assert!(batch.last > self.written);
         self.written = batch.last;
-        let elapsed_ns = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        let (flushed, _) = self
-            .held
-            .take()
-            .unwrap_or((Flushed { through: self.durable, records: 0, bytes: 0, elapsed_ns: 0 }, sequence));
-        self.held = Some((
-            Flushed {
-                through: batch.last,
-                records: flushed.records + batch.records,
-                bytes: flushed.bytes + batch.bytes,
-                elapsed_ns: flushed.elapsed_ns + elapsed_ns,
-            },
-            sequence,
-        ));
-        if let Some((segment, bytes)) = self.retiring.take() {
-            self.request(Request::Trim { segment, bytes });
+        self.streak = if self.written == self.appended { 0 } else { self.streak.saturating_add(1) };
+        let elapsed_ns = u64::try_from(flight.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let mut flushed =
+            Flushed { through: batch.last, records: batch.records, bytes: batch.bytes, elapsed_ns };
+        if let Some((before, _)) = self.held {
+            flushed.records += before.records;
+            flushed.bytes += before.bytes;
+            flushed.elapsed_ns = elapsed_ns.max(before.elapsed_ns);
         }
-        Ok(())
+        self.held = Some((flushed, flight.sequence));
     }
 
     fn take_answers(&mut self) {
@@ -662,9 +559,8 @@ impl<F: Flusher> TxnLog<F> {
     pub fn arm_wake(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
         // Nothing wakes for room: who sleeps looks again soon enough.
-        if self.flight.is_some() && self.starved.is_none() {
-            let armed = self.flusher.wake_when_finished();
-            self.note(armed)?;
+        if !self.flights.is_empty() {
+            self.flusher.wake_when_finished();
         }
         if self.held.is_some() {
             self.shared.arm_wake();
@@ -686,9 +582,9 @@ impl<F: Flusher> TxnLog<F> {
     pub fn settle(&mut self) -> Result<(), LogFailure> {
         let (mut tries, begun) = (0, Instant::now());
         while self.is_busy() {
-            if let Some(starved) = &self.starved {
+            if let Some(lack) = self.flights.lack() {
                 if tries == SETTLING_TRIES {
-                    let failure = starved.failure.clone();
+                    let failure = lack.clone();
                     return self.note(Err(failure));
                 }
                 tries += 1;
@@ -698,7 +594,7 @@ impl<F: Flusher> TxnLog<F> {
             let waited = self.flusher.wait();
             self.note(waited)?;
             self.poll()?;
-            if self.flight.is_none() && self.held.is_some() {
+            if self.flights.is_empty() && self.held.is_some() {
                 if self.shared.space_is_low() && begun.elapsed() > HELPER_PATIENCE {
                     let (file, source) =
                         (self.current.name.clone(), Arc::new(io::ErrorKind::StorageFull.into()));
@@ -741,7 +637,7 @@ impl<F: Flusher> TxnLog<F> {
         let is_unused = self.current.records == 0;
         let unused = is_unused.then_some(segment.sequence);
         // Blocking sends: the helper is alive and takes them, or gone and refuses them.
-        if !is_unused && self.failed.is_none() && self.starved.is_none() {
+        if !is_unused && self.failed.is_none() && !self.lacks_room && !self.is_open {
             let _ = self
                 .requests
                 .send(Request::Trim { segment, bytes: FlushMark::file_end(self.current.written) });
@@ -764,7 +660,7 @@ impl<F: Flusher> TxnLog<F> {
 
 impl<F: Flusher> Drop for TxnLog<F> {
     fn drop(&mut self) {
-        // Without `close` the file keeps its zeros, as Apache's does. The write in flight must be over before the file
+        // Without `close` the file keeps its zeros, as Apache's does. The writes in flight must be over before the file
         // may be cut or its memory given back.
         if let Err(failure) = self.flusher.wait() {
             self.failed.get_or_insert(failure);

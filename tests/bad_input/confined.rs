@@ -48,29 +48,25 @@ fn works_or_says_why(launcher: &[&str], words: &[&str], refused_cores: u32) {
 
 /// Danger: in a container whose seccomp profile forbids io_uring, as Docker's does, the server hangs or panics.
 #[test]
-fn without_io_uring_it_works_or_says_why() {
+fn without_io_uring_it_works() {
     if Kind::under_test() != Kind::Zkfast {
         return;
     }
     let python = script::python().display().to_string();
     let forbid = script::test_file("bad_input/forbid_io_uring.py").display().to_string();
     for error in ["EPERM", "ENOSYS"] {
-        works_or_says_why(&[&python, &forbid, error], &["io_uring", "seccomp", "--cores 2"], 1);
+        works_or_says_why(&[&python, &forbid, error], &[], 0);
     }
 }
 
 /// Danger: the limit on locked memory of a plain container (64 KiB, or nothing) shows up as "Cannot allocate memory".
 #[test]
-fn with_little_lockable_memory_it_works_or_says_why() {
+fn with_little_lockable_memory_it_works() {
     if Kind::under_test() != Kind::Zkfast {
         return;
     }
     for limit in ["--memlock=0:0", "--memlock=65536:65536"] {
-        works_or_says_why(
-            &["prlimit", limit],
-            &["may be locked", "ulimit -l", "LimitMEMLOCK", "--cores 2"],
-            1,
-        );
+        works_or_says_why(&["prlimit", limit], &[], 0);
     }
 }
 

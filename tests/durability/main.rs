@@ -6,6 +6,15 @@ mod peers;
 
 #[allow(dead_code, reason = "the tests of ensembles look at more")]
 mod trace;
+mod ways;
+
+#[path = "../support"]
+#[allow(dead_code, reason = "the simulators use more")]
+mod support {
+    pub mod simulated_disk;
+    pub mod simulated_log;
+    pub mod split_mix;
+}
 
 use peers::{Kind, Server, Settings};
 use std::{

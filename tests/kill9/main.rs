@@ -2,7 +2,7 @@
 //!
 //! Four workers, each with a session and a folder of its own, pipeline creates, sets, deletes and multis, nodes of every
 //! kind and values of up to 200 KB among them; and all set one node, each time with its version. The servers have one core
-//! (the log is written through a ring) or more (the pipeline writes itself), in turn. A worker's requests are executed in
+//! or more, and write their logs in each of the ways, in turn. A worker's requests are executed in
 //! order, so after a crash its folder must show the effect of *some* prefix of what it sent, and that prefix must hold
 //! everything that was acknowledged: nothing lost, nothing invented, nothing out of order. Snapshots roll during the run.
 //!
@@ -28,13 +28,19 @@ const WORKERS: usize = 4;
 const TICK_MS: u64 = 500;
 const ABANDONED_TIMEOUT_MS: u64 = 1_000;
 
-fn settings() -> Settings {
+fn settings(round: u32) -> Settings {
+    let (way, in_flight) = [("auto", 0), ("io_uring", 8), ("auto", 0), ("threads", 8)][round as usize % 4];
     Settings {
         tick_ms: 500,
         // A snapshot and a new log file every few hundred transactions.
         snap_count: 600,
         // Long enough for the slowest restart of a busy machine; workers must never lose a session to a crash.
-        lines: vec!["maxSessionTimeout=60000".into(), "extendedTypesEnabled=true".into()],
+        lines: vec![
+            "maxSessionTimeout=60000".into(),
+            "extendedTypesEnabled=true".into(),
+            format!("txnLogWriter={way}"),
+            format!("txnLogWritesInFlight={in_flight}"),
+        ],
         ..Settings::default()
     }
 }
@@ -57,7 +63,7 @@ fn nothing_acknowledged_is_lost_and_nothing_is_invented() {
     let ledger = Arc::new(Mutex::new(Ledger::default()));
     let mut workers: Vec<Worker> =
         (0..WORKERS).map(|index| Worker::new(index, seed, Arc::clone(&ledger))).collect();
-    let mut server = Server::start(kind, home.path(), &settings());
+    let mut server = Server::start(kind, home.path(), &settings(0));
     let mut setup = server.client(10_000);
     for path in ["/k", "/short", SHARED] {
         setup.create(path, b"", 0).expect("a fresh tree");
@@ -72,12 +78,12 @@ fn nothing_acknowledged_is_lost_and_nothing_is_invented() {
             Server::start_and_kill(
                 kind,
                 home.path(),
-                &settings(),
+                &settings(round),
                 Duration::from_millis(dice.below(40) as u64),
             );
         }
         let spawned = Instant::now();
-        server = Server::start(kind, home.path(), &settings());
+        server = Server::start(kind, home.path(), &settings(round));
         let ready = Instant::now();
         unanswered += workers.iter().map(|worker| worker.pending() as u64).sum::<u64>();
         let mut checker = server.client(30_000);

@@ -1,4 +1,4 @@
-//! Directories written by Apache ZooKeeper 3.9.5, opened and compared with what that server showed.
+//! Directories written by Apache ZooKeeper 3.9.5 and by earlier releases of zkfast, opened and compared with what that server showed.
 
 use super::{naive_log, naive_snapshot};
 use std::{
@@ -59,7 +59,11 @@ fn base64(bytes: &[u8]) -> String {
 
 /// Every znode, data, ACL and Stat.
 fn expect_tree(tree: &Tree, name: &str) {
-    let text = fs::read_to_string(golden(name).join("expected.json")).unwrap();
+    expect_tree_of(tree, &golden(name));
+}
+
+fn expect_tree_of(tree: &Tree, directory: &Path) {
+    let text = fs::read_to_string(directory.join("expected.json")).unwrap();
     let expected: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&text).unwrap();
     assert!(expected.len() > 250);
     for (path, expected) in &expected {
@@ -105,6 +109,33 @@ fn apaches_directories_open_as_its_clients_saw_them() {
         assert!(recovered.skipped.is_empty() && recovered.replayed.repairs.is_empty());
         assert!(recovered.snapshot.is_some() && recovered.replayed.records > 0);
         expect_tree(&recovered.tree, name);
+    }
+}
+
+/// Danger: after an upgrade a server refuses what the one before left when it was killed, or cuts something off.
+#[test]
+fn directories_of_earlier_releases_open_as_their_clients_saw_them() {
+    for (release, name) in
+        [("e51b252", "standalone-killed"), ("e51b252", "member-killed"), ("fe1448e", "standalone-killed")]
+    {
+        let root = tempfile::tempdir().unwrap();
+        let archive = golden(&format!("zkfast-{release}/{name}.tar.gz"));
+        let mut tar = std::process::Command::new("tar");
+        assert!(tar.arg("-xzf").arg(archive).current_dir(&root).status().unwrap().success());
+        let home = root.path().join(name);
+        let dirs = DataDirs::new(&home.join("data"), None);
+        // From each snapshot, so that every log is read. A member's first one lacks its configuration, which no log has.
+        let first = usize::from(name == "member-killed");
+        for newest in dirs.snapshots().unwrap()[first..].iter().rev() {
+            let recovered = opened(&dirs);
+            assert!(
+                recovered.skipped.is_empty()
+                    && recovered.replayed.repairs.is_empty()
+                    && recovered.replayed.records > 0
+            );
+            expect_tree_of(&recovered.tree, &home);
+            fs::remove_file(&newest.path).unwrap();
+        }
     }
 }
 

@@ -1,14 +1,15 @@
 //! The append side of the log on real file systems.
 
 use super::naive_log;
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use std::{
-    io::Read,
-    os::{fd::AsRawFd, unix::net::UnixStream},
+    os::fd::{AsRawFd, OwnedFd},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use zkfast::storage::{Flushed, LogConfig, LogFailure, TxnLog, segment::FlushMark};
+use zkfast::config::log_writes::{LogWay, LogWriteKeys};
+use zkfast::storage::{Flushed, LogConfig, LogFailure, TxnLog, segment::FlushMark, tail};
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
 /// A transaction with this zxid and `padding` bytes behind it (readers ignore them).
@@ -23,21 +24,37 @@ fn transaction(zxid: i64, padding: usize) -> Vec<u8> {
 
 struct Fixture {
     log: TxnLog,
-    wake: UnixStream,
+    wake: OwnedFd,
     path: PathBuf,
-    _sender: UnixStream,
     _directory: TempDir,
+}
+
+impl Fixture {
+    /// Sleeps until something is reported, as the pipeline does.
+    fn await_report(&mut self) {
+        if let Some(due) = self.log.take_due() {
+            due.make();
+        }
+        while self.log.poll().unwrap().is_none() {
+            self.log.arm_wake().unwrap();
+            let limit = Timespec { tv_sec: 30, tv_nsec: 0 };
+            let woken = rustix::io::retry_on_intr(|| {
+                poll(&mut [PollFd::new(&self.wake, PollFlags::IN)], Some(&limit))
+            });
+            assert_eq!(woken, Ok(1), "no wake-up");
+            rustix::io::read(&self.wake, &mut [0; 8]).unwrap();
+        }
+    }
 }
 
 fn open_in(parent: &Path, change: impl FnOnce(&mut LogConfig)) -> Fixture {
     let directory = tempfile::tempdir_in(parent).unwrap();
-    let (wake, sender) = UnixStream::pair().unwrap();
-    wake.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let wake = eventfd(0, EventfdFlags::CLOEXEC).unwrap();
     let mut config = LogConfig::new(directory.path());
     config.prealloc_kib = 64;
     change(&mut config);
-    let log = TxnLog::open(config, Zxid::ZERO, sender.as_raw_fd()).unwrap();
-    Fixture { log, wake, path: directory.path().to_owned(), _sender: sender, _directory: directory }
+    let log = TxnLog::open(config, Zxid::ZERO, wake.as_raw_fd()).unwrap();
+    Fixture { log, wake, path: directory.path().to_owned(), _directory: directory }
 }
 
 fn open(change: impl FnOnce(&mut LogConfig)) -> Fixture {
@@ -154,13 +171,41 @@ fn a_sleeper_is_woken_by_every_flush() {
                 std::hint::spin_loop();
             }
         }
-        let mut count = [0; 8];
-        while fixture.log.poll().unwrap().is_none() {
-            fixture.log.arm_wake().unwrap();
-            fixture.wake.read_exact(&mut count).expect("a wake-up within ten seconds");
-        }
+        fixture.await_report();
     }
     fixture.log.close().unwrap();
+}
+
+/// Danger: with several writes in flight a block is left out or written over, a wake-up is lost, or a finished file differs.
+#[test]
+fn several_writes_in_flight_leave_the_same_records_either_way() {
+    for (way, is_in_place) in
+        [LogWay::Ring, LogWay::Threads].into_iter().flat_map(|way| [(way, false), (way, true)])
+    {
+        let mut fixture = open(|config| {
+            config.writes = LogWriteKeys { way: Some(way), in_flight: Some(8) };
+            config.writes_in_place = is_in_place;
+        });
+        let (mut all, file) = (Vec::new(), fixture.path.join("log.1"));
+        for zxid in 1..=4000 {
+            let bytes = transaction(zxid, (zxid * 7 % 900) as usize);
+            fixture.log.append(Zxid(zxid), &bytes);
+            all.push(bytes);
+            // No write ends before somebody looks, and something waits whenever one does.
+            if zxid % 400 == 0 {
+                while fixture.log.durable().0 + 400 <= zxid && fixture.log.is_in_flight() {
+                    fixture.await_report();
+                }
+            }
+            fixture.log.flush().unwrap();
+        }
+        fixture.log.settle().unwrap();
+        expect_on_disk(&fixture.path, &all);
+        assert!(tail::progress(&std::fs::read(&file).unwrap()).is_some(), "{way:?}: one write at a time");
+        fixture.log.close().unwrap();
+        expect_on_disk(&fixture.path, &all);
+        assert_eq!(tail::progress(&std::fs::read(&file).unwrap()), None);
+    }
 }
 
 /// Segments follow one another without a gap, also when the writer is faster than the helper.

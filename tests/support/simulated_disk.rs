@@ -1,7 +1,7 @@
 //! A disk that remembers what was synced and forgets the rest.
 //!
-//! Files: data written with sync is durable when the write completes; a write in flight may leave any subset of its
-//! sectors; other writes, sizes and names are durable after the sync that covers them, or before, as it happens.
+//! Files: data written with sync is durable when the write completes; writes complete in any order, and each one in flight may
+//! leave any subset of its sectors; other writes, sizes and names are durable after the sync that covers them, or before, as it happens.
 //! Changes of names and sizes reach the disk in order (a journal), data sectors in any.
 
 use super::split_mix::SplitMix;
@@ -12,9 +12,8 @@ use std::{
 };
 use zkfast::storage::{
     LogFailure,
-    disk::{Directory, Flusher},
-    segment::{BLOCK_BYTES, LOG_HEADER},
-    window::Half,
+    disk::{Directory, EndedWrite, Flusher, LogWrite},
+    segment::{BLOCK_BYTES, LOG_HEADER, is_zero},
 };
 
 /// A directory as a power cut leaves it.
@@ -70,10 +69,9 @@ enum Change {
 }
 
 struct InFlight {
-    file: usize,
-    offset: u64,
-    half: Half,
-    length: usize,
+    write: LogWrite<SimulatedFile>,
+    /// Writes that were started, with this one.
+    count: u64,
     is_complete: bool,
     outcome: Option<Fault>,
 }
@@ -92,7 +90,7 @@ struct State {
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
     journal: Vec<Change>,
-    flight: Option<InFlight>,
+    flights: Vec<InFlight>,
     writes_started: u64,
     fault: Option<(u64, Fault)>,
     is_full: bool,
@@ -116,7 +114,8 @@ pub struct SimulatedDirectory(Disk);
 
 fn put(bytes: &mut Vec<u8>, at: usize, data: &[u8]) {
     if bytes.len() < at + data.len() {
-        bytes.resize(at + data.len(), 0);
+        // The size of a file follows writes of whole pages by whole pages, whichever of their sectors arrive.
+        bytes.resize((at + data.len()).next_multiple_of(BLOCK_BYTES), 0);
     }
     bytes[at..at + data.len()].copy_from_slice(data);
 }
@@ -138,6 +137,29 @@ fn apply(change: &Change, names: &mut BTreeMap<String, usize>, files: &mut [File
 }
 
 impl State {
+    fn under_way(&self) -> impl Iterator<Item = &LogWrite<SimulatedFile>> {
+        self.flights.iter().filter(|flight| !flight.is_complete).map(|flight| &flight.write)
+    }
+
+    /// This one of the writes under way reaches the medium; false if there is none.
+    fn complete(&mut self, index: usize) -> bool {
+        let Some(flight) = self.flights.iter_mut().filter(|flight| !flight.is_complete).nth(index) else {
+            return false;
+        };
+        flight.is_complete = true;
+        let fault = self.fault.filter(|(count, _)| *count == flight.count).map(|(_, fault)| fault);
+        flight.outcome = fault.or(self.starves.then_some(Fault::Full));
+        let write = &flight.write;
+        // Of a write without room as many sectors as found some: it differs from one to the next.
+        let written = match flight.outcome {
+            None => write.length,
+            Some(Fault::Full) => write.length / 512 * (flight.count as usize % 8) / 8 * 512,
+            Some(Fault::Error | Fault::Short) => 0,
+        };
+        self.files[write.file.0].write_durable(write.offset as usize, &write.bytes()[..written]);
+        true
+    }
+
     /// The journal is committed: everything in it is durable.
     fn commit(&mut self) {
         for change in std::mem::take(&mut self.journal) {
@@ -204,24 +226,24 @@ impl Disk {
         self.state().names_fail = true;
     }
 
-    /// The write in flight reaches the medium.
+    /// All writes in flight reach the medium.
     pub fn complete(&self) {
+        while self.state().complete(0) {}
+    }
+
+    /// Any one of them does; how many were under way.
+    #[allow(dead_code, reason = "not every user of this disk has several")]
+    pub fn complete_any(&self, random: &mut Random) -> usize {
         let mut state = self.state();
-        let State { files, flight, writes_started, fault, starves, .. } = &mut *state;
-        let Some(flight) = flight.as_mut().filter(|flight| !flight.is_complete) else { return };
-        flight.is_complete = true;
-        flight.outcome = fault.filter(|(count, _)| count == writes_started).map(|(_, fault)| fault);
-        if flight.outcome.is_none() && *starves {
-            flight.outcome = Some(Fault::Full);
-        }
-        // Of a write without room as many sectors as found some: it differs from one to the next.
-        let written = match flight.outcome {
-            None => flight.length,
-            Some(Fault::Full) => flight.length / 512 * (*writes_started as usize % 8) / 8 * 512,
-            Some(Fault::Error | Fault::Short) => 0,
-        };
-        let data = flight.half.memory()[..written].to_vec();
-        files[flight.file].write_durable(flight.offset as usize, &data);
+        let count = state.under_way().count();
+        state.complete(random.below(count as u64) as usize);
+        count
+    }
+
+    /// The numbers of the writes under way of which this is true.
+    #[allow(dead_code, reason = "not every user of this disk has several")]
+    pub fn under_way(&self, is_wanted: impl Fn(&LogWrite<SimulatedFile>) -> bool) -> Vec<u64> {
+        self.state().under_way().filter(|write| is_wanted(write)).map(|write| write.number).collect()
     }
 
     /// The files as whoever reads them now sees them, those without a name left out.
@@ -269,11 +291,10 @@ impl Disk {
                 scatter(&mut file.durable, at, &data, random);
             }
         }
-        if let Some(flight) = state.flight.as_ref().filter(|flight| !flight.is_complete) {
-            let data = &flight.half.memory()[..flight.length];
-            scatter(&mut files[flight.file].durable, flight.offset as usize, data, random);
+        for write in state.under_way() {
+            scatter(&mut files[write.file.0].durable, write.offset as usize, write.bytes(), random);
         }
-        names.into_iter().map(|(name, file)| (name, files[file].durable.clone())).collect()
+        names.into_iter().map(|(name, file)| (name, std::mem::take(&mut files[file].durable))).collect()
     }
 }
 
@@ -281,7 +302,7 @@ impl Disk {
 fn scatter(bytes: &mut Vec<u8>, at: usize, data: &[u8], random: &mut Random) {
     // From none to all of them, and often just one missing or a cut in the middle.
     let sectors = data.len().div_ceil(512);
-    let style = random.below(5);
+    let style = random.below(7);
     let pivot = random.below(sectors as u64 + 1) as usize;
     for (index, sector) in data.chunks(512).enumerate() {
         let arrives = match style {
@@ -289,6 +310,8 @@ fn scatter(bytes: &mut Vec<u8>, at: usize, data: &[u8], random: &mut Random) {
             1 => index >= pivot,
             2 => index != pivot,
             3 => random.below(8) != 0,
+            4 => false,
+            5 => true,
             _ => random.below(2) == 0,
         };
         if arrives {
@@ -300,39 +323,35 @@ fn scatter(bytes: &mut Vec<u8>, at: usize, data: &[u8], random: &mut Random) {
 impl Flusher for SimulatedFlusher {
     type File = SimulatedFile;
 
-    fn start(
-        &mut self,
-        file: &SimulatedFile,
-        offset: u64,
-        half: Half,
-        length: usize,
-    ) -> Result<(), LogFailure> {
+    fn start(&mut self, write: LogWrite<SimulatedFile>) -> Result<(), LogFailure> {
         let mut state = self.0.state();
-        assert!(state.flight.is_none());
-        assert!(offset.is_multiple_of(BLOCK_BYTES as u64) && length.is_multiple_of(BLOCK_BYTES));
+        assert!(write.offset.is_multiple_of(BLOCK_BYTES as u64) && write.length.is_multiple_of(BLOCK_BYTES));
+        let end = |write: &LogWrite<SimulatedFile>| write.offset + write.length as u64;
+        for other in state.under_way() {
+            assert!(!other.is_alone && !write.is_alone, "it was to be alone");
+            assert!(end(other) <= write.offset || end(&write) <= other.offset, "two writes of one block");
+        }
         state.writes_started += 1;
-        state.flight =
-            Some(InFlight { file: file.0, offset, half, length, is_complete: false, outcome: None });
+        let count = state.writes_started;
+        state.flights.push(InFlight { write, count, is_complete: false, outcome: None });
         Ok(())
     }
 
-    fn finished(&mut self) -> Result<Option<(Half, io::Result<usize>)>, LogFailure> {
-        let mut state = self.0.state();
-        let done = state.flight.take_if(|flight| flight.is_complete);
+    fn finished(&mut self) -> Result<Option<EndedWrite<SimulatedFile>>, LogFailure> {
+        let flights = &mut self.0.state().flights;
+        let done = flights.iter().rposition(|flight| flight.is_complete).map(|index| flights.remove(index));
         Ok(done.map(|flight| {
             let outcome = match flight.outcome {
-                None => Ok(flight.length),
-                Some(Fault::Short) => Ok(flight.length / 2),
+                None => Ok(flight.write.length),
+                Some(Fault::Short) => Ok(flight.write.length / 2),
                 Some(Fault::Error) => Err(io::Error::from_raw_os_error(5)),
                 Some(Fault::Full) => Err(io::ErrorKind::StorageFull.into()),
             };
-            (flight.half, outcome)
+            (flight.write, outcome)
         }))
     }
 
-    fn wake_when_finished(&mut self) -> Result<(), LogFailure> {
-        Ok(())
-    }
+    fn wake_when_finished(&mut self) {}
 
     fn wait(&mut self) -> Result<(), LogFailure> {
         self.0.complete();
@@ -382,8 +401,11 @@ impl Directory for SimulatedDirectory {
     }
 
     fn write_zeros(&mut self, file: &SimulatedFile, offset: u64, bytes: u64) -> io::Result<()> {
-        let zeros = vec![0; bytes as usize];
-        self.0.state().files[file.0].write_unsynced(offset as usize, &zeros);
+        let (file, place) = (&mut self.0.state().files[file.0], offset as usize..(offset + bytes) as usize);
+        // Zeros over zeros leave the same, whichever of them arrive.
+        if !(file.unsynced.is_empty() && file.durable.get(place.clone()).is_some_and(is_zero)) {
+            file.write_unsynced(place.start, &vec![0; place.len()]);
+        }
         Ok(())
     }
 

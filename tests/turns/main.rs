@@ -35,6 +35,10 @@ use std::{
     time::Instant,
 };
 
+/// The server's own. The system's gives a run's memory back, and the next run waits for fresh pages.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
@@ -71,6 +75,7 @@ fn tell(mut plan: Plan) {
 /// writes, two clients hold one lock, or somebody is never answered.
 #[test]
 fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
+    zkfast::cores::memory::keep_freed();
     let one = setting("ZKFAST_TURNS_SEED");
     let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
     let seeds = match one {
@@ -89,6 +94,13 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
                     tell(plan);
                 }
             }
+        }
+        if (seed + 1) % 5000 == 0 {
+            println!(
+                "through seed {seed} in {:.0} s, {} went wrong: {total:?}",
+                begun.elapsed().as_secs_f64(),
+                failed.len()
+            );
         }
     }
     let runs = seeds.end - seeds.start;

@@ -107,6 +107,8 @@ pub struct Plan {
     pub shape: Shape,
     pub writers: usize,
     pub lockers: usize,
+    /// Of the node that all writers share. Long values fill blocks of the log, so that several writes are in flight.
+    pub value_bytes: usize,
     /// Of all sessions.
     pub timeout_ms: u64,
     /// Of so many times that a client could act it breaks off once.
@@ -135,6 +137,7 @@ impl Plan {
             servers,
             cores: 1 + random.below(3) as usize,
             snapshot_every: [100, 1000, u64::MAX / 8][random.below(3) as usize],
+            in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
             left_out: None,
         };
         let lasting = match random.below(12) {
@@ -168,6 +171,7 @@ impl Plan {
             fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
             active_rounds: [500, 1500, 3000][random.below(3) as usize],
             round_ms_max: [10, 40, 80][random.below(3) as usize],
+            value_bytes: [1, 1, 1, 4000][random.below(4) as usize],
             latency_ms_max: [0, 5, 50][random.below(3) as usize],
         }
     }

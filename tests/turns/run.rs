@@ -29,6 +29,8 @@ pub struct Figures {
     /// The most that ever waited for the client cores of one server, and old versions that were kept in the end.
     pub deliveries_max: usize,
     pub versions_max: usize,
+    /// The most writes that one log had in flight, a progress mark included.
+    pub writes_max: usize,
 }
 
 impl Figures {
@@ -37,6 +39,7 @@ impl Figures {
         self.moves += other.moves;
         self.ends += other.ends;
         self.holds += other.holds;
+        self.writes_max = self.writes_max.max(other.writes_max);
         self.faults += other.faults;
         self.simulated_ms += other.simulated_ms;
         self.deliveries_max = self.deliveries_max.max(other.deliveries_max);
@@ -113,6 +116,7 @@ pub fn run(plan: Plan) -> Figures {
         simulated_ms: world.now_ms - begun_ms,
         deliveries_max: world.deliveries_max,
         versions_max: versions,
+        writes_max: world.writes_max,
         ..Figures::default()
     };
     for writer in &clients.writers {

@@ -44,6 +44,8 @@ pub struct Shape {
     pub cores: usize,
     /// A snapshot after about so many transactions.
     pub snapshot_every: u64,
+    /// Batches of the log in flight at most.
+    pub in_flight_max: usize,
     /// What the order leaves out.
     pub left_out: Option<zkfast_zab::Mutation>,
 }
@@ -108,7 +110,7 @@ impl Server {
         let recovered = store::recovered(&dirs);
         let history = history(&recovered, &dirs);
         let mut tree = recovered.tree;
-        let log = store::open(&dirs.logs, recovered.last);
+        let log = store::open(&dirs.logs, recovered.last, shape.in_flight_max);
 
         let (bell, bell_end) = lanes::doorbell().expect("a bell");
         let (mut bells, mut cores, mut core_lanes) = (vec![bell_end], Vec::new(), Vec::new());
@@ -203,13 +205,13 @@ impl Server {
     }
 
     /// The log is opened anew after a cut, and has another disk then.
-    fn mount(&self) -> Mount {
+    fn mount(&self) -> Rc<Mount> {
         store::mount(&self.dirs.logs)
     }
 
-    /// The write of the log that is in flight reaches the disk.
-    pub fn complete_write(&self) {
-        self.mount().disk.complete();
+    /// One of the writes of the log that are in flight reaches the disk; how many there were.
+    pub fn complete_write(&self, random: &mut Random) -> usize {
+        self.mount().disk.complete_any(random)
     }
 
     /// The log's helper does what it has to do.

@@ -14,28 +14,32 @@ use super::{
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    ffi::OsString,
     fs,
     os::fd::RawFd,
-    path::{Path, PathBuf},
+    path::Path,
+    rc::Rc,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
 use zkfast::{
     pipeline::LogDisk,
     storage::{
-        DataDirs, LogConfig, LogError, LogFailure, TxnLog,
+        DataDirs, LogConfig, LogError, LogFailure, Overlap, TxnLog,
         recovery::{Recovered, RecoveryOptions, recover},
     },
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::Zxid;
 
-/// Some thousand transactions fit into a segment, so that the next one is always there in time.
-const SIZES: Sizes = Sizes { segment: 512 << 10, half: 16 << 10 };
+/// Small, so that a run fills several segments; a half has room for 8 writes in flight.
+const SIZES: Sizes = Sizes { segment: 160 << 10, half: 40 << 10 };
 
 /// A disk under the directory of a log, between two openings of it.
-#[derive(Clone)]
 pub struct Mount {
+    in_flight_max: usize,
+    /// Files that were there before.
+    older: Vec<String>,
     pub disk: Disk,
     helper: Arc<Mutex<Helper>>,
 }
@@ -55,18 +59,21 @@ impl Mount {
 
 thread_local! {
     /// By the directory of the log.
-    static MOUNTS: RefCell<BTreeMap<PathBuf, Mount>> = const { RefCell::new(BTreeMap::new()) };
+    static MOUNTS: RefCell<BTreeMap<OsString, Rc<Mount>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The disk under this directory.
-pub fn mount(logs: &Path) -> Mount {
-    MOUNTS.with_borrow(|mounts| mounts[logs].clone())
+pub fn mount(logs: &Path) -> Rc<Mount> {
+    MOUNTS.with_borrow(|mounts| mounts[logs.as_os_str()].clone())
 }
 
 /// Opens the log behind `last` with what lies in its directory.
-pub fn open(logs: &Path, last: Zxid) -> TxnLog<SimulatedFlusher> {
-    let disk = Disk::new(&pick_up(logs));
-    let (log, helper) = simulated_log::open(&disk, last, SIZES);
+pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFlusher> {
+    // A log never writes to a file of an earlier one: those stay where they are, and the simulated disk has the new ones.
+    let disk = Disk::new(&Image::new());
+    let older = names(logs).collect();
+    let (mut log, helper) = simulated_log::open(&disk, last, SIZES);
+    log.allow(Overlap { in_flight_max, from_bytes: 0 }).expect("memory");
     let helper = Arc::new(Mutex::new(helper));
     let waiting = Arc::downgrade(&helper);
     disk.while_waited_for(move || {
@@ -74,7 +81,9 @@ pub fn open(logs: &Path, last: Zxid) -> TxnLog<SimulatedFlusher> {
             while helper.lock().unwrap_or_else(PoisonError::into_inner).serve() {}
         }
     });
-    MOUNTS.with_borrow_mut(|mounts| mounts.insert(logs.to_owned(), Mount { disk, helper }));
+    MOUNTS.with_borrow_mut(|mounts| {
+        mounts.insert(logs.into(), Rc::new(Mount { in_flight_max, older, disk, helper }))
+    });
     log
 }
 
@@ -94,24 +103,23 @@ pub fn recovered(dirs: &DataDirs) -> Recovered {
 
 /// What the disk has lies in the directory.
 pub fn lay_down(logs: &Path, files: &Image) {
-    for name in pick_up(logs).into_keys().filter(|name| !files.contains_key(name)) {
+    let older = &mount(logs).older;
+    for name in names(logs).filter(|name| !files.contains_key(name) && !older.contains(name)) {
         fs::remove_file(logs.join(name)).expect("it was listed");
     }
-    for (name, bytes) in files {
+    for (name, bytes) in files.iter().filter(|(name, _)| name.starts_with("log.")) {
+        assert!(!older.contains(name), "{name} is taken");
         fs::write(logs.join(name), bytes).expect("room");
     }
 }
 
-fn pick_up(logs: &Path) -> Image {
+fn names(logs: &Path) -> impl Iterator<Item = String> {
     let files = fs::read_dir(logs).expect("a directory of ours").flatten();
-    files
-        .filter_map(|entry| entry.file_name().into_string().ok().map(|name| (name, entry.path())))
-        .filter(|(name, _)| name.starts_with("log.") || name.starts_with("prepared-"))
-        .map(|(name, path)| (name, fs::read(path).expect("it was listed")))
-        .collect()
+    let names = files.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with("log."))
 }
 
-/// Power is lost: sectors of the write in flight are there or not, and so are names.
+/// Power is lost: sectors of the writes in flight are there or not, and so are names.
 pub fn lose_power(logs: &Path, random: &mut Random) {
     let left = mount(logs).disk.crash(random);
     lay_down(logs, &left);
@@ -127,7 +135,7 @@ impl LogDisk for SimulatedFlusher {
     }
 
     fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, _: RawFd) -> Result<(), LogError> {
-        *log = open(&config.log_dir, last);
+        *log = open(&config.log_dir, last, mount(&config.log_dir).in_flight_max);
         Ok(())
     }
 }
@@ -150,6 +158,6 @@ impl Disks {
 
 impl Drop for Disks {
     fn drop(&mut self) {
-        MOUNTS.with_borrow_mut(|mounts| mounts.retain(|logs, _| !logs.starts_with(self.0.path())));
+        MOUNTS.with_borrow_mut(|mounts| mounts.retain(|logs, _| !Path::new(logs).starts_with(self.0.path())));
     }
 }

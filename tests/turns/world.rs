@@ -42,6 +42,8 @@ struct Machine {
     /// Of so many rounds a slow disk completes a write in one.
     disk_rounds: u64,
     starts_at_ms: u64,
+    /// The connections of each client core that are not closed, oldest first.
+    wires: Vec<Vec<usize>>,
 }
 
 /// The newest version of the shared node that clients were told of.
@@ -73,6 +75,8 @@ pub struct World {
     pub faults: u64,
     /// The most that ever waited for the client cores of one server.
     pub deliveries_max: usize,
+    /// The most writes that one log had in flight, a progress mark included.
+    pub writes_max: usize,
     heals_at_ms: u64,
     next_fault_ms: u64,
     disks: Disks,
@@ -100,6 +104,7 @@ impl World {
             hangs_until_ms: 0,
             disk_rounds: 1,
             starts_at_ms: 0,
+            wires: vec![Vec::new(); plan.shape.cores],
         };
         Self {
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
@@ -113,6 +118,7 @@ impl World {
             wires: Vec::new(),
             faults: 0,
             deliveries_max: 0,
+            writes_max: 0,
             heals_at_ms: 0,
             next_fault_ms: 0,
             disks,
@@ -136,6 +142,7 @@ impl World {
         }
         let id = self.machines[server].server.as_mut()?.accept(core);
         let (up, down) = (Vec::new(), Vec::new());
+        self.machines[server].wires[core].push(self.wires.len());
         self.wires.push(Wire { server, id, up, down, is_left: false, is_closed: false });
         Some(self.wires.len() - 1)
     }
@@ -267,20 +274,18 @@ impl World {
         let machine = &self.machines[index];
         let (hangs, rounds) = (self.now_ms < machine.hangs_until_ms, machine.disk_rounds);
         if !hangs && self.chance(rounds) {
-            self.server(index).complete_write();
+            let server = self.machines[index].server.as_ref().expect("it runs");
+            self.writes_max = self.writes_max.max(server.complete_write(&mut self.random));
         }
     }
 
     /// What clients have sent to a core arrives there, the oldest connections first or last.
     fn deliver(&mut self, index: usize, core: usize) {
-        let server = self.machines[index].server.as_mut().expect("it runs");
-        let of_core =
-            |wire: &&mut Wire| !wire.is_closed && wire.server == index && usize::from(wire.id.core) == core;
-        let mut wires: Vec<&mut Wire> = self.wires.iter_mut().filter(of_core).collect();
-        if self.random.below(2) == 0 {
-            wires.reverse();
-        }
-        for wire in wires {
+        let machine = &mut self.machines[index];
+        let (server, open) = (machine.server.as_mut().expect("it runs"), &machine.wires[core]);
+        let is_reversed = self.random.below(2) == 0;
+        for place in 0..open.len() {
+            let wire = &mut self.wires[open[if is_reversed { open.len() - 1 - place } else { place }]];
             if self.random.below(4) > 0 {
                 server.deliver(wire.id, &mut wire.up, wire.is_left);
             }
@@ -289,11 +294,12 @@ impl World {
 
     fn take_core_turn(&mut self, index: usize, core: usize) {
         let rests = self.random.below(2) == 0;
-        let server = self.machines[index].server.as_mut().expect("it runs");
-        let wires = &mut self.wires;
+        let (machine, wires) = (&mut self.machines[index], &mut self.wires);
+        let (server, open) = (machine.server.as_mut().expect("it runs"), &mut machine.wires[core]);
         server.take_core_turn(core, rests, |id, bytes, is_over| {
-            let wire = wires.iter_mut().find(|wire| !wire.is_closed && wire.server == index && wire.id == id);
-            let wire = wire.expect("a connection of this core");
+            let place =
+                open.iter().position(|wire| wires[*wire].id == id).expect("a connection of this core");
+            let wire = &mut wires[if is_over { open.remove(place) } else { open[place] }];
             wire.down.extend_from_slice(bytes);
             wire.is_closed = is_over;
         });
@@ -304,7 +310,9 @@ impl World {
         let Some(server) = self.machines[index].server.take() else { return };
         self.network.borrow_mut().stop(index);
         server.crash(&mut self.random);
-        self.wires.iter_mut().filter(|wire| wire.server == index).for_each(|wire| wire.is_closed = true);
+        for wire in self.machines[index].wires.iter_mut().flat_map(std::mem::take) {
+            self.wires[wire].is_closed = true;
+        }
         self.machines[index].starts_at_ms = self.now_ms + for_ms;
     }
 

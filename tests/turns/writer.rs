@@ -71,7 +71,8 @@ impl Writer {
             0..12 => self.write(world),
             12..24 => self.read(world),
             24..30 => {
-                let set = SetDataRequest { path: SHARED.into(), data: Some(b"x"), version: -1 };
+                let value = vec![b'x'; world.plan.value_bytes];
+                let set = SetDataRequest { path: SHARED.into(), data: Some(&value), version: -1 };
                 let asked = Asked::SetShared { least: world.told.by_anybody + 1 };
                 self.session.ask(world, &Request::SetData(set), asked);
             }
