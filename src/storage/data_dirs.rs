@@ -154,7 +154,7 @@ fn snapshot_zxid(name: &str) -> Option<Zxid> {
     hex(rest.strip_suffix(".gz").or_else(|| rest.strip_suffix(".snappy")).unwrap_or(rest))
 }
 
-fn list(directory: &Path, zxid: fn(&str) -> Option<Zxid>) -> io::Result<Vec<NamedFile>> {
+pub(super) fn list(directory: &Path, zxid: fn(&str) -> Option<Zxid>) -> io::Result<Vec<NamedFile>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

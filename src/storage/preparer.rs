@@ -307,7 +307,14 @@ impl<D: Directory> Preparer<D> {
 
     /// Makes the first segment, zero-written up to `zeroed_bytes`, while the server starts.
     pub fn first_segment(&mut self, zeroed_bytes: u64) -> io::Result<Segment<D::File>> {
-        let mut segment = self.create()?;
+        let mut segment = match self.create() {
+            // Enough to start and to serve reads. Writes are refused until there is room for the next one.
+            Err(error) if is_full(&error) => {
+                self.shared.space_is_low.store(true, Ordering::Relaxed);
+                self.create_sized(BLOCK_BYTES as u64)?
+            }
+            made => made?,
+        };
         while segment.zeroed_bytes < zeroed_bytes.min(segment.reserved_bytes) {
             self.zero_chunk(&mut segment)?;
         }

@@ -5,8 +5,8 @@
 //! oldest of them is continued, and every snapshot newer than that, valid or not. Runs on a helper; it blocks.
 
 use super::{
-    data_dirs::{DataDirs, NamedFile, first_log_for, sync_names},
-    snapshot::SnapshotFile,
+    data_dirs::{DataDirs, NamedFile, first_log_for, list, sync_names},
+    snapshot::{SUPERSEDED_PREFIX, SnapshotFile},
 };
 use std::{
     collections::BTreeSet,
@@ -137,6 +137,14 @@ fn purge_by(
         outcome.removed.push(file.path.clone());
     }
     for directory in [&dirs.snapshots, &dirs.logs] {
+        // What is in such a folder is older than the image that it is named after.
+        let image =
+            |name: &str| i64::from_str_radix(name.strip_prefix(SUPERSEDED_PREFIX)?, 16).ok().map(Zxid);
+        let folders = list(directory, image).map_err(failed("list", directory))?;
+        for folder in folders.into_iter().filter(|folder| folder.zxid <= oldest_kept) {
+            fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
+            outcome.removed.push(folder.path);
+        }
         sync_names(directory).map_err(failed("sync", directory))?;
     }
     Ok(outcome)

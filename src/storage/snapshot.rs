@@ -298,23 +298,39 @@ pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
 /// # Errors
 /// What the system says: then some are still there, and the history must not be told.
 pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
+    supersede(dirs, zxid, |path| fs::remove_file(path))
+}
+
+/// With which the name of a folder of superseded files begins; the image's zxid follows, in hex. Nobody reads in there.
+pub const SUPERSEDED_PREFIX: &str = "superseded-";
+
+/// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
+///
+/// # Errors
+/// As [`remove_superseded`].
+pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
+    supersede(dirs, zxid, |path| {
+        let folder = path.with_file_name(format!("{SUPERSEDED_PREFIX}{:x}", zxid.0));
+        fs::create_dir_all(&folder)?;
+        fs::rename(path, folder.join(path.file_name().unwrap_or_default()))
+    })
+}
+
+fn supersede(dirs: &DataDirs, zxid: Zxid, take_away: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let take_away = |path: &Path| match take_away(path) {
+        // A purge may be removing the same.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => Ok(()),
+        outcome => outcome,
+    };
     // The snapshots first: a log without a snapshot before it is never told from.
     for snapshot in dirs.snapshots()?.into_iter().filter(|snapshot| snapshot.zxid != zxid) {
-        remove_if_there(&snapshot.path)?;
+        take_away(&snapshot.path)?;
     }
     sync_names(&dirs.snapshots)?;
     for log in dirs.logs()?.into_iter().rev() {
-        remove_if_there(&log.path)?;
+        take_away(&log.path)?;
     }
     sync_names(&dirs.logs)
-}
-
-/// A purge may be removing the same.
-fn remove_if_there(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
-    }
 }
 
 /// Removes what a killed process was writing.

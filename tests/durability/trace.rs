@@ -86,7 +86,9 @@ impl Call {
 pub fn launcher(trace: &Path) -> Vec<String> {
     let words =
         ["strace", "-D", "-f", "--seccomp-bpf", "-y", "-s", "256", "-e", CALLS, "-e", "signal=none", "-o"];
-    words.map(String::from).into_iter().chain([trace.display().to_string()]).collect()
+    // It sees nothing of what goes through io_uring.
+    let way = ["env", "JVMFLAGS=-Dzookeeper.txnLogWriter=threads"];
+    way.into_iter().chain(words).map(String::from).chain([trace.display().to_string()]).collect()
 }
 
 /// The calls of a server that has ended, those that failed left out.

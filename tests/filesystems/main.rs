@@ -306,3 +306,39 @@ fn behind_a_snapshot_of_a_full_btrfs_reads_go_on() {
 fn behind_a_copy_on_a_full_xfs_reads_go_on() {
     a_shared_log_finds_no_room(Medium::Xfs, "mkdir copy && cp --reflink=always version-2/log.* copy");
 }
+
+/// R15. Danger: a server that was killed on a full disk does not start again, or takes writes for which it has no room.
+#[test]
+fn a_server_starts_on_a_full_disk_and_serves_reads() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = peers::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 40, "rw") else { return };
+    let lines = vec!["maxSessionTimeout=60000".to_owned()];
+    let settings = Settings { lines, launcher: disk.launcher(), ..Settings::default() };
+    let ground = Ground { home, disk, settings };
+    let server = ground.start();
+    let mut client = server.client(60_000);
+    client.create("/before", b"", 0).expect("there is room");
+    server.kill();
+    // On a full disk there would be none.
+    ground.run("rm -f version-2/prepared-*");
+    ground.leave("filler", 64 << 10);
+
+    let server = ground.start();
+    let mut client = Client::handshake(server.address, &client.ticket()).expect("its session");
+    client.exists("/before", false).expect("a read");
+    assert_eq!(client.create("/after", b"", 0).map(drop), Err(ErrorCode::SYSTEM_ERROR.0));
+    server.await_log(&["is full", "reads go on"]);
+    ground.make_room();
+    server.await_log(&["there is room in"]);
+    for path in ["/after", "/later"] {
+        client.create(path, &[b'x'; VALUE_BYTES], 0).expect("there is room");
+    }
+    server.kill();
+    let server = ground.start();
+    for path in ["/before", "/after", "/later"] {
+        server.client(10_000).exists(path, false).expect("it was acknowledged");
+    }
+}

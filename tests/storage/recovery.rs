@@ -578,6 +578,24 @@ fn history_is_not_told_across_an_image_of_another_server() {
     assert_eq!((found.floor, found.last), (Zxid(EPOCH_3 + 9), Zxid(EPOCH_3 + 9)));
 }
 
+/// Danger: a leader's image costs an operator the snapshots and logs that Apache would keep, or they stay for ever.
+#[test]
+fn what_an_image_supersedes_is_kept_until_a_purge_reaches_it() {
+    let (_root, dirs) = empty();
+    write_snapshot(&dirs, []);
+    write_log(&dirs, 1..=5, 0);
+    write_snapshot(&dirs, 1..=7);
+    snapshot::set_superseded_aside(&dirs, Zxid(7)).unwrap();
+    assert_eq!(names(&dirs.logs), ["snapshot.7", "superseded-7"]);
+    assert_eq!(opened(&dirs).last, Zxid(7));
+    for last in [8, 9] {
+        assert_eq!(names(&dirs.logs.join("superseded-7")), ["log.1", "snapshot.0"]);
+        write_snapshot(&dirs, 1..=last);
+        purge(&dirs, 3, &PurgeMark::default()).unwrap();
+    }
+    assert_eq!(names(&dirs.logs), ["snapshot.7", "snapshot.8", "snapshot.9"]);
+}
+
 /// A file of ours is gone, and the one behind it begins a later epoch: its mark says what came before it.
 /// Danger: a learner is sent history with a hole, and may lead with it.
 #[test]

@@ -163,7 +163,10 @@ impl<F: LogDisk> Pipeline<F> {
         or_end("the leader's image cannot be taken over", stored.adopt(&dirs));
         or_end(
             "what the image takes the place of cannot be removed",
-            snapshot::remove_superseded(&dirs, zxid),
+            match self.options.snapshots.purges {
+                Some(_) => snapshot::remove_superseded(&dirs, zxid),
+                None => snapshot::set_superseded_aside(&dirs, zxid),
+            },
         );
         self.pending.clear();
         self.peers().history.replace(zxid);
@@ -372,6 +375,10 @@ mod tests {
         assert_eq!(fixture.snapshots(), [theirs]);
         let logs = fixture.dirs.logs().expect("a directory");
         assert!(logs.is_empty(), "{logs:?}");
+        assert!(
+            fixture.dirs.snapshots.join("superseded-200000001/snapshot.0").exists(),
+            "nobody asked for a purge"
+        );
         assert_eq!(fixture.pipeline.tree.last_applied(), theirs);
         let tree = &fixture.pipeline.tree;
         assert!(tree.node("/theirs").is_some() && tree.node("/10").is_none());

@@ -6,7 +6,8 @@ use crate::storage::{
     disk::{Durability, LogDirectory},
     failure::LogError,
     log_config::LogConfig,
-    preparer::{Preparer, REQUESTS_MAX, SEGMENT_BYTES_MIN, Shared},
+    preparer::{Preparer, REQUESTS_MAX, Shared},
+    segment::BLOCK_BYTES,
     window::{HALF_BYTES, Half},
 };
 use std::{
@@ -59,7 +60,7 @@ impl TxnLog {
         let mut preparer = if config.grows { preparer.growing_to(most) } else { preparer };
         let first = preparer.first_segment(FIRST_ZEROED_BYTES).map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                let bytes = segment_bytes.min(SEGMENT_BYTES_MIN);
+                let bytes = BLOCK_BYTES as u64;
                 LogError::NoSpace { path: config.log_dir.clone(), bytes, source }
             }
             io::ErrorKind::FileTooLarge => {
