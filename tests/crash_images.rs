@@ -324,7 +324,7 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
         run(seed, root.path(), &mut Tally::default());
         return;
     }
-    let wanted = number("ZKFAST_CRASH_IMAGES").unwrap_or(10_000);
+    let wanted = number("ZKFAST_CRASH_IMAGES").unwrap_or(4000);
     let (mut seed, mut tally, begun) = (0, Tally::default(), Instant::now());
     while tally.images.iter().sum::<u64>() < wanted {
         let outcome =

@@ -289,6 +289,13 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     };
     let mut admin = admin::serve_http(cfg, Arc::clone(&board), inquiries, &dirs, backup);
     let purging = purge::start(cfg, purges_unasked, &dirs, purged).map_err(StartError::thread)?;
+    if purging.is_none() {
+        log::info!(
+            "nothing is purged in {}: snapshots and logs pile up until somebody removes them. autopurge.purgeInterval=1 in \
+             zoo.cfg removes old ones every hour",
+            dirs.snapshots.display()
+        );
+    }
 
     log::info!(
         "{} on {}: {} cores {placement}, data in {}, {znodes} znodes, last zxid {last}, started in {} ms, log written by \

@@ -111,6 +111,9 @@ fn what_others_made_or_shall_stay_is_never_purged_unasked() {
                 client.set("/", b"", -1).expect("set");
             }
             client.close();
+            if kind == Kind::Zkfast && (first == Kind::Apache || !line.is_empty()) {
+                server.await_log(&["nothing is purged in", "autopurge.purgeInterval=1"]);
+            }
             server.stop();
             kind = Kind::Zkfast;
         }
