@@ -1,14 +1,12 @@
 //! The servers that one side of a comparison consists of: one alone, or an ensemble of three on loopback.
 
-use crate::{
-    rows::free_ports,
-    servers::{ANSWER_PATIENCE, Make, Member, Place, Server},
-};
+use crate::servers::{ANSWER_PATIENCE, Make, Member, Place, Server, free_ports};
 use anyhow::{Context, anyhow, ensure};
 use loadgen::{
     client::{Client, four_letter_word},
     hosts::Hosts,
     operation::{Mode, put_create},
+    process::{cpu_of_threads, usage_of_all},
 };
 use std::{
     fmt::Write,
@@ -56,13 +54,28 @@ impl Group {
             let member = Some(Member { id, server_lines: server_lines.clone() });
             members.push(Server::spawn(
                 make,
-                Place { directory: directory.join(id.to_string()), port, member },
+                Place { directory: directory.join(id.to_string()), port, member, lines: String::new() },
             )?);
         }
         for member in &mut members {
             member.wait()?;
         }
         Ok(Self { make: make.clone(), hosts, members })
+    }
+
+    /// A server alone, which is loaded through `hosts`.
+    pub fn of(server: Server, hosts: Hosts) -> Self {
+        Self { make: server.make.clone(), hosts, members: vec![server] }
+    }
+
+    /// CPU time so far of zkfast's pipelines, of its client cores, and of the whole processes; nanoseconds.
+    ///
+    /// # Errors
+    /// If a process has ended.
+    pub fn cpu(&self) -> anyhow::Result<[u64; 3]> {
+        let pids = self.pids();
+        let of = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
+        Ok([of("pipeline"), of("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
     }
 
     /// Process ids.

@@ -1,10 +1,11 @@
 //! The rows of the two tables, of a server alone and of three: each a closed loop with a goal against Apache.
 
-use crate::{group::Group, servers::Make, table::Sample};
+use crate::{group::Group, secure, servers::Make, table::Sample};
 use anyhow::ensure;
 use loadgen::{
     keys::{KeySpace, Popularity},
     mix::{Pace, Plan, mix},
+    operation::Operation,
     report::Report,
     run::{self, Settings, Watcher},
     timeline::Second,
@@ -24,6 +25,8 @@ pub struct Row {
     pub id: &'static str,
     /// On each side.
     pub servers: usize,
+    /// Whether clients speak TLS; only with one server.
+    pub tls: bool,
     /// As `loadgen --mix` takes it.
     pub mix: &'static str,
     /// Connections.
@@ -54,12 +57,17 @@ const fn row(
     p99: f64,
     cpu: f64,
 ) -> Row {
-    Row { id, servers: 1, mix, connections, in_flight, goal: Goal { rate, p99, cpu } }
+    Row { id, servers: 1, tls: false, mix, connections, in_flight, goal: Goal { rate, p99, cpu } }
 }
 
 /// The same load on an ensemble.
 const fn three(row: Row) -> Row {
     Row { servers: 3, ..row }
+}
+
+/// The same load over TLS.
+const fn tls(row: Row) -> Row {
+    Row { tls: true, ..row }
 }
 
 /// Every load row.
@@ -73,6 +81,11 @@ pub const ROWS: &[Row] = &[
     row("get-64x16", "get", 64, 16, 12.0, 10.0, 20.0),
     row("mix-64x16", "get=70,set=30", 64, 16, 10.0, 0.0, 15.0),
     row("set-512x1", "set", 512, 1, 2.2, 0.0, 3.0),
+    // An operation is a connection, a session and its end; with TLS a full handshake too.
+    row("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
+    tls(row("tls-set-64x16", "set", 64, 16, 8.0, 0.0, 0.0)),
+    tls(row("tls-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
+    tls(row("tls-connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0)),
     three(row("three-set-1x1", "set", 1, 1, 2.5, 2.0, 0.0)),
     three(row("three-set-64x1", "set", 64, 1, 4.0, 8.0, 0.0)),
     three(row("three-set-64x16", "set", 64, 16, 12.0, 0.0, 15.0)),
@@ -93,7 +106,7 @@ pub struct Lengths {
 }
 
 /// Load before each measurement.
-const WARMUP: Duration = Duration::from_millis(500);
+pub const WARMUP: Duration = Duration::from_millis(500);
 
 struct Silent;
 
@@ -102,7 +115,8 @@ impl Watcher for Silent {
     fn step(&mut self, _text: &str) {}
 }
 
-/// Starts both servers, loads them alternately and returns the samples of each.
+/// Starts both servers, loads them alternately and returns the samples of each; `None` if the first is an earlier zkfast that
+/// does not speak TLS, and the row needs it.
 ///
 /// # Errors
 /// If a server cannot be started or a load cannot be done.
@@ -111,9 +125,19 @@ pub fn measure(
     makes: &[Make; 2],
     directory: &Path,
     lengths: Lengths,
-) -> anyhow::Result<[Vec<Sample>; 2]> {
-    let first = Group::start(&makes[0], &directory.join("a"), row.servers)?;
-    let second = Group::start(&makes[1], &directory.join("b"), row.servers)?;
+) -> anyhow::Result<Option<[Vec<Sample>; 2]>> {
+    let start = |make, name| match row.tls {
+        true => secure::start(make, &directory.join(name)),
+        false => Group::start(make, &directory.join(name), row.servers),
+    };
+    let (first, second) = (start(&makes[0], "a"), start(&makes[1], "b")?);
+    let first = match first {
+        Err(error) if row.tls && matches!(makes[0], Make::Zkfast { .. }) => {
+            eprintln!("versus: {} is left out, for the earlier build speaks no TLS: {error:#}", row.id);
+            return Ok(None);
+        }
+        first => first?,
+    };
     let mut groups = [first, second];
     let mut samples = [Vec::new(), Vec::new()];
     groups.iter().for_each(Group::pause);
@@ -124,7 +148,9 @@ pub fn measure(
                 0 => (lengths.first_warmup, Duration::from_millis(100)),
                 _ => (WARMUP, lengths.measure),
             };
-            let sample = load(row, group, pair, warmup, measure);
+            let pace =
+                Pace::Closed { mix: mix(row.mix).map_err(anyhow::Error::msg)?, in_flight: row.in_flight };
+            let sample = load(pace, row.connections, group, pair, warmup, measure);
             group.pause();
             if pair > 0 {
                 samples.push(sample?);
@@ -133,28 +159,33 @@ pub fn measure(
             }
         }
     }
-    Ok(samples)
+    Ok(Some(samples))
 }
 
-fn load(
-    row: &Row,
+/// One measurement. In an open loop latencies count from when a request was due.
+///
+/// # Errors
+/// If the load cannot be done, or an operation fails.
+pub fn load(
+    pace: Pace,
+    connections: usize,
     group: &Group,
     pair: usize,
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
-    let creates = row.mix.contains("create");
+    let (creates, is_open) = (pace.has(Operation::Create), matches!(pace, Pace::Open { .. }));
     let root = if creates { format!("/loadgen{pair}") } else { "/loadgen".to_owned() };
     let nanos = loadgen::clock::nanos;
     let settings = Settings {
         hosts: Arc::new(group.hosts.clone()),
         plan: Arc::new(Plan {
-            pace: Pace::Closed { mix: mix(row.mix).map_err(anyhow::Error::msg)?, in_flight: row.in_flight },
+            pace,
             keys: KeySpace { root: format!("{root}/keys"), count: 1000, depth: 1 },
             popularity: Popularity::Uniform,
             values: ByteRange { least: 100, most: 100 },
             multi_parts: 1,
-            connections: row.connections,
+            connections,
             root,
             seed: pair as u64,
             verify: false,
@@ -170,29 +201,24 @@ fn load(
         pids: group.pids(),
         keep: true,
     };
+    let before = group.cpu()?;
     let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut Silent)?;
     let report = Report::new(&settings, &outcome);
     ensure!(report.total.failed == 0, "{} failed {} operations", group.make.name(), report.total.failed);
-    let latency = &report.total.service_ns;
+    let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
+    let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
+    // The threads' shares are of the whole load, whose warm-up is like the rest.
+    let after = group.cpu()?;
+    let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
     Ok(Sample {
         rate: report.total.rate,
-        cpu_us: report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3,
+        cpu_us,
+        threads_us: [pipeline, clients, all.saturating_sub(pipeline + clients)]
+            .map(|part| cpu_us * part as f64 / all.max(1) as f64),
         p50_ms: latency.p50 as f64 / 1e6,
         p99_ms: latency.p99 as f64 / 1e6,
         p999_ms: latency.p999 as f64 / 1e6,
         max_ms: latency.max as f64 / 1e6,
         client_cpu_us: report.client_cpu_ns_per_operation / 1e3,
     })
-}
-
-/// A port that nobody listens on now.
-pub fn free_port() -> anyhow::Result<u16> {
-    Ok(free_ports(1)?[0])
-}
-
-/// So many of them, each another one: held until all are found.
-pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
-    let bind = |_| std::net::TcpListener::bind("127.0.0.1:0");
-    let held = (0..count).map(bind).collect::<std::io::Result<Vec<_>>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }

@@ -1,9 +1,6 @@
 //! The rows about size: a million nodes, thousands of sessions.
 
-use crate::{
-    rows::free_port,
-    servers::{Make, Server},
-};
+use crate::servers::{Make, Server, free_port};
 use anyhow::{Context, anyhow};
 use loadgen::{
     client::Client,

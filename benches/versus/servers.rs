@@ -61,12 +61,12 @@ impl Make {
     }
 
     fn command(&self, place: &Place) -> anyhow::Result<Command> {
-        let Place { directory, port, member } = place;
+        let Place { directory, port, member, lines } = place;
         let data = directory.join("data");
         fs::create_dir_all(&data)?;
         let mut text = format!(
             "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nmaxClientCnxns=0\n\
-             admin.enableServer=false\n4lw.commands.whitelist=*\n",
+             admin.enableServer=false\n4lw.commands.whitelist=*\n{lines}",
             data.display()
         );
         if let Some(member) = member {
@@ -109,6 +109,8 @@ pub struct Place {
     pub port: u16,
     /// What it is in an ensemble, if it is in one.
     pub member: Option<Member>,
+    /// Further lines of its `zoo.cfg`, which win over those before.
+    pub lines: String,
 }
 
 /// A member of an ensemble.
@@ -140,7 +142,16 @@ impl Server {
     /// # Errors
     /// If it does not within two minutes; the end of its log is in the error.
     pub fn start(make: &Make, directory: &Path, port: u16) -> anyhow::Result<Self> {
-        let mut server = Self::spawn(make, Place { directory: directory.to_owned(), port, member: None })?;
+        Self::start_with(make, directory, port, String::new())
+    }
+
+    /// The same with further lines of `zoo.cfg`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_with(make: &Make, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
+        let mut server =
+            Self::spawn(make, Place { directory: directory.to_owned(), port, member: None, lines })?;
         server.wait()?;
         Ok(server)
     }
@@ -270,4 +281,16 @@ fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(8).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join(" | ")
+}
+
+/// A port that nobody listens on now.
+pub fn free_port() -> anyhow::Result<u16> {
+    Ok(free_ports(1)?[0])
+}
+
+/// So many of them, each another one: held until all are found.
+pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
+    let bind = |_| std::net::TcpListener::bind("127.0.0.1:0");
+    let held = (0..count).map(bind).collect::<std::io::Result<Vec<_>>>()?;
+    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }

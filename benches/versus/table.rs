@@ -11,6 +11,8 @@ pub struct Sample {
     pub rate: f64,
     /// Server CPU per operation, microseconds.
     pub cpu_us: f64,
+    /// Of that: zkfast's pipeline, its client cores, and all other threads.
+    pub threads_us: [f64; 3],
     /// Median latency, milliseconds.
     pub p50_ms: f64,
     /// 99th percentile.
@@ -67,7 +69,8 @@ pub const HEAD: &str = "\
 pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (String, bool) {
     let mut out = String::new();
     let servers = if row.servers == 1 { String::new() } else { format!("{} servers, ", row.servers) };
-    let title = format!("{servers}{} {} x {}", row.mix, row.connections, row.in_flight);
+    let tls = if row.tls { "TLS, " } else { "" };
+    let title = format!("{servers}{tls}{} {} x {}", row.mix, row.connections, row.in_flight);
     for (name, samples) in names.iter().zip(samples) {
         let median = |of: fn(&Sample) -> f64| Spread::of(samples.iter().map(of)).median;
         let _ = writeln!(
@@ -81,6 +84,15 @@ pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (Str
             three_digits(median(|s| s.max_ms)),
             three_digits(median(|s| s.client_cpu_us)),
         );
+        let threads = [0, 1, 2].map(|at| Spread::of(samples.iter().map(|s| s.threads_us[at])).median);
+        // Apache has no such threads, nor has zkfast with one core.
+        if threads[0] + threads[1] > 0.0 {
+            let [pipeline, clients, others] = threads.map(three_digits);
+            let _ = writeln!(
+                out,
+                "| {title} | - by thread | | pipeline {pipeline}, client cores {clients}, others {others} ||||||"
+            );
+        }
     }
     let pairs: Vec<(Sample, Sample)> = samples[0].iter().copied().zip(samples[1].iter().copied()).collect();
     let ratio = |of: fn(&Sample) -> f64| Spread::of(pairs.iter().map(|(a, b)| of(a) / of(b).max(1e-9)));

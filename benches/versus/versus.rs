@@ -13,10 +13,12 @@ use std::{
     time::Duration,
 };
 
+mod admin;
 mod faults;
 mod group;
 mod rows;
 mod scale;
+mod secure;
 mod servers;
 mod table;
 
@@ -26,7 +28,7 @@ use servers::Make;
 use table::Spread;
 
 /// Ids of the rows that are not loads.
-const OTHER_ROWS: [&str; 4] = ["znodes", "sessions", "three-leader-kill", "three-follower-kill"];
+const OTHER_ROWS: [&str; 5] = ["admin", "znodes", "sessions", "three-leader-kill", "three-follower-kill"];
 
 /// Compare zkfast with Apache ZooKeeper
 #[derive(Debug, Parser)]
@@ -65,6 +67,13 @@ struct Arguments {
     /// Sessions of the row `sessions`
     #[arg(long, default_value_t = 10_000)]
     sessions: usize,
+    /// What the row `admin` asks for, one after the other
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "/metrics,/readyz,/commands/ruok,/commands/srvr,/commands/mntr"
+    )]
+    admin_paths: Vec<String>,
     /// Repetitions of the rows about size
     #[arg(long, default_value_t = 1)]
     scale_pairs: usize,
@@ -118,9 +127,10 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     for row in ROWS.iter().filter(|row| wanted(row.id)) {
         let directory = scratch(arguments)?;
         let samples = match rows::measure(row, &makes, directory.path(), lengths) {
-            Ok(samples) => samples,
-            // One that cannot form an ensemble yet must not keep the other rows from being measured.
-            Err(error) if row.servers > 1 => {
+            Ok(Some(samples)) => samples,
+            Ok(None) => continue,
+            // One that cannot form an ensemble, or lacks what TLS takes, must not keep the other rows from being measured.
+            Err(error) if row.servers > 1 || row.tls => {
                 eprintln!("versus: {}: {error:#}", row.id);
                 reached = false;
                 continue;
@@ -134,6 +144,10 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         let (lines, row_reached) = table::show_row(row, names, &samples);
         print!("{lines}");
         reached &= row_reached;
+    }
+    // It sets zkfast against itself.
+    if wanted("admin") && !arguments.self_test {
+        reached &= beside_http(arguments, &makes[1], lengths)?;
     }
     if wanted("znodes") {
         reached &= nodes(arguments, &makes, names)?;
@@ -173,6 +187,31 @@ fn line(what: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: 
         spreads[1].show()
     );
     holds
+}
+
+fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::Result<bool> {
+    /// The p99 of two equal measurements differ by about so much.
+    const UNMOVED: f64 = 1.2;
+    let directory = scratch(arguments)?;
+    let (all, rates) = admin::measure(make, directory.path(), &arguments.admin_paths, lengths)?;
+    let pick = |of: fn(&table::Sample) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
+    let names = ["without", "with"];
+    println!(
+        "\n| {} sets a second, and requests to the admin port | | | goal |\n|---|---|---|---|",
+        admin::SETS
+    );
+    line("p50 of sets", names, &pick(|s| s.p50_ms), "ms", 0.0);
+    line("p99 of sets", names, &pick(|s| s.p99_ms), "ms", 0.0);
+    line("CPU beside the cores", names, &pick(|s| s.threads_us[2] * s.rate / 1e4), "%", 0.0);
+    let rate = Spread::of(rates);
+    let times =
+        Spread::of(all[0].iter().zip(&all[1]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)));
+    let least = 0.95 * admin::REQUESTS;
+    let holds = [rate.median >= least, times.median <= UNMOVED];
+    let [kept_up, unmoved] = holds.map(|holds| if holds { "pass" } else { "**FAIL**" });
+    println!("| requests answered a second | | {} | >= {least}: {kept_up} |", rate.show());
+    println!("| p99 with / p99 without | | {} | <= {UNMOVED}: {unmoved} |", times.show());
+    Ok(holds == [true; 2])
 }
 
 fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {

@@ -1,6 +1,7 @@
 //! The command line.
 
 use crate::{
+    access::AccessArgs,
     compare::{Budget, budget},
     hosts::Hosts,
     keys::{DEPTH_LIMIT, KeySpace, Popularity, popularity},
@@ -39,7 +40,7 @@ pub enum Command {
     /// Find the highest rate at which a latency objective holds
     FindMax(Box<FindMaxArgs>),
     /// Run a scenario by its name; without a name, list them
-    Scenario(ScenarioArgs),
+    Scenario(Box<ScenarioArgs>),
     /// Compare two runs, or two sets of runs, that were written with --json
     Compare(CompareArgs),
 }
@@ -99,6 +100,9 @@ pub struct ScenarioArgs {
     /// No lines while it runs
     #[arg(long, short)]
     pub quiet: bool,
+    /// TLS and SASL.
+    #[command(flatten)]
+    pub access: AccessArgs,
 }
 
 /// `loadgen compare`.
@@ -210,6 +214,9 @@ pub struct RunArgs {
     /// No lines while it runs
     #[arg(long, short, help_heading = "Output")]
     pub quiet: bool,
+    /// TLS and SASL.
+    #[command(flatten)]
+    pub access: AccessArgs,
 }
 
 /// Connections that may be asked for; each needs a descriptor.
@@ -224,7 +231,7 @@ impl RunArgs {
     /// # Errors
     /// If they contradict each other or a server's name does not resolve.
     pub fn settings(&self) -> anyhow::Result<Settings> {
-        let hosts = Arc::new(Hosts::parse(&self.hosts)?);
+        let hosts = Arc::new(Hosts::parse(&self.hosts)?.secured(&self.access)?);
         ensure!(
             (1..=CONNECTIONS_LIMIT).contains(&self.connections),
             "--connections lies between 1 and {CONNECTIONS_LIMIT}"

@@ -1,6 +1,7 @@
 //! A blocking client for what happens before and after a run: probing a server, laying out nodes, reading its facts.
 
 use crate::{
+    carrier::{Carrier, READ_BYTES_MIN},
     hosts::Host,
     operation::{Mode, put_create, put_delete, put_read},
     reply::RawReply,
@@ -15,7 +16,7 @@ use std::{
 use zkfast_wire::{
     ErrorCode, OpCode, SessionId, Stat, Xid, Zxid, frame,
     handshake::{ConnectRequest, ConnectResponse},
-    jute::Decoder,
+    jute::{Decoder, put_buffer},
 };
 
 /// Largest reply: the children of a node with some million of them.
@@ -29,13 +30,13 @@ const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
 /// The same for a four-letter word: its answer is worth a line in a report, not a wait.
 const WORD_PATIENCE: Duration = Duration::from_secs(2);
 /// What to write instead of a port that is not one for clients.
-const RIGHT_PORT: &str =
-    "give the client port without TLS with --hosts host:port (clientPort in zoo.cfg, usually 2181)";
+const RIGHT_PORT: &str = "give the client port without TLS with --hosts host:port (clientPort in zoo.cfg, usually 2181), or the \
+     secure one with --tls";
 
 /// A session that does one thing after the other (or several in one go, see [`Client::pipeline`]).
 #[derive(Debug)]
 pub struct Client {
-    stream: TcpStream,
+    stream: Carrier,
     out: Vec<u8>,
     input: Vec<u8>,
     taken: usize,
@@ -76,7 +77,7 @@ impl Client {
         stream.set_read_timeout(Some(patience))?;
         let welcome = ConnectResponse::refused(None);
         let mut client = Self {
-            stream,
+            stream: Carrier::new(stream, &host.access)?,
             out: Vec::new(),
             input: Vec::new(),
             taken: 0,
@@ -101,6 +102,10 @@ impl Client {
             Err(error) => {
                 let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
                 return Err(match kind {
+                    Some(_) if client.stream.is_secure() => anyhow!(
+                        "no session over TLS with {name}: {error}; check that this is its secure port, that --tls-ca and \
+                         --tls-name fit its certificate, and that it trusts that of --tls-cert"
+                    ),
                     Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => anyhow!(
                         "{name} closed the connection during the handshake: it does not serve yet (no quorum), \
                          its maxClientCnxns is reached, or it is not a ZooKeeper server; {RIGHT_PORT}"
@@ -118,18 +123,29 @@ impl Client {
                 });
             }
         };
-        client.stream.set_read_timeout(Some(PATIENCE))?;
+        client.stream.socket.set_read_timeout(Some(PATIENCE))?;
         client.welcome = ConnectResponse::decode(&mut Decoder::new(&payload)).with_context(strange)?;
         if client.welcome.timeout_ms <= 0 {
             bail!("{name} refused to open a session");
         }
+        client.log_in(host).with_context(|| format!("cannot log in to {name} as --jaas says"))?;
         Ok(client)
+    }
+
+    fn log_in(&mut self, host: &Host) -> anyhow::Result<()> {
+        let Some((mut login, first)) = host.access.login()? else { return Ok(()) };
+        let mut next = Some(first);
+        while let Some(token) = next {
+            let (code, body) = self.call(OpCode::Sasl, |out| put_buffer(out, Some(&token)))?;
+            next = login.step(code, &body)?;
+        }
+        Ok(())
     }
 
     /// Sends one request and waits for its reply.
     ///
     /// # Errors
-    /// If the connection is lost; an error code of the server is not an error here.
+    /// If the connection is lost, or closed for want of a login; another error code of the server is not an error here.
     pub fn call(
         &mut self,
         op: OpCode,
@@ -137,7 +153,11 @@ impl Client {
     ) -> anyhow::Result<(ErrorCode, Vec<u8>)> {
         self.push(op, body);
         let reply = self.send().and_then(|()| self.next_reply());
-        reply.map_err(|error| self.told(op, error))
+        let (code, body) = reply.map_err(|error| self.told(op, error))?;
+        if code == ErrorCode::SESSION_CLOSED_REQUIRE_AUTH && op != OpCode::Sasl {
+            bail!("{} serves only who has authenticated; log in with --jaas, or show --tls-cert", self.name);
+        }
+        Ok((code, body))
     }
 
     /// Sends `count` requests, at most 1,000 ahead of their replies, and hands each reply to `each`.
@@ -323,6 +343,7 @@ impl Client {
 
     fn send(&mut self) -> anyhow::Result<()> {
         self.stream.write_all(&self.out)?;
+        self.stream.flush()?;
         self.out.clear();
         Ok(())
     }
@@ -346,7 +367,7 @@ impl Client {
             }
             self.input.drain(..self.taken);
             self.taken = 0;
-            let mut chunk = [0; 64 << 10];
+            let mut chunk = [0; READ_BYTES_MIN];
             let read = read_some(&mut self.stream, &mut chunk)?;
             if read == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -377,12 +398,17 @@ fn read_some(stream: &mut impl Read, chunk: &mut [u8]) -> io::Result<usize> {
 /// # Errors
 /// If the server cannot be reached.
 pub fn four_letter_word(host: &Host, word: &str) -> anyhow::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&host.address, WORD_PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&host.address, WORD_PATIENCE)?;
     stream.set_read_timeout(Some(WORD_PATIENCE))?;
+    let mut stream = Carrier::new(stream, &host.access)?;
     stream.write_all(word.as_bytes())?;
-    let mut answer = Vec::new();
+    let (mut answer, mut chunk) = (Vec::new(), [0; READ_BYTES_MIN]);
     // A server that resets the connection behind its answer has answered all the same.
-    let _ = stream.take(4 << 20).read_to_end(&mut answer);
+    while answer.len() < 4 << 20
+        && let Ok(count @ 1..) = read_some(&mut stream, &mut chunk)
+    {
+        answer.extend_from_slice(&chunk[..count]);
+    }
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
@@ -430,7 +456,7 @@ mod tests {
             stream.write_all(&out).unwrap();
             let _ = stream.read(&mut chunk).unwrap();
         });
-        let host = Host { name: address.to_string(), address };
+        let host = Host { name: address.to_string(), address, access: Default::default() };
         let mut client = Client::connect(&host, 9_000).unwrap();
         let words = format!("{:#}", client.get("/a").unwrap_err());
         assert!(words.contains(&host.name) && words.contains("GetData"), "{words}");

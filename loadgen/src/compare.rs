@@ -329,7 +329,8 @@ pub fn compare(before: &[Report], after: &[Report]) -> anyhow::Result<Vec<Line>>
 /// Whether the loads of all runs of two sets are alike; the differences if not.
 pub fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
     type Aspect = (&'static str, fn(&Report) -> String);
-    let aspects: [Aspect; 13] = [
+    let aspects: [Aspect; 14] = [
+        ("security", |run| format!("{:?}", run.load.security)),
         ("loop", |run| run.load.loop_kind.clone()),
         ("mix", |run| format!("{:?}", run.load.mixes)),
         ("Poisson arrivals", |run| run.load.poisson.to_string()),

@@ -6,6 +6,7 @@
 //! docs/design-decisions.md, "Load generator", has the figures.
 
 use crate::{
+    carrier::Carrier,
     clock::{Clock, MILLISECOND, Nanos, SECOND},
     hosts::Hosts,
     link::{Link, Phase, Session},
@@ -279,7 +280,8 @@ impl<L: Load> Engine<L> {
         while self.connecting < self.connecting_limit {
             let Some(index) = self.links.wanted.pop_front() else { break };
             let link = &mut self.links.all[index];
-            let address = self.hosts.list[link.host % self.hosts.list.len()].address;
+            let host = &self.hosts.list[link.host % self.hosts.list.len()];
+            let address = host.address;
             let socket = socket(&address).context(
                 "cannot open another socket; raise the limit of open files (ulimit -n) or use fewer --connections",
             )?;
@@ -287,7 +289,7 @@ impl<L: Load> Engine<L> {
                 Ok(()) | Err(Errno::INPROGRESS) => None,
                 Err(error) => Some(io::Error::from(error)),
             };
-            link.open(socket, self.timeout_ms, now);
+            link.open(Carrier::new(socket.into(), &host.access)?, self.timeout_ms, now);
             self.connecting += 1;
             if let Some(error) = refused {
                 self.lose(index, &Loss::Io(error.kind()));
@@ -297,7 +299,7 @@ impl<L: Load> Engine<L> {
             let data = u64::from(link.generation) << 32 | index as u64;
             link.wants_writable = true;
             let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT;
-            epoll::add(&self.epoll, stream, epoll::EventData::new_u64(data), flags)
+            epoll::add(&self.epoll, &stream.socket, epoll::EventData::new_u64(data), flags)
                 .context("epoll_ctl failed")?;
         }
         Ok(())
@@ -323,7 +325,12 @@ impl<L: Load> Engine<L> {
                     let data = u64::from(link.generation) << 32 | index as u64;
                     if let Some(stream) = &link.stream {
                         // The descriptor was added when the link was opened; a failure shows at its next use.
-                        let _ = epoll::modify(&self.epoll, stream, epoll::EventData::new_u64(data), flags);
+                        let _ = epoll::modify(
+                            &self.epoll,
+                            &stream.socket,
+                            epoll::EventData::new_u64(data),
+                            flags,
+                        );
                     }
                 }
             }
@@ -336,7 +343,7 @@ impl<L: Load> Engine<L> {
         let link = &mut self.links.all[index];
         if link.phase == Phase::Connecting {
             let Some(stream) = &link.stream else { return };
-            match sockopt::socket_error(stream) {
+            match sockopt::socket_error(&stream.socket) {
                 Ok(Ok(())) => link.phase = Phase::Handshaking,
                 Ok(Err(error)) | Err(error) => {
                     return self.lose(index, &Loss::Io(io::Error::from(error).kind()));
@@ -366,7 +373,7 @@ impl<L: Load> Engine<L> {
         let now = self.clock.now();
         link.last_heard = now;
         let (handshaking, was_dirty) = (link.phase == Phase::Handshaking, link.dirty);
-        let outcome = take_frames(link, &mut self.load, &self.buffer[..filled], now);
+        let outcome = take_frames(link, &mut self.load, &self.hosts, &self.buffer[..filled], now);
         if handshaking && link.phase != Phase::Handshaking {
             self.connecting -= 1;
         }
@@ -431,19 +438,23 @@ impl<L: Load> Engine<L> {
 }
 
 /// Cuts and handles each whole frame of `bytes`, and keeps what is left over in the link.
-fn take_frames<L: Load>(link: &mut Link, load: &mut L, bytes: &[u8], now: Nanos) -> Result<(), Loss> {
+fn take_frames<L: Load>(
+    link: &mut Link,
+    load: &mut L,
+    hosts: &Hosts,
+    bytes: &[u8],
+    now: Nanos,
+) -> Result<(), Loss> {
     let mut at = 0;
     while let Some(payload) = frame::cut(&bytes[at..], FRAME_BYTES_LIMIT).map_err(protocol)? {
         at += frame::LENGTH_BYTES + payload.len();
         match link.phase {
             Phase::Handshaking => {
-                let welcome = ConnectResponse::decode(&mut Decoder::new(payload)).map_err(protocol)?;
-                if welcome.timeout_ms <= 0 || welcome.session == SessionId(0) {
-                    return Err(Loss::Expired);
+                if let Some(token) = take_greeting(link, hosts, payload)? {
+                    link.send_token(&token);
+                    continue;
                 }
-                link.session.id = welcome.session;
-                link.session.password = welcome.password;
-                link.session.timeout_ms = welcome.timeout_ms;
+                link.login = None;
                 link.phase = Phase::Ready;
                 link.tries = 0;
                 link.make_claim(now);
@@ -455,6 +466,26 @@ fn take_frames<L: Load>(link: &mut Link, load: &mut L, bytes: &[u8], now: Nanos)
     }
     link.partial.extend_from_slice(&bytes[at..]);
     Ok(())
+}
+
+/// Takes the server's welcome, or its next word in the login; the token to answer with, `None` if the link is ready.
+#[cold]
+fn take_greeting(link: &mut Link, hosts: &Hosts, payload: &[u8]) -> Result<Option<Vec<u8>>, Loss> {
+    let refused = |error| Loss::Protocol(format!("no SASL login: {error}"));
+    if let Some(login) = &mut link.login {
+        let reply = RawReply::decode(payload).map_err(protocol)?;
+        return login.step(reply.code, reply.body).map_err(refused);
+    }
+    let welcome = ConnectResponse::decode(&mut Decoder::new(payload)).map_err(protocol)?;
+    if welcome.timeout_ms <= 0 || welcome.session == SessionId(0) {
+        return Err(Loss::Expired);
+    }
+    link.session.id = welcome.session;
+    link.session.password = welcome.password;
+    link.session.timeout_ms = welcome.timeout_ms;
+    let (login, token) = hosts.list[link.host % hosts.list.len()].access.login().map_err(refused)?.unzip();
+    link.login = login;
+    Ok(token)
 }
 
 fn take_reply<L: Load>(link: &mut Link, load: &mut L, payload: &[u8], now: Nanos) -> Result<(), Loss> {

@@ -1,19 +1,22 @@
 //! The connect string: `host:port,host:port/chroot`, as ZooKeeper's own clients take it.
 
+use crate::access::{Access, AccessArgs};
 use anyhow::{Context, bail, ensure};
 use std::net::{SocketAddr, ToSocketAddrs};
 
 /// One server of the connect string.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Host {
     /// As the user wrote it.
     pub name: String,
     /// The first address that the name resolves to.
     pub address: SocketAddr,
+    /// TLS and SASL.
+    pub access: Access,
 }
 
 /// The servers to spread connections over, and the path in front of every path.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Hosts {
     /// At least one server.
     pub list: Vec<Host>,
@@ -42,6 +45,18 @@ impl Hosts {
         Ok(Self { list, chroot: chroot.to_owned() })
     }
 
+    /// The same servers, reached as these options say.
+    ///
+    /// # Errors
+    /// As [`AccessArgs::access`].
+    pub fn secured(mut self, options: &AccessArgs) -> anyhow::Result<Self> {
+        for host in &mut self.list {
+            let name = host.name.rsplit_once(':').map_or(&*host.name, |(name, _port)| name);
+            host.access = options.access(name.trim_matches(['[', ']']))?;
+        }
+        Ok(self)
+    }
+
     /// The connect string again.
     pub fn show(&self) -> String {
         let names: Vec<&str> = self.list.iter().map(|host| host.name.as_str()).collect();
@@ -61,7 +76,7 @@ fn resolve(name: &str) -> anyhow::Result<Host> {
         .with_context(|| format!("cannot resolve `{name}`; write host:port, such as 127.0.0.1:2181"))?
         .next()
         .with_context(|| format!("`{name}` resolves to no address"))?;
-    Ok(Host { name: with_port, address })
+    Ok(Host { name: with_port, address, access: Access::default() })
 }
 
 #[cfg(test)]

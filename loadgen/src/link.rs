@@ -6,6 +6,8 @@
 //! unfinished frame is kept here. It knows nothing of what the load means.
 
 use crate::{
+    access::ClientLogin,
+    carrier::Carrier,
     claim::Claim,
     clock::Nanos,
     operation::{Mode, Operation, put_create},
@@ -14,8 +16,6 @@ use bytes::BufMut;
 use std::{
     collections::VecDeque,
     io::{self, Read, Write},
-    net::TcpStream,
-    os::fd::OwnedFd,
 };
 use zkfast_wire::{OpCode, SessionId, Xid, Zxid, frame, handshake::ConnectRequest};
 
@@ -58,7 +58,7 @@ pub enum Phase {
     Idle,
     /// TCP handshake under way.
     Connecting,
-    /// ConnectRequest sent.
+    /// ConnectRequest sent; TLS before it and SASL behind it belong here.
     Handshaking,
     /// Session established.
     Ready,
@@ -107,7 +107,8 @@ pub struct Link {
     pub last_heard: Nanos,
     /// The node by which this session holds a root for the run.
     pub claim: Option<Claim>,
-    pub(crate) stream: Option<TcpStream>,
+    pub(crate) stream: Option<Carrier>,
+    pub(crate) login: Option<ClientLogin>,
     pub(crate) partial: Vec<u8>,
     pub(crate) dirty: bool,
     pub(crate) wants_writable: bool,
@@ -132,6 +133,7 @@ impl Link {
             last_heard: 0,
             claim: None,
             stream: None,
+            login: None,
             partial: Vec::new(),
             dirty: false,
             wants_writable: false,
@@ -197,6 +199,11 @@ impl Link {
         self.last_sent = now;
     }
 
+    /// Appends a token of the login, during which nothing else is in flight.
+    pub(crate) fn send_token(&mut self, token: &[u8]) {
+        self.frame(Xid(0), OpCode::Sasl, |out| zkfast_wire::jute::put_buffer(out, Some(token)));
+    }
+
     fn frame(&mut self, xid: Xid, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
         frame::write(&mut self.out, |out| {
             out.put_i32(xid.0);
@@ -207,9 +214,9 @@ impl Link {
     }
 
     /// Starts a life on a new socket: forgets the bytes of the old one, greets the server.
-    pub(crate) fn open(&mut self, socket: OwnedFd, timeout_ms: i32, now: Nanos) {
+    pub(crate) fn open(&mut self, carrier: Carrier, timeout_ms: i32, now: Nanos) {
         self.forget();
-        self.stream = Some(TcpStream::from(socket));
+        self.stream = Some(carrier);
         self.phase = Phase::Connecting;
         self.generation = self.generation.wrapping_add(1);
         let Session { id, password, last_zxid, .. } = self.session;
@@ -229,6 +236,7 @@ impl Link {
     /// Drops the socket and what was on its way.
     pub(crate) fn forget(&mut self) {
         self.stream = None;
+        self.login = None;
         self.partial.clear();
         self.out.clear();
         self.out_sent = 0;
@@ -259,7 +267,10 @@ impl Link {
         }
         self.out.clear();
         self.out_sent = 0;
-        Ok(true)
+        match stream.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+            flushed => flushed.map(|()| true),
+        }
     }
 
     /// Reads once into `buffer` behind what was kept; returns how many bytes of `buffer` are filled now.

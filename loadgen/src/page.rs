@@ -100,7 +100,9 @@ fn about(report: &Report) -> Markup {
         // Unless the heading has said it.
         @if mix != title(report) { p.about.mix { (mix) } }
         p.about {
-            (loop_text) " on " (load.connections) " connections to " (load.hosts) "; values of " (bytes) " bytes; "
+            (loop_text) " on " (load.connections) " connections to " (load.hosts)
+            @if !load.security.is_empty() { " with " (load.security.join(" and ")) }
+            "; values of " (bytes) " bytes; "
             (show_count(load.znodes)) " znodes, " (load.keys) " keys; measured for " (three_digits(report.seconds)) " s"
             @if report.interrupted { " (ended early)" }
             "; seed " (load.seed) "."

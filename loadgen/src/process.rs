@@ -57,6 +57,14 @@ pub fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {
     Ok(all)
 }
 
+/// CPU time so far of the threads of a process whose names begin so, in nanoseconds; 0 if there is none.
+pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let stats = tasks.filter_map(|task| fs::read_to_string(task.path().join("stat")).ok());
+    let named = stats.filter(|stat| stat.split_once('(').is_some_and(|(_, rest)| rest.starts_with(name)));
+    named.filter_map(|stat| cpu_ticks(&stat)).sum::<u64>() * SECOND / clock_ticks_per_second()
+}
+
 /// Largest resident memory so far, in bytes.
 ///
 /// # Errors

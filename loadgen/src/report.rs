@@ -188,6 +188,9 @@ pub struct Report {
 pub struct LoadFacts {
     /// Connect string.
     pub hosts: String,
+    /// Of `TLS`, `DIGEST-MD5` and `Kerberos` those that were spoken.
+    #[serde(default)]
+    pub security: Vec<String>,
     /// `open` or `closed`.
     pub loop_kind: String,
     /// Mixes, each with its rate in an open loop.
@@ -537,6 +540,7 @@ fn load_facts(settings: &Settings) -> LoadFacts {
     };
     LoadFacts {
         hosts: settings.hosts.show(),
+        security: settings.hosts.list[0].access.names(),
         loop_kind: loop_kind.to_owned(),
         mixes,
         poisson,

@@ -186,7 +186,7 @@ pub fn run(
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<ScenarioOutcome> {
     process::raise_open_files_limit();
-    let hosts = Arc::new(Hosts::parse(&arguments.hosts)?);
+    let hosts = Arc::new(Hosts::parse(&arguments.hosts)?.secured(&arguments.access)?);
     let sessions = arguments.sessions.map_or(Ok(scenario.sessions), usize::try_from)?;
     let named = if matches!(scenario.kind, Kind::Runs(_)) { 0 } else { sessions };
     let mut outcome = ScenarioOutcome::new(scenario.name, scenario.about, named);

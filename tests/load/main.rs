@@ -6,6 +6,11 @@
 #[path = "../peers/mod.rs"]
 mod peers;
 
+#[allow(dead_code, reason = "the tests of TLS need more kinds of certificates")]
+#[path = "../tls/authority.rs"]
+mod authority;
+mod secured;
+
 use clap::Parser;
 use loadgen::{
     args::{Command, CommandLine},

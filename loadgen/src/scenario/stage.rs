@@ -40,6 +40,7 @@ pub(super) fn plain_run(
     let words = std::iter::once("loadgen").chain(line.split(' '));
     let mut parsed = CommandLine::try_parse_from(words)?.run;
     parsed.hosts.clone_from(&arguments.hosts);
+    parsed.access.clone_from(&arguments.access);
     parsed.duration = arguments.duration;
     parsed.warmup = arguments.warmup;
     parsed.seed = arguments.seed;

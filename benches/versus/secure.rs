@@ -1,0 +1,67 @@
+//! A server that is loaded over TLS. Both makes get the same: TLS 1.3, AES-128-GCM, keys on P-256, and a certificate of each client.
+
+use crate::{
+    group::Group,
+    servers::{Make, Server, free_ports},
+};
+use anyhow::{Context, ensure};
+use loadgen::{access::AccessArgs, client::Client, hosts::Hosts};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+/// How much later than its plain port a server may open the secure one.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Makes certificates in `directory`, and starts a server with them.
+///
+/// # Errors
+/// If there is no `openssl`, or the server opens no session over TLS.
+pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
+    fs::create_dir_all(directory)?;
+    let directory = &std::path::absolute(directory)?;
+    certify(directory, "ca", "")?;
+    certify(
+        directory,
+        "own",
+        "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=IP:127.0.0.1",
+    )?;
+    let (authority, own) = (directory.join("ca.crt"), directory.join("own.pem"));
+    fs::write(&own, [fs::read(directory.join("own.key"))?, fs::read(directory.join("own.crt"))?].concat())?;
+    let ports = free_ports(2)?;
+    let lines = format!(
+        "secureClientPort={}\nsecureClientPortAddress=127.0.0.1\n\
+         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
+         ssl.keyStore.location={}\nssl.trustStore.location={}\nssl.trustStore.type=PEM\n\
+         ssl.protocol=TLSv1.3\nssl.ciphersuites=TLS_AES_128_GCM_SHA256\n",
+        ports[1],
+        own.display(),
+        authority.display()
+    );
+    let server = Server::start_with(make, directory, ports[0], lines)?;
+    let options =
+        AccessArgs { tls: true, tls_ca: Some(authority), tls_cert: Some(own), ..AccessArgs::default() };
+    let hosts = Hosts::parse(&format!("127.0.0.1:{}", ports[1]))?.secured(&options)?;
+    let began = Instant::now();
+    while let Err(error) = Client::connect(&hosts.list[0], 30_000).map(Client::close) {
+        ensure!(began.elapsed() < PATIENCE, error);
+        thread::sleep(Duration::from_millis(50));
+    }
+    Ok(Group::of(server, hosts))
+}
+
+/// Makes `NAME.key` and `NAME.crt`.
+fn certify(directory: &Path, name: &str, more: &str) -> anyhow::Result<()> {
+    let words = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN={name} -keyout {name}.key \
+         -out {name}.crt {more}"
+    );
+    let output = Command::new("openssl").args(words.split_whitespace()).current_dir(directory).output();
+    let output = output.context("cannot make certificates; run: apt-get install openssl")?;
+    ensure!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}

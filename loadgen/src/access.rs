@@ -1,0 +1,181 @@
+//! How a secured server is reached: TLS with a certificate, and a SASL login on each connection.
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use rustls::{
+    ClientConfig, ClientConnection, InconsistentKeys, RootCertStore,
+    client::Resumption,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use zkfast_sasl::{Audience, Initiating, Initiator, Jaas};
+use zkfast_wire::{Decoder, ErrorCode};
+
+/// The options for it. None takes a password, which would stand in the list of processes.
+#[derive(Clone, Debug, Default, Args)]
+pub struct AccessArgs {
+    /// Speak TLS; --hosts then names the secure ports
+    #[arg(long, requires = "tls_ca", help_heading = "Security")]
+    pub tls: bool,
+    /// Certificates of the authorities that the servers' are checked against, in PEM
+    #[arg(long, value_name = "FILE", requires = "tls", help_heading = "Security")]
+    pub tls_ca: Option<PathBuf>,
+    /// The certificate to show, in PEM
+    #[arg(long, value_name = "FILE", requires = "tls", help_heading = "Security")]
+    pub tls_cert: Option<PathBuf>,
+    /// Its key, in PEM and not encrypted [default: in the file of --tls-cert]
+    #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "Security")]
+    pub tls_key: Option<PathBuf>,
+    /// The name that the servers' certificates must have [default: each host]
+    #[arg(long, value_name = "NAME", requires = "tls", help_heading = "Security")]
+    pub tls_name: Option<String>,
+    /// Log in with SASL as this JAAS file says: DIGEST-MD5 or Kerberos
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub jaas: Option<PathBuf>,
+    /// Its section [default: Client]
+    #[arg(long, value_name = "NAME", requires = "jaas", help_heading = "Security")]
+    pub jaas_section: Option<String>,
+    /// The servers' Kerberos principal [default: zookeeper/HOST]
+    #[arg(long, value_name = "PRINCIPAL", requires = "jaas", help_heading = "Security")]
+    pub sasl_service: Option<String>,
+}
+
+/// What each connection to one server begins with; by default nothing.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    /// As whom, and to which principal.
+    sasl: Option<(Initiator, String)>,
+}
+
+impl AccessArgs {
+    /// Reads the files. `host` is a name or an address, without a port.
+    ///
+    /// # Errors
+    /// That name the option, the file and what it should hold.
+    pub fn access(&self, host: &str) -> anyhow::Result<Access> {
+        let mut access = Access::default();
+        if let Some(authorities) = &self.tls_ca {
+            let name = self.tls_name.as_deref().unwrap_or(host);
+            let name = ServerName::try_from(name.to_owned()).with_context(|| {
+                format!("no certificate can be for `{name}`; give its host name with --tls-name")
+            })?;
+            access.tls = Some((self.tls_config(authorities)?.into(), name));
+        }
+        if let Some(file) = &self.jaas {
+            let initiator = self.initiator(file).with_context(|| format!("--jaas {}", file.display()))?;
+            access.sasl =
+                Some((initiator, self.sasl_service.clone().unwrap_or_else(|| format!("zookeeper/{host}"))));
+        }
+        Ok(access)
+    }
+
+    fn tls_config(&self, authorities: &Path) -> anyhow::Result<ClientConfig> {
+        let mut roots = RootCertStore::empty();
+        for certificate in certificates("--tls-ca", authorities)? {
+            roots.add(certificate).with_context(|| format!("--tls-ca {}", authorities.display()))?;
+        }
+        #[expect(
+            deprecated,
+            reason = "of the providers the one that a C compiler alone builds, as the server's"
+        )]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        let mut config = match &self.tls_cert {
+            None => builder.with_no_client_auth(),
+            Some(file) => {
+                let chain = certificates("--tls-cert", file)?;
+                let key_file = self.tls_key.as_ref().unwrap_or(file);
+                // Not what the reader says: it quotes lines of the file.
+                let key = PrivateKeyDer::from_pem_file(key_file).ok();
+                let key =
+                    key.and_then(|key| builder.crypto_provider().key_provider.load_private_key(key).ok());
+                let key = key.with_context(|| {
+                    format!(
+                        "no key can be read from {}; name one in PEM, not encrypted, with --tls-key",
+                        key_file.display()
+                    )
+                })?;
+                let own = CertifiedKey::new(chain, key);
+                // Of a certificate of version 1 rustls cannot tell, and servers take those.
+                if own.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+                    bail!(
+                        "the key in {} is not that of --tls-cert; name its own with --tls-key",
+                        key_file.display()
+                    );
+                }
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
+            }
+        };
+        // Each connection stands for a client of its own.
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+
+    fn initiator(&self, file: &Path) -> anyhow::Result<Initiator> {
+        let jaas = Jaas::parse(&fs::read_to_string(file)?)?;
+        let name = self.jaas_section.as_deref().unwrap_or("Client");
+        let section = jaas
+            .section(name)
+            .with_context(|| format!("there is no section {name}; name another with --jaas-section"))?;
+        Ok(Initiator::new(section, Audience::CLIENTS)?)
+    }
+}
+
+fn certificates(option: &str, file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    let bytes = fs::read(file).with_context(|| format!("{option} {}", file.display()))?;
+    let found: Vec<_> = CertificateDer::pem_slice_iter(&bytes).map_while(Result::ok).collect();
+    ensure!(
+        !found.is_empty(),
+        "{option} {} has no certificate in PEM; keytool -exportcert -rfc writes one",
+        file.display()
+    );
+    Ok(found)
+}
+
+impl Access {
+    /// TLS for one connection, if it is spoken.
+    pub(crate) fn tls(&self) -> Result<Option<ClientConnection>, rustls::Error> {
+        self.tls.clone().map(|(config, name)| ClientConnection::new(config, name)).transpose()
+    }
+
+    /// The login of one connection and its first token, if there is to be one.
+    pub(crate) fn login(&self) -> anyhow::Result<Option<(ClientLogin, Vec<u8>)>> {
+        let Some((initiator, service)) = &self.sasl else { return Ok(None) };
+        let (login, token) = initiator.begin(service)?;
+        Ok(Some((ClientLogin(Box::new(login)), token)))
+    }
+
+    /// For a report: of `TLS`, `DIGEST-MD5` and `Kerberos` those that are spoken.
+    pub fn names(&self) -> Vec<String> {
+        let sasl = self
+            .sasl
+            .iter()
+            .map(|(initiator, _)| if initiator.is_kerberos() { "Kerberos" } else { "DIGEST-MD5" });
+        self.tls.iter().map(|_| "TLS").chain(sasl).map(str::to_owned).collect()
+    }
+}
+
+/// A login that is under way.
+#[derive(Debug)]
+pub(crate) struct ClientLogin(Box<Initiating>);
+
+impl ClientLogin {
+    /// Takes the server's reply; the next token, or `None` when both have proved who they are.
+    pub(crate) fn step(&mut self, code: ErrorCode, body: &[u8]) -> anyhow::Result<Option<Vec<u8>>> {
+        ensure!(code.is_ok(), "the server refuses it ({code}); its log says why");
+        let token = Decoder::new(body).buffer("SetSASLResponse.token")?;
+        ensure!(
+            token.is_some() || self.0.is_complete(),
+            "the server has no SASL, or lets a failed login pass"
+        );
+        Ok(self.0.step(token.unwrap_or_default())?)
+    }
+}
