@@ -2,12 +2,17 @@
 
 use super::address;
 use crate::{
-    config::{HttpAddress, ZooCfg, admin},
+    config::{
+        ConfigError, HttpAddress, ZooCfg,
+        admin::{self, Https},
+        tls::{ClientAuth, TlsKeys},
+    },
     cores::{inquiry::Inquiry, lanes::Doorbell},
     edge::{Arrivals, digest_identity},
     ops::admin::{Admin, BackupOptions, Identify, Offer, Sources, start},
     status::Board,
     storage::DataDirs,
+    transport::Credentials,
 };
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -23,8 +28,16 @@ pub fn serve_http(
     dirs: &DataDirs,
     backup: BackupOptions,
 ) -> Option<Admin> {
+    // Never plain text in place of TLS.
+    let (server, credentials) = match credentials(cfg) {
+        Ok(credentials) => (&cfg.admin.server, credentials),
+        Err(error) => {
+            log::error!("no AdminServer, for it cannot speak TLS; clients are served without it: {error}");
+            (&None, None)
+        }
+    };
     let wanted = [
-        (&cfg.admin.server, "AdminServer", "admin.serverPort", Offer::Everything),
+        (server, "AdminServer", "admin.serverPort", Offer::Everything),
         (&cfg.admin.metrics, "metrics for Prometheus", "metricsProvider.httpPort", Offer::Metrics),
     ];
     let open = |(address, what, key, offer): (&Option<HttpAddress>, _, _, _)| {
@@ -42,6 +55,8 @@ pub fn serve_http(
         dirs: dirs.clone(),
         configuration: file.map(|bytes| admin::shown(&bytes)).unwrap_or_default(),
         identify: identify(cfg),
+        credentials,
+        enforced_schemes: cfg.protection.enforced_schemes.clone(),
         skip_acl: cfg.skip_acl,
         backup,
     };
@@ -50,16 +65,35 @@ pub fn serve_http(
         .ok()
 }
 
+/// With what the AdminServer speaks TLS, if it does.
+fn credentials(cfg: &ZooCfg) -> Result<Option<Credentials>, ConfigError> {
+    let asker = match (&cfg.admin.server, cfg.admin.https) {
+        (None, _) | (_, Https::Off) => return Ok(None),
+        (_, Https::Offered) => "admin.portUnification",
+        (_, Https::Forced) => "admin.forceHttps",
+    };
+    let client_auth = if cfg.admin.needs_certificate { ClientAuth::Need } else { ClientAuth::None };
+    let keys = cfg.member.tls.keys_for(asker, client_auth)?;
+    // Jetty is given the stores alone: what servers speak with each other does not bind browsers and probes.
+    Credentials::load(&TlsKeys { speaks_1_2: true, speaks_1_3: true, cipher_suites: None, ..keys }).map(Some)
+}
+
 /// The schemes of clients, as Apache's AdminServer takes them (`ServerAuthenticationProvider.handleAuthentication`).
 fn identify(cfg: &ZooCfg) -> Identify {
     let (protection, super_digest) = (cfg.protection.clone(), cfg.super_digest.clone());
-    Box::new(move |scheme, data, address| match (scheme, data) {
+    let super_subject = cfg.tls.super_user.clone();
+    Box::new(move |scheme, data, caller| match (scheme, data) {
         ("digest", Some(credentials)) if protection.digest_enabled => {
             let id = digest_identity(credentials, protection.digest_algorithm);
             let more = (super_digest.as_deref() == Some(&*id)).then_some(Id::new("super", ""));
             Some(more.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
         }
-        ("ip", _) => Some(vec![Id::of_address(address)]),
+        ("ip", _) => Some(vec![Id::of_address(caller.peer.ip())]),
+        ("x509", _) => {
+            let own = Id { scheme: "x509".into(), id: caller.subject.clone()?.into() };
+            let more = (super_subject == caller.subject).then_some(Id::new("super", ""));
+            Some(more.into_iter().chain([own]).collect())
+        }
         _ => None,
     })
 }
@@ -82,10 +116,13 @@ fn open(cfg: &ZooCfg, wanted: &HttpAddress, what: &str, key: &str) -> Option<Tcp
     match opened {
         Ok(listener) => {
             if let Ok(address) = listener.local_addr() {
-                log::info!(
-                    "{what}: http://{address}{}",
-                    if key.starts_with("admin") { &cfg.admin.commands } else { "/metrics" }
-                );
+                let (scheme, path, more) = match (key.starts_with("admin"), cfg.admin.https) {
+                    (false, _) => ("http", "/metrics", ""),
+                    (true, Https::Off) => ("http", &*cfg.admin.commands, ""),
+                    (true, Https::Offered) => ("https", &*cfg.admin.commands, " and in plain HTTP"),
+                    (true, Https::Forced) => ("https", &*cfg.admin.commands, ""),
+                };
+                log::info!("{what}: {scheme}://{address}{path}{more}");
             }
             Some(listener)
         }

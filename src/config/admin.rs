@@ -27,11 +27,28 @@ pub struct HttpAddress {
     pub is_asked_for: bool,
 }
 
+/// Whether the AdminServer speaks TLS, which it does with the stores of `ssl.quorum.*` (`JettyAdminServer`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Https {
+    /// It does not.
+    Off,
+    /// `admin.portUnification`: with whoever begins with it.
+    Offered,
+    /// `admin.forceHttps`: with everybody.
+    Forced,
+}
+
 /// What is told over HTTP, and where.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AdminKeys {
     /// `admin.serverAddress`, `admin.serverPort`; `None` with `admin.enableServer=false`.
     pub server: Option<HttpAddress>,
+    /// Whether it speaks TLS.
+    pub https: Https,
+    /// `admin.needClientAuth`: who speaks TLS must show a certificate. Without it none is asked for.
+    pub needs_certificate: bool,
+    /// `admin.console.writable`: nodes can be changed in the console.
+    pub is_writable: bool,
     /// `admin.commandURL`: what stands in front of `/` and the name of a command.
     pub commands: String,
     /// `admin.idleTimeout`: milliseconds until a connection that asks nothing is closed.
@@ -60,7 +77,22 @@ impl AdminKeys {
         } else {
             format!("/{commands}")
         };
+        let https =
+            match ["admin.forceHttps", "admin.portUnification"].map(|key| set.property_switch(key, false)) {
+                [true, _] => Https::Forced,
+                [false, true] => Https::Offered,
+                [false, false] => Https::Off,
+            };
+        let needs_certificate = set.property_switch("admin.needClientAuth", false);
+        if needs_certificate && https != Https::Forced && !is_off {
+            set.warnings.push(
+                "admin.needClientAuth=true keeps nobody out: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
+            );
+        }
         Ok(Self {
+            https,
+            needs_certificate,
+            is_writable: set.property_switch("admin.console.writable", false),
             server: (!is_off).then_some(HttpAddress { host, port, is_asked_for }),
             commands,
             idle_timeout_ms: set.property_number("admin.idleTimeout", 30_000, 1, most) as u32,

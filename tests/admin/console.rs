@@ -1,20 +1,16 @@
 //! The console: what it is told, and the page in a real browser.
 
 use crate::{
-    admin_address, ask, get,
-    peers::{self, Client, Kind, Server, Settings, client},
+    LINES, admin_address, ask, await_that,
+    browser::Browser,
+    cluster::{Cluster, Shape},
+    details::repeat,
+    peers::{self, Client, Kind, client},
+    start,
 };
 use serde_json::Value;
-use std::{net::SocketAddr, process::Command};
+use std::net::SocketAddr;
 use zkfast_wire::{Acl, OpCode, Perms};
-
-fn start(home: &std::path::Path) -> (Server, SocketAddr) {
-    let lines = vec!["admin.enableServer=true".to_owned(), "admin.serverPort=0".to_owned()];
-    let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..Settings::default() });
-    server.await_log(&["AdminServer: http://"]);
-    let address = admin_address(&server.log_text());
-    (server, address)
-}
 
 fn tree(address: SocketAddr, query: &str, more: &str) -> Value {
     let head =
@@ -36,7 +32,7 @@ fn create_many(client: &mut Client, parent: &str, count: usize) {
 fn a_hundred_thousand_children_are_browsed_and_secrets_stay() {
     const CHILDREN: usize = 100_000;
     let home = peers::directory();
-    let (server, address) = start(home.path());
+    let (server, address) = start(home.path(), &[]);
     let mut client = server.client(30_000);
     client.create("/many", b"", 0).expect("a node");
     create_many(&mut client, "/many", CHILDREN);
@@ -74,44 +70,124 @@ fn a_hundred_thousand_children_are_browsed_and_secrets_stay() {
     assert_eq!(tree(address, "path=/none", "")["error"], "There is no such node.");
     let rebound = "GET /console/tree?path=/ HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
     assert_eq!(ask(address, rebound).0, 403);
+    assert!(
+        shown["is_writable"] == false && edit(address, "do=create&path=/new", CONSOLE) == 403,
+        "it only reads"
+    );
 }
 
-/// The page as a browser shows it, `width` pixels wide, when its answers are there.
-fn page_in_browser(address: SocketAddr, place: &str, width: u32) -> String {
-    let picture = std::env::var("ZKFAST_PICTURES").map(|folder| {
-        let name: String = place.chars().filter(|char| char.is_ascii_alphanumeric()).collect();
-        format!("--screenshot={folder}/console-{width}-{name}.png")
-    });
-    let profile = peers::directory();
-    let output = Command::new("chromium")
-        .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--force-dark-mode"])
-        .args(["--virtual-time-budget=5000", "--dump-dom"])
-        .args(picture.ok())
-        .arg(format!("--user-data-dir={}", profile.path().display()))
-        .arg(format!("--window-size={width},1400"))
-        .arg(format!("http://{address}/{place}"))
-        .output()
-        .expect("Debian's chromium");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+const CONSOLE: &str = "X-Console: 1\r\n";
+
+/// The status of a change whose data are `new`.
+fn edit(address: SocketAddr, query: &str, more: &str) -> u16 {
+    let head = "HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 3";
+    ask(address, &format!("POST /console/tree?{query} {head}\r\n{more}\r\nnew")).0
 }
 
-/// Danger: a node's name runs as a script in the browser of an operator.
+/// Danger: the console is a way round ACLs, enforced logins or the audit log; or another site's page writes through a browser.
 #[test]
-fn a_browser_shows_names_as_text() {
+fn the_console_may_do_what_a_client_may() {
     let home = peers::directory();
-    let (server, address) = start(home.path());
-    let mut client = server.client(30_000);
-    client.create("/<script>alert(1)<", b"", 0).expect("a node");
-    client
-        .create("/<script>alert(1)</script>", br#"{"<b>":"<img src=x onerror=alert(2)>"}"#, 0)
-        .expect("a node");
-    let (_, kind, page) = get(address, "/");
-    assert!(kind.starts_with("text/html") && page.contains("/console/script.js"), "{page}");
-    let page = page_in_browser(address, "#/tree?path=%2F%3Cscript%3Ealert(1)%3C", 390);
-    assert!(page.contains("&lt;script&gt;alert(1)&lt;"), "{page}");
-    assert!(!page.contains("<script>alert") && !page.contains("<img src"), "{page}");
-    let page = page_in_browser(address, "#/tree?path=%2F%3Cscript%3Ealert(1)%3C%2Fscript%3E", 1400);
-    assert!(page.contains("&lt;img src=x onerror=alert(2)&gt;") && !page.contains("<img src"), "{page}");
-    let page = page_in_browser(address, "", 390);
-    assert!(page.contains("All is well.") && page.contains("Requests a second"), "{page}");
+    let lines = [
+        "admin.console.writable=true",
+        "audit.enable=true",
+        "enforce.auth.enabled=true",
+        "enforce.auth.schemes=digest",
+    ];
+    let (server, address) = start(home.path(), &lines);
+    let mut client = server.client(10_000);
+    client.auth("digest", b"ann:secret");
+    let own = [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("auth", "") }];
+    client.call(OpCode::Create, &client::create("/own", None, &own, 0)).expect("a node");
+    assert!(tree(address, "path=/", "")["error"].is_string());
+    let [ann, eve] = ["ann", "eve"].map(|user| format!("{CONSOLE}Authorization: digest {user}:secret\r\n"));
+    for (query, more, status) in [
+        ("do=create&path=/own/a", CONSOLE, 401),
+        ("do=create&path=/own/a", &ann[CONSOLE.len()..], 403),
+        ("do=create&path=/own/a", &eve, 403),
+        ("do=create&path=/own/a", &ann, 200),
+        ("do=create&path=/none/a", &ann, 404),
+        ("do=create&path=bare", &ann, 400),
+        ("do=set&path=/own/a&version=0", &eve, 403),
+        ("do=set&path=/own", &ann, 400),
+        ("do=set&path=/own&version=0", &ann, 200),
+        ("do=set&path=/own&version=0", &ann, 409),
+        ("do=delete&path=/own&version=1", &ann, 409),
+        ("do=delete&path=/own/a&version=0", &ann, 200),
+    ] {
+        assert_eq!(edit(address, query, more), status, "{query} {more}");
+    }
+    assert_eq!(client.get("/own", false).expect("the node").0, Some(b"new".to_vec()));
+    await_that("its sessions are over", || server.monitor("zk_global_sessions").as_deref() == Some("1"));
+    server.stop();
+    let audit = std::fs::read_to_string(home.path().join("data/zookeeper_audit.log")).expect("an audit log");
+    assert!(audit.contains("ann\tip=127.0.0.1\toperation=delete\tznode=/own/a\tresult=success"), "{audit}");
+}
+
+/// Danger: a node's name runs as a script in the browser of an operator; a key, a button or a view does nothing.
+#[test]
+fn an_operator_finds_his_way_in_a_browser() {
+    const SCRIPT: &str = "/<script>alert(1)</script>";
+    let lines = LINES.iter().chain(&["admin.console.writable=true"]).map(|line| (*line).to_owned()).collect();
+    let shape = Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut client = cluster.server(leader).client(30_000);
+    for path in ["/<script>alert(1)<", SCRIPT, "/many"] {
+        client.create(path, br#"{"<b>":"<img src=x onerror=alert(2)>"}"#, 0).expect("a node");
+    }
+    create_many(&mut client, "/many", 100_000);
+    let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(leader))));
+    browser.see("All is well.");
+    browser.see("Requests a second");
+
+    let mut client = cluster.server(leader).client(30_000);
+    repeat(&mut client, OpCode::GetData, &client::path_watch(SCRIPT, false), 1000, || ());
+    browser.press("3");
+    browser.see(SCRIPT);
+    browser.see("Connections: ");
+    browser.look("clients");
+    browser.press("2");
+    browser.see("100,000 below");
+    for shown in ["Children: 1", "Children: 0"] {
+        browser.press("ArrowDown");
+        browser.press("Enter");
+        browser.see(shown);
+    }
+    browser.see(SCRIPT);
+    browser.see("<img src=x onerror=alert(2)>");
+    browser.look("script");
+
+    browser.run("location.hash = '#/tree?path=/many'");
+    browser.see("n000499");
+    browser.click("more");
+    browser.see("n000999");
+    browser.look("children");
+    browser.press("/");
+    browser.write("99999");
+    browser.press("Enter");
+    browser.see("Children: 1 of 100,000");
+
+    browser.click("do-create");
+    browser.write("99999 & more");
+    browser.look("editor");
+    browser.press("Enter");
+    browser.see("Children: 2 of 100,001");
+    browser.run("document.querySelector('#children a').click()");
+    browser.see("(empty)");
+    browser.click("do-set");
+    browser.write("größer");
+    browser.click("edit-do");
+    browser.see("1 of data");
+    let (data, _) = cluster.server(leader).client(10_000).get("/many/99999 & more", false).expect("the node");
+    assert_eq!(data, Some("größer".into()));
+    browser.click("do-delete");
+    browser.click("edit-do");
+    browser.see("Children: 100,000");
+
+    assert_eq!(edit(admin_address(&cluster.log_text(follower)), "do=create&path=/forwarded", CONSOLE), 200);
+    cluster.kill(follower);
+    browser.run("location.hash = '#/'");
+    browser.see("not connected");
+    browser.look("overview");
 }

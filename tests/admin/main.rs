@@ -3,14 +3,19 @@
 
 mod audit;
 mod backup;
+mod browser;
 mod console;
 mod details;
+mod https;
 mod monitoring;
 #[path = "../peers/mod.rs"]
 mod peers;
 mod scraped;
 mod slow;
 
+#[allow(dead_code, reason = "the tests of TLS need more kinds of certificates")]
+#[path = "../tls/authority.rs"]
+mod authority;
 #[allow(dead_code, reason = "the tests of ensembles disturb them in more ways")]
 #[path = "../ensemble/cluster.rs"]
 mod cluster;

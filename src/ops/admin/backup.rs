@@ -3,7 +3,7 @@
 use super::{
     Service, commands,
     content::{Answer, Content, json, stream},
-    guard::{Denial, RateLimit},
+    guard::{Denial, HttpCaller, RateLimit},
 };
 use crate::{
     config::AdminKeys,
@@ -21,7 +21,6 @@ use hyper::{
 use std::{
     fs::File,
     io::{self, Write},
-    net::IpAddr,
     path::PathBuf,
     time::{Duration, Instant},
 };
@@ -76,9 +75,9 @@ fn failed(command: &str, status: StatusCode, error: String) -> Answer {
 
 impl Service {
     /// Writes a snapshot now, and sends it unless `streaming` is false.
-    pub(super) async fn snapshot(&self, headers: &HeaderMap, address: IpAddr, streaming: bool) -> Answer {
+    pub(super) async fn snapshot(&self, headers: &HeaderMap, caller: &HttpCaller, streaming: bool) -> Answer {
         const NAME: &str = "snapshot";
-        if let Err(denial) = self.authorise(headers, address).await {
+        if let Err(denial) = self.authorise(headers, caller).await {
             return denied(NAME, denial);
         }
         if !self.keys.may_snapshot {
@@ -123,9 +122,9 @@ impl Service {
     }
 
     /// Takes a snapshot in, and has the process begin anew with it.
-    pub(super) async fn restore(&self, request: Request<Incoming>, address: IpAddr) -> Answer {
+    pub(super) async fn restore(&self, request: Request<Incoming>, caller: &HttpCaller) -> Answer {
         const NAME: &str = "restore";
-        if let Err(denial) = self.authorise(request.headers(), address).await {
+        if let Err(denial) = self.authorise(request.headers(), caller).await {
             return denied(NAME, denial);
         }
         let refusal = if !self.keys.may_restore {

@@ -4,15 +4,26 @@ use super::{Service, commands::NOT_SERVING};
 use crate::cores::loan::{Eyes, EyesWanted};
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
-    net::IpAddr,
+    net::SocketAddr,
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use zkfast_tree::acl;
 use zkfast_wire::{Id, Perms};
 
-/// What a scheme and its data prove, for somebody at this address; `None` if they prove nothing.
-pub type Identify = Box<dyn Fn(&str, Option<&[u8]>, IpAddr) -> Option<Vec<Id<'static>>> + Send + Sync>;
+/// Who is at the other end of a connection.
+#[derive(Debug)]
+pub struct HttpCaller {
+    /// His address.
+    pub peer: SocketAddr,
+    /// Whether he speaks TLS.
+    pub is_secure: bool,
+    /// The subject of his certificate, if he has shown one.
+    pub subject: Option<String>,
+}
+
+/// What a scheme and its data prove of a caller; `None` if they prove nothing.
+pub type Identify = Box<dyn Fn(&str, Option<&[u8]>, &HttpCaller) -> Option<Vec<Id<'static>>> + Send + Sync>;
 
 /// Why somebody may not, as Apache says it.
 pub type Denial = (StatusCode, &'static str);
@@ -28,7 +39,7 @@ impl Service {
     pub(super) fn identities(
         &self,
         headers: &HeaderMap,
-        address: IpAddr,
+        caller: &HttpCaller,
     ) -> Result<Vec<Id<'static>>, Denial> {
         let missing = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
         let wrong = (StatusCode::UNAUTHORIZED, "Not authenticated");
@@ -38,16 +49,43 @@ impl Service {
         if words.next().is_some() {
             return Err(wrong);
         }
-        (self.sources.identify)(scheme, data.map(str::as_bytes), address).ok_or(wrong)
+        (self.sources.identify)(scheme, data.map(str::as_bytes), caller).ok_or(wrong)
+    }
+
+    /// Who looks at the console. Like a client he is his address, his certificate, and what he proves besides.
+    ///
+    /// # Errors
+    /// What he says proves nothing, or the server would not serve a client who is no more.
+    pub(super) fn as_client(
+        &self,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+    ) -> Result<Vec<Id<'static>>, Denial> {
+        let mut all =
+            if headers.contains_key(AUTHORIZATION) { self.identities(headers, caller)? } else { Vec::new() };
+        all.extend(
+            ["ip", "x509"]
+                .into_iter()
+                .filter_map(|scheme| (self.sources.identify)(scheme, None, caller))
+                .flatten(),
+        );
+        let enforced = &self.sources.enforced_schemes;
+        if enforced.is_empty() || all.iter().any(|id| enforced.iter().any(|scheme| *scheme == id.scheme)) {
+            return Ok(all);
+        }
+        Err((
+            StatusCode::UNAUTHORIZED,
+            "This server shows its tree only to who has authenticated as enforce.auth.schemes asks.",
+        ))
     }
 
     /// Whether the request comes from somebody who may do everything with the root.
-    pub(super) async fn authorise(&self, headers: &HeaderMap, address: IpAddr) -> Result<(), Denial> {
+    pub(super) async fn authorise(&self, headers: &HeaderMap, caller: &HttpCaller) -> Result<(), Denial> {
         if !self.sources.board.is_serving() {
             // Apache's status for it.
             return Err((StatusCode::OK, NOT_SERVING));
         }
-        let identities = self.identities(headers, address)?;
+        let identities = self.identities(headers, caller)?;
         let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };

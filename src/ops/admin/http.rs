@@ -1,10 +1,13 @@
-//! HTTP/1.1 for the [`Service`]: what is asked by a path, and how long a client may take.
+//! HTTP/1.1, with or without TLS, for the [`Service`]: what is asked by a path, and how long a client may take.
 
 use super::{
     Offer, Service, console,
     content::{Answer, json, text},
+    guard::HttpCaller,
     page,
+    query::Query,
 };
+use crate::{config::admin::Https, identity::x509::Certificate};
 use hyper::{
     Method, Request, StatusCode,
     body::Incoming,
@@ -13,16 +16,27 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    io,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
 };
+use tokio_rustls::TlsAcceptor;
 
 /// Connections at once. Whoever comes then is closed.
 pub const CONNECTIONS_MAX: u32 = 256;
 /// Bytes of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// The first byte of TLS, with which no request of HTTP begins (RFC 8446, 5.1).
+const HANDSHAKE: u8 = 22;
 /// How long accepting rests after an error such as "too many open files".
 const REST: Duration = Duration::from_millis(100);
 
@@ -40,7 +54,7 @@ pub async fn listen(
             continue;
         };
         if let Ok(permit) = Arc::clone(&room).try_acquire_owned() {
-            tokio::spawn(serve(stream, peer.ip(), offer, Arc::clone(&service), idle, permit));
+            tokio::spawn(serve(stream, peer, offer, Arc::clone(&service), idle, permit));
         }
     }
 }
@@ -48,7 +62,7 @@ pub async fn listen(
 /// Answers the requests of one connection, until its client is silent, or does not take its answer, for too long.
 async fn serve(
     stream: TcpStream,
-    peer: IpAddr,
+    peer: SocketAddr,
     offer: Offer,
     service: Arc<Service>,
     idle: Duration,
@@ -58,10 +72,45 @@ async fn serve(
     if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(idle)) {
         log::debug!("a connection over HTTP has no time limit: {error}");
     }
-    let answer = service_fn(|request: Request<Incoming>| {
-        let service = Arc::clone(&service);
-        async move { Ok::<_, Infallible>(answer(request, peer, offer, &service).await) }
-    });
+    // An answer may be several records of TLS; the last must not wait for the acknowledgement of the others.
+    let _ = stream.set_nodelay(true);
+    let plain = HttpCaller { peer, is_secure: false, subject: None };
+    let (Offer::Everything, Some(credentials)) = (offer, &service.sources.credentials) else {
+        return converse(stream, &plain, offer, &service, idle).await;
+    };
+    let mut first = [0];
+    let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
+    let shaken = match (first, service.keys.https) {
+        ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(credentials.current()).accept(stream))
+            .await
+            .unwrap_or_else(|late| Err(late.into())),
+        (_, Https::Offered) => return converse(stream, &plain, offer, &service, idle).await,
+        _ => Err(io::Error::other("it speaks no TLS, and admin.forceHttps is true")),
+    };
+    match shaken {
+        Ok(stream) => {
+            let chain = stream.get_ref().1.peer_certificates();
+            let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
+            converse(stream, &HttpCaller { peer, is_secure: true, subject }, offer, &service, idle).await;
+        }
+        Err(error) if service.handshake_lines.allows(Instant::now()) => {
+            log::warn!("Unsuccessful handshake of {peer} with the AdminServer: {error}.");
+        }
+        Err(_) => {}
+    }
+}
+
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    caller: &HttpCaller,
+    offer: Offer,
+    service: &Service,
+    idle: Duration,
+) {
+    let answer =
+        service_fn(
+            |request| async move { Ok::<_, Infallible>(answer(request, caller, offer, service).await) },
+        );
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(idle)
@@ -72,7 +121,7 @@ async fn serve(
     }
 }
 
-async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service: &Service) -> Answer {
+async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, service: &Service) -> Answer {
     let command = match offer {
         Offer::Everything => command_of(request.uri().path(), &service.commands),
         Offer::Metrics => None,
@@ -80,9 +129,12 @@ async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service:
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     if is_restore && (request.method() == Method::POST || is_read) {
-        return service.restore(request, peer).await;
+        return service.restore(request, caller).await;
     }
-    if !is_read {
+    let is_edit = offer == Offer::Everything
+        && request.method() == Method::POST
+        && request.uri().path() == "/console/tree";
+    if !is_read && !is_edit {
         let mut answer =
             text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET is answered\n".to_owned());
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -99,7 +151,12 @@ async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service:
         return text(StatusCode::NOT_FOUND, "text/plain", "the numbers are at /metrics\n".to_owned());
     }
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    if peer.is_loopback() && path.starts_with("/console/") && console::is_rebound(host) {
+    // With TLS the certificate tells a browser that the name is wrong.
+    if !caller.is_secure
+        && caller.peer.ip().is_loopback()
+        && path.starts_with("/console/")
+        && console::is_rebound(host)
+    {
         let words = "the console answers to the address of this machine, or to localhost\n".to_owned();
         return text(StatusCode::FORBIDDEN, "text/plain", words);
     }
@@ -113,7 +170,8 @@ async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service:
             let reason = super::commands::NOT_SERVING.to_owned() + "\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", reason);
         }
-        "/console/tree" => return service.tree(request.headers(), peer, &query).await,
+        "/console/tree" if is_edit => return service.edit(request, caller, &query).await,
+        "/console/tree" => return service.tree(request.headers(), caller, &query).await,
         "/console/busiest" => return service.busiest(),
         "/console/status" => return service.status().await,
         _ => {}
@@ -125,7 +183,7 @@ async fn answer(request: Request<Incoming>, peer: IpAddr, offer: Offer, service:
         Some("") => text(StatusCode::OK, "text/html;charset=utf-8", page::links(&service.commands)),
         Some("snapshot" | "snap") => {
             let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
-            service.snapshot(request.headers(), peer, streaming).await
+            service.snapshot(request.headers(), caller, streaming).await
         }
         Some(name) => json(StatusCode::OK, &service.command(name, &query).await),
         None => {
@@ -144,58 +202,9 @@ fn command_of<'a>(path: &'a str, commands: &str) -> Option<&'a str> {
     Some(below.trim_start_matches('/')).filter(|name| !name.contains('/'))
 }
 
-/// What stands behind the question mark.
-pub struct Query(Vec<(String, String)>);
-
-impl Query {
-    fn of(request: &Request<Incoming>) -> Self {
-        Self::parse(request.uri().query().unwrap_or_default())
-    }
-
-    fn parse(text: &str) -> Self {
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        Self(pairs.map(|(name, value)| (decoded(name), decoded(value))).collect())
-    }
-
-    /// The first value of this name.
-    pub fn get(&self, wanted: &str) -> Option<&str> {
-        self.0.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
-    }
-}
-
-/// A part of a query as forms send it: `%2F` for a slash, `+` for a blank.
-fn decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let digits =
-            behind.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &behind[2..];
-            }
-            None => {
-                bytes.push(if *first == b'+' { b' ' } else { *first });
-                rest = behind;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn queries_are_read_as_forms_send_them() {
-        let query = Query::parse("path=%2Fa%2F%C3%A4+b&x=%zz%&path=second&alone");
-        assert_eq!(
-            (query.get("path"), query.get("x"), query.get("alone")),
-            (Some("/a/ä b"), Some("%zz%"), None)
-        );
-    }
 
     #[test]
     fn commands_stand_below_their_path() {

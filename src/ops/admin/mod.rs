@@ -7,9 +7,11 @@ mod backup;
 mod commands;
 mod console;
 mod content;
+mod edit;
 mod guard;
 mod http;
 mod page;
+mod query;
 mod tree;
 
 use crate::{
@@ -27,13 +29,16 @@ use crate::{
         metrics, prometheus,
     },
     storage::DataDirs,
+    transport::Credentials,
 };
 use backup::Paces;
 pub use backup::{BackupOptions, BeginAnew};
 use commands::{Command, Facts, Fields, Files};
 use console::{Recording, SAMPLE_EVERY};
-pub use guard::Identify;
-use http::{CONNECTIONS_MAX, Query};
+use guard::RateLimit;
+pub use guard::{HttpCaller, Identify};
+use http::CONNECTIONS_MAX;
+use query::Query;
 use std::{
     io,
     net::TcpListener,
@@ -67,6 +72,10 @@ pub struct Sources {
     pub configuration: String,
     /// How clients prove who they are.
     pub identify: Identify,
+    /// With what the AdminServer speaks TLS; there if [`AdminKeys::https`] asks for it.
+    pub credentials: Option<Credentials>,
+    /// If there are any, the tree is shown only to who has an identity of one of these schemes.
+    pub enforced_schemes: Vec<String>,
     /// `skipACL=yes`: everybody may do everything.
     pub skip_acl: bool,
     /// What snapshots and restores take.
@@ -109,6 +118,7 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
         keys: keys.clone(),
         paces: Paces::of(keys),
         history: Recording::default(),
+        handshake_lines: RateLimit::new(Duration::from_secs(1)),
     });
     let idle = Duration::from_millis(keys.idle_timeout_ms.into());
     for (listener, _) in &ports {
@@ -178,6 +188,8 @@ struct Service {
     keys: AdminKeys,
     paces: Paces,
     history: Recording,
+    /// How often a failed handshake is logged.
+    handshake_lines: RateLimit,
 }
 
 impl Service {

@@ -7,24 +7,21 @@ use super::{
     Service,
     commands::{Fields, refusal, success},
     content::{Answer, json},
-    guard::Denial,
-    http::Query,
+    guard::{Denial, HttpCaller},
+    query::Query,
 };
 use crate::cores::loan::{Eyes, EyesWanted};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
+use hyper::{HeaderMap, StatusCode};
 use serde_json::{Value, json as value};
-use std::{
-    net::IpAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 use zkfast_tree::{NodeRef, Reader, acl};
-use zkfast_wire::{Id, Perms, SessionId, acl::address_text};
+use zkfast_wire::{Id, Perms, SessionId};
 
 /// Children of one page, at most.
 const CHILDREN_MAX: usize = 500;
 /// Bytes of a node's data that are shown.
-const DATA_BYTES_MAX: usize = 64 << 10;
+pub const DATA_BYTES_MAX: usize = 64 << 10;
 /// Nodes that a search finds at most.
 const FOUND_MAX: usize = 200;
 /// How long a search looks: what it holds back in memory meanwhile is bounded by that.
@@ -50,15 +47,10 @@ struct Visitor {
 
 impl Service {
     /// `/console/tree?path=/a&after=NAME&find=TEXT&deep=true`.
-    pub(super) async fn tree(&self, headers: &HeaderMap, address: IpAddr, query: &Query) -> Answer {
+    pub(super) async fn tree(&self, headers: &HeaderMap, caller: &HttpCaller, query: &Query) -> Answer {
         const NAME: &str = "tree";
-        let own = Id { scheme: "ip".into(), id: address_text(address).into() };
-        let proved = match headers.contains_key(AUTHORIZATION) {
-            true => self.identities(headers, address),
-            false => Ok(Vec::new()),
-        };
-        let identities = match proved {
-            Ok(proved) => proved.into_iter().chain([own]).collect(),
+        let identities = match self.as_client(headers, caller) {
+            Ok(identities) => identities,
             Err((status, words)) => return json(status, &refusal(NAME, words.to_owned())),
         };
         let reader = match self.eyes(EyesWanted::Reader).await {
@@ -75,7 +67,10 @@ impl Service {
         };
         let visitor = Visitor { reader, identities, skip_acl: self.sources.skip_acl };
         match tokio::task::spawn_blocking(move || visitor.look(&look)).await {
-            Ok(Ok(fields)) => json(StatusCode::OK, &fields),
+            Ok(Ok(mut fields)) => {
+                fields.insert("is_writable".to_owned(), self.keys.is_writable.into());
+                json(StatusCode::OK, &fields)
+            }
             Ok(Err((status, words))) => json(status, &refusal(NAME, words.to_owned())),
             Err(error) => json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(NAME, error.to_string())),
         }

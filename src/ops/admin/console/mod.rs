@@ -1,6 +1,6 @@
 //! The console: a page for people, what it shows of the server every two seconds, and in words what is wrong.
 //!
-//! The page has nothing from outside and runs no script but its own. It only reads.
+//! The page has nothing from outside and runs no script but its own.
 
 mod history;
 mod verdict;

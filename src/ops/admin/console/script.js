@@ -34,12 +34,12 @@ function duration(ms) {
 const micro = (us) => (us < 1000 ? `${us} µs` : `${number(Math.round(us / 100) / 10)} ms`);
 const date = (ms) => (ms > 0 ? new Date(ms).toLocaleString() : "never");
 
-/** The answer to a GET; an error has the server's words. */
-async function ask(path) {
+/** The answer to a GET, or with a body to a POST; an error has the server's words. */
+async function ask(path, body) {
   const headers = login ? { Authorization: `digest ${login}` } : {};
   let answer;
   try {
-    answer = await fetch(path, { headers });
+    answer = await fetch(path, body === undefined ? { headers } : { method: "POST", body, headers: { ...headers, "X-Console": "1" } });
   } catch {
     throw new Error("The server does not answer.");
   }
@@ -219,6 +219,10 @@ function showNode(told) {
   tree.length = stat.data_length;
   tree.data = told.may_read ? (told.data === null ? null : Uint8Array.from(atob(told.data), (char) => char.charCodeAt(0))) : undefined;
   showData();
+  tree.shown = told;
+  $("edits").hidden = !told.is_writable;
+  $("do-set").disabled = editable() === null;
+  $("do-set").title = $("do-set").disabled ? "Only text that is shown whole can be edited here." : "";
   if (!told.may_read) $("data").textContent = "(The ACL does not let you read this. Log in, perhaps.)";
   const pairs = {
     "created": `${date(stat.ctime)}, ${stat.czxid}`, "changed": `${date(stat.mtime)}, ${stat.mzxid}`,
@@ -276,12 +280,64 @@ async function showTree(isMore) {
   if (!isMore) showNode(told);
 }
 
+// Changes
+
+/** The data as text, or null if a text field would not give them back byte for byte. */
+function editable() {
+  if (tree.data === null) return "";
+  if (!tree.data || tree.data.length < tree.length || tree.data.includes(13)) return null;
+  try { return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(tree.data); } catch { return null; }
+}
+
+const EDITS = { set: ["Data of", "Save"], create: ["New child of", "Create"], delete: ["Delete", "Delete"] };
+/** What the editor was opened for: the page behind it may move on. */
+let edit = null;
+
+function openEditor(deed) {
+  edit = { do: deed, path: tree.shown.path, version: tree.shown.stat.version };
+  $("editor-title").textContent = `${EDITS[deed][0]} ${edit.path}`;
+  $("edit-do").textContent = EDITS[deed][1];
+  $("new-name").parentElement.hidden = deed !== "create";
+  $("new-name").required = deed === "create";
+  $("new-name").value = "";
+  $("new-data").parentElement.hidden = deed === "delete";
+  $("new-data").value = deed === "set" ? editable() : "";
+  $("edit-trouble").hidden = true;
+  $("editor").showModal();
+}
+
+async function submitEdit(event) {
+  event.preventDefault();
+  const path = edit.do === "create" ? `${edit.path === "/" ? "" : edit.path}/${$("new-name").value}` : edit.path;
+  try {
+    await ask(`/console/tree?${new URLSearchParams({ ...edit, path })}`, $("new-data").value);
+  } catch (error) {
+    $("edit-trouble").textContent = error.message;
+    $("edit-trouble").hidden = false;
+    return;
+  }
+  $("editor").close();
+  if (edit.do === "delete") location.hash = placeOf(parentOf(path)); else showTree(false);
+}
+
 // Clients
 
 const CLIENTS_MAX = 500;
 
+function showBusiest(id, all, name) {
+  $(id).replaceChildren(...all.map((one) => {
+    const [row, first] = [make("tr"), make("td")];
+    first.append(name(one));
+    row.append(first, ...[one.reads_per_second, one.writes_per_second].map((rate) => make("td", number(rate), { className: "number" })));
+    return row;
+  }));
+}
+
 async function showClients() {
   try {
+    const busiest = await ask("/console/busiest");
+    showBusiest("busy-paths", busiest.paths, ({ path }) => make("a", path, { href: placeOf(path) }));
+    showBusiest("busy-sessions", busiest.sessions, ({ session, address }) => `${session} from ${address}`);
     const [told, watches] = await Promise.all([ask(`${commands}/connections`), ask(`${commands}/watch_summary`)]);
     const all = told.connections.concat(told.secure_connections);
     all.sort((one, other) => other.outstanding_requests - one.outstanding_requests || other.packets_received - one.packets_received);
@@ -334,6 +390,9 @@ $("find").addEventListener("submit", (event) => {
   tree.deep = $("deep").checked;
   showTree(false);
 });
+for (const button of $("edits").children) button.addEventListener("click", () => openEditor(button.value));
+$("edit").addEventListener("submit", submitEdit);
+$("edit-cancel").addEventListener("click", () => $("editor").close());
 $("login").addEventListener("click", () => $("dialog").showModal());
 $("dialog").addEventListener("close", () => {
   const choice = $("dialog").returnValue;
@@ -345,7 +404,7 @@ $("dialog").addEventListener("close", () => {
 });
 
 addEventListener("keydown", (event) => {
-  const isTyping = /^(INPUT|TEXTAREA)$/.test(event.target.tagName) || $("dialog").open;
+  const isTyping = /^(INPUT|TEXTAREA)$/.test(event.target.tagName) || document.querySelector("dialog[open]");
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
   const names = Object.keys(VIEWS);
   if (["1", "2", "3"].includes(event.key)) {

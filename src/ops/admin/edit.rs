@@ -1,0 +1,175 @@
+//! Changes of the tree from the console, with `admin.console.writable=true`.
+//!
+//! Each is a short session over a pair of sockets, in the name of who asked. So ACLs, quotas, the audit log and the ensemble treat
+//! it as they treat any client, and there is no second way into the tree.
+
+use super::{
+    PATIENCE, Service,
+    commands::{NOT_SERVING, refusal, success},
+    content::{Answer, json},
+    guard::{Denial, HttpCaller},
+    query::Query,
+    tree::DATA_BYTES_MAX,
+};
+use crate::cores::{
+    inquiry::{Inquiry, LocalConnection},
+    loan::{Eyes, EyesWanted},
+};
+use http_body_util::{BodyExt, Limited};
+use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
+use std::{
+    io::{self, Read, Write},
+    os::unix::net::UnixStream,
+    sync::Arc,
+};
+use zkfast_wire::{
+    Acl, ErrorCode, OpCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
+    handshake::ConnectRequest,
+    request::{AuthRequest, CreateRequest, PathVersion, SetDataRequest},
+};
+
+/// A browser lets no page of another site send a header of its own here.
+const PROOF_OF_ORIGIN: &str = "x-console";
+/// Of the one request that counts.
+const CHANGE: Xid = Xid(1);
+/// The session's timeout, should its end be lost.
+const SESSION_MS: i32 = 10_000;
+
+const UNKNOWN: Denial =
+    (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Look whether the change was made.");
+const NO_NODE: Denial = (StatusCode::NOT_FOUND, "There is no such node.");
+
+impl Service {
+    /// `POST /console/tree?path=/a&do=create|set|delete&version=N`, with the data as its body.
+    pub(super) async fn edit(
+        &self,
+        request: hyper::Request<Incoming>,
+        caller: &HttpCaller,
+        query: &Query,
+    ) -> Answer {
+        match self.change(request, caller, query).await {
+            Ok(()) => json(StatusCode::OK, &success("edit")),
+            Err((status, words)) => json(status, &refusal("edit", words.to_owned())),
+        }
+    }
+
+    async fn change(
+        &self,
+        request: hyper::Request<Incoming>,
+        caller: &HttpCaller,
+        query: &Query,
+    ) -> Result<(), Denial> {
+        let (head, body) = request.into_parts();
+        if !self.keys.is_writable {
+            return Err((
+                StatusCode::FORBIDDEN,
+                "The console only reads, unless zoo.cfg has admin.console.writable=true.",
+            ));
+        }
+        if !head.headers.contains_key(PROOF_OF_ORIGIN) {
+            return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
+        }
+        self.as_client(&head.headers, caller)?;
+        let Ok(Ok(data)) = tokio::time::timeout(PATIENCE, Limited::new(body, DATA_BYTES_MAX).collect()).await
+        else {
+            return Err((
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "The console takes 64 KiB of data, within 5 seconds.",
+            ));
+        };
+        let data = data.to_bytes();
+        let (path, data) = (query.get("path").unwrap_or_default(), Some(&data[..]));
+        let change = match (query.get("do"), query.get("version").and_then(|text| text.parse().ok())) {
+            (Some("create"), _) => {
+                let acl = Some(self.acl_above(path).await?);
+                Request::Create(
+                    OpCode::Create,
+                    CreateRequest { path: path.into(), data, acl, flags: 0, ttl_ms: None },
+                )
+            }
+            (Some("set"), Some(version)) => {
+                Request::SetData(SetDataRequest { path: path.into(), data, version })
+            }
+            (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
+            _ => {
+                return Err((
+                    StatusCode::BAD_REQUEST,
+                    "Say do=create, or do=set or do=delete with the node's version.",
+                ));
+            }
+        };
+        let digest =
+            head.headers.get(AUTHORIZATION).and_then(|text| text.as_bytes().strip_prefix(b"digest "));
+        let (frames, socket) = (session(digest, &change), self.connect(caller).map_err(|_| UNKNOWN)?);
+        let code = tokio::task::spawn_blocking(move || exchange(socket, &frames)).await;
+        in_words(code.ok().flatten().ok_or(UNKNOWN)?)
+    }
+
+    /// A new node gets the ACL of its parent: an open one would be a hole in a protected tree.
+    async fn acl_above(&self, path: &str) -> Result<Vec<Acl<'static>>, Denial> {
+        let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await else {
+            return Err((StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING));
+        };
+        let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
+        Ok(reader.node(parent.unwrap_or("/")).ok_or(NO_NODE)?.acl().to_vec())
+    }
+
+    /// A connection with a client core; closed if none takes it.
+    fn connect(&self, caller: &HttpCaller) -> io::Result<UnixStream> {
+        let (own, other) = UnixStream::pair()?;
+        own.set_read_timeout(Some(PATIENCE))?;
+        own.set_write_timeout(Some(PATIENCE))?;
+        other.set_nonblocking(true)?;
+        let local =
+            LocalConnection { socket: other.into(), peer: caller.peer, subject: caller.subject.clone() };
+        (self.sources.inquire)(&Inquiry::Connection(Arc::new(local)));
+        Ok(own)
+    }
+}
+
+/// All that the session says, from its beginning to its end.
+fn session(digest: Option<&[u8]>, change: &Request<'_>) -> Vec<u8> {
+    let hello = ConnectRequest {
+        protocol_version: 0,
+        last_zxid_seen: Zxid::ZERO,
+        timeout_ms: SESSION_MS,
+        session: SessionId(0),
+        password: &[0; 16],
+        read_only: Some(false),
+    };
+    let mut out = Vec::new();
+    frame::write(&mut out, |out| hello.encode(out));
+    if digest.is_some() {
+        Request::Auth(AuthRequest { scheme: "digest".into(), auth: digest }).write(Xid::AUTH, &mut out);
+    }
+    change.write(CHANGE, &mut out);
+    Request::CloseSession.write(Xid(CHANGE.0 + 1), &mut out);
+    out
+}
+
+/// The answer to the change, if there is one.
+fn exchange(mut socket: UnixStream, frames: &[u8]) -> Option<ErrorCode> {
+    socket.write_all(frames).ok()?;
+    let mut answers = Vec::new();
+    // What came before an error counts.
+    let _ = socket.read_to_end(&mut answers);
+    let mut replies = frame::decoders(&answers, answers.len())
+        .skip(1)
+        .map_while(|frame| ReplyHeader::decode(&mut frame.ok()?).ok());
+    replies.find(|reply| reply.xid == CHANGE).map(|reply| reply.err)
+}
+
+fn in_words(code: ErrorCode) -> Result<(), Denial> {
+    Err(match code {
+        ErrorCode::OK => return Ok(()),
+        ErrorCode::NO_NODE => NO_NODE,
+        ErrorCode::NO_AUTH => (StatusCode::FORBIDDEN, "The ACL does not let you do this. Log in, perhaps."),
+        ErrorCode::BAD_ARGUMENTS => (StatusCode::BAD_REQUEST, "That is no path that can be changed."),
+        ErrorCode::BAD_VERSION => {
+            (StatusCode::CONFLICT, "Somebody has changed the node meanwhile. Open it again.")
+        }
+        ErrorCode::NODE_EXISTS => (StatusCode::CONFLICT, "There is such a node already."),
+        ErrorCode::NOT_EMPTY => (StatusCode::CONFLICT, "The node has children. Delete them first."),
+        other => (StatusCode::CONFLICT, other.name()),
+    })
+}
