@@ -108,10 +108,16 @@ pub struct Lengths {
 /// Load before each measurement.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
-struct Silent;
+/// The CPU times of a group's threads at the end of the warm-up: what it took to connect is not the load's.
+struct WarmedUp<'a>(&'a Group, anyhow::Result<[u64; 3]>);
 
-impl Watcher for Silent {
-    fn second(&mut self, _second: &Second) {}
+impl Watcher for WarmedUp<'_> {
+    fn second(&mut self, second: &Second) {
+        if second.warmup {
+            self.1 = self.0.cpu();
+        }
+    }
+
     fn step(&mut self, _text: &str) {}
 }
 
@@ -201,14 +207,13 @@ pub fn load(
         pids: group.pids(),
         keep: true,
     };
-    let before = group.cpu()?;
-    let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut Silent)?;
+    let mut warmed_up = WarmedUp(group, group.cpu());
+    let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
     let report = Report::new(&settings, &outcome);
     ensure!(report.total.failed == 0, "{} failed {} operations", group.make.name(), report.total.failed);
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
-    // The threads' shares are of the whole load, whose warm-up is like the rest.
-    let after = group.cpu()?;
+    let (before, after) = (warmed_up.1?, group.cpu()?);
     let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
     Ok(Sample {
         rate: report.total.rate,

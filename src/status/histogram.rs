@@ -74,8 +74,9 @@ impl Histogram {
 
     /// The numbers so far. A record made meanwhile may be half in it.
     pub fn read(&self) -> Reading {
+        let used = self.counts.iter().rposition(|count| count.load(Relaxed) > 0).map_or(0, |last| last + 1);
         Reading {
-            counts: self.counts.iter().map(|count| count.load(Relaxed)).collect(),
+            counts: self.counts[..used].iter().map(|count| count.load(Relaxed)).collect(),
             sum: self.sum.load(Relaxed),
             min: self.min.load(Relaxed),
             max: self.max.load(Relaxed),
@@ -93,6 +94,7 @@ impl Histogram {
 /// What a histogram held at some moment: a plain value that can be added up over cores and subtracted over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
+    /// Through the last bucket that was used: most histograms are empty or nearly, and each answer reads dozens.
     counts: Vec<u64>,
     sum: u64,
     min: u64,
@@ -101,13 +103,14 @@ pub struct Reading {
 
 impl Default for Reading {
     fn default() -> Self {
-        Self { counts: vec![0; BUCKETS], sum: 0, min: u64::MAX, max: 0 }
+        Self { counts: Vec::new(), sum: 0, min: u64::MAX, max: 0 }
     }
 }
 
 impl Reading {
     /// Adds another core's numbers.
     pub fn add(&mut self, other: &Self) {
+        self.counts.resize(self.counts.len().max(other.counts.len()), 0);
         for (own, other) in self.counts.iter_mut().zip(&other.counts) {
             *own += other;
         }
@@ -122,7 +125,7 @@ impl Reading {
             counts: self
                 .counts
                 .iter()
-                .zip(&earlier.counts)
+                .zip(earlier.counts.iter().chain(std::iter::repeat(&0)))
                 .map(|(now, then)| now.saturating_sub(*then))
                 .collect(),
             sum: self.sum.wrapping_sub(earlier.sum),
@@ -140,7 +143,7 @@ impl Reading {
     /// across a power of two, so this is exact.
     pub fn cumulative(&self, exponents: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = (u64, u64)> {
         let bounds = exponents.map(|exponent| ((1 << exponent) - 1).min(VALUE_MAX));
-        bounds.map(|bound| (bound, self.counts[..=bucket_of(bound)].iter().sum()))
+        bounds.map(|bound| (bound, self.counts.iter().take(bucket_of(bound) + 1).sum()))
     }
 
     /// Sum of all values.
@@ -232,6 +235,7 @@ mod tests {
         let mut all = left.read();
         all.add(&right.read());
         assert_eq!((all.count(), all.sum(), all.min(), all.max()), (2, 1010, 10, 1000));
+        assert_eq!(all.since(&left.read()).count(), 1, "in a bucket that was not used before");
         let before = left.read();
         left.reset_extremes();
         left.record(7);

@@ -81,8 +81,15 @@ fn sample(out: &mut String, name: &str, labels: &[(&str, &str)], value: f64) {
     out.push_str(name);
     for (index, (label, text)) in labels.iter().enumerate() {
         out.push(if index == 0 { '{' } else { ',' });
-        let text = text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        let _ = write!(out, "{label}=\"{text}\"");
+        out.extend([label, "=\""]);
+        for char in text.chars() {
+            match char {
+                '\\' | '"' => out.extend(['\\', char]),
+                '\n' => out.push_str(r"\n"),
+                _ => out.push(char),
+            }
+        }
+        out.push('"');
     }
     if !labels.is_empty() {
         out.push('}');

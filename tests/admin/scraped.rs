@@ -89,7 +89,12 @@ fn work(cluster: &Cluster, round: usize) {
 #[test]
 fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     let seconds = std::env::var("ZKFAST_SCRAPE_SECONDS").ok().map(|text| text.parse().expect("seconds"));
-    let lines = LINES.iter().chain(&["request.warningthresholdms=1", "fsync.warningthresholdms=0"]);
+    let lines = LINES.iter().chain(&[
+        "request.warningthresholdms=1",
+        "fsync.warningthresholdms=0",
+        "minSessionTimeout=60000",
+        "maxSessionTimeout=60000",
+    ]);
     let lines = lines.map(|line| (*line).to_owned()).collect();
     let mut cluster =
         Cluster::start(&[Kind::Zkfast; 3], Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() });

@@ -55,7 +55,7 @@ async function ask(path, body) {
 
 const CHARTS = [
   ["Requests a second", number, [["reads", "reads"], ["writes", "writes"]]],
-  ["99 of 100 took no longer than", orNone(micro), [["read_us", "reads"], ["write_us", "writes"], ["flush_us", "flushes of the log"]]],
+  ["99 of 100 took no longer than", orNone(micro), [["read_us", "reads"], ["write_us", "writes"], ["flush_us", "flushes"]]],
   ["Requests in the server", number, [["outstanding", "waiting"]]],
 ];
 const COLOURS = ["first", "second", "third"];
@@ -143,7 +143,7 @@ async function showOverview() {
   const now = status.now;
   const tiles = {
     "Sessions": number(now.sessions), "Connections": number(now.connections), "Watches": number(now.watches),
-    "Nodes": number(now.znodes), "Ephemeral nodes": number(now.ephemerals), "Paths and data": bytes(now.data_bytes),
+    "Nodes": number(now.znodes), "Ephemerals": number(now.ephemerals), "Paths and data": bytes(now.data_bytes),
     "Up for": duration(status.uptime_ms), "Last transaction": status.last_zxid,
   };
   $("now").replaceChildren(...Object.entries(tiles).map(([name, value]) => {
