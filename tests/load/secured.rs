@@ -42,6 +42,8 @@ fn every_operation_runs_over_tls() {
     authority.issue("client", "/CN=client", "");
     Authority::named(home.path(), "other");
     let lines = vec![
+        // No ping comes to push out what was forgotten in a buffer.
+        "minSessionTimeout=120000\nmaxSessionTimeout=120000".to_owned(),
         format!("secureClientPort={port}\nsecureClientPortAddress=127.0.0.1"),
         format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
         format!("ssl.trustStore.location={}", authority.path("ca.pem").display()),
