@@ -38,7 +38,6 @@ const fn absent(harmless: &'static str, feature: &'static str) -> Treatment {
     Treatment::Absent { harmless, feature }
 }
 
-const HTTPS: &str = "TLS for the AdminServer";
 const REVOCATION: &str = "OCSP";
 const RECONFIG: &str = "dynamic reconfiguration";
 
@@ -274,9 +273,10 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("admin.serverPort", Obeyed),
     ("admin.commandURL", Obeyed),
     ("admin.idleTimeout", Obeyed),
-    ("admin.portUnification", absent("false", HTTPS)),
-    ("admin.forceHttps", absent("false", HTTPS)),
-    ("admin.needClientAuth", absent("false", HTTPS)),
+    ("admin.portUnification", Obeyed),
+    ("admin.forceHttps", Obeyed),
+    ("admin.needClientAuth", Obeyed),
+    ("admin.console.writable", Obeyed),
     ("admin.snapshot.enabled", Obeyed),
     ("admin.restore.enabled", Obeyed),
     ("admin.rateLimiterIntervalInMS", Obeyed),
