@@ -8,7 +8,7 @@ pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
 
 mod security;
 
-pub use security::{LoginStage, QuorumSasl, QuorumTls};
+pub use security::{QuorumSasl, QuorumTls, SaslStage};
 
 use super::{error::ConfigError, limits, settings::Settings};
 use zkfast_wire::ServerId;

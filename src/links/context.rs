@@ -6,6 +6,7 @@ use super::{
     options::LinkOptions,
     poller::{Poller, Token, Waker},
     proofs::Proofs,
+    purpose::DialOwner,
     threads::Threads,
 };
 use crate::config::limits;
@@ -30,15 +31,6 @@ pub(super) enum SocketOwner {
     Dial(DialOwner),
     /// A learner connection.
     Link(LinkId),
-}
-
-/// Who wants to reach somebody.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum DialOwner {
-    /// The election connection with this peer.
-    Peer(ServerId),
-    /// This server, to learn from a leader.
-    Learner,
 }
 
 pub(super) struct LinkContext {

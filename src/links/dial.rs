@@ -4,10 +4,11 @@
 //! packet that is dropped by a firewall costs a quarter of a second, not `cnxTimeout`.
 
 use super::{
-    context::{DialOwner, LinkContext, SocketOwner},
-    names::Found,
+    context::{LinkContext, SocketOwner},
+    names::{Found, in_zone},
     poller::Token,
     proofs::{Opened, ProofId},
+    purpose::DialOwner,
     security::Errand,
 };
 use crate::config::{ensemble::HostPort, limits};
@@ -94,17 +95,17 @@ impl Dial {
         };
         for host in hosts {
             match context.look_up(&host.host) {
-                Some(found) => dial.take_addresses(host.port, found),
+                Some(found) => dial.take_addresses(&host, found),
                 None => dial.unresolved.push(host),
             }
         }
         dial
     }
 
-    fn take_addresses(&mut self, port: u16, found: Found) {
+    fn take_addresses(&mut self, host: &HostPort, found: Found) {
         match found {
             Ok(addresses) => {
-                for address in addresses.into_iter().map(|ip| SocketAddr::new(ip, port)) {
+                for address in addresses.into_iter().map(|ip| in_zone(host, ip)) {
                     if self.candidates.len() < limits::DIAL_ADDRESSES_MAX
                         && !self.candidates.contains(&address)
                     {
@@ -122,7 +123,7 @@ impl Dial {
             self.unresolved.drain(..).partition(|wanted| wanted.host == host);
         self.unresolved = others;
         for wanted in these {
-            self.take_addresses(wanted.port, found.clone());
+            self.take_addresses(&wanted, found.clone());
         }
     }
 

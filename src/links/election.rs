@@ -8,12 +8,13 @@
 //! in place of what may wait.
 
 use super::{
-    context::{DialOwner, LinkContext, SocketOwner},
+    context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
     peer::{Peer, PeerState},
     poller::{Ready, Token},
     proofs::Opened,
+    purpose::DialOwner,
     quorum::is_transient,
     security::Errand,
 };

@@ -7,14 +7,15 @@
 use super::{
     LinkError,
     context::{LinkContext, SocketOwner},
-    names::Found,
+    names::{Found, in_zone},
     poller::Token,
+    purpose::Port,
 };
 use crate::config::{ensemble::HostPort, limits};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     time::{Duration, Instant},
 };
 
@@ -29,30 +30,6 @@ const NAME_REMINDER: Duration = Duration::from_secs(60);
 
 /// How long nobody is accepted when the system has no descriptor left.
 const DEAF_TIME: Duration = Duration::from_millis(100);
-
-/// Which connections come in.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Port {
-    ElectionPort,
-    QuorumPort,
-}
-
-impl Port {
-    pub(super) const fn purpose(self) -> &'static str {
-        match self {
-            Self::ElectionPort => "election connections",
-            Self::QuorumPort => "learners",
-        }
-    }
-
-    /// Which of the ports of a server.N line it is.
-    const fn place(self) -> &'static str {
-        match self {
-            Self::ElectionPort => "second",
-            Self::QuorumPort => "first",
-        }
-    }
-}
 
 /// Why a port is not bound yet.
 enum Failure {
@@ -266,7 +243,7 @@ impl Listener {
         let found = found.as_ref().map_err(|reason| Failure::Name(reason.clone()))?;
         let mut last = String::new();
         for address in found {
-            match reserve(*address, self.address.port) {
+            match reserve(in_zone(&self.address, *address)) {
                 Ok(socket) => return Ok(socket),
                 Err(error) => last = format!("{}: {error}", SocketAddr::new(*address, self.address.port)),
             }
@@ -333,9 +310,10 @@ impl Listener {
 }
 
 /// A wildcard listens on every address of both families, as Java does, or of IPv4 where there is no other.
-fn reserve(address: IpAddr, port: u16) -> io::Result<Socket> {
-    if !address.is_unspecified() {
-        return bound(SocketAddr::new(address, port));
+fn reserve(address: SocketAddr) -> io::Result<Socket> {
+    let port = address.port();
+    if !address.ip().is_unspecified() {
+        return bound(address);
     }
     bound((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
         let refused = error.kind() == io::ErrorKind::AddrInUse;

@@ -3,7 +3,7 @@
 use super::exchange::Exchange;
 use crate::config::{
     ConfigError,
-    ensemble::{LoginStage, QuorumSasl},
+    ensemble::{QuorumSasl, SaslStage},
     sasl::SaslKeys,
 };
 use std::io::{self, ErrorKind};
@@ -14,17 +14,17 @@ use zkfast_wire::login::{LoginPacket, LoginStatus};
 const STEPS_MAX: usize = 6;
 
 /// How this server judges logins, and logs in itself.
-pub(super) struct Logins {
+pub(super) struct PeerLogins {
     /// Judges callers.
     acceptor: Acceptor,
-    pub(super) stage: LoginStage,
+    pub(super) stage: SaslStage,
     /// With what this server logs in where it calls; `None` if it does not.
     initiator: Option<Initiator>,
     /// `quorum.auth.kerberos.servicePrincipal`.
     service_principal: String,
 }
 
-impl Logins {
+impl PeerLogins {
     /// With the sections of the JAAS file that `keys` name.
     pub(super) fn load(keys: &QuorumSasl, files: &SaslKeys) -> Result<Self, ConfigError> {
         let path = files.jaas.as_ref().map(|(path, _)| path.as_path());
@@ -33,7 +33,7 @@ impl Logins {
             Acceptor::new(files.section(&keys.server_section)?, Audience::QUORUM).map_err(unfit)?;
         let initiator =
             || Initiator::new(files.section(&keys.learner_section)?, Audience::QUORUM).map_err(unfit);
-        let initiator = (keys.stage >= LoginStage::Used).then(initiator).transpose()?;
+        let initiator = (keys.stage >= SaslStage::Used).then(initiator).transpose()?;
         Ok(Self { acceptor, stage: keys.stage, initiator, service_principal: keys.service_principal.clone() })
     }
 
@@ -47,7 +47,7 @@ impl Logins {
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::TimedOut) => false,
             other => other?,
         };
-        match (begins, self.stage == LoginStage::Required) {
+        match (begins, self.stage == SaslStage::Required) {
             (false, false) => Ok(()),
             (false, true) => {
                 Err(io::Error::other("it does not log in, which quorum.auth.serverRequireSasl asks for"))

@@ -37,6 +37,7 @@ mod peer;
 mod peer_links;
 mod poller;
 mod proofs;
+mod purpose;
 mod quorum;
 mod security;
 mod stream;
@@ -55,10 +56,11 @@ use crate::{
     status::{LinkFigures, links::LinksFigures, picture::LearnerPicture},
 };
 use bytes::Bytes;
-use context::{DialOwner, LinkContext, SocketOwner};
+use context::{LinkContext, SocketOwner};
 use election::ElectionPort;
-use listener::{Listener, Port};
+use listener::Listener;
 use proofs::{Opened, Proved};
+use purpose::{DialOwner, Port};
 use quorum::{QuorumPort, put_packet};
 use std::{
     io,

@@ -4,11 +4,11 @@
 //! an ordinary failure of a dial: in a cluster that is being started it is the rule.
 
 use super::{poller::Waker, threads::Threads};
-use crate::config::limits;
+use crate::config::{ensemble::HostPort, limits};
 use std::{
     collections::BTreeSet,
     io,
-    net::{IpAddr, ToSocketAddrs},
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
     sync::{Arc, Mutex, PoisonError, mpsc},
     time::Duration,
 };
@@ -104,6 +104,14 @@ impl Lookups {
         }
         finished
     }
+}
+
+/// Where `host` is, whose lookup gave `address`: with the zone of a link-local one such as `fe80::2%eth0`.
+pub(super) fn in_zone(host: &HostPort, address: IpAddr) -> SocketAddr {
+    let has_zone = host.host.split_once('%').is_some_and(|(bare, _)| bare.parse() == Ok(address));
+    // For an address no resolver is asked, only the kernel for the number of the interface.
+    let zoned = has_zone.then(|| (host.host.as_str(), host.port).to_socket_addrs().ok()?.next());
+    zoned.flatten().unwrap_or(SocketAddr::new(address, host.port))
 }
 
 fn look_up(names: &dyn Names, host: &str) -> Found {

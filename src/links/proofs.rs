@@ -4,11 +4,10 @@
 //! threads of their own: strangers cannot keep it from calling. Threads are started as they are needed, and stay.
 
 use super::{
-    context::DialOwner,
     exchange::Exchange,
-    listener::Port,
     options::LinkOptions,
     poller::Waker,
+    purpose::{DialOwner, Port},
     security::{Errand, LinkSecurity},
     threads::Threads,
 };

@@ -3,7 +3,7 @@
 //! What they say and when is `zab`'s business. Here: bytes in, packets out, and the other way round, with bounds.
 
 use super::{
-    context::{DialOwner, LinkContext, SocketOwner},
+    context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, hosts_of},
     image::{GivenUp, ImageEnd, ImageReader},
     inbox::{Garbage, Inbox},
@@ -11,6 +11,7 @@ use super::{
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
     proofs::Opened,
+    purpose::DialOwner,
     security::Errand,
     stream::{self, Source},
 };

@@ -2,9 +2,9 @@
 //!
 //! One connection from its first byte until it is proven. All of it blocks; `proofs` has the threads.
 
-use super::{exchange::Exchange, listener::Port, login::Logins};
+use super::{exchange::Exchange, login::PeerLogins, purpose::Port};
 use crate::{
-    config::{ConfigError, ZooCfg, ensemble::LoginStage, tls::ClientAuth},
+    config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth},
     transport::Credentials,
 };
 use std::{
@@ -30,7 +30,7 @@ pub struct LinkSecurity {
     /// `None` where it is not spoken.
     tls: Option<LinkTls>,
     /// `None` where nobody logs in.
-    logins: Option<Logins>,
+    logins: Option<PeerLogins>,
 }
 
 /// What this server wants of one that it calls.
@@ -63,10 +63,10 @@ impl LinkSecurity {
                 Err(error) => log::error!("portUnification=true has no effect: {error}"),
             }
         }
-        if sasl.stage > LoginStage::Off {
-            match Logins::load(sasl, &cfg.sasl) {
+        if sasl.stage > SaslStage::Off {
+            match PeerLogins::load(sasl, &cfg.sasl) {
                 Ok(logins) => security.logins = Some(logins),
-                Err(error) if sasl.stage >= LoginStage::Used => return Err(error),
+                Err(error) if sasl.stage >= SaslStage::Used => return Err(error),
                 Err(error) => log::error!("quorum.auth.enableSasl=true has no effect: {error}"),
             }
         }
@@ -80,11 +80,11 @@ impl LinkSecurity {
 
     /// Whether anything is proved where this server calls.
     pub(super) fn concerns_calls(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.calls) || self.stage() >= LoginStage::Used
+        self.tls.as_ref().is_some_and(|tls| tls.calls) || self.stage() >= SaslStage::Used
     }
 
-    fn stage(&self) -> LoginStage {
-        self.logins.as_ref().map_or(LoginStage::Off, |logins| logins.stage)
+    fn stage(&self) -> SaslStage {
+        self.logins.as_ref().map_or(SaslStage::Off, |logins| logins.stage)
     }
 
     /// Has a caller prove itself. `members` are the hosts of all server lines. On the election port, who it says it is.
@@ -140,7 +140,7 @@ impl LinkSecurity {
 
 impl fmt::Display for LinkSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut is_open = self.stage() < LoginStage::Required;
+        let mut is_open = self.stage() < SaslStage::Required;
         match &self.tls {
             None => f.write_str("plain text")?,
             Some(LinkTls { calls: false, .. }) => f.write_str("plain text, TLS accepted")?,
@@ -156,10 +156,10 @@ impl fmt::Display for LinkSecurity {
             }
         }
         f.write_str(match self.stage() {
-            LoginStage::Off => "; no SASL",
-            LoginStage::Offered => "; SASL accepted",
-            LoginStage::Used => "; SASL used, not required",
-            LoginStage::Required => "; SASL required",
+            SaslStage::Off => "; no SASL",
+            SaslStage::Offered => "; SASL accepted",
+            SaslStage::Used => "; SASL used, not required",
+            SaslStage::Required => "; SASL required",
         })?;
         f.write_str(if is_open { "; whoever reaches the ports can take part" } else { "" })
     }

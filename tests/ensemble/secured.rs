@@ -5,7 +5,7 @@ use crate::{
     cluster::{Cluster, Shape},
     history::Syncs,
     load::{Load, Plan},
-    mixed::{make_lead, play},
+    mixed::make_lead,
     peers::{self, Kind, kdc::Kdc},
 };
 use std::{
@@ -53,30 +53,29 @@ fn prepared(home: &Path, jaas: &str) -> Shape {
 /// The last server, which is alone of its kind, leads; then one of the others does. Every learner gets an image.
 fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     shape.lines.extend([ROUNDS[2].0, "forceSnapshotSync=true"].map(String::from));
-    play(|| {
-        // Two make a quorum, and of these the larger id leads.
-        let mut cluster = Cluster::new(&kinds, shape.clone());
-        cluster.launch(2);
-        cluster.launch(1);
-        cluster.leader();
-        cluster.launch(0);
-        cluster.await_all();
-        make_lead(&mut cluster, |_, index| index == 2);
+    // Two make a quorum, and of these the larger id leads.
+    let mut cluster = Cluster::new(&kinds, shape.clone());
+    cluster.launch(2);
+    cluster.launch(1);
+    cluster.leader();
+    cluster.launch(0);
+    cluster.await_all();
+    for last_leads in [true, false] {
+        // While nobody writes: a learner of Apache 3.8 that joins under load trips again and again (ZOOKEEPER-4394).
+        make_lead(&mut cluster, |_, index| (index == 2) == last_leads);
         let load = Load::start(&cluster, Plan::default());
         load.await_writes(100);
-        make_lead(&mut cluster, |_, index| index != 2);
-        load.await_writes(100);
-        for (index, kind) in kinds.into_iter().enumerate() {
-            let log = cluster.log_text(index);
-            assert!(!log.contains("hidden-word"));
-            assert!(log.contains(if kind == Kind::Apache {
-                "Getting a snapshot from leader"
-            } else {
-                ROUNDS[2].1
-            }));
-        }
-        load.end(&cluster, Syncs::AreFresh)
-    });
+        load.finish(&cluster, Syncs::AreFresh);
+    }
+    for (index, kind) in kinds.into_iter().enumerate() {
+        let log = cluster.log_text(index);
+        assert!(!log.contains("hidden-word"));
+        assert!(log.contains(if kind == Kind::Apache {
+            "Getting a snapshot from leader"
+        } else {
+            ROUNDS[2].1
+        }));
+    }
 }
 
 /// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. Version 3.8 speaks TLS 1.2.

@@ -62,7 +62,7 @@ impl QuorumTls {
 
 /// How far servers log in with each other. Each stage includes those before it, and works beside its neighbours.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum LoginStage {
+pub enum SaslStage {
     /// Not at all.
     Off,
     /// `quorum.auth.enableSasl`: callers may log in.
@@ -77,7 +77,7 @@ pub enum LoginStage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumSasl {
     /// Who logs in.
-    pub stage: LoginStage,
+    pub stage: SaslStage,
     /// `quorum.auth.kerberos.servicePrincipal`: who a server that is called must be; `_HOST` stands for its host.
     pub service_principal: String,
     /// `quorum.auth.learner.saslLoginContext`: the section of the JAAS file with which this server logs in.
@@ -88,11 +88,11 @@ pub struct QuorumSasl {
 
 impl QuorumSasl {
     pub(super) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
-        let (mut stage, mut skipped) = (LoginStage::Off, None);
+        let (mut stage, mut skipped) = (SaslStage::Off, None);
         for (key, next) in [
-            ("quorum.auth.enableSasl", LoginStage::Offered),
-            ("quorum.auth.learnerRequireSasl", LoginStage::Used),
-            ("quorum.auth.serverRequireSasl", LoginStage::Required),
+            ("quorum.auth.enableSasl", SaslStage::Offered),
+            ("quorum.auth.learnerRequireSasl", SaslStage::Used),
+            ("quorum.auth.serverRequireSasl", SaslStage::Required),
         ] {
             match (switch(set, key), skipped) {
                 (false, _) => skipped = skipped.or(Some(key)),
@@ -178,10 +178,10 @@ mod tests {
             let lines: String = keys.iter().map(|key| format!("quorum.auth.{key}Sasl=true\n")).collect();
             read(&lines).map(|keys| keys.sasl.stage)
         };
-        assert_eq!(stage(&[]), Ok(LoginStage::Off));
-        assert_eq!(stage(&["enable"]), Ok(LoginStage::Offered));
-        assert_eq!(stage(&["enable", "learnerRequire"]), Ok(LoginStage::Used));
-        assert_eq!(stage(&["enable", "learnerRequire", "serverRequire"]), Ok(LoginStage::Required));
+        assert_eq!(stage(&[]), Ok(SaslStage::Off));
+        assert_eq!(stage(&["enable"]), Ok(SaslStage::Offered));
+        assert_eq!(stage(&["enable", "learnerRequire"]), Ok(SaslStage::Used));
+        assert_eq!(stage(&["enable", "learnerRequire", "serverRequire"]), Ok(SaslStage::Required));
         assert!(stage(&["learnerRequire"]).unwrap_err().contains("enableSasl=true"));
         assert!(stage(&["enable", "serverRequire"]).unwrap_err().contains("learnerRequireSasl=true"));
     }
