@@ -1,6 +1,9 @@
-//! What is kept for those who do not keep up: each of it has a bound, which the simulator holds the server to.
+//! What is kept for those who do not keep up: each of it has a bound, which the simulator holds the server to. And
+//! what else the simulator looks at.
 
 use super::{LogDisk, Pipeline};
+use zkfast_tree::Tree;
+use zkfast_wire::Zxid;
 
 /// Numbers of things that wait for others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,6 +15,16 @@ pub struct Backlog {
 }
 
 impl<F: LogDisk> Pipeline<F> {
+    /// The last transaction that the log has reported durable.
+    pub fn durable(&self) -> Zxid {
+        self.log.durable()
+    }
+
+    /// What is applied.
+    pub fn state(&self) -> &Tree {
+        &self.tree
+    }
+
     /// What is kept at this moment.
     pub fn backlog(&self) -> Backlog {
         Backlog {

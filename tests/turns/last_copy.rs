@@ -20,15 +20,17 @@ fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
     }
 }
 
-/// Whether the last copy is there in the end.
+/// Whether the last copy is there in the end, to its last write.
 pub fn survives(seed: u64, left_out: Option<LeftOut>) -> bool {
     let plan = Plan::from_seed(seed);
-    let shape = Shape { servers: 3, ..plan.shape };
+    let shape = Shape { servers: 3, sends_images: seed % 2 == 1, ..plan.shape };
     let mut world = World::new(Plan { left_out, shape, lasting: None, timeout_ms: 4000, ..plan });
     world.heal();
     go_on(&mut world, &mut [Writer::new(0, 4000)], 2 * ROUNDS);
+    // What is committed is stored every few seconds.
+    go_on(&mut world, &mut [], ROUNDS);
     (0..3).for_each(|index| world.halt(index));
-    assert!(world.has_node(2, "/own0"), "there was time to write");
+    let written = world.stat(2, "/own0").expect("there was time to write");
     // They elect one another a few times, and so come to later epochs than the third.
     for number in 1..=3 {
         let is_first = number == 1;
@@ -43,5 +45,5 @@ pub fn survives(seed: u64, left_out: Option<LeftOut>) -> bool {
     (0..3).for_each(|index| world.resume(index, false));
     go_on(&mut world, &mut [], 2 * ROUNDS);
     world.halt(2);
-    world.has_node(2, "/own0")
+    world.stat(2, "/own0") == Some(written)
 }

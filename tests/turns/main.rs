@@ -17,6 +17,7 @@ mod support {
 
 mod last_copy;
 mod locker;
+mod mutations;
 mod network;
 mod plan;
 mod run;
@@ -51,7 +52,11 @@ fn left_out() -> Option<LeftOut> {
 
 /// What came of a plan, or what went wrong.
 fn try_run(plan: &Plan) -> Result<Figures, String> {
-    catch_unwind(AssertUnwindSafe(|| run(plan.clone()))).map_err(|panic| match panic.downcast::<String>() {
+    caught(|| run(plan.clone()))
+}
+
+fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| match panic.downcast::<String>() {
         Ok(text) => *text,
         Err(panic) => panic.downcast::<&str>().map_or_else(|_| "a panic".to_owned(), |text| text.to_string()),
     })

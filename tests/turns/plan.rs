@@ -138,6 +138,7 @@ impl Plan {
             cores: 1 + random.below(3) as usize,
             snapshot_every: [100, 1000, u64::MAX / 8][random.below(3) as usize],
             in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
+            sends_images: false,
             left_out: None,
         };
         let lasting = match random.below(12) {

@@ -46,6 +46,8 @@ pub struct Shape {
     pub snapshot_every: u64,
     /// Batches of the log in flight at most.
     pub in_flight_max: usize,
+    /// `forceSnapshotSync`.
+    pub sends_images: bool,
     /// What the order leaves out.
     pub left_out: Option<zkfast_zab::Mutation>,
 }
@@ -145,7 +147,11 @@ impl Server {
             let lines: String =
                 (1..=shape.servers).map(|id| format!("server.{id}=s{id}:2888:3888\n")).collect();
             let config = Config {
-                keys: ProtocolKeys { tick_ms: TICK_MS.into(), ..ProtocolKeys::default() },
+                keys: ProtocolKeys {
+                    tick_ms: TICK_MS.into(),
+                    force_snapshot: shape.sends_images,
+                    ..ProtocolKeys::default()
+                },
                 mutation: shape.left_out,
                 ..Config::new(id_of(index), Ensemble::parse(&lines).expect("good lines"))
             };
@@ -202,6 +208,11 @@ impl Server {
 
     pub fn take_pipeline_turn(&mut self) {
         self.pipeline.work(&self.stop).expect("the simulated disk does not fail");
+        assert_eq!(self.pipeline.state().digest_mismatches(), (0, None), "the tree is not the leader's");
+    }
+
+    pub fn durable(&self) -> Zxid {
+        self.pipeline.durable()
     }
 
     /// The log is opened anew after a cut, and has another disk then.

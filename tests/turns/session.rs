@@ -166,6 +166,7 @@ impl<A> Session<A> {
             self.proven_ms = self.proven_ms.max(sent_ms);
             assert!(header.zxid >= self.last_zxid, "{}: {} after {}", self.id, header.zxid, self.last_zxid);
             self.last_zxid = header.zxid;
+            world.check_shown(wire, header.zxid);
             self.answers += 1;
             let (path, data, names) = (String::new(), Vec::new(), Vec::new());
             let mut answer = Answer { code: header.err, path, data, names, stat: None };

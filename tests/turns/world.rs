@@ -10,7 +10,16 @@ use super::{
     support::simulated_disk::Random,
 };
 use std::{cell::RefCell, rc::Rc, time::Duration};
-use zkfast::{cores::messages::ConnectionId, lapse::Lapse, pipeline::Backlog, storage::DataDirs};
+use zkfast::{
+    cores::messages::ConnectionId,
+    lapse::Lapse,
+    pipeline::Backlog,
+    storage::{
+        DataDirs,
+        epochs::{self, EpochFile},
+    },
+};
+use zkfast_wire::{Epoch, Stat, Zxid};
 
 /// A client core may take nothing for a second before it is given up. Nobody writes more than this in a second here.
 const DELIVERIES_MAX: usize = 1000;
@@ -42,6 +51,10 @@ struct Machine {
     /// Of so many rounds a slow disk completes a write in one.
     disk_rounds: u64,
     starts_at_ms: u64,
+    /// The newest transaction that its log ever had durable.
+    durable: Zxid,
+    /// The newest epoch that its epoch files were seen to have.
+    stored: Epoch,
     /// The connections of each client core that are not closed, oldest first.
     wires: Vec<Vec<usize>>,
 }
@@ -104,6 +117,8 @@ impl World {
             hangs_until_ms: 0,
             disk_rounds: 1,
             starts_at_ms: 0,
+            durable: Zxid::ZERO,
+            stored: Epoch(0),
             wires: vec![Vec::new(); plan.shape.cores],
         };
         Self {
@@ -167,6 +182,24 @@ impl World {
         self.wires[wire].is_left = true;
     }
 
+    /// A client was shown the state at `zxid` over this connection: no loss of power may take that back, whether one comes or not.
+    pub fn check_shown(&mut self, wire: usize, zxid: Zxid) {
+        let servers = self.machines.len();
+        let holders = self.machines.iter().filter(|machine| machine.durable >= zxid).count();
+        assert!(zxid.counter() == 0 || holders > servers / 2, "{zxid} is shown, and {holders} disks have it");
+        let machine = &mut self.machines[self.wires[wire].server];
+        if servers > 1 && zxid.epoch() > machine.stored {
+            for file in [EpochFile::Accepted, EpochFile::Current] {
+                let stored = epochs::read(&machine.dirs.snapshots, file).expect("epoch files are never torn");
+                assert!(
+                    stored >= Some(zxid.epoch()),
+                    "{zxid} is shown by a server whose epoch files have {stored:?}"
+                );
+            }
+            machine.stored = zxid.epoch();
+        }
+    }
+
     // What the machines do.
 
     /// One round.
@@ -225,6 +258,8 @@ impl World {
         let server = self.server(index);
         server.take_pipeline_turn();
         let Backlog { deliveries, .. } = server.backlog();
+        let durable = server.durable();
+        self.machines[index].durable = durable.max(self.machines[index].durable);
         assert!(deliveries <= DELIVERIES_MAX, "{deliveries} deliveries wait for client cores");
         self.deliveries_max = self.deliveries_max.max(deliveries);
     }
@@ -394,8 +429,8 @@ impl World {
         self.machines[index].starts_at_ms = 0;
     }
 
-    /// Whether what a halted machine has on its disk shows this node.
-    pub fn has_node(&self, index: usize, path: &str) -> bool {
-        store::recovered(&self.machines[index].dirs).tree.node(path).is_some()
+    /// This node, as the disk of a halted machine has it.
+    pub fn stat(&self, index: usize, path: &str) -> Option<Stat> {
+        store::recovered(&self.machines[index].dirs).tree.node(path).map(|node| node.stat())
     }
 }

@@ -1,0 +1,65 @@
+//! The simulator's own proof: with any one of these precautions left out, some seed goes wrong.
+//!
+//! The search begins at a seed that is known to find it, and goes round all below 10,000: a change of the servers that moves the
+//! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning.
+
+use super::{
+    caught, last_copy,
+    plan::{LeftOut, Plan},
+    setting, try_run,
+};
+
+const SEEDS: u64 = 10_000;
+
+/// Precautions by their names, each with a seed that goes wrong without it.
+const KNOWN: &[(&str, u64)] = &[
+    ("LeftConnectionObeyed", 6),
+    ("DiskAwaited", 7827),
+    ("ExpiryPutOff", 14),
+    ("CoreAwaited", 79),
+    ("OverflowUnbounded", 4738),
+    ("SnapshotPins", 27),
+    ("WelcomedEarly", 2),
+    ("DeadlinesForgotten", 44),
+    ("MovedSessionObeyed", 3),
+    ("EventsLast", 1),
+    ("AckBeforeFlush", 1),
+    ("DiffWithGap", 1),
+    ("OutstandingForgotten", 33),
+    ("CommitBeyondLeader", 1),
+    ("CommitWithoutQuorum", 1),
+    ("ZxidNotCompared", 1317),
+    ("CurrentEpochNotSaved", 1),
+    ("AcceptedEpochNotSaved", 1),
+    ("LeaderCountsItselfEarly", 2),
+];
+
+/// The same for those that keep the last copy of the data.
+const OF_LAST_COPY: &[(&str, u64)] =
+    &[("ForeignImageTaken", 1), ("CommittedGivenUp", 0), ("ProvenForgotten", 0)];
+
+fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Option<String>) {
+    for (name, known) in known {
+        let left_out = Some(LeftOut::named(name).expect("a precaution"));
+        let from = setting("ZKFAST_TURNS_FROM").unwrap_or(*known).min(SEEDS);
+        let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, trouble(seed, left_out)?)));
+        let (seed, told) = found.unwrap_or_else(|| panic!("no seed notices {name}"));
+        println!("{name} is found by seed {seed}: {told}");
+        assert_eq!(trouble(seed, None), None, "seed {seed} goes wrong with all precautions, too");
+    }
+}
+
+/// Danger: the simulator passes because it sees nothing.
+#[test]
+fn each_precaution_that_is_left_out_is_noticed() {
+    find_each(KNOWN, |seed, left_out| try_run(&Plan { left_out, ..Plan::from_seed(seed) }).err());
+}
+
+/// The same where servers begin anew.
+#[test]
+fn a_last_copy_that_is_given_up_is_noticed() {
+    find_each(OF_LAST_COPY, |seed, left_out| match caught(|| last_copy::survives(seed, left_out)) {
+        Ok(survives) => (!survives).then(|| "the last copy is gone".to_owned()),
+        Err(trouble) => Some(trouble),
+    });
+}
