@@ -311,6 +311,10 @@ fn run(seed: u64, root: &Path, tally: &mut Tally) {
             tally.images[life.disk.under_way(|write| !is_mark(write)).len()] += 1;
         }
         image = read_image(&dirs.logs);
+        assert!(
+            image.iter().all(|(name, file)| !name.starts_with("log.") || tail::progress(file).is_none()),
+            "a mark stays"
+        );
         // What was not recovered never happened; its zxids are given out again.
         truth.appended.split_off(&(last + 1));
         truth.acknowledged = last;

@@ -12,6 +12,7 @@ use super::options::ServeOptions;
 use super::ring_check::{raise_to_hard, ring_works};
 use super::start_error::StartError;
 use crate::config::{limits, log_writes::LogWay};
+use crate::storage::{disk::has_prepared, preparer::is_full};
 
 /// Checks limits, io_uring if the log must use it, and both data directories; raises the soft limits on open files and locked memory.
 ///
@@ -77,6 +78,9 @@ fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<(), StartError>
     });
     // Whatever came of it, the file must go; if it cannot, the next start overwrites or reports it.
     let _ = fs::remove_file(&probe);
+    if written.as_ref().is_err_and(is_full) && has_prepared(dir) {
+        return Ok(());
+    }
     written.map_err(|error| {
         StartError::data_directory(format!("cannot write to {key} {shown}: {error}"), cure_for(&error))
     })

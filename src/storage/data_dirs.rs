@@ -166,6 +166,12 @@ pub(super) fn list(directory: &Path, zxid: fn(&str) -> Option<Zxid>) -> io::Resu
     Ok(files)
 }
 
+/// Makes an empty file in place of whatever has that name: another user's, root's for example, could not be written over.
+pub(super) fn create_anew(path: &Path) -> io::Result<fs::File> {
+    let _ = fs::remove_file(path);
+    fs::File::create(path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

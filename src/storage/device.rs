@@ -6,7 +6,8 @@
 //! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself | 1 |
 //! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync | 1 |
 //!
-//! Where there is no ring to be had, threads write. Keys force either choice. The figures are in docs/design-decisions.md,
+//! Where there is no ring to be had, threads write; under a seccomp filter a pipeline with its own thread does not ask for one.
+//! Keys force either choice. The figures are in docs/design-decisions.md,
 //! "Log writes".
 
 use super::{
@@ -64,9 +65,15 @@ impl DueWrite {
     }
 }
 
+/// Whether a seccomp filter is in force. It may kill a process that asks for a ring, as systemd's `SystemCallFilter=` does.
+fn is_filtered() -> bool {
+    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"))
+}
+
 /// The table above.
-fn choose(config: &LogConfig, writes_through: bool) -> (LogWay, usize) {
+fn choose(config: &LogConfig, writes_through: bool, is_filtered: bool) -> (LogWay, usize) {
     let (way, in_flight) = match (writes_through && config.force_sync, config.writes_in_place) {
+        (true, true) if is_filtered => (LogWay::Threads, WRITES_IN_FLIGHT_MAX),
         (true, _) => (LogWay::Ring, WRITES_IN_FLIGHT_MAX),
         (false, true) => (LogWay::Threads, 1),
         (false, false) => (LogWay::Ring, 1),
@@ -82,7 +89,7 @@ impl LogDevice {
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         let wake = duplicate(wake)?;
         let writes_through = writes_through(&config.log_dir);
-        let (way, in_flight_max) = choose(config, writes_through);
+        let (way, in_flight_max) = choose(config, writes_through, is_filtered());
         let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
             Some(Ok(ring)) => (Engine::Ring(ring), None),
             Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
@@ -176,5 +183,23 @@ impl Flusher for LogDevice {
             Engine::Threads(writer) => writer.wait(),
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a disk gets a way that is slow on it, or a sandbox kills a server that needs no ring.
+    #[test]
+    fn the_way_suits_the_disk_and_the_sandbox() {
+        let check = |writes_through, writes_in_place, is_filtered, expected| {
+            let config = LogConfig { writes_in_place, ..LogConfig::new("") };
+            assert_eq!(choose(&config, writes_through, is_filtered), expected);
+        };
+        check(true, true, false, (LogWay::Ring, 8));
+        check(true, true, true, (LogWay::Threads, 8));
+        check(false, true, false, (LogWay::Threads, 1));
+        check(false, false, false, (LogWay::Ring, 1));
     }
 }

@@ -96,6 +96,16 @@ pub trait Directory: Send + 'static {
 /// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
 pub const PREPARED_PREFIX: &str = "prepared-";
 
+/// Whether a segment with reserved room lies unused in `directory`: a log that is opened there gets that room.
+pub fn has_prepared(directory: &Path) -> bool {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
+        let mut header = [0; LOG_HEADER.len()];
+        entry.file_name().to_string_lossy().starts_with(PREPARED_PREFIX)
+            && File::open(entry.path()).and_then(|file| file.read_exact_at(&mut header, 0)).is_ok()
+            && header == LOG_HEADER
+    })
+}
+
 /// Zeros are written this many bytes at a time, so that a flush never queues behind more than a fraction of a
 /// millisecond of them.
 pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
@@ -160,7 +170,7 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// Opens `path`, which must exist.
+    /// Opens `path`, which must exist, and removes what an earlier log had prepared there.
     pub fn open(path: &Path, durability: Durability) -> Result<Self, LogError> {
         let io_error = |action| move |source| LogError::Io { action, path: path.to_owned(), source };
         let names = File::open(path).map_err(io_error("open the log directory"))?;
@@ -175,6 +185,8 @@ impl LogDirectory {
             copies_logs: false,
             zero_chunk,
         };
+        // First: on a full disk theirs is all the room that there is.
+        directory.remove_prepared().map_err(io_error("remove a prepared segment"))?;
         directory.direct = directory.probe_direct().map_err(io_error("create a file"))?;
         Ok(directory)
     }
@@ -224,7 +236,7 @@ impl LogDirectory {
 
     /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
     /// reported durable.
-    pub fn remove_prepared(&mut self) -> io::Result<()> {
+    fn remove_prepared(&mut self) -> io::Result<()> {
         for entry in std::fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             if let Some(name) = name.to_str().filter(|name| name.starts_with(PREPARED_PREFIX)) {

@@ -4,7 +4,7 @@
 //! crash there is the old number or the new one (ZOOKEEPER-1653, 2307: half-written epochs kept servers from
 //! starting). It blocks. What numbers mean that contradict one another or the log is decided by `zkfast_zab`.
 
-use super::data_dirs::sync_names;
+use super::data_dirs::{create_anew, sync_names};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -106,7 +106,7 @@ fn replace(directory: &Path, file: EpochFile, text: &str) -> Result<(), EpochErr
         let path = path.clone();
         move |source| EpochError::Io { action, path, source }
     };
-    let mut out = File::create(&temporary).map_err(io_error("write"))?;
+    let mut out = create_anew(&temporary).map_err(io_error("write"))?;
     out.write_all(text.as_bytes()).map_err(io_error("write"))?;
     out.sync_all().map_err(io_error("sync"))?;
     fs::rename(&temporary, &path).map_err(io_error("rename"))?;

@@ -4,9 +4,9 @@
 //! Apache's changes them too. Only who knows whether its lines are others than last time can tell. The `version` line names the
 //! configuration on the disk that these lines took the place of. It lies beside the epoch files; Apache's server passes it over.
 
-use super::data_dirs::sync_names;
+use super::data_dirs::{create_anew, sync_names};
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, Write},
     path::Path,
 };
@@ -26,7 +26,7 @@ pub fn read(directory: &Path) -> Option<Ensemble> {
 /// What the system says; the old file, or none, is there then.
 pub fn write(directory: &Path, lines: &Ensemble) -> io::Result<()> {
     let temporary = directory.join(format!("{NAME}.tmp"));
-    let mut file = File::create(&temporary)?;
+    let mut file = create_anew(&temporary)?;
     writeln!(file, "{lines}")?;
     file.sync_all()?;
     fs::rename(&temporary, directory.join(NAME))?;

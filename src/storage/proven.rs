@@ -4,7 +4,7 @@
 //! older than what the server knew says less and nothing wrong, so it is stored now and then, and one that is missing or
 //! damaged counts as none. What it is for is told in `zkfast_zab::RecoveredHistory::proven`.
 
-use super::data_dirs::sync_names;
+use super::data_dirs::{create_anew, sync_names};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -48,13 +48,14 @@ pub fn read(directory: &Path) -> Zxid {
 pub fn write(directory: &Path, zxid: Zxid) -> io::Result<()> {
     let path = directory.join(NAME);
     let text = format!("{:#018x}\n", zxid.0);
-    if fs::metadata(&path).is_ok_and(|file| file.len() == text.len() as u64) {
-        let mut file = File::options().write(true).open(&path)?;
+    if fs::metadata(&path).is_ok_and(|file| file.len() == text.len() as u64)
+        && let Ok(mut file) = File::options().write(true).open(&path)
+    {
         file.write_all(text.as_bytes())?;
         return file.sync_data();
     }
     let temporary = directory.join(format!("{NAME}.tmp"));
-    let mut file = File::create(&temporary)?;
+    let mut file = create_anew(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, &path)?;

@@ -99,7 +99,8 @@ fn is_whole(snapshot: &Path) -> bool {
 }
 
 /// Keeps the `kept` newest verified snapshots (at least three) and the logs that continue them; removes what is older.
-/// With fewer verified snapshots than that, nothing is removed. `mark` is raised before anything goes.
+/// With fewer verified snapshots than that, only folders of superseded files go, but for the `kept` newest.
+/// `mark` is raised before anything goes.
 ///
 /// # Errors
 /// [`PurgeError`].
@@ -121,7 +122,20 @@ fn purge_by(
     let logs = dirs.logs().map_err(failed("list", &dirs.logs))?;
     let mut outcome = Purged::default();
     let kept = kept.max(KEPT_MIN);
-    let Some(oldest_kept) = oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole) else {
+    let oldest_kept = oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole);
+    for directory in [&dirs.snapshots, &dirs.logs] {
+        // What is in such a folder is older than the image that it is named after. Each has a snapshot at least.
+        let image =
+            |name: &str| i64::from_str_radix(name.strip_prefix(SUPERSEDED_PREFIX)?, 16).ok().map(Zxid);
+        let folders = list(directory, image).map_err(failed("list", directory))?;
+        for (newer, folder) in folders.into_iter().rev().enumerate() {
+            if newer >= kept || Some(folder.zxid) <= oldest_kept {
+                fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
+                outcome.removed.push(folder.path);
+            }
+        }
+    }
+    let Some(oldest_kept) = oldest_kept else {
         return Ok(outcome);
     };
     mark.raise(oldest_kept);
@@ -137,14 +151,6 @@ fn purge_by(
         outcome.removed.push(file.path.clone());
     }
     for directory in [&dirs.snapshots, &dirs.logs] {
-        // What is in such a folder is older than the image that it is named after.
-        let image =
-            |name: &str| i64::from_str_radix(name.strip_prefix(SUPERSEDED_PREFIX)?, 16).ok().map(Zxid);
-        let folders = list(directory, image).map_err(failed("list", directory))?;
-        for folder in folders.into_iter().filter(|folder| folder.zxid <= oldest_kept) {
-            fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
-            outcome.removed.push(folder.path);
-        }
         sync_names(directory).map_err(failed("sync", directory))?;
     }
     Ok(outcome)

@@ -182,7 +182,7 @@ impl Recovered {
     pub fn cut(&self) -> Option<(&PathBuf, u64)> {
         self.replayed.repairs.iter().find_map(|repair| match repair {
             Repair::Cut { path, bytes } => Some((path, *bytes)),
-            Repair::Remove { .. } => None,
+            Repair::Trim { .. } | Repair::Remove { .. } => None,
         })
     }
 }

@@ -17,7 +17,7 @@ use super::{
     data_dirs::{DataDirs, NamedFile, first_log_for, sync_names},
     map::FileMap,
     records::{Ending, Records},
-    segment::{BLOCK_BYTES, LOG_HEADER, is_own},
+    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, is_own},
     tail::{self, Verdict},
 };
 use std::{
@@ -108,6 +108,13 @@ pub enum Repair {
         /// The log file.
         path: PathBuf,
         /// Its good bytes.
+        bytes: u64,
+    },
+    /// Finish a whole log that has a progress mark still, which earlier releases take for damage once another log follows.
+    Trim {
+        /// The log file.
+        path: PathBuf,
+        /// Its bytes through its last flush mark.
         bytes: u64,
     },
     /// Remove a log without a record. Its name is the zxid that the next transaction will get.
@@ -272,6 +279,11 @@ pub fn replay<E: From<ReplayError>>(
         let last = newest.unwrap_or(Zxid(log.zxid.0 - 1));
         let may_be_torn = index + 1 == used || was_taken_over(&bytes, &needed[index + 1])?;
         match tail::judge(&bytes, end, records.ending(), last) {
+            Verdict::Clean if tail::progress(&bytes).is_some() => {
+                outcome
+                    .repairs
+                    .push(Repair::Trim { path: log.path.clone(), bytes: FlushMark::file_end(end as u64) });
+            }
             Verdict::Clean => {}
             Verdict::Torn if may_be_torn && end == LOG_HEADER.len() => {
                 outcome.repairs.push(Repair::Remove { path: log.path.clone() });
@@ -354,7 +366,7 @@ fn check_header(log: &NamedFile, bytes: &[u8]) -> Result<(), ReplayError> {
 pub fn repair(dirs: &DataDirs, replayed: &Replayed) -> Result<(), ReplayError> {
     for repair in &replayed.repairs {
         match repair {
-            Repair::Cut { path, bytes } => {
+            Repair::Cut { path, bytes } | Repair::Trim { path, bytes } => {
                 let file = OpenOptions::new().write(true).open(path).map_err(io_error("open", path))?;
                 file.set_len(*bytes).map_err(io_error("cut", path))?;
                 file.sync_all().map_err(io_error("sync", path))?;

@@ -87,11 +87,15 @@ impl Flight {
     /// A failed or short write cancels the fsync, and it is the write that tells why.
     fn end(self) -> EndedWrite {
         let (written, synced) = (self.written.expect("it is over"), self.synced.expect("it is over"));
+        let was_not_made = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
         let outcome = match usize::try_from(written) {
+            // The kernel had no worker for it, at a limit on threads for example. That says nothing of the disk.
+            Err(_) if was_not_made(written) => write_from(&self.write, 0),
             Err(_) => Err(io::Error::from_raw_os_error(-written)),
             // The system says why with the next write. This thread waits for it: a write comes short where a disk is full or
             // broken, and nowhere else.
             Ok(done) if done < self.write.length => write_from(&self.write, done),
+            Ok(done) if was_not_made(synced) => self.write.file.batches.sync_data().map(|()| done),
             Ok(_) if synced < 0 => Err(io::Error::from_raw_os_error(-synced)),
             Ok(done) => Ok(done),
         };
@@ -223,4 +227,33 @@ pub(super) fn duplicate(wake: RawFd) -> Result<Arc<OwnedFd>, LogError> {
 
 fn ring_failure(action: &'static str, source: io::Error) -> LogFailure {
     LogFailure::Ring { action, source: Arc::new(source) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::disk::{Directory, LogDirectory};
+
+    /// Danger: a limit on threads ends the server; or an error of the disk is tried again, and seems to be gone.
+    #[test]
+    fn what_the_kernel_did_not_make_is_made_here_and_what_failed_is_not() {
+        let check = |written, synced, expected, file_bytes| {
+            let home = tempfile::tempdir().unwrap();
+            let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
+            let write = LogWrite {
+                number: 0,
+                file,
+                offset: 0,
+                half: Half::new(4096).unwrap(),
+                length: 4096,
+                is_alone: true,
+            };
+            let (write, outcome) = Flight { write, written: Some(written), synced: Some(synced) }.end();
+            assert_eq!((outcome.ok(), write.file.batches.metadata().unwrap().len()), (expected, file_bytes));
+        };
+        check(-libc::ECANCELED, -libc::ECANCELED, Some(4096), 4096);
+        check(4096, -libc::ECANCELED, Some(4096), 0);
+        check(-libc::EIO, -libc::ECANCELED, None, 0);
+        check(4096, -libc::EIO, None, 0);
+    }
 }

@@ -311,8 +311,14 @@ pub const SUPERSEDED_PREFIX: &str = "superseded-";
 pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     supersede(dirs, zxid, |path| {
         let folder = path.with_file_name(format!("{SUPERSEDED_PREFIX}{:x}", zxid.0));
-        fs::create_dir_all(&folder)?;
-        fs::rename(path, folder.join(path.file_name().unwrap_or_default()))
+        let target = folder.join(path.file_name().unwrap_or_default());
+        match fs::create_dir_all(&folder).and_then(|()| fs::rename(path, target)) {
+            Err(error) if super::preparer::is_full(&error) => {
+                log::warn!("{} is removed: the disk has no room for {}", path.display(), folder.display());
+                fs::remove_file(path)
+            }
+            outcome => outcome,
+        }
     })
 }
 

@@ -26,7 +26,7 @@ use super::{
     flights::{Cargo, Flight, Flights, RecordRun},
     gauges::LogGauges,
     preparer::{Answer, Request, Segment, Shared, is_full},
-    segment::{FlushMark, LOG_HEADER, block_floor, log_name},
+    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, block_floor, log_name},
     window::Half,
 };
 pub use overlap::Overlap;
@@ -318,6 +318,11 @@ impl<F: Flusher> TxnLog<F> {
     /// Whether the next batch, which begins with a record of `transaction_bytes`, should go to a new file, if there is
     /// one.
     fn wants_next_segment(&mut self, transaction_bytes: usize) -> bool {
+        // The one block with which a server started on a full disk: the room that has come since is the next segment's.
+        if self.current.records == 0 && self.current.segment.reserved_bytes == BLOCK_BYTES as u64 {
+            self.take_answers();
+            return self.ready.is_some();
+        }
         // The first record's name must be durable before the next file may get one.
         if self.current.records == 0 || self.named_below <= self.current.segment.sequence {
             return false;

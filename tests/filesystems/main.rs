@@ -331,14 +331,20 @@ fn a_server_starts_on_a_full_disk_and_serves_reads() {
     client.exists("/before", false).expect("a read");
     assert_eq!(client.create("/after", b"", 0).map(drop), Err(ErrorCode::SYSTEM_ERROR.0));
     server.await_log(&["is full", "reads go on"]);
-    ground.make_room();
+    // Room for one segment and no more.
+    ground.run("truncate -s -8M filler");
     server.await_log(&["there is room in"]);
-    for path in ["/after", "/later"] {
-        client.create(path, &[b'x'; VALUE_BYTES], 0).expect("there is room");
-    }
+    client.create("/after", &vec![b'x'; 200_000], 0).expect("there is room");
     server.kill();
+    // Not a byte is left, but for a segment that was made ahead.
+    ground.make_room();
+    ground.run("cp version-2/log.1 version-2/prepared-7");
+    ground.use_up();
     let server = ground.start();
-    for path in ["/before", "/after", "/later"] {
-        server.client(10_000).exists(path, false).expect("it was acknowledged");
+    for path in ["/before", "/after"] {
+        Client::handshake(server.address, &client.ticket())
+            .expect("its session")
+            .exists(path, false)
+            .expect("it was acknowledged");
     }
 }

@@ -594,6 +594,13 @@ fn what_an_image_supersedes_is_kept_until_a_purge_reaches_it() {
         purge(&dirs, 3, &PurgeMark::default()).unwrap();
     }
     assert_eq!(names(&dirs.logs), ["snapshot.7", "snapshot.8", "snapshot.9"]);
+    // One image after the other, and never enough snapshots for a purge.
+    for last in 10..=14 {
+        write_snapshot(&dirs, 1..=last);
+        snapshot::set_superseded_aside(&dirs, Zxid(last)).unwrap();
+    }
+    purge(&dirs, 3, &PurgeMark::default()).unwrap();
+    assert_eq!(names(&dirs.logs), ["snapshot.e", "superseded-c", "superseded-d", "superseded-e"]);
 }
 
 /// A file of ours is gone, and the one behind it begins a later epoch: its mark says what came before it.

@@ -53,8 +53,7 @@ impl TxnLog {
         let shared = Shared::new(Some(Arc::clone(&device.wake)));
         let overlap = Overlap { in_flight_max: device.in_flight_max, from_bytes: IN_PLACE_BYTES_MAX as u64 };
 
-        let mut directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
-        directory.remove_prepared().map_err(at("remove a prepared segment"))?;
+        let directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
         let (segment_bytes, most) = config.segment_bytes(&directory).map_err(at("look for logs"))?;
         let preparer = Preparer::new(directory, Arc::clone(&shared), segment_bytes);
         let mut preparer = if config.grows { preparer.growing_to(most) } else { preparer };
