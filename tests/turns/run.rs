@@ -108,6 +108,10 @@ pub fn run(plan: Plan) -> Figures {
             break versions;
         }
         let waits_ms = world.now_ms - healed_ms;
+        if waits_ms >= RECOVERY_MS / 4 {
+            // Who keeps breaking off, and comes to a server that stays broken, loses its session and its place at the lock by itself.
+            world.plan.moves_one_in = u64::MAX;
+        }
         assert!(waits_ms < RECOVERY_MS || get_on, "somebody does not get on: {achieved:?} {now:?}");
         assert!(waits_ms < RECOVERY_MS, "{versions} old versions are kept");
     };
