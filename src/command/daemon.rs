@@ -131,7 +131,11 @@ impl Daemon {
             .stdout(Stdio::piped())
             .stderr(output)
             .spawn()?;
-        if let Err(error) = fs::write(&self.pid_file, child.id().to_string()) {
+        let write = || fs::write(&self.pid_file, child.id().to_string());
+        // A file that root has left can be replaced where it cannot be written.
+        if let Err(error) =
+            write().or_else(|error| fs::remove_file(&self.pid_file).map_or(Err(error), |()| write()))
+        {
             // Nobody could stop it by its verb.
             child.kill()?;
             child.wait()?;
@@ -166,19 +170,29 @@ impl Daemon {
     pub fn stop(&self) -> ExitCode {
         print!("Stopping zookeeper ... ");
         flush();
-        let Ok(text) = fs::read_to_string(&self.pid_file) else {
-            println!("no zookeeper to stop (could not find file {})", self.pid_file.display());
-            return ExitCode::SUCCESS;
-        };
-        match self.running() {
-            Some(pid) => terminate(pid),
-            None => eprintln!(
+        match (self.running(), fs::read_to_string(&self.pid_file)) {
+            // One in the foreground has no file, and is left to whoever watches over it.
+            (Some(pid), text) if text.is_ok() || words_of(pid).contains(&"--detached".into()) => {
+                if let Err(error) = terminate(pid) {
+                    // Its file stays, for somebody who may.
+                    println!("FAILED TO STOP");
+                    eprintln!("zkfast: cannot stop process {pid}: {error}");
+                    return ExitCode::SUCCESS;
+                }
+            }
+            (_, Ok(text)) => eprintln!(
                 "zkfast: nothing was stopped: '{}' in {} is no process of this server",
                 text.trim(),
                 self.pid_file.display()
             ),
+            (_, Err(_)) => {
+                println!("no zookeeper to stop (could not find file {})", self.pid_file.display());
+                return ExitCode::SUCCESS;
+            }
         }
-        if let Err(error) = fs::remove_file(&self.pid_file) {
+        if let Err(error) = fs::remove_file(&self.pid_file)
+            && error.kind() != io::ErrorKind::NotFound
+        {
             eprintln!("zkfast: cannot remove {}: {error}", self.pid_file.display());
         }
         println!("STOPPED");
@@ -197,9 +211,12 @@ impl Daemon {
     /// Was this process started to serve this configuration? So a server is known that has not locked its directory: one
     /// of Apache's, one that begins, or another user's.
     fn is_command_of(&self, pid: i32) -> bool {
-        let Ok(line) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
-        let words: Vec<_> =
-            line.split(|byte| *byte == 0).map(|word| Path::new(OsStr::from_bytes(word))).collect();
+        let words = words_of(pid);
+        let words: Vec<_> = words.iter().map(PathBuf::as_path).collect();
+        // This very command, or what runs it: in a container the same numbers come again at each start.
+        if ["start", "stop", "restart", "status"].iter().any(|verb| words.contains(&Path::new(verb))) {
+            return false;
+        }
         let own = std::env::current_exe().ok();
         let is_server = words.iter().any(|word| {
             let name = word.file_name();
@@ -243,27 +260,27 @@ fn flush() {
 }
 
 /// SIGTERM, and the end of the process, or a line that it is not there yet.
-fn terminate(shown: i32) {
+fn terminate(shown: i32) -> io::Result<()> {
     // 0 and below are groups of processes.
-    let Some(pid) = Pid::from_raw(shown).filter(|_| shown > 0) else { return };
-    match pidfd_open(pid, PidfdFlags::empty()) {
-        Ok(process) => {
-            if let Err(error) = pidfd_send_signal(&process, Signal::TERM) {
-                eprintln!("zkfast: cannot stop process {shown}: {error}");
-                return;
-            }
-            let mut wanted = [PollFd::new(&process, PollFlags::IN)];
-            let limit = Timespec { tv_sec: STOP_WAIT_S, tv_nsec: 0 };
-            if poll(&mut wanted, Some(&limit)) == Ok(0) {
-                eprintln!("zkfast: process {shown} is still busy with its end after {STOP_WAIT_S} s");
-            }
-        }
-        Err(_) => {
-            if let Err(error) = kill_process(pid, Signal::TERM) {
-                eprintln!("zkfast: cannot stop process {shown}: {error}");
-            }
-        }
+    let Some(pid) = Pid::from_raw(shown).filter(|_| shown > 0) else { return Ok(()) };
+    let unless_gone =
+        |error| if error == rustix::io::Errno::SRCH { Ok(()) } else { Err(io::Error::from(error)) };
+    let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else {
+        return kill_process(pid, Signal::TERM).or_else(unless_gone);
+    };
+    pidfd_send_signal(&process, Signal::TERM).or_else(unless_gone)?;
+    let mut wanted = [PollFd::new(&process, PollFlags::IN)];
+    let limit = Timespec { tv_sec: STOP_WAIT_S, tv_nsec: 0 };
+    if poll(&mut wanted, Some(&limit)) == Ok(0) {
+        eprintln!("zkfast: process {shown} is still busy with its end after {STOP_WAIT_S} s");
     }
+    Ok(())
+}
+
+/// The command line of a process; empty if there is none.
+fn words_of(pid: i32) -> Vec<PathBuf> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    line.split(|byte| *byte == 0).map(|word| OsStr::from_bytes(word).into()).collect()
 }
 
 /// True as soon as the child says that it is up, or if it still lives after [`START_WAIT`]; false if it ended.

@@ -45,6 +45,13 @@ impl Environment {
     /// As the files beside `config` change it.
     pub fn with_files_beside(mut self, config: &Path) -> Self {
         let dir = config.parent().unwrap_or(Path::new(""));
+        // Apache's scripts have set these before, and the files use them to name what lies beside them.
+        let program = std::env::current_exe().ok();
+        for (name, file) in [("ZOOCFGDIR", std::path::absolute(config).ok()), ("ZOOBINDIR", program)] {
+            if let Some(place) = file.as_deref().and_then(Path::parent) {
+                self.variables.entry(name.to_owned()).or_insert_with(|| place.into());
+            }
+        }
         for file in FILES.map(|name| dir.join(name)) {
             match fs::read(&file) {
                 Ok(bytes) => self.read(&file, &encoding::text(&bytes)),
@@ -63,8 +70,19 @@ impl Environment {
         let mut after = before.clone();
         for passed in shell::assign(script, &mut after) {
             // Another file may set anything.
-            let reads_file = passed.text.starts_with(". ") || passed.text.starts_with("source ");
-            if reads_file || CONCERNS.iter().any(|word| passed.text.contains(word)) {
+            let reads_file = passed
+                .text
+                .split([' ', '\t', '\n', ';', '&', '|', '('])
+                .any(|word| [".", "source", "eval"].contains(&word));
+            // A variable of any name may end up among the flags.
+            let is_used = |name: &str| {
+                [format!("${name}"), format!("${{{name}")].iter().any(|used| script.contains(used))
+            };
+            if reads_file
+                || passed.text.contains("-D")
+                || passed.assigned().any(is_used)
+                || CONCERNS.iter().any(|word| passed.text.contains(word))
+            {
                 // Not the values, which may be secrets.
                 let first = passed.text.lines().next().unwrap_or_default();
                 let first = first.split_inclusive('=').next().unwrap_or_default();
@@ -115,6 +133,25 @@ impl Environment {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Danger: a protection is lost in silence, for its flag takes a way round.
+    #[test]
+    fn flags_that_come_by_another_variable_or_file_are_read_or_warned_of() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let read = |script: &str| {
+            fs::write(dir.path().join("java.env"), script).expect("a file");
+            Environment::default().with_files_beside(&dir.path().join("zoo.cfg"))
+        };
+        for script in [
+            "[ -f ./more ] && . ./more",
+            "if [ -f more ]; then source more; fi",
+            "if true; then X=-Da=1; fi",
+            "if true; then X+=1; fi\nJVMFLAGS=-Da=${X}",
+        ] {
+            assert_eq!(read(script).warnings().len(), 1, "{script}");
+        }
+        assert_eq!(read("X=$ZOOCFGDIR Y=$X/logs").path("Y"), Some(dir.path().join("logs")));
+    }
 
     /// O108. Danger: the flags of a server that moves here are lost without a word.
     #[test]

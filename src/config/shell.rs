@@ -18,6 +18,16 @@ pub struct PassedOver {
     pub text: String,
 }
 
+impl PassedOver {
+    /// The variables that it seems to set.
+    pub fn assigned(&self) -> impl Iterator<Item = &str> {
+        let words = self.text.split(|char: char| char.is_whitespace() || ";&|(){".contains(char));
+        words
+            .filter_map(|word| Some(word.split_once('=')?.0.trim_end_matches(['+', ':'])))
+            .filter(|name| is_name(name))
+    }
+}
+
 /// Carries out the assignments of `script` on `variables`, in order.
 pub fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<PassedOver> {
     let mut reader = Reader { rest: script, line: 1 };
@@ -92,7 +102,10 @@ fn carry_out(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bo
     if !rest.iter().all(is_understood) {
         return false;
     }
-    for (name, adds, value) in rest.iter().filter_map(Word::assignment) {
+    for word in rest {
+        // Each sees those before it, unless they are the arguments of a command.
+        let anew = Reader { rest: word.raw, line: 0 }.word(variables);
+        let Some((name, adds, value)) = (if is_export { word } else { &anew }).assignment() else { continue };
         let before = if adds { variables.get(name).cloned().unwrap_or_default() } else { String::new() };
         variables.insert(name.to_owned(), before + value);
     }

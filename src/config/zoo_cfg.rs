@@ -506,13 +506,20 @@ pub fn is_any(host: &str) -> bool {
     literal(host).is_some_and(|address| address.is_unspecified())
 }
 
+/// Whether a value was UTF-8 before it was read as ISO 8859-1, or has signs outside ASCII that are no letters.
+fn is_misread(value: &str) -> bool {
+    let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
+    !value.is_ascii() && bytes.is_ok_and(|bytes| str::from_utf8(&bytes).is_ok())
+        || value.chars().any(|char| !char.is_ascii() && !char.is_alphanumeric())
+}
+
 /// Names in a warning every setting that will not do what it says.
 fn check_treatments(set: &mut Settings) {
     let mut warnings = Vec::new();
     let idle = set.idle.iter().map(|(setting, way)| (setting, Some(*way)));
     for (setting, idle) in set.all().map(|setting| (setting, None)).chain(idle) {
         let Setting { key, value, treatment, .. } = setting;
-        if !value.is_ascii() || !key.is_ascii() {
+        if is_misread(value) || !key.is_ascii() {
             warnings.push(format!(
                 "{setting} has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX."
             ));

@@ -102,6 +102,10 @@ fn a_lock_file_of_root_keeps_nobody_out() {
     let inner = home.path().join("data/version-2");
     fs::create_dir_all(&inner).expect("a directory");
     fs::write(inner.join("zkfast.lock"), "zkfast, process 1\n").expect("the lock of root");
+    let committed = "0x0000000000000000\n";
+    for name in ["committedZxid", "committedZxid.tmp"] {
+        fs::write(inner.join(name), committed).expect("more of root's");
+    }
     fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).expect("our own directory");
     chown(&inner, Some(65534), Some(65534)).expect("the service's directory");
     let launcher = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
@@ -112,6 +116,7 @@ fn a_lock_file_of_root_keeps_nobody_out() {
         fs::read_to_string(inner.join("zkfast.lock")).expect("a lock"),
         format!("zkfast, process {pid}\n")
     );
+    assert_ne!(fs::read_to_string(inner.join("committedZxid")).expect("a file"), committed);
     // It locks all the same.
     refused(
         &mut zkfast(home.path(), server::free_port(), &Settings::default()),

@@ -314,3 +314,18 @@ fn connections_are_bounded_together() {
         assert!(begun.elapsed() < DEADLINE, "the place of a closed connection stays taken");
     }
 }
+
+/// A4. The digest is of `printf super:test | openssl dgst -sha3-256 -binary | base64`.
+#[test]
+fn digests_can_be_those_of_sha_3() {
+    let home = peers::directory();
+    let server = server(&home, &["DigestAuthenticationProvider.digestAlg=SHA3-256"]);
+    let own = [Acl {
+        perms: Perms::ALL,
+        id: Id::new("digest", "super:cRy/KPYuDpW/dtsepniTMpuiuupnWgdU9txltIfv3hA="),
+    }];
+    let mut client = server.client(10_000);
+    client.call(OpCode::Create, &client::create("/a", None, &own, 0)).expect("create");
+    assert_eq!(client.auth("digest", b"super:test"), 0);
+    assert!(client.get("/a", false).is_ok());
+}

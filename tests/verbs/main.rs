@@ -3,6 +3,7 @@
 //!
 //! With `ZKFAST_UNDER_TEST=apache` the same expectations are held against Debian's `zkServer.sh`.
 
+mod networks;
 #[path = "../peers/mod.rs"]
 mod peers;
 mod real_files;
@@ -264,6 +265,24 @@ fn a_stale_pid_file_is_nobody_s_process() {
     site.verb(Kind::Zkfast, "stop");
     assert!(!is_running(pid) && other.try_wait().expect("a child").is_none());
     other.kill().and_then(|()| other.wait()).expect("our own child");
+}
+
+/// Danger: in a container `start` has the number that the server had, and takes itself for it; a server whose file is lost
+/// can neither be stopped nor started.
+#[test]
+fn a_verb_is_not_the_server_and_finds_it_without_a_pid_file() {
+    let site = Site::new();
+    for verb in ["stop", "start"] {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "printf $$ > \"$0\"; exec \"$@\""]).arg(site.pid_file());
+        script::transcript(shell.args([env!("CARGO_BIN_EXE_zkfast"), verb]).arg(&site.config));
+    }
+    await_mode(&site, Kind::Zkfast);
+    let pid = site.pid().expect("a server");
+    fs::remove_file(site.pid_file()).expect("its file");
+    let (_, out, _) = site.verb(Kind::Zkfast, "stop");
+    fs::write(site.pid_file(), pid.to_string()).expect("a file, by which it ends with the test");
+    assert!(!is_running(pid), "{out}");
 }
 
 /// Danger: `start` says STARTED of a server that could not start, and nobody is told why.
