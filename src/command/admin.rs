@@ -18,6 +18,7 @@ use std::{
     net::{Ipv4Addr, TcpListener},
     sync::Arc,
 };
+use subtle::ConstantTimeEq;
 use zkfast_wire::Id;
 
 /// Starts to answer over HTTP, as the configuration says. What cannot be had is told in the log: clients are served without it.
@@ -85,7 +86,10 @@ fn identify(cfg: &ZooCfg) -> Identify {
     Box::new(move |scheme, data, caller| match (scheme, data) {
         ("digest", Some(credentials)) if protection.digest_enabled => {
             let id = digest_identity(credentials, protection.digest_algorithm);
-            let more = (super_digest.as_deref() == Some(&*id)).then_some(Id::new("super", ""));
+            let more = super_digest
+                .iter()
+                .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into())
+                .then_some(Id::new("super", ""));
             Some(more.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
         }
         ("ip", _) => Some(vec![Id::of_address(caller.peer.ip())]),

@@ -11,7 +11,7 @@ use super::arguments::{Arguments, Verb};
 use super::daemon::Daemon;
 use super::start_error::StartError;
 use super::{lines::Lines, probe, run_server, secure};
-use crate::config::{Environment, JavaFlags, ZooCfg};
+use crate::config::{Environment, JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use crate::status::version;
 
 /// Where the packages of Debian keep the configuration.
@@ -42,7 +42,8 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             let config = find_config(arguments)?;
             let load = || {
                 let flags = JavaFlags::of(&Environment::of_process().with_files_beside(&config));
-                ZooCfg::load(&config, &flags, arguments.data_dir.as_deref())
+                // Its server may have this flag in an environment of its own.
+                ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
             };
             Ok(probe::status(&Lines::read(&config)?, arguments, load))
         }

@@ -319,6 +319,7 @@ const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
     ("java.security.auth.login.config", Obeyed),
     ("java.security.krb5.conf", Obeyed),
     ("java.security.krb5.*", absent("", "settings of Kerberos outside krb5.conf")),
+    ("com.sun.net.ssl.checkRevocation", absent("false", "such switch; see ssl.crl")),
     ("java.net.preferIPv4Stack", Obeyed),
     ("java.net.preferIPv6Addresses", Obeyed),
 ];
@@ -329,6 +330,20 @@ pub const FRAME_LIMIT: &str = "jute.maxbuffer";
 /// Keys of [`Way::Either`] that also count as `-D<key>`, without the prefix, if nothing else sets them
 /// (`FileTxnLog`, `ConfigUtils.getPropertyBackwardCompatibleWay`).
 pub const WITHOUT_PREFIX_TOO: &[&str] = &["fsync.warningthresholdms"];
+
+/// Switches of protections for which, as with Java, every word but `true` means off.
+pub const PROTECTING: &[&str] = &[
+    "sessionRequireClientSASLAuth",
+    "enforce.auth.enabled",
+    "audit.enable",
+    "ssl.crl",
+    "ssl.quorum.crl",
+    "ssl.clientHostnameVerification",
+    "ssl.quorum.hostnameVerification",
+    "ssl.quorum.clientHostnameVerification",
+    "admin.forceHttps",
+    "admin.needClientAuth",
+];
 
 /// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
 pub fn in_file(key: &str) -> Option<(Treatment, Way)> {

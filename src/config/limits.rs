@@ -38,6 +38,12 @@ pub const PREFETCHED: usize = 32;
 /// hundreds, Kafka's controller thousands. Full: its socket is not read until an answer leaves.
 pub const OUTSTANDING_PER_CONNECTION: usize = 4096;
 
+/// Identities that one connection may prove. Any password makes one, and each travels with every write; applications have a few.
+pub const IDENTITIES_MAX: usize = 256;
+
+/// Bytes of their names together.
+pub const IDENTITY_BYTES_MAX: usize = 256 * IDENTITIES_MAX;
+
 /// Requests of all connections of one client core that are in the server at once, if `globalOutstandingLimit` does not
 /// say otherwise: 256 connections with 64 in flight each. Full: only connections that wait for nothing are read.
 pub const OUTSTANDING_PER_CORE: u32 = 16_384;

@@ -14,7 +14,8 @@ use zkfast_sasl::{Jaas, Naming, Section};
 /// Apache's class for the scheme `sasl`.
 pub const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 
-const JAAS_KEY: &str = "java.security.auth.login.config";
+/// The Java property that names the JAAS file.
+pub const JAAS_KEY: &str = "java.security.auth.login.config";
 const SUPER_PASSWORD: &str = "SASLAuthenticationProvider.superPassword";
 
 /// Some 50,000 users. What is longer is another file.

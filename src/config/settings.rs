@@ -66,7 +66,7 @@ impl fmt::Display for Setting {
 /// `value`, unless `key` is that of a password or its digest.
 pub(super) fn without_secret<'a>(key: &str, value: &'a str) -> &'a str {
     let name = key.to_ascii_lowercase();
-    let is_secret = name.contains("password") || name.contains("superdigest");
+    let is_secret = name.contains("passw") || name.contains("superdigest");
     if is_secret && !key.ends_with("Path") { "***" } else { value }
 }
 

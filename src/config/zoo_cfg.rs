@@ -532,7 +532,20 @@ fn check_treatments(set: &mut Settings) {
             (Some(Treatment::Absent { feature, .. }), _) => {
                 warnings.push(format!("{setting} has no effect: zkfast has no {feature}."));
             }
-            (Some(Treatment::Moot), _) => {}
+            // A whole family, such as `ssl.*`, must not hide a slip in the name of one that counts.
+            (Some(Treatment::Moot), _) => {
+                let counts = |meant: &&str| {
+                    matches!(keys::in_file(meant), Some((Treatment::Obeyed, _))) && meant != key
+                };
+                if let Some(meant) = keys::likely_meant(key).filter(counts) {
+                    warnings.push(format!("{setting} has no effect. Did you mean {meant}?"));
+                }
+            }
+            (Some(Treatment::Obeyed), None) if keys::PROTECTING.contains(&key.as_str()) => {
+                if value.to_ascii_lowercase().parse::<bool>().is_err() {
+                    warnings.push(format!("{setting} means false, as with Apache; write {key}=true."));
+                }
+            }
             (Some(Treatment::Obeyed), None | Some(Way::Either)) => {}
             (Some(Treatment::Obeyed), Some(Way::Flag)) => warnings.push(format!(
                 "{setting} has no effect in a file, as with Apache; put -D{key}={value} into JVMFLAGS."
@@ -546,6 +559,9 @@ fn check_treatments(set: &mut Settings) {
                 warnings.push(format!("{setting}: unknown key, it has no effect.{hint}"));
             }
         }
+    }
+    if set.text("enforce.auth.schemes").is_some() && set.text("enforce.auth.enabled").is_none() {
+        warnings.push("enforce.auth.schemes has no effect without enforce.auth.enabled=true.".to_owned());
     }
     set.warnings.extend(warnings);
 }

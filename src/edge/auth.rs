@@ -1,7 +1,10 @@
 //! Who a client is: auth packets and certificates, and what they prove (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
 use super::{EdgeOptions, connection::Connection, core::Core, replies::write_reply};
-use crate::config::protection::{DigestAlgorithm, NameVerdict};
+use crate::config::{
+    limits,
+    protection::{DigestAlgorithm, NameVerdict},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
@@ -49,7 +52,27 @@ pub fn user_name(id: &Id<'_>) -> String {
     }
 }
 
+/// Whether a connection with the identities `old` may not have `new` too.
+fn are_too_many(old: &[Id<'_>], new: &[Id<'_>]) -> bool {
+    let lengths = old.iter().chain(new.iter().filter(|id| !old.contains(id))).map(|id| id.id.len());
+    lengths.clone().count() > limits::IDENTITIES_MAX || lengths.sum::<usize>() > limits::IDENTITY_BYTES_MAX
+}
+
+/// As much of a stranger's text as a line of the log takes.
+fn beginning(text: &str) -> &str {
+    &text[..text.floor_char_boundary(64)]
+}
+
 impl Core {
+    /// A warning that anybody can cause: one a second.
+    pub(super) fn tell_of_stranger(&mut self, line: std::fmt::Arguments<'_>) {
+        match self.stranger_line.may_say(self.now_ms()) {
+            None => {}
+            Some(0) => log::warn!("{line}"),
+            Some(unsaid) => log::warn!("{line} {unsaid} more were turned away since the last such line."),
+        }
+    }
+
     /// Answers an auth packet at once, ahead of what is outstanding.
     pub(super) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) {
         let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
@@ -82,24 +105,37 @@ impl Core {
                 NameVerdict::Wrong => {
                     self.counters.ensemble_names_wrong.increment();
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
-                    log::warn!("Closing {}: it looks for the ensemble {name:?}.", connection.name());
+                    self.tell_of_stranger(format_args!(
+                        "Closing {}: it looks for the ensemble {:?}.",
+                        connection.name(),
+                        beginning(&name)
+                    ));
                     return connection.kill();
                 }
             },
             _ => None,
         };
         match proved {
+            Some(ids) if are_too_many(&connection.identities, &ids) => {
+                self.counters.auth_failed.increment();
+                self.tell_of_stranger(format_args!(
+                    "Closing {}: it has too many identities, or too long ones.",
+                    connection.name()
+                ));
+                self.reply_outside(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
+                self.end(connection);
+            }
             Some(ids) => {
                 connection.prove(ids);
                 self.reply_outside(connection, xid, ErrorCode::OK, |_| {});
             }
             None => {
                 self.counters.auth_failed.increment();
-                log::warn!(
+                self.tell_of_stranger(format_args!(
                     "Closing {}: authentication failed, scheme {:?}.",
                     connection.name(),
-                    request.scheme
-                );
+                    beginning(&request.scheme)
+                ));
                 self.reply_outside(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
                 self.end(connection);
             }
@@ -114,7 +150,10 @@ impl Core {
     }
 
     pub(super) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
-        log::warn!("Closing {}: it has not authenticated, as enforce.auth.schemes asks.", connection.name());
+        self.tell_of_stranger(format_args!(
+            "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
+            connection.name()
+        ));
         self.reply_outside(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
         self.end(connection);
     }

@@ -61,7 +61,7 @@ pub struct Core {
     /// `None` while nobody asks for an audit log.
     pub(super) audit: Option<AuditNotes>,
     pub(super) slow_line: RareLine,
-    pub(super) login_line: RareLine,
+    pub(super) stranger_line: RareLine,
     /// `None` unless clients log in with Kerberos.
     pub(super) tickets: Option<Tickets>,
     pub(super) event: Vec<u8>,
@@ -129,7 +129,7 @@ impl Core {
             lists: Lists::default(),
             audit,
             slow_line: RareLine::default(),
-            login_line: RareLine::default(),
+            stranger_line: RareLine::default(),
             tickets: None,
             event: Vec::new(),
             freed_bytes: 0,

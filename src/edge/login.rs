@@ -92,14 +92,10 @@ impl Core {
     }
 
     fn tell_of_login(&mut self, connection: &Connection, reason: &str) {
-        if let Some(unsaid) = self.login_line.may_say(self.now_ms()) {
-            let more = if unsaid > 0 {
-                format!(" So did {unsaid} more since the last such line.")
-            } else {
-                String::new()
-            };
-            log::warn!("Client {} failed to SASL authenticate: {reason}.{more}", connection.name());
-        }
+        self.tell_of_stranger(format_args!(
+            "Client {} failed to SASL authenticate: {reason}.",
+            connection.name()
+        ));
     }
 
     fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {

@@ -7,6 +7,7 @@ mod libraries;
 mod passwords;
 mod secure;
 mod start;
+mod strangers;
 
 use peers::{Kind, Server, Settings};
 use std::{fs, path::Path};

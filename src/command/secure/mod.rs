@@ -6,7 +6,7 @@
 mod authority;
 
 use super::{arguments::SecureArguments, start_error::StartError};
-use crate::config::{Environment, JavaFlags, ZooCfg, zoo_cfg::is_any};
+use crate::config::{Environment, JavaFlags, ZooCfg, sasl::JAAS_KEY, zoo_cfg::is_any};
 use authority::{Authority, Folder};
 use std::{collections::BTreeSet, io::Write, path::Path};
 
@@ -30,7 +30,8 @@ struct Holder {
 /// If a file cannot be written, a name fits no certificate, or the directory has an authority that was not made here.
 pub(super) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), StartError> {
     // It may ask for TLS already, and lack only what is made here.
-    let mut flags = JavaFlags::of(&Environment::of_process().with_files_beside(config));
+    let mut flags =
+        JavaFlags::of(&Environment::of_process().with_files_beside(config)).assuming(JAAS_KEY, "");
     for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
         flags = flags.assuming(&format!("zookeeper.ssl.{store}.location"), "new.pem");
     }
@@ -96,7 +97,11 @@ fn server_lines(holder: &Holder, cfg: &ZooCfg, folder: &Folder) -> String {
     let [own, trusted, ca] =
         [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| property(&folder.path(file)));
     let address =
-        address.as_ref().map(|host| format!("secureClientPortAddress={host}\n")).unwrap_or_default();
+        match (address, &cfg.client_host) {
+        (Some(host), _) => format!("secureClientPortAddress={host}\n"),
+        (None, Some(host)) if !is_any(host) => "# On all addresses, unless you set secureClientPortAddress as its clientPortAddress; --name puts that into certificates.\n".to_owned(),
+        (None, _) => String::new(),
+    };
     let between = if cfg.is_distributed() { "sslQuorum=true\nfips-mode=false\n" } else { "" };
     format!(
         "# {name} ({}): copy {name}.pem, trusted.pem and ca.pem to it, and add to its zoo.cfg:\n\

@@ -70,7 +70,9 @@ impl Service {
                 .flatten(),
         );
         let enforced = &self.sources.enforced_schemes;
-        if enforced.is_empty() || all.iter().any(|id| enforced.iter().any(|scheme| *scheme == id.scheme)) {
+        if enforced.is_empty()
+            || all.iter().any(|id| id.scheme == "super" || enforced.iter().any(|scheme| *scheme == id.scheme))
+        {
             return Ok(all);
         }
         Err((
@@ -90,12 +92,22 @@ impl Service {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
-        let may = |perm| acl::allowed(root.acl(), perm, &identities);
-        if self.sources.skip_acl || EACH.into_iter().all(may) {
-            Ok(())
-        } else {
-            Err((StatusCode::FORBIDDEN, "Not authorized"))
-        }
+        // Where clients must log in, "anyone" means those who have, and nobody can over HTTP. The list must name this caller then.
+        let is_stranger = self.sources.enforced_schemes.iter().any(|scheme| scheme == "sasl")
+            && self.as_client(headers, caller).is_err();
+        let is_named = |perm| {
+            root.acl()
+                .chunks(1)
+                .any(|entry| entry[0].id.scheme != "world" && acl::allowed(entry, perm, &identities))
+        };
+        let may = |perm| {
+            if is_stranger {
+                is_named(perm)
+            } else {
+                self.sources.skip_acl || acl::allowed(root.acl(), perm, &identities)
+            }
+        };
+        if EACH.into_iter().all(may) { Ok(()) } else { Err((StatusCode::FORBIDDEN, "Not authorized")) }
     }
 }
 
