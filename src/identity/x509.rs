@@ -134,7 +134,8 @@ impl<'a> Certificate<'a> {
                 _ => identifies &= !is_critical,
             }
         }
-        let issues = self.version < 3 || (is_authority && may_sign_others);
+        // Old roots cannot say what they are for. What another one has signed is no root.
+        let issues = (self.version < 3 && self.subject == self.issuer) || (is_authority && may_sign_others);
         Some(Uses {
             issues,
             is_authority,

@@ -237,6 +237,9 @@ impl<G> Drop for Handshakes<G> {
     }
 }
 
+/// Four times what the two long messages of a handshake can have.
+const SAID_BYTES_MAX: usize = 512 << 10;
+
 /// A client that shakes hands.
 struct Guest<G> {
     socket: OwnedFd,
@@ -249,6 +252,7 @@ struct Guest<G> {
     patience: Duration,
     awaited: Option<Instant>,
     is_gone: bool,
+    said_bytes: usize,
 }
 
 /// What became of a guest in one step.
@@ -332,8 +336,16 @@ impl<G: Send + 'static> Host<G> {
             }
             let patience = if opening == Opening::Either { self.detection } else { PATIENCE };
             let awaited = Some(Instant::now());
-            let guest =
-                Guest { socket, tag: Some(tag), channel: None, opening, patience, awaited, is_gone: false };
+            let guest = Guest {
+                socket,
+                tag: Some(tag),
+                channel: None,
+                opening,
+                patience,
+                awaited,
+                is_gone: false,
+                said_bytes: 0,
+            };
             self.guests.insert(self.last_name, guest);
         }
     }
@@ -472,6 +484,11 @@ impl<G> Guest<G> {
                 Err(Errno::INTR) => continue,
                 Err(_) => return gone(),
             };
+            // While it talks its time does not run, and nobody else has a turn.
+            self.said_bytes += count;
+            if self.said_bytes > SAID_BYTES_MAX {
+                return Outcome::Over(Err(HandshakeError::Slow));
+            }
             let Some(channel) = self.channel.as_mut().filter(|_| self.tag.is_some()) else {
                 // It was refused; what it still says does not matter.
                 continue;

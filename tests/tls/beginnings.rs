@@ -231,3 +231,13 @@ fn a_storm_of_handshakes_keeps_nobody_waiting_who_is_connected() {
     // If its core shook hands, each read would wait for one at least.
     assert!(reads > CLIENTS, "{reads} reads in {whole:?}");
 }
+
+/// Danger: who was refused keeps the thread for handshakes to himself for as long as he talks.
+#[test]
+fn who_is_refused_is_not_listened_to_for_long() {
+    let secured = Secured::start(&[]);
+    let mut stream = TcpStream::connect(secured.address).expect("a server");
+    stream.write_all(b"\x16\x03\x03\x00\x04\x63\x00\x00\x00").expect("a record");
+    let zeros = vec![0; 1 << 20];
+    assert!((0..64).any(|_| stream.write_all(&zeros).is_err()));
+}

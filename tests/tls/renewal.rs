@@ -3,25 +3,34 @@
 use crate::{
     Secured,
     authority::{Authority, CLIENT, SERVER},
+    peers::client,
     tunnel,
 };
 use rustls::{ClientConnection, StreamOwned, pki_types::CertificateDer};
 use std::{
     fs,
-    io::Write,
+    io::{Read, Write},
     net::TcpStream,
+    sync::mpsc::{self, TryRecvError},
+    thread,
     time::{Duration, Instant},
 };
+use zkfast_wire::OpCode;
 
 /// The certificate that the server shows now.
 fn shown(secured: &Secured, client: &str) -> CertificateDer<'static> {
+    asked(secured, client).conn.peer_certificates().expect("a certificate")[0].clone()
+}
+
+/// A new connection that has asked `ruok`.
+fn asked(secured: &Secured, client: &str) -> StreamOwned<ClientConnection, TcpStream> {
     let config = tunnel::config(&secured.authority, Some(client));
     let connection =
         ClientConnection::new(config, "localhost".try_into().expect("a name")).expect("a client");
     let stream = TcpStream::connect(secured.address).expect("a server");
     let mut stream = StreamOwned::new(connection, stream);
     stream.write_all(b"ruok").expect("a handshake");
-    stream.conn.peer_certificates().expect("a certificate")[0].clone()
+    stream
 }
 
 /// A24, O66. Danger: a renewed certificate cuts every client off, or counts only after a restart; or one that is half written
@@ -30,8 +39,21 @@ fn shown(secured: &Secured, client: &str) -> CertificateDer<'static> {
 fn a_new_certificate_counts_at_once_and_disconnects_nobody() {
     let secured = Secured::start(&[]);
     secured.authority.issue("client", "/CN=client", CLIENT);
-    let mut before = secured.tunnel(Some("client")).client();
-    before.create("/before", b"", 1).expect("an ephemeral");
+    let mut writer = secured.tunnel(Some("client")).client();
+    writer.create("/before", b"", 1).expect("an ephemeral");
+    let (goes_on, is_over) = mpsc::channel::<()>();
+    // It does not connect again: a connection that is dropped ends it with a panic.
+    let load = thread::spawn(move || {
+        while is_over.try_recv() == Err(TryRecvError::Empty) {
+            let sent = [(); 64]
+                .map(|()| writer.submit(OpCode::SetData, &client::set("/before", Some(&[7; 100]), -1)));
+            writer.flush().expect("its connection");
+            for xid in sent {
+                writer.reply(xid).expect("a set");
+            }
+        }
+        writer
+    });
     let first = shown(&secured, "client");
     let good = fs::read(secured.authority.path("server.pem")).expect("the store");
     fs::write(secured.authority.path("server.pem"), &good[..good.len() / 2]).expect("half of it");
@@ -46,12 +68,18 @@ fn a_new_certificate_counts_at_once_and_disconnects_nobody() {
     while shown(&secured, "client") == first {
         assert!(Instant::now() < until, "the new certificate is not shown");
     }
-    // Clients of another authority come, and those of the old one go.
+    // Clients of another authority come.
     let old = fs::read(secured.authority.path("ca.pem")).expect("the trust store");
     Authority::named(secured.home.path(), "next");
     secured.authority.issue_as("next", "newcomer", "/CN=newcomer", CLIENT);
     let trust = secured.authority.path("trust.pem");
     fs::write(&trust, [old, fs::read(secured.authority.path("next.pem")).expect("its certificate")].concat())
         .expect("both");
-    before.exists("/before", false).expect("the session and its connection live");
+    fs::rename(trust, secured.authority.path("ca.pem")).expect("the new trust store");
+    while asked(&secured, "newcomer").read_exact(&mut [0; 4]).is_err() {
+        assert!(Instant::now() < until, "the new authority is not trusted");
+    }
+    drop(goes_on);
+    let mut writer = load.join().expect("no write has failed");
+    assert!(writer.exists("/before", false).expect("its session lives").version > 0);
 }
