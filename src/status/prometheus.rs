@@ -1,18 +1,19 @@
 //! The metrics as Prometheus reads them (text format 0.0.4, row O105): Apache's names, without the `zk_` of `mntr`.
 //!
-//! Prometheus' linter dislikes some of them, for counters should end in `_total`; dashboards and alerts go by them.
+//! Prometheus' linter dislikes some of them, for counters should end in `_total`; dashboards and alerts go by them. Whoever has
+//! none yet can ask for names and units by its conventions.
 
 use super::{
     meanings::meaning,
     metrics::{Measure, Metric, QUANTILES, Value},
 };
-use std::{collections::BTreeMap, fmt::Write};
+use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
 
 /// What the text is, for HTTP.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The page. Words, such as the role, become the labels of `server_info`.
-pub fn page(metrics: &[Metric]) -> String {
+pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
     let mut out = String::with_capacity(16_384);
     let mut words = Vec::new();
     // What has one name must stand together.
@@ -34,12 +35,31 @@ pub fn page(metrics: &[Metric]) -> String {
             Measure::Summary(summary) if summary.buckets.is_empty() => "summary",
             Measure::Summary(_) => "histogram",
         };
-        head(&mut out, name, meaning(name).unwrap_or(name), kind);
+        let meaning = meaning(name).unwrap_or(name);
+        let (name, meaning, per_unit) = match is_conventional {
+            true => conventional(name, meaning, kind),
+            false => (name.into(), meaning.into(), 1.0),
+        };
+        head(&mut out, &name, &meaning, kind);
         for metric in metrics {
-            put(&mut out, metric);
+            put(&mut out, &name, per_unit, metric);
         }
     }
     out
+}
+
+/// Name and meaning as Prometheus likes them, and by what values are divided: durations are in seconds.
+fn conventional<'a>(name: &str, meaning: &str, kind: &str) -> (Cow<'a, str>, Cow<'a, str>, f64) {
+    let stem = ["_count", "_ms", "_us"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
+    let units = [("milliseconds", 1e3), ("microseconds", 1e6)];
+    let (unit, meaning, per_unit) = match units.into_iter().find(|(word, _)| meaning.ends_with(word)) {
+        Some((word, per_second)) => ("_seconds", meaning.replace(word, "seconds"), per_second),
+        None => ("", meaning.to_owned(), 1.0),
+    };
+    // The flushes' time is a summary too.
+    let form = if kind == "histogram" { "_distribution" } else { "" };
+    let end = if kind == "counter" { "_total" } else { "" };
+    (format!("zookeeper_{stem}{form}{unit}{end}").into(), meaning.into(), per_unit)
 }
 
 // Writing to a String cannot fail; `let _ =` says so.
@@ -48,30 +68,29 @@ fn head(out: &mut String, name: &str, meaning: &str, kind: &str) {
     let _ = write!(out, "# HELP {name} {meaning}\n# TYPE {name} {kind}\n");
 }
 
-fn put(out: &mut String, metric: &Metric) {
-    let name = metric.name.as_str();
+fn put(out: &mut String, name: &str, per_unit: f64, metric: &Metric) {
     let labels: Vec<(&str, &str)> = metric.key.iter().map(|key| ("key", key.as_str())).collect();
     match &metric.measure {
         Measure::Text(_) | Measure::Gauge(Value::Text(_)) => {}
-        Measure::Gauge(Value::Integer(number)) => sample(out, name, &labels, *number as f64),
-        Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, *number),
-        Measure::Counter(count) => sample(out, name, &labels, *count as f64),
+        Measure::Gauge(Value::Integer(number)) => sample(out, name, &labels, *number as f64 / per_unit),
+        Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, number / per_unit),
+        Measure::Counter(count) => sample(out, name, &labels, *count as f64 / per_unit),
         Measure::Summary(summary) => {
             let mut part = |name: &str, label: &str, text: &str, value| {
                 sample(out, name, &[&labels[..], &[(label, text)]].concat(), value);
             };
             if summary.buckets.is_empty() {
                 for ((_, below), value) in QUANTILES.iter().zip(summary.quantiles.iter().flatten()) {
-                    part(name, "quantile", &below.to_string(), *value);
+                    part(name, "quantile", &below.to_string(), value / per_unit);
                 }
             } else {
                 let name = format!("{name}_bucket");
                 for (bound, count) in &summary.buckets {
-                    part(&name, "le", &bound.to_string(), *count as f64);
+                    part(&name, "le", &(bound / per_unit).to_string(), *count as f64);
                 }
                 part(&name, "le", "+Inf", summary.count as f64);
             }
-            sample(out, &format!("{name}_sum"), &labels, summary.sum);
+            sample(out, &format!("{name}_sum"), &labels, summary.sum / per_unit);
             sample(out, &format!("{name}_count"), &labels, summary.count as f64);
         }
     }
@@ -149,7 +168,7 @@ mod tests {
     /// O105. Danger: samples of one name stand apart, or a user's text ends a label: Prometheus refuses the whole page.
     #[test]
     fn a_page_is_well_formed() {
-        let page = page(&metrics::all(&whole()));
+        let page = page(&metrics::all(&whole()), false);
         assert!(page.contains("\nquota_bytes_usage_per_namespace{key=\"a\"} 70\n"), "{page}");
         assert!(page.contains("{key=\"b\\\"\\\\\\n\"} 70\n"), "{page}");
         assert!(page.contains("\nlearner_handler_qp_time_ms{key=\"3\",quantile=\"0.99\"} 0\n"), "{page}");

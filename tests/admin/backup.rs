@@ -201,3 +201,28 @@ fn snapshots_that_fail_or_are_refused_are_counted() {
         assert_eq!(server.monitor(name).as_deref(), Some(count), "{name}");
     }
 }
+
+/// Danger: downloads that nobody reads take the threads of all others; another site's page has a browser fetch the data.
+#[test]
+fn stuck_downloads_hold_nobody_up_and_strange_pages_get_none() {
+    let (home, port) = (peers::directory(), peers::server::free_port());
+    let mut settings = settings(port);
+    settings.lines.extend(["admin.rateLimiterIntervalInMS=0", "admin.idleTimeout=600000"].map(str::to_owned));
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    server.await_log(&["AdminServer: "]);
+    let (address, mut client) = (SocketAddr::from(([127, 0, 0, 1], port)), server.client(30_000));
+    for index in 0..16 {
+        client.create(&format!("/{index}"), &vec![1; 1_000_000], 0).expect("a node");
+    }
+    let (mut stuck, until) = (Vec::new(), Instant::now() + DEADLINE);
+    // One more than there are threads. Those that come too soon behind another one are refused.
+    while stuck.len() < 5 {
+        assert!(Instant::now() < until, "only {} downloads begin", stuck.len());
+        let (mut stream, mut status) = (client::dial(address), [0; 12]);
+        write!(stream, "GET /commands/snapshot HTTP/1.1\r\nHost: a\r\n{OWNER}\r\n").expect("a request");
+        stream.read_exact(&mut status).expect("an answer");
+        stuck.extend(status.ends_with(b"200").then_some(stream));
+    }
+    let of_browser = format!("{OWNER}Accept-Language: en\r\n");
+    assert_eq!([snapshot(address, &of_browser).status, restore(address, &of_browser, b"").status], [403; 2]);
+}

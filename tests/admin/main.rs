@@ -125,8 +125,8 @@ fn differences(place: &str, apache: &Value, ours: &Value, found: &mut Vec<String
                 differences(&format!("{place}[]"), apache, ours, found);
             }
         }
-        (Value::Number(_), Value::Number(_))
-        | (Value::String(_), Value::String(_))
+        (Value::Number(apache), Value::Number(ours)) if apache.is_f64() == ours.is_f64() => {}
+        (Value::String(_), Value::String(_))
         | (Value::Bool(_), Value::Bool(_))
         | (Value::Null, Value::Null) => {}
         _ => found.push(format!("{place} is {ours}, with Apache {apache}")),
@@ -261,7 +261,7 @@ fn members_answer_with_apache_s_fields() {
             "{page}"
         );
         if role == "leader" {
-            monitoring::check(&page);
+            monitoring::check(&page, &get(address, "/metrics?names=prometheus").2);
         }
     }
     // Who follows is written down once a tick.
@@ -316,7 +316,7 @@ fn silent_and_wrong_clients_hold_nobody_up() {
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let address = admin_address(&server.log_text());
     let mut silent: Vec<TcpStream> =
-        (0..200).map(|_| TcpStream::connect(address).expect("a connection")).collect();
+        (0..300).map(|_| TcpStream::connect(address).expect("a connection")).collect();
     silent
         .iter_mut()
         .step_by(2)
@@ -339,7 +339,8 @@ fn silent_and_wrong_clients_hold_nobody_up() {
     for mut stream in silent {
         stream.set_read_timeout(Some(DEADLINE)).expect("a time limit");
         // Closed, by one way or the other.
-        let _ = stream.read_to_end(&mut Vec::new());
+        let end = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(_) | Err(std::io::ErrorKind::ConnectionReset)), "{end:?}");
     }
     assert!(server.four_letter("srvr").is_some());
 }

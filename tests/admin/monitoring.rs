@@ -58,8 +58,13 @@ pub fn dashboard() -> Vec<String> {
     found
 }
 
-/// `page` is what a leader with followers tells at `/metrics` (O105).
-pub fn check(page: &str) {
+/// `page` is what a leader with followers tells at `/metrics` (O105), `conventional` the same with `?names=prometheus`.
+pub fn check(page: &str, conventional: &str) {
+    assert_eq!(promtool(&["check", "metrics"], conventional), (String::new(), Some(0)));
+    assert!(
+        conventional.contains("\nzookeeper_fsynctime_distribution_seconds_bucket{le=\"17.1"),
+        "{conventional}"
+    );
     let (told, status) = promtool(&["check", "metrics"], page);
     // Apache's names, by which dashboards go.
     let disliked = [

@@ -233,19 +233,20 @@ impl Drop for Upload {
     }
 }
 
-/// Reads a file on a thread of its own, as fast as its client takes it.
+/// Reads a file as fast as its client takes it. No thread waits for the client.
 fn read_ahead(mut export: Export) -> Content {
     let (pieces, waiting) = mpsc::channel(PIECES);
     let left = export.bytes;
-    tokio::task::spawn_blocking(move || {
-        loop {
-            let chunk = export.next_chunk();
+    tokio::spawn(async move {
+        while let Ok((chunk, rest)) = tokio::task::spawn_blocking(move || (export.next_chunk(), export)).await
+        {
+            export = rest;
             if chunk.as_ref().is_ok_and(Vec::is_empty) {
                 return;
             }
             // An error goes to the client as the end of its connection. One that has gone takes nothing more.
             let is_broken = chunk.is_err();
-            if pieces.blocking_send(chunk.map(Into::into)).is_err() || is_broken {
+            if pieces.send(chunk.map(Into::into)).await.is_err() || is_broken {
                 return;
             }
         }

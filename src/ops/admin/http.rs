@@ -6,12 +6,13 @@ use super::{
     guard::HttpCaller,
     page,
     query::Query,
+    seats::{Merit, Seats},
 };
 use crate::{config::admin::Https, identity::x509::Certificate};
 use hyper::{
     Method, Request, StatusCode,
     body::Incoming,
-    header::{ALLOW, HOST, HeaderValue},
+    header::{ACCEPT_LANGUAGE, ALLOW, HOST, HeaderValue},
     server::conn::http1,
     service::service_fn,
 };
@@ -26,13 +27,10 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
 
-/// Connections at once. Whoever comes then is closed.
-pub const CONNECTIONS_MAX: u32 = 256;
 /// Bytes of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// The first byte of TLS, with which no request of HTTP begins (RFC 8446, 5.1).
@@ -46,16 +44,15 @@ pub async fn listen(
     offer: Offer,
     service: Arc<Service>,
     idle: Duration,
-    room: Arc<Semaphore>,
+    room: Arc<Seats>,
 ) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             tokio::time::sleep(REST).await;
             continue;
         };
-        if let Ok(permit) = Arc::clone(&room).try_acquire_owned() {
-            tokio::spawn(serve(stream, peer, offer, Arc::clone(&service), idle, permit));
-        }
+        let merit = Merit::default();
+        room.take(merit.clone(), serve(stream, peer, offer, Arc::clone(&service), idle, merit)).await;
     }
 }
 
@@ -66,7 +63,7 @@ async fn serve(
     offer: Offer,
     service: Arc<Service>,
     idle: Duration,
-    _permit: OwnedSemaphorePermit,
+    merit: Merit,
 ) {
     // Without it a client that takes nothing would hold its connection, and its answer, for a quarter of an hour.
     if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(idle)) {
@@ -76,7 +73,7 @@ async fn serve(
     let _ = stream.set_nodelay(true);
     let plain = HttpCaller { peer, is_secure: false, subject: None };
     let (Offer::Everything, Some(credentials)) = (offer, &service.sources.credentials) else {
-        return converse(stream, &plain, offer, &service, idle).await;
+        return converse(stream, &plain, offer, &service, idle, &merit).await;
     };
     let mut first = [0];
     let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
@@ -84,14 +81,15 @@ async fn serve(
         ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(credentials.current()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
-        (_, Https::Offered) => return converse(stream, &plain, offer, &service, idle).await,
+        (_, Https::Offered) => return converse(stream, &plain, offer, &service, idle, &merit).await,
         _ => Err(io::Error::other("it speaks no TLS, and admin.forceHttps is true")),
     };
     match shaken {
         Ok(stream) => {
             let chain = stream.get_ref().1.peer_certificates();
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
-            converse(stream, &HttpCaller { peer, is_secure: true, subject }, offer, &service, idle).await;
+            converse(stream, &HttpCaller { peer, is_secure: true, subject }, offer, &service, idle, &merit)
+                .await;
         }
         Err(error) if service.handshake_lines.allows(Instant::now()) => {
             log::warn!("Unsuccessful handshake of {peer} with the AdminServer: {error}.");
@@ -106,11 +104,12 @@ async fn converse(
     offer: Offer,
     service: &Service,
     idle: Duration,
+    merit: &Merit,
 ) {
-    let answer =
-        service_fn(
-            |request| async move { Ok::<_, Infallible>(answer(request, caller, offer, service).await) },
-        );
+    let answer = service_fn(|request: Request<Incoming>| async move {
+        merit.note(request.headers());
+        Ok::<_, Infallible>(answer(request, caller, offer, service).await)
+    });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(idle)
@@ -128,6 +127,16 @@ async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, s
     };
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    // Scripts may call this machine by any name. Browsers, and no tool for backups, always tell their language.
+    let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
+    let is_of_page = request.uri().path().starts_with("/console/")
+        || is_backup && request.headers().contains_key(ACCEPT_LANGUAGE);
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    // With TLS the certificate tells a browser that the name is wrong.
+    if is_of_page && !caller.is_secure && caller.peer.ip().is_loopback() && console::is_rebound(host) {
+        let words = "the console answers to the address of this machine, or to localhost\n".to_owned();
+        return text(StatusCode::FORBIDDEN, "text/plain", words);
+    }
     if is_restore && (request.method() == Method::POST || is_read) {
         return service.restore(request, caller).await;
     }
@@ -141,8 +150,9 @@ async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, s
         return answer;
     }
     let path = request.uri().path();
+    let query = Query::of(&request);
     if path == "/metrics" {
-        return match service.metrics().await {
+        return match service.metrics(query.get("names") == Some("prometheus")).await {
             Ok(page) => text(StatusCode::OK, crate::status::prometheus::CONTENT_TYPE, page),
             Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", error + "\n"),
         };
@@ -150,17 +160,6 @@ async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, s
     if offer == Offer::Metrics {
         return text(StatusCode::NOT_FOUND, "text/plain", "the numbers are at /metrics\n".to_owned());
     }
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    // With TLS the certificate tells a browser that the name is wrong.
-    if !caller.is_secure
-        && caller.peer.ip().is_loopback()
-        && path.starts_with("/console/")
-        && console::is_rebound(host)
-    {
-        let words = "the console answers to the address of this machine, or to localhost\n".to_owned();
-        return text(StatusCode::FORBIDDEN, "text/plain", words);
-    }
-    let query = Query::of(&request);
     match path {
         "/livez" => return text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
         "/readyz" if service.sources.board.is_serving() => {

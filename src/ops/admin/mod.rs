@@ -12,6 +12,7 @@ mod guard;
 mod http;
 mod page;
 mod query;
+mod seats;
 mod tree;
 
 use crate::{
@@ -37,7 +38,6 @@ use commands::{Command, Facts, Fields, Files};
 use console::{Recording, SAMPLE_EVERY};
 use guard::RateLimit;
 pub use guard::{HttpCaller, Identify};
-use http::CONNECTIONS_MAX;
 use query::Query;
 use std::{
     io,
@@ -46,7 +46,7 @@ use std::{
     thread::{self, JoinHandle},
     time::{Duration, Instant, UNIX_EPOCH},
 };
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
@@ -126,7 +126,7 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
     }
     let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
         runtime.block_on(async {
-            let room = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
+            let room = Arc::new(seats::Seats::default());
             for (listener, offer) in ports {
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
@@ -139,8 +139,7 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
             drop(tokio::spawn(record(service)));
             // An error says that the other end is gone, which is what is waited for.
             if stopped.await.is_ok() {
-                // As many places as there are: nobody is connected any more.
-                let _ = tokio::time::timeout(FINISH, room.acquire_many(CONNECTIONS_MAX)).await;
+                let _ = tokio::time::timeout(FINISH, room.emptied()).await;
             }
         });
         // Whoever looks at a disk that hangs is not waited for.
@@ -230,8 +229,8 @@ impl Service {
     }
 
     /// The metrics for Prometheus.
-    async fn metrics(&self) -> Result<String, String> {
-        Ok(prometheus::page(&metrics::all(&self.picture(Word::Mntr).await?)))
+    async fn metrics(&self, is_conventional: bool) -> Result<String, String> {
+        Ok(prometheus::page(&metrics::all(&self.picture(Word::Mntr).await?), is_conventional))
     }
 
     /// The server as `word` shows it.

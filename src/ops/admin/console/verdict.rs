@@ -42,7 +42,7 @@ pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
         found.push(words.to_owned());
     }
     if count("snapshot_error_count") > 0 {
-        found.push("Snapshots fail, so that the log keeps growing: its log lines say why.".to_owned());
+        found.push("A snapshot has failed since the start, and without new ones the log keeps growing: its log lines say why.".to_owned());
     }
     let (open, most) = picture.files;
     if most > 0 && open >= most / 10 * 9 {

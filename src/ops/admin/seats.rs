@@ -1,0 +1,49 @@
+//! The bound on connections over HTTP. A new one always gets in, so that those who are silent fail no probe.
+
+use hyper::{HeaderMap, header::AUTHORIZATION};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU8, Ordering::Relaxed},
+};
+use tokio::{sync::Mutex, task::JoinHandle};
+
+/// Connections at once, on all ports together.
+const CONNECTIONS_MAX: usize = 256;
+
+/// What speaks for keeping a connection: nothing, a request, or one with a name, which may be a backup under way.
+#[derive(Clone, Default)]
+pub struct Merit(Arc<AtomicU8>);
+
+impl Merit {
+    /// It has made a request with these headers.
+    pub fn note(&self, headers: &HeaderMap) {
+        self.0.store(1 + u8::from(headers.contains_key(AUTHORIZATION)), Relaxed);
+    }
+}
+
+/// The tasks of the connections, the oldest first.
+#[derive(Default)]
+pub struct Seats(Mutex<Vec<(JoinHandle<()>, Merit)>>);
+
+impl Seats {
+    /// Runs a connection. Without room, the one with the least merit of the older half is closed first: the others may not have
+    /// had the time to ask.
+    pub async fn take(&self, merit: Merit, connection: impl Future<Output = ()> + Send + 'static) {
+        let mut seats = self.0.lock().await;
+        seats.retain(|(task, _)| !task.is_finished());
+        if seats.len() == CONNECTIONS_MAX {
+            let least = (0..CONNECTIONS_MAX / 2).min_by_key(|at| seats[*at].1.0.load(Relaxed));
+            let (task, _) = seats.remove(least.expect("there are some"));
+            task.abort();
+            let _ = task.await;
+        }
+        seats.push((tokio::spawn(connection), merit));
+    }
+
+    /// Lets nobody in, and waits until all have gone.
+    pub async fn emptied(&self) {
+        for (task, _) in self.0.lock().await.drain(..) {
+            let _ = task.await;
+        }
+    }
+}
