@@ -37,7 +37,7 @@ use std::{
 };
 
 /// Clients that one thread shakes hands with at once. Some KiB for each; more wait in the kernel's queue.
-const GUESTS_MAX: usize = 1024;
+const HANDSHAKES_MAX: usize = 1024;
 
 /// Threads at most. One makes some 1,000 handshakes a second with a key of RSA, and many more with one of EC.
 const THREADS_MAX: usize = 8;
@@ -60,7 +60,7 @@ const LOOKUPS_MAX: usize = 64;
 /// The first byte of a record with a handshake in it.
 pub(super) const HANDSHAKE: u8 = 0x16;
 
-/// What no guest has for a name.
+/// What no caller has for a name.
 const BELL: u64 = u64::MAX;
 
 /// How a connection begins.
@@ -148,7 +148,7 @@ struct Desk<G> {
     waiting: ArrayQueue<(OwnedFd, Opening, G)>,
     bell: OwnedFd,
     /// Those that wait and those that it has.
-    guests: AtomicUsize,
+    callers: AtomicUsize,
     /// Those of them whose address is being looked up.
     lookups: AtomicUsize,
     is_closed: AtomicBool,
@@ -165,21 +165,21 @@ impl<G: Send + 'static> Handshakes<G> {
         let mut desks = Vec::new();
         for index in 0..(cpus / 2).clamp(1, THREADS_MAX) {
             let desk = Arc::new(Desk {
-                waiting: ArrayQueue::new(GUESTS_MAX),
+                waiting: ArrayQueue::new(HANDSHAKES_MAX),
                 bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
-                guests: AtomicUsize::new(0),
+                callers: AtomicUsize::new(0),
                 lookups: AtomicUsize::new(0),
                 is_closed: AtomicBool::new(false),
             });
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             epoll::add(&epoll, &desk.bell, EventData::new_u64(BELL), EventFlags::IN)?;
-            let host = Host {
+            let host = HandshakeThread {
                 desk: Arc::clone(&desk),
                 credentials: Arc::clone(&credentials),
                 detection,
                 told: Arc::clone(told),
                 epoll,
-                guests: HashMap::new(),
+                callers: HashMap::new(),
                 last_name: 0,
                 begun: VecDeque::new(),
                 fresh: VecDeque::new(),
@@ -194,31 +194,31 @@ impl<G: Send + 'static> Handshakes<G> {
 
     /// Connections that it has now.
     pub fn count(&self) -> usize {
-        self.desks.iter().map(|desk| desk.guests.load(SeqCst)).sum()
+        self.desks.iter().map(|desk| desk.callers.load(SeqCst)).sum()
     }
 
     /// Whether one more connection can be given.
     pub fn has_room(&self) -> bool {
-        self.desks.iter().any(|desk| desk.guests.load(SeqCst) < GUESTS_MAX)
+        self.desks.iter().any(|desk| desk.callers.load(SeqCst) < HANDSHAKES_MAX)
     }
 
     /// Gives a connection, whose socket must not block, to the thread that has the fewest.
     ///
     /// # Panics
     /// If there is no room: [`Self::has_room`] is asked before.
-    pub fn give(&self, socket: OwnedFd, opening: Opening, guest: G) {
+    pub fn give(&self, socket: OwnedFd, opening: Opening, caller: G) {
         let desk =
-            self.desks.iter().min_by_key(|desk| desk.guests.load(SeqCst)).expect("one thread at least");
-        desk.guests.fetch_add(1, SeqCst);
-        assert!(desk.waiting.push((socket, opening, guest)).is_ok(), "whoever gives has asked for room");
+            self.desks.iter().min_by_key(|desk| desk.callers.load(SeqCst)).expect("one thread at least");
+        desk.callers.fetch_add(1, SeqCst);
+        assert!(desk.waiting.push((socket, opening, caller)).is_ok(), "whoever gives has asked for room");
         desk.ring();
     }
 }
 
 impl<G> Desk<G> {
-    /// A guest leaves.
+    /// A caller leaves.
     fn tell(&self, told: &Told<G>, tag: G, outcome: Result<Greeted, HandshakeError>) {
-        self.guests.fetch_sub(1, SeqCst);
+        self.callers.fetch_sub(1, SeqCst);
         told(tag, outcome);
     }
 
@@ -241,7 +241,7 @@ impl<G> Drop for Handshakes<G> {
 const SAID_BYTES_MAX: usize = 512 << 10;
 
 /// A client that shakes hands.
-struct Guest<G> {
+struct Caller<G> {
     socket: OwnedFd,
     /// With what it was given; `None` for one that was refused and may read why.
     tag: Option<G>,
@@ -255,7 +255,7 @@ struct Guest<G> {
     said_bytes: usize,
 }
 
-/// What became of a guest in one step.
+/// What became of a caller in one step.
 enum Outcome {
     /// It must say more.
     Awaited,
@@ -264,22 +264,22 @@ enum Outcome {
 }
 
 /// One thread.
-struct Host<G> {
+struct HandshakeThread<G> {
     desk: Arc<Desk<G>>,
     credentials: Arc<Credentials>,
     detection: Duration,
     told: Told<G>,
     epoll: OwnedFd,
-    guests: HashMap<u64, Guest<G>>,
+    callers: HashMap<u64, Caller<G>>,
     last_name: u64,
-    /// Guests that have said something: first those whose handshake has begun.
+    /// Callers that have said something: first those whose handshake has begun.
     begun: VecDeque<u64>,
     fresh: VecDeque<u64>,
     swept: Instant,
     buffer: Box<[u8]>,
 }
 
-impl<G: Send + 'static> Host<G> {
+impl<G: Send + 'static> HandshakeThread<G> {
     fn run(mut self) {
         // Of this thread alone, on Linux. Where the system refuses, it is felt.
         let _ = rustix::process::nice(NICE);
@@ -293,11 +293,11 @@ impl<G: Send + 'static> Host<G> {
         }
     }
 
-    /// Waits for guests that say something, and queues them.
+    /// Waits for callers that say something, and queues them.
     fn wait(&mut self) {
         let zero = rustix::time::Timespec { tv_sec: 0, tv_nsec: 0 };
         let sweep = rustix::time::Timespec { tv_nsec: SWEEP.as_nanos() as i64, ..zero };
-        let limit = match (self.begun.is_empty() && self.fresh.is_empty(), self.guests.is_empty()) {
+        let limit = match (self.begun.is_empty() && self.fresh.is_empty(), self.callers.is_empty()) {
             (false, _) => Some(&zero),
             (true, false) => Some(&sweep),
             (true, true) => None,
@@ -315,12 +315,12 @@ impl<G: Send + 'static> Host<G> {
                 let _ = rustix::io::read(&self.desk.bell, &mut [0; 8]);
                 continue;
             }
-            let Some(guest) = self.guests.get_mut(&name) else { continue };
-            guest.is_gone |= flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
+            let Some(caller) = self.callers.get_mut(&name) else { continue };
+            caller.is_gone |= flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
             // One that waits already is read to its end when its turn comes.
-            if let Some(since) = guest.awaited.take() {
-                guest.patience = guest.patience.saturating_sub(since.elapsed());
-                if guest.channel.is_some() { &mut self.begun } else { &mut self.fresh }.push_back(name);
+            if let Some(since) = caller.awaited.take() {
+                caller.patience = caller.patience.saturating_sub(since.elapsed());
+                if caller.channel.is_some() { &mut self.begun } else { &mut self.fresh }.push_back(name);
             }
         }
     }
@@ -330,13 +330,13 @@ impl<G: Send + 'static> Host<G> {
             self.last_name += 1;
             let name = EventData::new_u64(self.last_name);
             if let Err(error) = epoll::add(&self.epoll, &socket, name, WATCHED) {
-                self.desk.guests.fetch_sub(1, SeqCst);
+                self.desk.callers.fetch_sub(1, SeqCst);
                 (self.told)(tag, Err(HandshakeError::System(error.into())));
                 continue;
             }
             let patience = if opening == Opening::Either { self.detection } else { PATIENCE };
             let awaited = Some(Instant::now());
-            let guest = Guest {
+            let caller = Caller {
                 socket,
                 tag: Some(tag),
                 channel: None,
@@ -346,28 +346,28 @@ impl<G: Send + 'static> Host<G> {
                 is_gone: false,
                 said_bytes: 0,
             };
-            self.guests.insert(self.last_name, guest);
+            self.callers.insert(self.last_name, caller);
         }
     }
 
     fn step(&mut self, name: u64) {
-        let Some(guest) = self.guests.get_mut(&name) else { return };
-        match guest.step(&self.credentials, &mut self.buffer) {
-            Outcome::Awaited => guest.awaited = Some(Instant::now()),
+        let Some(caller) = self.callers.get_mut(&name) else { return };
+        match caller.step(&self.credentials, &mut self.buffer) {
+            Outcome::Awaited => caller.awaited = Some(Instant::now()),
             Outcome::Over(result) => self.part(name, result),
         }
     }
 
-    /// Sends a guest on, or away.
+    /// Sends a caller on, or away.
     fn part(&mut self, name: u64, result: Result<(), HandshakeError>) {
-        let Some(mut guest) = self.guests.remove(&name) else { return };
-        let Some(tag) = guest.tag.take() else {
-            self.desk.guests.fetch_sub(1, SeqCst);
+        let Some(mut caller) = self.callers.remove(&name) else { return };
+        let Some(tag) = caller.tag.take() else {
+            self.desk.callers.fetch_sub(1, SeqCst);
             return;
         };
         match result {
             Ok(()) => {
-                let Guest { socket, channel, .. } = guest;
+                let Caller { socket, channel, .. } = caller;
                 // Otherwise this thread would go on hearing of it.
                 epoll::delete(&self.epoll, &socket).expect("it was added");
                 let certificate = channel.as_ref().and_then(|channel| channel.certificate());
@@ -388,17 +388,17 @@ impl<G: Send + 'static> Host<G> {
                 // Closed with bytes that nobody read, it would be reset, and the alert lost on its way.
                 let may_read = matches!(error, HandshakeError::Refused(_));
                 (self.told)(tag, Err(error));
-                if may_read && shutdown(&guest.socket, Shutdown::Write).is_ok() {
-                    (guest.patience, guest.awaited) = (FAREWELL, Some(Instant::now()));
-                    self.guests.insert(name, guest);
+                if may_read && shutdown(&caller.socket, Shutdown::Write).is_ok() {
+                    (caller.patience, caller.awaited) = (FAREWELL, Some(Instant::now()));
+                    self.callers.insert(name, caller);
                 } else {
-                    self.desk.guests.fetch_sub(1, SeqCst);
+                    self.desk.callers.fetch_sub(1, SeqCst);
                 }
             }
         }
     }
 
-    /// Sends a guest on if its certificate names its host.
+    /// Sends a caller on if its certificate names its host.
     fn check_host(&self, tag: G, greeted: Greeted, certificate: Vec<u8>) {
         let address = rustix::net::getpeername(&greeted.stream).ok().flatten();
         let Some(address) = address.and_then(|address| SocketAddr::try_from(address).ok()) else {
@@ -441,16 +441,17 @@ impl<G: Send + 'static> Host<G> {
             return;
         }
         self.swept = Instant::now();
-        let is_late = |guest: &Guest<G>| guest.awaited.is_some_and(|since| since.elapsed() > guest.patience);
+        let is_late =
+            |caller: &Caller<G>| caller.awaited.is_some_and(|since| since.elapsed() > caller.patience);
         let late: Vec<u64> =
-            self.guests.iter().filter(|(_, guest)| is_late(guest)).map(|(name, _)| *name).collect();
+            self.callers.iter().filter(|(_, caller)| is_late(caller)).map(|(name, _)| *name).collect();
         for name in late {
             self.part(name, Err(HandshakeError::Slow));
         }
     }
 }
 
-impl<G> Guest<G> {
+impl<G> Caller<G> {
     /// Takes what it has said, and answers.
     fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Outcome {
         let gone = || Outcome::Over(Err(HandshakeError::Gone));
