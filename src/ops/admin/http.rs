@@ -108,7 +108,7 @@ async fn converse(
 ) {
     let answer = service_fn(|request: Request<Incoming>| async move {
         merit.note(request.headers());
-        Ok::<_, Infallible>(answer(request, caller, offer, service).await)
+        Ok::<_, Infallible>(answer_sparingly(request, caller, offer, service).await)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -118,6 +118,28 @@ async fn converse(
     if let Err(error) = connection.await {
         log::debug!("a connection over HTTP ended: {error}");
     }
+}
+
+/// Pages of numbers are the same for all who ask, so a recent one may do.
+async fn answer_sparingly(
+    request: Request<Incoming>,
+    caller: &HttpCaller,
+    offer: Offer,
+    service: &Service,
+) -> Answer {
+    let (uri, now) = (request.uri().clone(), Instant::now());
+    let command = command_of(uri.path(), &service.commands).filter(|_| offer == Offer::Everything);
+    let is_numbers = uri.path() == "/metrics"
+        || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
+    if !is_numbers || request.method() != Method::GET {
+        return answer(request, caller, offer, service).await;
+    }
+    if let Some(page) = service.recent.lock().await.find(&uri, now) {
+        return page;
+    }
+    let page = answer(request, caller, offer, service).await;
+    service.recent.lock().await.keep(uri, now, &page);
+    page
 }
 
 async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, service: &Service) -> Answer {

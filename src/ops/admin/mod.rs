@@ -12,6 +12,7 @@ mod guard;
 mod http;
 mod page;
 mod query;
+mod recent;
 mod seats;
 mod tree;
 
@@ -46,7 +47,7 @@ use std::{
     thread::{self, JoinHandle},
     time::{Duration, Instant, UNIX_EPOCH},
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Mutex, Notify, oneshot};
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
@@ -118,6 +119,7 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
         keys: keys.clone(),
         paces: Paces::of(keys),
         history: Recording::default(),
+        recent: Mutex::default(),
         handshake_lines: RateLimit::new(Duration::from_secs(1)),
     });
     let idle = Duration::from_millis(keys.idle_timeout_ms.into());
@@ -187,6 +189,7 @@ struct Service {
     keys: AdminKeys,
     paces: Paces,
     history: Recording,
+    recent: Mutex<recent::RecentPages>,
     /// How often a failed handshake is logged.
     handshake_lines: RateLimit,
 }

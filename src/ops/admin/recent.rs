@@ -1,0 +1,68 @@
+//! The last pages of numbers, for a flood of requests. One takes most of a millisecond to make, so a thousand a second would take
+//! a CPU from the clients. Probes, scrapes and scripts stay below the bound, and always get fresh numbers.
+
+use super::content::{Answer, Content};
+use http_body_util::Full;
+use hyper::{Response, Uri, body::Bytes};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+/// So many requests within a second are a flood.
+const FLOOD: usize = 200;
+/// How old a page may be then.
+const AGE_MAX: Duration = Duration::from_millis(500);
+/// More than there are names of such pages.
+const PAGES_MAX: usize = 16;
+
+/// When numbers were asked for, and what was answered; the oldest first.
+#[derive(Default)]
+pub struct RecentPages {
+    asked: VecDeque<Instant>,
+    pages: VecDeque<(Uri, Instant, Response<Full<Bytes>>)>,
+}
+
+impl RecentPages {
+    /// Counts a request; the page that will do for it, if any.
+    pub fn find(&mut self, uri: &Uri, now: Instant) -> Option<Answer> {
+        self.asked.push_back(now);
+        let first = if self.asked.len() > FLOOD { self.asked.pop_front() } else { None }?;
+        let (_, made, page) = self.pages.iter().rfind(|(own, ..)| own == uri)?;
+        (now - first < Duration::from_secs(1) && now - *made < AGE_MAX)
+            .then(|| page.clone().map(Content::Whole))
+    }
+
+    /// Keeps a page that was begun at `made`.
+    pub fn keep(&mut self, uri: Uri, made: Instant, answer: &Answer) {
+        let Content::Whole(body) = answer.body() else { return };
+        let mut page = Response::new(body.clone());
+        (*page.status_mut(), *page.headers_mut()) = (answer.status(), answer.headers().clone());
+        self.pages.retain(|(own, ..)| *own != uri);
+        if self.pages.len() == PAGES_MAX {
+            self.pages.pop_front();
+        }
+        self.pages.push_back((uri, made, page));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a script reads numbers from before its own write; or in a flood they stand still.
+    #[test]
+    fn only_a_flood_gets_a_page_again_and_not_for_long() {
+        let (uri, start) = (Uri::from_static("/metrics"), Instant::now());
+        for (every_ms, expected) in [(10, 2000), (1, FLOOD + 3)] {
+            let (mut recent, mut made) = (RecentPages::default(), 0);
+            for now in (0..2000).map(|count| start + Duration::from_millis(count * every_ms)) {
+                if recent.find(&uri, now).is_none() {
+                    recent.keep(uri.clone(), now, &Response::new(Content::Whole(Full::default())));
+                    made += 1;
+                }
+            }
+            assert_eq!(made, expected);
+        }
+    }
+}
