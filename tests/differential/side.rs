@@ -101,6 +101,19 @@ fn settings() -> Settings {
     }
 }
 
+/// Pings a server until it is gone. Apache's may fall asleep over any request, also over a read of the admin's that nobody
+/// follows up (ZOOKEEPER-4537). Both sides get the session, so that they have the same transactions.
+fn keep_awake(address: SocketAddr) {
+    let mut client = Client::connect(address, TIMEOUT_MS);
+    std::thread::spawn(move || {
+        while client.flush().is_ok() {
+            // It sleeps between two pings, whose answers nobody needs.
+            std::thread::sleep(SLEEP_MAX * 5);
+            client.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
+        }
+    });
+}
+
 impl Side {
     /// Starts a server on an empty directory.
     pub fn start(kind: peers::Kind) -> Self {
@@ -128,7 +141,8 @@ impl Side {
         let leader = cluster.leader();
         let others = (0..cluster.size()).filter(|index| *index != leader);
         let places = [leader].into_iter().chain(others);
-        let addresses = places.map(|index| cluster.address(index)).collect();
+        let addresses: Vec<_> = places.map(|index| cluster.address(index)).collect();
+        addresses.iter().copied().for_each(keep_awake);
         Self::over(cluster.kind(leader), addresses, Processes::Ensemble(cluster))
     }
 
