@@ -54,6 +54,7 @@ fn its_lines_secure_every_port_of_an_ensemble() {
         Server::launch(Kind::Zkfast, &own, free_port(), &Settings { lines, ..Settings::default() })
     });
     servers[0].await_log(&["clients: TLS, certificate required, this machine only"]);
+    servers[0].await_log(&["AdminServer: https"]);
     let curl = format!("{} --noproxy '*' --fail --retry 30 --retry-delay 1", advice.lines("curl")[0]);
     script::transcript(Command::new("sh").args(["-c", &curl]));
     assert_eq!(script::transcript(&mut advice.kazoo("")), "x509:CN=client\n");

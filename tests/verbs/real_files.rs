@@ -48,7 +48,7 @@ const FILES: &[File] = &[
                requireClientAuthScheme=sasl\njaasLoginRenew=3600000\n",
         beside: &[],
         mode: "standalone",
-        warned: &["authProvider.1", "requireClientAuthScheme", "jaasLoginRenew"],
+        warned: &["requireClientAuthScheme", "jaasLoginRenew"],
     },
     File {
         name: "Vespa",
@@ -74,7 +74,7 @@ const FILES: &[File] = &[
                quorum.cnxn.threads.size=20\n",
         beside: &[("myid", "0")],
         mode: "standalone",
-        warned: &["superUser", "readUser", "authMech", "authProvider.1"],
+        warned: &["readUser", "authMech"],
     },
     File {
         name: "an Ansible role",
