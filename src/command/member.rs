@@ -33,15 +33,19 @@ pub(super) fn history(
     recovered: &Recovered,
     dirs: &DataDirs,
     own: &Ensemble,
+    has_local_sessions: bool,
 ) -> Result<RecoveredHistory, epochs::EpochError> {
     let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
     let tail = Tail::with_records(recovered.floor, zxids);
     assert!(tail.appended() == recovered.last, "{} recovered, {} told", recovered.last, tail.appended());
+    // For directories that do not say what is committed. No client makes a znode before it was told of its session, so something is.
+    let has_znodes = recovered.tree.node("/").is_some_and(|root| root.stat().num_children > 1);
+    let least = Zxid((has_znodes && !has_local_sessions).into());
     Ok(RecoveredHistory {
         tail,
         accepted_epoch: epochs::read(&dirs.snapshots, EpochFile::Accepted)?,
         current_epoch: epochs::read(&dirs.snapshots, EpochFile::Current)?,
-        committed: committed(recovered.last, dirs),
+        committed: committed(recovered.last, dirs).max(least),
         members: members(&recovered.tree, dirs, own),
     })
 }
@@ -79,6 +83,11 @@ fn members(tree: &Tree, dirs: &DataDirs, own: &Ensemble) -> Option<Bytes> {
         }
     }
     text.filter(|_| seen > replaced)
+}
+
+/// The version of the configuration that this server's lines took the place of; behind [`history`].
+pub(super) fn replaced_members(dirs: &DataDirs) -> i64 {
+    member_lines::read(&dirs.snapshots).map_or(0, |lines| lines.version)
 }
 
 /// The log files as far as they are there: the zxid before the first record of each, and its bytes. Oldest first.

@@ -130,7 +130,10 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let log_device = log.device().to_string();
     let clock = Clock::start();
     let history = match &options.ensemble {
-        Some(settings) => Some(member::history(&recovered, &dirs, &settings.ensemble).map_err(refused)?),
+        Some(settings) => Some(
+            member::history(&recovered, &dirs, &settings.ensemble, settings.keys.local_sessions)
+                .map_err(refused)?,
+        ),
         None => None,
     };
     let loaded_bytes = recovered.snapshot.as_ref().map_or(0, |used| used.bytes);
@@ -236,6 +239,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
                 config: Config {
                     keys: settings.keys.protocol.clone(),
                     votes_empty: !is_blank,
+                    replaced_members: member::replaced_members(&dirs),
                     ..Config::new(settings.me, settings.ensemble.clone())
                 },
                 recovered: history,

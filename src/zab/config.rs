@@ -13,6 +13,8 @@ pub struct Config {
     pub server: ServerId,
     /// Everybody, and how votes count.
     pub ensemble: Ensemble,
+    /// The version of the configuration in whose place an operator has put `ensemble`, or 0.
+    pub replaced_members: i64,
     /// What an operator can set.
     pub keys: ProtocolKeys,
     /// `fastleader`'s wait for a better vote once a quorum agrees, milliseconds (Q22).
@@ -36,6 +38,7 @@ impl Config {
         Self {
             server,
             ensemble,
+            replaced_members: 0,
             keys: ProtocolKeys::default(),
             finalize_wait_ms: 200,
             dial_tries_max: 5,

@@ -75,6 +75,9 @@ pub enum Trouble {
     /// Voters who had elected this server vote for another one, and too few are left.
     #[error("its voters have changed their minds")]
     Outvoted,
+    /// The server that this one was about to follow does not stand for that election any more.
+    #[error("its leader has changed its mind")]
+    Withdrawn,
     /// Too few voters were heard from within syncLimit.
     #[error("a quorum of followers is lost")]
     QuorumLost,

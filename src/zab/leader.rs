@@ -14,7 +14,7 @@ use crate::{
     tally::Tally,
 };
 use std::collections::{BTreeMap, VecDeque};
-use zkfast_wire::{Epoch, Packet, ServerId, Zxid, quorum::LearnerInfo};
+use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
 
 mod broadcast;
 mod learners;
@@ -57,7 +57,7 @@ pub(crate) struct Leading {
     /// The reign; 0 until discovery has found it.
     epoch: Epoch,
     own_place: usize,
-    /// Voters whose last word was for another leader, and who did not come since.
+    /// Voters whose last word was for another leader or a later round, and who did not come since.
     elsewhere: Voters,
     links: BTreeMap<LinkId, Progress>,
     tally: Tally,
@@ -135,17 +135,27 @@ impl Leading {
     /// A voter says whom it means. Whether too few are left who may yet come to this leader, before any quorum has: then
     /// the others have elected somebody else meanwhile. It happens where this server's election ended early because
     /// somebody's link was not up yet, and the others heard of a better vote; to wait for them would take initLimit.
-    pub(crate) fn is_outvoted(&mut self, member: &Replica, from: ServerId, leader: ServerId) -> bool {
+    pub(crate) fn is_outvoted(&mut self, member: &Replica, from: ServerId, word: &Notification) -> bool {
         let Some(place) = member.quorum.place(from) else { return false };
         if place == self.own_place {
             return false;
         }
-        let is_elsewhere = leader != member.config.server;
+        // Who looks in a later round does not count this server's vote.
+        let has_gone_on = word.state == ServerState::Looking && word.election_epoch > member.election_epoch;
+        let is_elsewhere = word.leader != member.config.server || has_gone_on;
         self.elsewhere =
             if is_elsewhere { self.elsewhere.with(place) } else { self.elsewhere.without(place) };
-        let places = 0..member.quorum.voters().len();
-        let left = places.filter(|place| !self.elsewhere.has(*place)).fold(Voters::NONE, Voters::with);
-        matches!(self.phase, Phase::Discovery(_)) && !member.quorum.decides(left)
+        let voters = member.quorum.voters();
+        let is_alive = |place: usize| {
+            place == self.own_place || member.peers_up.contains(&voters[place]) || self.has_come(place)
+        };
+        let places = (0..voters.len()).filter(|place| !self.elsewhere.has(*place) && is_alive(*place));
+        let left = places.fold(Voters::NONE, Voters::with);
+        is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.quorum.decides(left)
+    }
+
+    fn has_come(&self, place: usize) -> bool {
+        self.links.values().any(|progress| progress.place == Some(place))
     }
 
     // Links

@@ -12,8 +12,9 @@ use crate::{
     precautions::{cuts_below_snapshot, gives_up_committed},
 };
 use zkfast_wire::{
-    Epoch, Packet, ServerId, SessionId, Zxid,
+    Epoch, Notification, Packet, ServerId, SessionId, Zxid,
     quorum::{ForwardedRequest, LearnerInfo, PROTOCOL_VERSION},
+    vote::ServerState,
 };
 
 /// Where the conversation with the leader stands.
@@ -111,6 +112,16 @@ impl Learner {
             accepted_epoch: member.accepted_epoch,
         });
         effects.push(Effect::Send { link, packet });
+    }
+
+    /// Whether the chosen leader, which has not answered yet, says that it means another one, or is in another round: it was
+    /// started again, perhaps. It would keep the link without a word, and counts no follower's vote, until initLimit.
+    pub(crate) fn is_deserted(&self, member: &Replica, from: ServerId, word: &Notification) -> bool {
+        let is_other_round =
+            word.state == ServerState::Looking && word.election_epoch != member.election_epoch;
+        from == self.leader
+            && matches!(self.stage, Stage::Dialling { .. } | Stage::AwaitLeaderInfo)
+            && (word.leader != from || is_other_round)
     }
 
     /// The leader may not know yet that it is one: try again for a while.

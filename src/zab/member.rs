@@ -85,7 +85,7 @@ impl Replica {
             place: quorum.place(config.server),
             quorum,
             deadlines: Deadlines::new(&config),
-            members: Members::new(&config.ensemble, recovered.members.as_ref()),
+            members: Members::new(&config.ensemble, config.replaced_members, recovered.members.as_ref()),
             config,
             tail: recovered.tail,
             accepted_epoch,

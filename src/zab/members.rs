@@ -8,16 +8,20 @@
 //! This server does not change its members by itself. So where it knows of a newer configuration in which votes are counted
 //! otherwise, it takes no part in elections until its own file says the same: it follows whom the others elect. Whoever
 //! could decide by the old count has somebody among them who knows. A configuration that is merely newer is taken over.
+//!
+//! Lines that an operator changes by hand, server by server, are no such change: nobody is bound by the ones before.
 
 use crate::quorum::{Quorum, Voters};
 use bytes::Bytes;
-use zkfast_wire::Ensemble;
+use zkfast_wire::{Ensemble, Zxid};
 
 /// What this server knows of the ensemble's configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Members {
     /// By which this server counts.
     own: Ensemble,
+    /// The version of what `own` took the place of.
+    replaced: i64,
     /// The newest one that it knows to hold, as it travels with votes and NEWLEADER (Q60), and its version.
     text: Bytes,
     version: i64,
@@ -29,9 +33,10 @@ pub(crate) struct Members {
 
 impl Members {
     /// `own` is the server's file, `seen` what its disk holds of a change.
-    pub(crate) fn new(own: &Ensemble, seen: Option<&Bytes>) -> Self {
+    pub(crate) fn new(own: &Ensemble, replaced: i64, seen: Option<&Bytes>) -> Self {
         let mut members = Self {
             own: own.clone(),
+            replaced,
             text: own.to_string().into(),
             version: own.version,
             differs: false,
@@ -53,9 +58,12 @@ impl Members {
 
     /// A configuration that a leader reigns with, or has ordered.
     pub(crate) fn take(&mut self, text: &Bytes) {
-        if let Some(newer) = self.newer(text) {
-            self.differs = !counts_alike(&newer, &self.own);
-            (self.version, self.text) = (newer.version, text.clone());
+        let Some(newer) = self.newer(text) else { return };
+        let differs = !counts_alike(&newer, &self.own);
+        // A change has the zxid of its transaction. With the beginning of its epoch a leader marks lines that had no version.
+        let is_change = Zxid(newer.version).counter() != 0 && newer.version > self.replaced;
+        if is_change || !differs {
+            (self.differs, self.version, self.text) = (differs, newer.version, text.clone());
         }
     }
 
@@ -122,7 +130,7 @@ mod tests {
         let check = |members: &Members, version, is_uncertain| {
             assert_eq!((members.version(), members.are_uncertain(&quorum)), (version, is_uncertain));
         };
-        let mut members = Members::new(&own, None);
+        let mut members = Members::new(&own, 0, None);
         members.hear(1, &text(3, 7));
         check(&members, 7, false);
         members.hear(1, &text(5, 8));
@@ -138,8 +146,11 @@ mod tests {
         members.take(&text(3, 9));
         check(&members, 9, false);
         // After a restart the disk tells, unless the file has the new members.
-        check(&Members::new(&own, Some(&text(5, 8))), 8, true);
-        check(&Members::new(&ensemble(&text(5, 0)), Some(&text(5, 8))), 8, false);
-        check(&Members::new(&own, Some(&Bytes::from_static(b"x"))), 0, false);
+        check(&Members::new(&own, 0, Some(&text(5, 8))), 8, true);
+        check(&Members::new(&ensemble(&text(5, 0)), 0, Some(&text(5, 8))), 8, false);
+        // Changed by hand, while the leader has its old lines still.
+        check(&Members::new(&own, 8, Some(&text(5, 8))), 0, false);
+        check(&Members::new(&own, 0, Some(&text(5, 1 << 32))), 0, false);
+        check(&Members::new(&own, 0, Some(&Bytes::from_static(b"x"))), 0, false);
     }
 }

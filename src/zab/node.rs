@@ -491,10 +491,13 @@ fn hear(
             return Ok(());
         }
         MemberState::Leading(leading) => {
-            if leading.is_outvoted(member, from, notification.leader) {
+            if leading.is_outvoted(member, from, notification) {
                 return Err(Trouble::Outvoted);
             }
             ServerState::Leading
+        }
+        MemberState::Learning(learner) if learner.is_deserted(member, from, notification) => {
+            return Err(Trouble::Withdrawn);
         }
         MemberState::Learning(_) if member.place.is_some() => ServerState::Following,
         // Nobody counts what an observer says. Apache's observers answer all the same, and its voters answer

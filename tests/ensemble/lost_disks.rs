@@ -123,3 +123,22 @@ fn neither_of_two_histories_eats_the_other() {
         assert_eq!(count(&cluster, index, "kept-"), KEPT, "on server {}", index + 1);
     }
 }
+
+/// The same in the first epoch, with a directory that does not say what is committed: Apache's, or one of format 1.
+#[test]
+fn a_directory_without_a_proof_is_not_cut_to_nothing() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
+    cluster.server(2).client(20_000).create("/kept", b"there", 0).expect("a node");
+    (0..3).rev().for_each(|index| cluster.stop(index));
+    fs::remove_file(cluster.data_dir(2).join("version-2/committedZxid")).expect("a file");
+    for index in 0..2 {
+        lose_disk(&cluster, index);
+        cluster.launch(index);
+    }
+    cluster.leader();
+    cluster.launch(2);
+    await_refusal(&cluster);
+}

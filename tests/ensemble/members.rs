@@ -13,7 +13,12 @@ use zkfast_wire::{OpCode, Request, request::ReconfigRequest};
 #[test]
 fn an_older_version_of_the_same_members_leads_and_follows() {
     let shape = Shape { versioned: 2, ..Shape::default() };
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
+    let mut cluster = Cluster::new(&[Kind::under_test(); 3], shape);
+    cluster.launch(2);
+    cluster.launch(0);
+    assert_eq!(cluster.leader(), 2, "the one with plain lines");
+    cluster.launch(1);
+    cluster.await_all();
     for index in 0..3 {
         let mut client = cluster.server(index).client(20_000);
         client.create(&format!("/{index}"), b"", 0).expect("a node");
@@ -25,6 +30,26 @@ fn an_older_version_of_the_same_members_leads_and_follows() {
     cluster.leader();
     cluster.launch(leader);
     cluster.await_all();
+}
+
+/// Danger: three become four, server by server. Those with the new lines feel bound by what their leader still reigns with, and
+/// when it has its turn nobody votes.
+#[test]
+fn lines_can_be_changed_server_by_server() {
+    let shape = Shape { versioned: 1, unnamed: 1, ..Shape::default() };
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 4], shape);
+    cluster.launch(2);
+    cluster.launch(0);
+    assert_eq!(cluster.leader(), 2);
+    cluster.launch(1);
+    cluster.name_all();
+    cluster.launch(3);
+    cluster.await_all();
+    for index in 0..3 {
+        cluster.stop(index);
+        cluster.launch(index);
+        cluster.await_all();
+    }
 }
 
 /// Danger: a leader of Apache's grows the ensemble from three to five; the two other servers, whose files name three, are cut

@@ -2,7 +2,8 @@
 //! (`Zab.tla`, `ZkV3_7_0.tla`); the rest say in their text what they add.
 
 use crate::disk::{Disk, Entry};
-use std::collections::{BTreeMap, HashSet};
+use hashbrown::HashSet;
+use std::collections::BTreeMap;
 use zkfast_wire::{Epoch, Zxid};
 use zkfast_zab::{Quorum, quorum::Voters};
 

@@ -30,6 +30,10 @@ use std::{
 };
 use zkfast_zab::Mutation;
 
+/// The server's own: a tenth of the time was the system's.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const HELP: &str = "\
 Runs fault schedules of a simulated ensemble until one breaks an invariant.
 
@@ -91,6 +95,7 @@ fn main() -> ExitCode {
             println!("seed {at}: Assertion: {}", panic.payload_as_str().unwrap_or("a failed assertion"));
         }
     }));
+    zkfast::cores::memory::keep_freed();
     let started = Instant::now();
     let mut total = Figures::default();
     for count in 0..options.seeds {

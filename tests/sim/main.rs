@@ -54,9 +54,10 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 2_400,
-            Mutation::AcceptedEpochNotSaved | Mutation::AcksOutliveLink | Mutation::CommittedGivenUp => 1_000,
-            Mutation::EpochNotCompared => 600,
+            Mutation::EpochBeforeHistory => 5_280,
+            Mutation::AcceptedEpochNotSaved | Mutation::CommittedGivenUp => 1_250,
+            Mutation::AcksOutliveLink => 680,
+            Mutation::EpochNotCompared => 1_060,
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {

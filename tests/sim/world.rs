@@ -11,9 +11,10 @@ use crate::{
     support::ground::Ground,
 };
 use bytes::Bytes;
+use hashbrown::HashMap;
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, HashMap, VecDeque},
+    collections::{BinaryHeap, VecDeque},
     rc::Rc,
 };
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, ServerId, SessionId, Zxid};
@@ -121,8 +122,23 @@ pub enum Deed {
     EndFaults,
 }
 
-/// When, in which order at equal times, and where in `World::due` the rest is: a heap moves its entries a lot.
-type Due = (u64, u64, u32);
+/// When, in which order at equal times, and where in `World::due` the rest is. One number: a heap moves and compares a lot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Due(u128);
+
+impl Due {
+    fn new(at_us: u64, sequence: u32, place: u32) -> Self {
+        Self(u128::from(at_us) << 64 | u128::from(sequence) << 32 | u128::from(place))
+    }
+
+    fn at_us(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+
+    fn place(self) -> u32 {
+        self.0 as u32
+    }
+}
 
 /// A message on a learner link.
 #[derive(Debug)]
@@ -189,7 +205,7 @@ pub struct World {
     /// Dice of its own: what else happens in a schedule stays as it is.
     pub loss_rng: Rng,
     pub now_us: u64,
-    sequence: u64,
+    sequence: u32,
     queue: BinaryHeap<Reverse<Due>>,
     due: Vec<Option<(Whom, What)>>,
     free: Vec<u32>,
@@ -285,7 +301,7 @@ impl World {
             self.due.len() as u32 - 1
         });
         self.due[place as usize] = Some((whom, what));
-        self.queue.push(Reverse((at_us.max(self.now_us), self.sequence, place)));
+        self.queue.push(Reverse(Due::new(at_us.max(self.now_us), self.sequence, place)));
     }
 
     pub fn after(&mut self, delay_us: u64, whom: Whom, what: What) {
@@ -298,7 +314,8 @@ impl World {
 
     /// Runs until `until_us`, or until `done` says so after an event.
     pub fn run(&mut self, until_us: u64, mut done: impl FnMut(&Self) -> bool) -> Check {
-        while let Some(Reverse((at_us, _, place))) = self.queue.peek().copied() {
+        while let Some(Reverse(due)) = self.queue.peek().copied() {
+            let (at_us, place) = (due.at_us(), due.place());
             if at_us > until_us {
                 break;
             }
@@ -330,7 +347,7 @@ impl World {
         let mut disk = state.disk.clone();
         let mut queue: Vec<Due> = self.queue.iter().map(|Reverse(due)| *due).collect();
         queue.sort_unstable();
-        let due = queue.iter().filter_map(|(_, _, place)| match &self.due[*place as usize] {
+        let due = queue.iter().filter_map(|due| match &self.due[due.place() as usize] {
             Some((Whom::Server(whose, life), what)) if (*whose, *life) == (server, state.life) => Some(what),
             _ => None,
         });

@@ -44,9 +44,8 @@ impl Leading {
         if !matches!(self.phase, Phase::Discovery(_)) {
             return;
         }
-        let has_come = |place| self.links.values().any(|progress| progress.place == Some(place));
         for (place, voter) in member.quorum.voters().iter().enumerate() {
-            if place != self.own_place && !has_come(place) {
+            if place != self.own_place && !self.has_come(place) {
                 let notification = member.settled_notification(ServerState::Looking);
                 effects.push(Effect::Notify { to: *voter, notification });
             }

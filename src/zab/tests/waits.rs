@@ -227,7 +227,30 @@ fn who_is_elected_by_an_old_word_asks_and_finds_the_leader() {
     assert_eq!(told(&story), []);
 }
 
-/// The same from the other side. Danger: what was said before a role was taken is all that a new connection brings.
+/// Danger: two of three live, and serve nobody until initLimit: one has taken its role by a vote that the other stands for no more.
+#[test]
+fn a_role_that_rests_on_an_old_vote_ends_with_the_next_word() {
+    for (round, because) in [(1, None), (5, Some(Trouble::Withdrawn))] {
+        let mut story = Story::start(&[z(1, 1)], 1);
+        story.hears(OTHER, OTHER, z(1, 2), ServerState::Looking);
+        story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
+        story.hears_in(round, OTHER, OTHER, z(1, 2), ServerState::Looking);
+        assert!(
+            because.map_or(!story.looks(), |because| story.asks(&Effect::Look { because })),
+            "round {round}"
+        );
+    }
+    for (is_third_dead, round, looks) in [(true, 1, false), (true, 5, true), (false, 5, false)] {
+        let mut story = elected(&[z(1, 1)], 1);
+        if is_third_dead {
+            story.on(Event::PeerDown { peer: ServerId(3) });
+        }
+        story.hears_in(round, ServerId(1), ME, z(1, 1), ServerState::Looking);
+        assert_eq!(story.looks(), looks, "round {round}");
+    }
+}
+
+/// Danger: what was said before a role was taken is all that a new connection brings.
 #[test]
 fn over_a_new_connection_a_server_says_what_it_is_now() {
     let says = |mut story: Story| {

@@ -57,11 +57,15 @@ impl Story {
     }
 
     pub fn hears(&mut self, from: ServerId, leader: ServerId, zxid: Zxid, state: ServerState) {
+        self.hears_in(1, from, leader, zxid, state);
+    }
+
+    pub fn hears_in(&mut self, round: i64, from: ServerId, leader: ServerId, zxid: Zxid, state: ServerState) {
         let notification = Notification {
             state,
             leader,
             zxid,
-            election_epoch: 1,
+            election_epoch: round,
             peer_epoch: zxid.epoch(),
             version: 2,
             config: None,
@@ -130,6 +134,7 @@ pub fn elected(zxids: &[Zxid], epoch: i64) -> Story {
     story.on(Event::PeerUp { peer: ServerId(1) });
     story.hears(ServerId(1), ME, last, ServerState::Looking);
     assert!(matches!(story.node.role(), Role::Leading { established: false, .. }), "{:?}", story.node.role());
+    story.on(Event::PeerUp { peer: ServerId(3) });
     story
 }
 
