@@ -79,8 +79,8 @@ impl ManualTime {
         *work == BesideWork::TakesNoTime
     }
 
-    /// Whoever starts such a thread waits for its end, unless it hangs: time does not pass meanwhile.
-    pub(super) fn awaits_work(&self) -> bool {
+    /// Whether such work is done on the spot.
+    pub(super) fn is_work_instant(&self) -> bool {
         *self.work() == BesideWork::TakesNoTime
     }
 

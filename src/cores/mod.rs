@@ -2,6 +2,7 @@
 
 pub mod asker;
 pub mod audit;
+pub mod chore;
 pub mod clock;
 pub mod expectation;
 pub mod gather;

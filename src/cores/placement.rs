@@ -1,6 +1,5 @@
 //! Which CPUs this process may use, and where its cores run.
 
-use super::clock::{Clock, ManualTime};
 use std::{collections::HashMap, fmt, fs, num::NonZero, thread::available_parallelism};
 
 /// The numbers of the CPUs in this thread's affinity mask, ascending. Never empty.
@@ -25,19 +24,12 @@ pub fn usable_cpus() -> usize {
 #[derive(Clone, Copy, Debug)]
 pub struct Everywhere {
     cpus: Option<rustix::thread::CpuSet>,
-    /// Where somebody moves the time, it says what becomes of the threads.
-    time: Option<&'static ManualTime>,
 }
 
 impl Everywhere {
     /// Wherever the calling thread may run now: ask before it is pinned.
     pub fn like_this_thread() -> Self {
-        Self { cpus: rustix::thread::sched_getaffinity(None).ok(), time: None }
-    }
-
-    /// The same for a server with this clock.
-    pub fn under(self, clock: Clock) -> Self {
-        Self { time: clock.manual_time(), ..self }
+        Self { cpus: rustix::thread::sched_getaffinity(None).ok() }
     }
 
     /// Starts a thread that may run on all of them.
@@ -49,49 +41,16 @@ impl Everywhere {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<std::thread::JoinHandle<T>> {
-        let (alive, ended) = std::sync::mpsc::channel::<()>();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let _alive = alive;
-            if self.time.is_some_and(|time| !time.may_work()) {
-                // Whoever joins it hears that nothing came of it.
-                std::panic::resume_unwind(Box::new("given up"));
-            }
-            if let Some(cpus) = self.cpus {
+        std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // Not without need: a sandbox may kill for it.
+            if let Some(cpus) = self.cpus.filter(|_| self.cpus != Self::like_this_thread().cpus) {
                 // Where the system refuses, it runs beside the one that started it: slower, not wrong.
                 let _ = rustix::thread::sched_setaffinity(None, &cpus);
-            }
-            work()
-        })?;
-        while self.time.is_some_and(ManualTime::awaits_work) && !thread.is_finished() {
-            // Asleep until its work is done; its last steps take a moment more.
-            let _ = ended.recv();
-            std::thread::yield_now();
-        }
-        Ok(thread)
-    }
-
-    /// The same for work that can wait: with more threads than CPUs, a tenth of what a core gets, so that it goes on
-    /// but is not felt.
-    ///
-    /// # Errors
-    /// As [`Self::spawn`].
-    pub fn spawn_in_background<T: Send + 'static>(
-        self,
-        name: &str,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> std::io::Result<std::thread::JoinHandle<T>> {
-        self.spawn(name, move || {
-            // Of this thread alone, on Linux. Where the system refuses, it is felt. A simulated server waits for it.
-            if self.time.is_none() {
-                let _ = rustix::process::nice(BACKGROUND_NICE);
             }
             work()
         })
     }
 }
-
-/// The scheduler gives it 110 shares; a core has 1024.
-const BACKGROUND_NICE: i32 = 10;
 
 /// Whether cores are bound to CPUs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

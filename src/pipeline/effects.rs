@@ -61,7 +61,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// The server's clock in milliseconds. A look at it takes a fiftieth of what a set costs three servers, so the
-    /// packets of the broadcast that came together share one.
+    /// packets and requests of the broadcast that came together share one.
     fn time_of(&mut self, event: &Event) -> u64 {
         // Alone, time decides nothing.
         let Some(peers) = &mut self.peers else { return self.now_ms };
@@ -76,7 +76,7 @@ impl<F: LogDisk> Pipeline<F> {
                     | Packet::Ack { .. }
                     | Packet::Request(_),
                 ..
-            }
+            } | Event::Submit { .. }
         );
         if is_broadcast && *more > 0 {
             *more -= 1;

@@ -88,7 +88,7 @@ impl<F: LogDisk> Pipeline<F> {
                 deaths += 1;
                 continue;
             }
-            if self.await_reserve(0) && !self.has_room_for_end(session) {
+            if self.lacks_reserve(0) && !self.has_room_for_end(session) {
                 // It gets another timeout: until then there may be room.
                 if let Some(timeout_ms) = timeout_ms {
                     self.sessions.track(session, timeout_ms, now_ms);

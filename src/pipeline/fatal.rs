@@ -6,7 +6,7 @@ use std::fmt;
 pub(super) fn end_process(what: &str, why: impl fmt::Display) -> ! {
     #[cfg(feature = "mutations")]
     if crate::lapse::is_simulated() {
-        panic!("{what}: {why}");
+        std::panic::resume_unwind(Box::new(format!("{what}: {why}")));
     }
     log::error!(
         "{what}: {why}. The server stops now, so that it does not stand for a history that it may not have."

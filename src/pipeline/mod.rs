@@ -241,6 +241,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     looked_at_cores: (u64, u64),
     /// Everybody waits for a client core that does not run.
     awaits_core: bool,
+    reserve: space::ReserveWatch,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
 
@@ -329,6 +330,7 @@ impl<F: LogDisk> Pipeline<F> {
             steps: Vec::new(),
             looked_at_cores: (0, 0),
             awaits_core: false,
+            reserve: space::ReserveWatch::default(),
             first_core: 0,
             effects: Vec::new(),
             follow_up: VecDeque::new(),

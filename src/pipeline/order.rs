@@ -1,6 +1,6 @@
 //! Into the order: what a client asks, or this server by itself, is prepared, numbered and appended.
 
-use super::{LogDisk, Pipeline, Proposed, questions::LaterAnswer};
+use super::{Duty, LogDisk, Pipeline, Proposed, questions::LaterAnswer};
 use crate::cores::messages::{Asker, CloseReason, ConnectionId, Delivery, Write};
 use zkfast_tree::Ask;
 use zkfast_wire::{Decoder, Epoch, ErrorCode, Id, OpCode, Request, SessionId, Xid, Zxid};
@@ -11,17 +11,12 @@ const ARENA_BYTES: usize = 64 * 1024;
 
 impl<F: LogDisk> Pipeline<F> {
     pub(super) fn order_write(&mut self, write: &Write) {
-        let is_short = self.await_reserve(write.body.len());
+        let is_short = self.lacks_reserve(write.body.len());
         let ends = write.op == OpCode::CloseSession;
         if is_short && !(ends && self.has_room_for_end(write.session)) {
             self.counters.refused_for_space.increment();
             let answer = LaterAnswer::Failed { asker: write.asker, code: ErrorCode::SYSTEM_ERROR };
-            if self.log.is_starved() {
-                // What was asked before may never be answered. The core keeps their order.
-                return self.answer_now(answer);
-            }
-            // Answered in its turn, behind what the session asked before. Reads go on.
-            return self.answer_in_turn(answer);
+            return self.answer_behind_own(write.session, answer);
         }
         if write.op != OpCode::CloseSession && !self.may_speak_here(write.session) {
             // No transaction, as Apache makes one: it would have the session and the number of what the client asks where it is
@@ -50,15 +45,30 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
+    /// Answers in turn; but where the log waits for room, what others have asked is not waited for.
+    pub(super) fn answer_behind_own(&mut self, session: SessionId, answer: LaterAnswer) {
+        let connection = answer.asker().connection;
+        let overtakes = self.duty == Duty::Orders
+            && self.log.is_starved()
+            && !self.has_under_way(session)
+            && self.waiting.iter().all(|queued| queued.answer.asker().connection != connection);
+        if overtakes {
+            self.push_batch();
+            self.answer_now(answer);
+        } else {
+            self.answer_in_turn(answer);
+        }
+    }
+
     /// Whether anything that this session asked for is ordered and not applied yet.
-    pub(super) fn has_under_way(&self, session: SessionId) -> bool {
+    fn has_under_way(&self, session: SessionId) -> bool {
         // A record begins with its session.
         let begin = session.0.to_be_bytes();
         self.pending.iter().any(|pending| pending.record.starts_with(&begin))
     }
 
     pub(super) fn open_session(&mut self, connection: ConnectionId, timeout_ms: i32) {
-        if self.await_reserve(0) {
+        if self.lacks_reserve(0) {
             self.counters.refused_for_space.increment();
             return self.tell(connection, Delivery::Close { connection, reason: CloseReason::NoSpace });
         }

@@ -16,9 +16,9 @@ use super::{
 use crate::{
     config::limits,
     cores::{
+        chore::Chores,
         clock::Clock,
         lanes::{BellEnd, Doorbell},
-        placement::Everywhere,
     },
     links::{LinkError, PeerLinks},
     status::Board,
@@ -78,8 +78,7 @@ pub(super) struct Peers<L> {
     pub(super) options: MemberOptions,
     pub(super) links: L,
     pub(super) doorbell: Doorbell,
-    /// Where threads beside the pinned one may run.
-    pub(super) everywhere: Everywhere,
+    pub(super) chores: Chores,
     /// What the order asked for when it was made; carried out when the thread runs.
     pub(super) first_effects: Vec<Effect>,
     received: Vec<Event>,
@@ -122,7 +121,7 @@ impl<L> Peers<L> {
         Self {
             links,
             doorbell,
-            everywhere: Everywhere::like_this_thread().under(clock),
+            chores: Chores::new(clock),
             first_effects,
             received: Vec::new(),
             looked_at_clock: (now_ms, 0),

@@ -3,7 +3,7 @@
 //! The sessions themselves are replicated state and live in the tree; here is what only the server that expires them
 //! knows: the connection of each session and the bucket in which it runs out.
 
-use super::{Duty, LogDisk, Pipeline, PipelineOptions, questions::LaterAnswer};
+use super::{LogDisk, Pipeline, PipelineOptions, questions::LaterAnswer};
 use crate::{
     cores::messages::{CloseReason, ConnectionId, Delivery, Touched},
     lapse::Lapse,
@@ -268,12 +268,10 @@ impl<F: LogDisk> Pipeline<F> {
     /// is applied here: it looks for what became of that, as a lock's recipe looks for the node that it made.
     pub(super) fn welcome(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
         let answer = LaterAnswer::Resumed { connection, session, timeout_ms };
-        // On a full disk what is under way may be so for long: only who asked for some of it waits for that.
-        let is_starved = self.duty == Duty::Orders && self.log.is_starved() && !self.has_under_way(session);
-        if is_starved || Lapse::WelcomedEarly.is_on() {
+        if Lapse::WelcomedEarly.is_on() {
             return self.answer_now(answer);
         }
-        self.answer_in_turn(answer);
+        self.answer_behind_own(session, answer);
     }
 }
 

@@ -2,7 +2,10 @@
 //! transactions go on (P13, P16).
 
 use crate::{
-    cores::{clock::Clock, placement::Everywhere},
+    cores::{
+        chore::{Chore, Chores},
+        clock::Clock,
+    },
     lapse::Lapse,
     status::PipelineCounters,
     storage::{
@@ -17,7 +20,6 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    thread::JoinHandle,
     time::{Duration, Instant},
 };
 use zkfast_tree::Tree;
@@ -77,9 +79,8 @@ pub(super) struct Snapshots {
     lacked_files: Arc<AtomicBool>,
     counters: Arc<PipelineCounters>,
     purger: Option<Arc<Mutex<Purger>>>,
-    /// Not beside the pipeline, which starts the thread.
-    everywhere: Everywhere,
-    running: Option<JoinHandle<()>>,
+    chores: Chores,
+    running: Option<Chore>,
 }
 
 impl Snapshots {
@@ -105,7 +106,7 @@ impl Snapshots {
             begun: Instant::now(),
             lacked_files: Arc::default(),
             counters,
-            everywhere: Everywhere::like_this_thread().under(clock),
+            chores: Chores::new(clock),
             running: None,
         };
         this.draw();
@@ -212,8 +213,8 @@ impl Snapshots {
             }
         };
         let spawned = match is_paced {
-            true => self.everywhere.spawn_in_background("snapshot", work),
-            false => self.everywhere.spawn("snapshot", work),
+            true => self.chores.start_in_background("snapshot", work),
+            false => self.chores.start("snapshot", work),
         };
         match spawned {
             Ok(running) => self.running = Some(running),
@@ -245,7 +246,7 @@ impl Snapshots {
     /// Has a test's thread take the place of one that writes a snapshot.
     #[cfg(test)]
     pub(super) fn begin_with(&mut self, work: impl FnOnce() + Send + 'static) {
-        self.running = Some(std::thread::spawn(work));
+        self.running = Some(Chores::new(Clock::start()).start("snapshot", work).expect("a thread"));
     }
 
     /// Waits for the snapshot that is being written, if there is one.

@@ -2,11 +2,37 @@
 //! before there is none (row R15).
 
 use super::{Duty, LogDisk, Pipeline};
+use crate::storage::Reserve;
 use bytes::Bytes;
 use zkfast_wire::{SessionId, Zxid};
 
 /// Bytes of a record that ends a session, besides the paths in it; more than its header and digest take.
 pub(super) const END_BYTES: usize = 512;
+
+/// How long requests wait at most until it is known whether the disk has room. Then the helper hangs, and the segment in use grows.
+const RESERVE_PATIENCE_MS: u64 = 2000;
+
+/// What the last looks at the log's reserve have seen.
+#[derive(Debug, Default)]
+pub(super) struct ReserveWatch {
+    /// No requests are taken, for it is not known.
+    pub(super) is_awaited: bool,
+    unknown_since_ms: Option<u64>,
+    /// Earlier in this turn: then nothing may be left of the segment in use.
+    was_short: bool,
+}
+
+impl ReserveWatch {
+    /// Whether the request at hand is to be refused.
+    fn note(&mut self, reserve: Reserve, now_ms: u64) -> bool {
+        if reserve == Reserve::Unknown {
+            self.is_awaited = now_ms < *self.unknown_since_ms.get_or_insert(now_ms) + RESERVE_PATIENCE_MS;
+        } else {
+            *self = Self { was_short: reserve == Reserve::Short, ..Self::default() };
+        }
+        self.was_short
+    }
+}
 
 impl<F: LogDisk> Pipeline<F> {
     /// Lays a record into the window, or keeps it until there is room.
@@ -31,14 +57,24 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Looks for room in the log for what comes of a request of `bytes`, before it is taken; whether there is none, so that
-    /// it is to be refused ([`TxnLog::await_reserve`]).
-    ///
-    /// [`TxnLog::await_reserve`]: crate::storage::TxnLog::await_reserve
+    /// it is to be refused. Where that is not known yet this one is taken, and the next ones stay in their lanes.
     #[must_use = "a second look may see something else"]
-    pub(super) fn await_reserve(&mut self, bytes: usize) -> bool {
-        let is_short = self.log.await_reserve(self.unappended_bytes + bytes + END_BYTES);
+    pub(super) fn lacks_reserve(&mut self, bytes: usize) -> bool {
+        let reserve = self.log.reserve(self.unappended_bytes + bytes + END_BYTES);
+        let is_short = self.reserve.note(reserve, self.now_ms);
         self.tell_of_space(is_short);
         is_short
+    }
+
+    /// Before a turn takes requests.
+    pub(super) fn look_for_reserve(&mut self) {
+        if self.duty != Duty::Orders {
+            self.reserve = ReserveWatch::default();
+            return;
+        }
+        let reserve = self.log.reserve(self.unappended_bytes + END_BYTES);
+        self.reserve.was_short = false;
+        self.reserve.note(reserve, self.now_ms);
     }
 
     /// Whether there is room for the end of this session on a full disk: what is reserved of the segment in use serves for
@@ -118,6 +154,21 @@ mod tests {
             |pipeline| pipeline.open_session(asker(1).connection, 4000),
             |delivery| matches!(delivery, Delivery::Close { reason: CloseReason::NoSpace, .. }),
         );
+    }
+
+    /// R15. Danger: the pipeline stands still while the helper looks for room; or it takes requests for which there may be none; or
+    /// it never takes any again, because the helper hangs.
+    #[test]
+    fn requests_wait_for_the_next_segment_and_the_pipeline_does_not() {
+        let mut fixture = Fixture::new(1);
+        fixture.use_up_the_log();
+        let pipeline = &mut fixture.pipeline;
+        pipeline.duty = Duty::Orders;
+        for (passes_ms, is_backed_up) in [(0, true), (super::RESERVE_PATIENCE_MS - 1, true), (1, false)] {
+            pipeline.now_ms += passes_ms;
+            pipeline.look_for_reserve();
+            assert_eq!(pipeline.is_backed_up(), is_backed_up, "{passes_ms} ms later");
+        }
     }
 
     fn write(op: OpCode) -> Write {

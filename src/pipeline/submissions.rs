@@ -24,6 +24,12 @@ fn path_of(submission: &Submission) -> Option<&[u8]> {
     }
 }
 
+/// A group is submitted whole, so it must fit into what is left of the log's reserve: a half of its window, which is one request of
+/// the default `jute.maxbuffer` behind short ones.
+fn ends_group(submission: &Submission) -> bool {
+    matches!(submission, Submission::Write(write) if write.body.len() > 4096)
+}
+
 /// A length and as many bytes.
 pub(super) fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
@@ -56,7 +62,12 @@ impl<F: LogDisk> Pipeline<F> {
             while own > 0 && !self.is_backed_up() {
                 let mut group = std::mem::take(&mut self.group);
                 let submissions = &self.cores[index].lanes.submissions;
-                group.extend(std::iter::from_fn(|| submissions.pop()).take(own.min(group_max)));
+                while group.len() < own.min(group_max)
+                    && !group.last().is_some_and(ends_group)
+                    && let Some(submission) = submissions.pop()
+                {
+                    group.push(submission);
+                }
                 let count = group.len();
                 self.tree.prefetch(group.iter().filter_map(path_of));
                 for submission in group.drain(..) {

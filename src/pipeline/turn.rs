@@ -81,6 +81,9 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(Work::Done);
         }
         self.log.arm_wake()?;
+        if self.reserve.is_awaited && !self.awaits_core {
+            self.log.wake_with_segment();
+        }
         Ok(Work::None)
     }
 
@@ -103,6 +106,7 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(false);
         }
         is_busy |= self.hear_peers();
+        self.look_for_reserve();
         if !self.is_backed_up() {
             // A server that stops begins nothing more by itself, either.
             if takes_submissions {
@@ -188,6 +192,7 @@ impl<F: LogDisk> Pipeline<F> {
         !self.unappended.is_empty()
             || self.is_suspended()
             || self.awaits_core
+            || self.reserve.is_awaited
             || orders && self.node.next_zxid().is_none() && !self.pending.is_empty()
             || orders && self.pending.len() >= limits::PENDING_TRANSACTIONS
             || self.duty == Duty::Forwards && self.forwarded.is_full()

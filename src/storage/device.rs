@@ -6,7 +6,7 @@
 //! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself | 1 |
 //! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync | 1 |
 //!
-//! Where there is no ring to be had, threads write; under a seccomp filter a pipeline with its own thread does not ask for one.
+//! Where there is no ring to be had, threads write; under a seccomp filter none is asked for.
 //! Keys force either choice. The figures are in docs/design-decisions.md,
 //! "Log writes".
 
@@ -73,11 +73,11 @@ fn is_filtered() -> bool {
 /// The table above.
 fn choose(config: &LogConfig, writes_through: bool, is_filtered: bool) -> (LogWay, usize) {
     let (way, in_flight) = match (writes_through && config.force_sync, config.writes_in_place) {
-        (true, true) if is_filtered => (LogWay::Threads, WRITES_IN_FLIGHT_MAX),
         (true, _) => (LogWay::Ring, WRITES_IN_FLIGHT_MAX),
         (false, true) => (LogWay::Threads, 1),
         (false, false) => (LogWay::Ring, 1),
     };
+    let way = if is_filtered { LogWay::Threads } else { way };
     (config.writes.way.unwrap_or(way), config.writes.in_flight.unwrap_or(in_flight))
 }
 
@@ -201,5 +201,6 @@ mod tests {
         check(true, true, true, (LogWay::Threads, 8));
         check(false, true, false, (LogWay::Threads, 1));
         check(false, false, false, (LogWay::Ring, 1));
+        check(false, false, true, (LogWay::Threads, 1));
     }
 }

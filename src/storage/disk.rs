@@ -62,6 +62,11 @@ pub trait Flusher: Send {
 
     /// Waits until all writes have finished.
     fn wait(&mut self) -> Result<(), LogFailure>;
+
+    /// The time by which writes are tried again.
+    fn now(&self) -> std::time::Instant {
+        std::time::Instant::now()
+    }
 }
 
 /// Makes, names and trims segments in one directory. Lives on the helper thread.

@@ -17,7 +17,7 @@
 //! | `replay` | reads the logs back, cuts a torn tail, truncates | before serving |
 //! | `snapshot`, `compression` | writes, finds and verifies snapshots | a helper thread |
 //! | `recovery` | newest valid snapshot and the log behind it | before serving |
-//! | `purge`, `epochs`, `proven`, `member_lines`, `origin`, `lock`, `data_dirs` | the rest of a data directory | helpers |
+//! | `purge`, `cut_off`, `epochs`, `proven`, `member_lines`, `origin`, `lock`, `data_dirs` | the rest of a data directory | helpers |
 //! | `map` | files mapped for reading | whoever reads |
 //!
 //! Promises: nothing is reported durable before its bytes *and the name of its file* are; a write that fails is never
@@ -25,6 +25,7 @@
 //! of sockets, clients or peers, and nothing of what a znode means.
 
 pub mod compression;
+pub mod cut_off;
 pub mod data_dirs;
 pub mod device;
 pub mod disk;
@@ -59,4 +60,4 @@ pub use device::{DueWrite, LogDevice};
 pub use failure::{LogError, LogFailure};
 pub use gauges::LogGauges;
 pub use log_config::LogConfig;
-pub use txnlog::{Flushed, Overlap, TxnLog};
+pub use txnlog::{Flushed, Overlap, Reserve, TxnLog};

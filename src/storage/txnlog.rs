@@ -38,7 +38,7 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
-/// How long a record waits at most for a segment on a disk that is nearly full.
+/// How long a log that is to be closed waits at most for the name of its file, on a full disk.
 const HELPER_PATIENCE: Duration = Duration::from_secs(2);
 /// Between two tries of a write for which the disk had no room.
 const ROOM_RETRY: Duration = Duration::from_millis(250);
@@ -58,6 +58,17 @@ pub struct Flushed {
     pub bytes: u64,
     /// Time from the start of the write to its completion being seen, nanoseconds; of several writes, the longest.
     pub elapsed_ns: u64,
+}
+
+/// Whether the disk has room for more records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reserve {
+    /// It has.
+    Enough,
+    /// It has none for the next segment.
+    Short,
+    /// The segment in use nears its end, and the helper is yet to find out: milliseconds, once in a segment.
+    Unknown,
 }
 
 /// The segment in use.
@@ -114,8 +125,6 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     /// Segments below this have durable names.
     named_below: u64,
     roll_is_wanted: bool,
-    /// The helper has not answered in time: nobody waits for it again before it does.
-    helper_is_late: bool,
     /// Written, but not yet reported because of its file's name; with the segment it went to.
     held: Option<(Flushed, u64)>,
     appended: Zxid,
@@ -165,7 +174,6 @@ impl<F: Flusher> TxnLog<F> {
             retiring: None,
             named_below,
             roll_is_wanted: false,
-            helper_is_late: false,
             held: None,
             appended: last,
             written: last,
@@ -224,42 +232,30 @@ impl<F: Flusher> TxnLog<F> {
         self.current.written + ahead as u64 <= self.current.segment.reserved_bytes
     }
 
-    /// Call before a record of `transaction_bytes` is accepted, `transaction_bytes` with all that was accepted and not
-    /// appended. Where it does not surely fit into the segment in use and there is no next one, the segment would grow
-    /// into space that nobody has reserved, and on a disk that is nearly full the log would fail in the middle of a
-    /// record. There this blocks until the helper has the next segment, or has seen that there is no room: milliseconds,
-    /// once in a segment.
+    /// Ask before a record is accepted, with its bytes and those of all that was accepted and not appended. A segment that
+    /// grows into space that nobody has reserved would fail in the middle of a record on a disk that is nearly full.
     ///
-    /// Whether the disk has no room for the next segment ([`space_is_low`](Self::space_is_low)), so that the record is to be
-    /// refused. Go by this answer and do not look again: the helper may find room at any moment, of which nothing is
-    /// reserved yet, and what the second look accepts would be without a reserve.
+    /// When the answer first is [`Reserve::Unknown`], a half of the window still fits. Go by the answer and do not look again: the
+    /// helper may find room at any moment, of which nothing is reserved yet.
     #[must_use = "a second look may see something else"]
-    pub fn await_reserve(&mut self, transaction_bytes: usize) -> bool {
-        if self.is_reserved(transaction_bytes) || self.ready.is_some() || self.lacks_room {
-            return self.space_is_low();
+    pub fn reserve(&mut self, transaction_bytes: usize) -> Reserve {
+        let is_known = self.ready.is_some() || self.is_reserved(transaction_bytes);
+        if !is_known {
+            self.take_answers();
         }
-        self.await_next_segment()
+        if self.space_is_low() {
+            Reserve::Short
+        } else if is_known || self.ready.is_some() || self.shared.may_grow() || self.failed.is_some() {
+            Reserve::Enough
+        } else {
+            self.shared.want();
+            Reserve::Unknown
+        }
     }
 
-    #[cold]
-    fn await_next_segment(&mut self) -> bool {
-        let deadline = Instant::now() + HELPER_PATIENCE;
-        loop {
-            self.take_answers();
-            let is_low = self.shared.space_is_low();
-            let is_known = is_low || self.ready.is_some() || self.shared.may_grow();
-            if is_known || self.failed.is_some() {
-                self.helper_is_late = false;
-                return is_low;
-            }
-            // A disk that hangs: to wait for each record would be to stand still.
-            if self.helper_is_late || Instant::now() > deadline {
-                self.helper_is_late = true;
-                return is_low;
-            }
-            self.shared.want();
-            std::thread::sleep(HELPER_POLL);
-        }
+    /// Call before sleeping on [`Reserve::Unknown`]: the next segment wakes.
+    pub fn wake_with_segment(&self) {
+        self.shared.arm_wake();
     }
 
     /// Whether anything was appended that is not reported durable yet.
@@ -438,13 +434,13 @@ impl<F: Flusher> TxnLog<F> {
 
     /// There may be room: a write that found none is made again with the next flush, however short ago the last try was.
     pub fn retry_now(&mut self) {
-        self.retry_at = Instant::now();
+        self.retry_at = self.flusher.now();
     }
 
     /// The writes that found no room once more, if it is time: the same bytes to the same places.
     #[cold]
     fn write_again(&mut self) -> Result<(), LogFailure> {
-        while Instant::now() >= self.retry_at
+        while self.flusher.now() >= self.retry_at
             && let Some(write) = self.flights.take_starved()
         {
             let started = self.flusher.start(write);
@@ -500,7 +496,7 @@ impl<F: Flusher> TxnLog<F> {
         if lacks_room {
             self.gauges.starve();
             self.lacks_room = true;
-            self.retry_at = Instant::now() + ROOM_RETRY;
+            self.retry_at = self.flusher.now() + ROOM_RETRY;
         } else if let Some(failure) = failure {
             return self.note(Err(failure));
         }
@@ -609,7 +605,7 @@ impl<F: Flusher> TxnLog<F> {
                     return self.note(Err(LogFailure::HelperGone));
                 }
                 // The rename takes a millisecond or so; nobody but a stopping server waits for it here.
-                std::thread::sleep(Duration::from_micros(200));
+                std::thread::sleep(HELPER_POLL);
             }
         }
         Ok(())

@@ -54,7 +54,7 @@ fn without_io_uring_it_works() {
     }
     let python = script::python().display().to_string();
     let forbid = script::test_file("bad_input/forbid_io_uring.py").display().to_string();
-    for error in ["EPERM", "ENOSYS"] {
+    for error in ["EPERM", "ENOSYS", "KILL"] {
         works_or_says_why(&[&python, &forbid, error], &[], 0);
     }
 }

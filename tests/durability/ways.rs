@@ -18,7 +18,7 @@ fn the_way_is_told_and_can_be_forced() {
     for (cores, is_forbidden, way, in_flight, told) in [
         (1, false, "threads", 4, Ok("threads with up to 4 writes")),
         (2, false, "io_uring", 1, Ok("io_uring with 1 write")),
-        (1, true, "auto", 8, Ok("threads (no io_uring: permission denied) with up to 8 writes")),
+        (1, true, "auto", 8, Ok("threads with up to 8 writes")),
         (2, true, "io_uring", 8, Err("Remove txnLogWriter=io_uring")),
     ] {
         let home = peers::directory();

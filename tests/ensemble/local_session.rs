@@ -78,7 +78,12 @@ fn without_upgrading_a_local_session_makes_no_ephemerals() {
     let cluster = cluster(&["localSessionsEnabled=true"]);
     for index in [cluster.leader(), cluster.follower()] {
         let mut local = cluster.server(index).client(1_600);
-        assert_eq!(local.create("/ephemeral", b"", 1).err(), Some(-120));
+        // The refusal needs no disk, and must not overtake a write.
+        let set = local.submit(zkfast_wire::OpCode::SetData, &crate::peers::client::set("/", None, -1));
+        let create = crate::peers::client::create("/ephemeral", None, &[zkfast_wire::Acl::OPEN], 1);
+        let create = local.submit(zkfast_wire::OpCode::Create, &create);
+        local.flush().expect("a connection");
+        assert_eq!([set, create].map(|xid| local.reply(xid).err()), [None, Some(-120)]);
         local.create(&format!("/container-{index}"), b"", 0).expect("the session goes on");
         // Another server does not know it.
         let other = (0..3).find(|other| *other != index).expect("three servers");

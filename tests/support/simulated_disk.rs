@@ -9,6 +9,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{Arc, Mutex, MutexGuard},
+    time::Instant,
 };
 use zkfast::storage::{
     LogFailure,
@@ -97,6 +98,8 @@ struct State {
     /// What is written needs room of its own, and there is none.
     starves: bool,
     names_fail: bool,
+    /// Where somebody moves the time.
+    now: Option<Instant>,
     /// What others do meanwhile when somebody waits for a write.
     while_waited_for: Option<Box<dyn FnMut() + Send>>,
 }
@@ -220,6 +223,12 @@ impl Disk {
     #[allow(dead_code, reason = "not every user of this disk fills it")]
     pub fn starve(&self, starves: bool) {
         self.state().starves = starves;
+    }
+
+    /// From here on time stands still between two such calls.
+    #[allow(dead_code, reason = "not every user of this disk has a clock")]
+    pub fn set_time(&self, now: Instant) {
+        self.state().now = Some(now);
     }
 
     pub fn fail_names(&self) {
@@ -352,6 +361,10 @@ impl Flusher for SimulatedFlusher {
     }
 
     fn wake_when_finished(&mut self) {}
+
+    fn now(&self) -> Instant {
+        self.0.state().now.unwrap_or_else(Instant::now)
+    }
 
     fn wait(&mut self) -> Result<(), LogFailure> {
         self.0.complete();

@@ -4,6 +4,7 @@
 //! tables, each with a small test below that shows it can fail.
 
 mod bare;
+mod calls;
 mod cycles;
 mod names;
 mod package;

@@ -143,6 +143,9 @@ impl Locker {
             (Asked::Before, ErrorCode::NO_NODE) => self.list(world),
             // The server is behind the one that made the lock's node.
             (Asked::List, ErrorCode::NO_NODE) => self.create(world, LOCK.to_owned(), 0, Asked::Lock),
+            (Asked::Lock | Asked::Create | Asked::Release, ErrorCode::SYSTEM_ERROR) if world.was_full => {
+                self.stage = Stage::Idle;
+            }
             (_, code) => panic!("{asked:?}: {code}"),
         }
     }

@@ -63,10 +63,15 @@ fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// Tells what goes wrong with a plan, with as little around it as can be.
-fn tell(mut plan: Plan) {
+fn tell(mut plan: Plan, trouble: &str) {
+    // The same trouble has the same words, with other numbers.
+    fn words(trouble: &str) -> impl Iterator<Item = &str> {
+        trouble.split(' ').filter(|word| !word.contains(|char: char| char.is_ascii_digit()))
+    }
+    let fails_alike = |plan: &Plan| try_run(plan).is_err_and(|other| words(&other).eq(words(trouble)));
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
-    while let Some(smaller) = plan.smaller().into_iter().find(|plan| try_run(plan).is_err()) {
+    while let Some(smaller) = plan.smaller().into_iter().find(fails_alike) {
         plan = smaller;
     }
     set_hook(hook);
@@ -96,7 +101,7 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
                 println!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
                 failed.push(seed);
                 if one.is_some() {
-                    tell(plan);
+                    tell(plan, &trouble);
                 }
             }
         }
@@ -112,7 +117,7 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     println!("{runs} runs in {:.1} s: {total:?}", begun.elapsed().as_secs_f64());
     assert_eq!(failed, Vec::<u64>::new(), "seeds that went wrong");
     let much = total.answers > 100 * runs && total.moves > runs && total.ends > 0 && total.holds > runs;
-    assert!(runs < 100 || much, "nothing much happened");
+    assert!(runs < 100 || much && total.refusals > 0, "nothing much happened");
 }
 
 /// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.

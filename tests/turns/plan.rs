@@ -26,6 +26,8 @@ pub enum Fault {
     HangingDisk,
     /// From now on a disk takes longer, or works well again.
     SlowDisk,
+    /// A disk is full for a while.
+    FullDisk,
     /// A client core gets no CPU for a while.
     StalledCore,
     /// The pipeline gets none.
@@ -37,7 +39,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Crash,
         Self::CrashAll,
         Self::Partition,
@@ -45,6 +47,7 @@ impl Fault {
         Self::BreakLink,
         Self::HangingDisk,
         Self::SlowDisk,
+        Self::FullDisk,
         Self::StalledCore,
         Self::StalledPipeline,
         Self::StoppedProcess,
@@ -136,6 +139,7 @@ impl Plan {
         let shape = Shape {
             servers,
             cores: 1 + random.below(3) as usize,
+            lane_slots: [4, 64][random.below(2) as usize],
             snapshot_every: [100, 1000, u64::MAX / 8][random.below(3) as usize],
             in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
             sends_images: false,
@@ -157,7 +161,7 @@ impl Plan {
         let possible: Vec<Fault> =
             Fault::ALL.into_iter().filter(|fault| servers > 1 || !fault.is_between_servers()).collect();
         let faults = (0..kinds).map(|_| possible[random.below(possible.len() as u64) as usize]).collect();
-        Self {
+        let plan = Self {
             seed,
             left_out: None,
             shape,
@@ -174,6 +178,23 @@ impl Plan {
             round_ms_max: [10, 40, 80][random.below(3) as usize],
             value_bytes: [1, 1, 1, 4000][random.below(4) as usize],
             latency_ms_max: [0, 5, 50][random.below(3) as usize],
+        };
+        if servers > 1 && random.below(8) == 0 { plan.with_long_locks() } else { plan }
+    }
+
+    /// Locks that are held, and faults that last, for longer than a session does: by chance alone these seldom meet.
+    fn with_long_locks(self) -> Self {
+        Self {
+            writers: 1,
+            lockers: 3,
+            timeout_ms: 4000,
+            moves_one_in: 1000,
+            holds_ms_max: 20_000,
+            fault_every_ms: 10_000,
+            fault_ms_max: 15_000,
+            active_rounds: 2000,
+            round_ms_max: 80,
+            ..self
         }
     }
 

@@ -24,6 +24,8 @@ pub struct Figures {
     pub ends: u64,
     /// How often somebody had the lock.
     pub holds: u64,
+    /// Writes that found a disk full.
+    pub refusals: u64,
     pub faults: u64,
     pub simulated_ms: u64,
     /// The most that ever waited for the client cores of one server, and old versions that were kept in the end.
@@ -39,6 +41,7 @@ impl Figures {
         self.moves += other.moves;
         self.ends += other.ends;
         self.holds += other.holds;
+        self.refusals += other.refusals;
         self.writes_max = self.writes_max.max(other.writes_max);
         self.faults += other.faults;
         self.simulated_ms += other.simulated_ms;
@@ -72,8 +75,8 @@ impl Clients {
 
     /// What each of them has achieved.
     fn achieved(&self) -> Vec<u64> {
-        let answers = self.writers.iter().map(|writer| writer.session.answers);
-        answers.chain(self.lockers.iter().map(|locker| locker.holds)).collect()
+        let written = self.writers.iter().map(|writer| writer.written);
+        written.chain(self.lockers.iter().map(|locker| locker.holds)).collect()
     }
 }
 
@@ -127,6 +130,7 @@ pub fn run(plan: Plan) -> Figures {
         figures.answers += writer.session.answers;
         figures.moves += writer.session.moves;
         figures.ends += writer.session.ends;
+        figures.refusals += writer.refused.len() as u64;
     }
     for locker in &clients.lockers {
         figures.answers += locker.session.answers;

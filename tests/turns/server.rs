@@ -2,7 +2,7 @@
 
 use super::{
     network::{Network, SimulatedLinks, id_of},
-    store::{self, Mount},
+    store::{self, Mount, Room},
     support::simulated_disk::{Random, SimulatedFlusher},
 };
 use std::{
@@ -33,15 +33,14 @@ use zkfast_zab::{Config, ProtocolKeys, RecoveredHistory, Tail};
 
 pub const TICK_MS: u32 = 1000;
 
-/// Few, so that a core that does not run soon has a full lane.
-const LANE_SLOTS: usize = 64;
-
 /// What all servers of a run have in common.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub servers: usize,
     /// Client cores of each.
     pub cores: usize,
+    /// Few, so that a core that does not run soon has a full lane.
+    pub lane_slots: usize,
     /// A snapshot after about so many transactions.
     pub snapshot_every: u64,
     /// Batches of the log in flight at most.
@@ -119,8 +118,8 @@ impl Server {
         for index in 0..shape.cores {
             let (core_bell, core_end) = lanes::doorbell().expect("a bell");
             bells.push(core_end);
-            let (up, submissions) = lanes::lane(LANE_SLOTS, bell.clone());
-            let (deliveries, down) = lanes::lane(LANE_SLOTS, core_bell);
+            let (up, submissions) = lanes::lane(shape.lane_slots, bell.clone());
+            let (deliveries, down) = lanes::lane(shape.lane_slots, core_bell);
             let (touched, touches) = lanes::lane(4, bell.clone());
             core_lanes.push(CoreLanes { touches, submissions, deliveries });
             let reader = tree.reader_of(index as u16);
@@ -206,9 +205,17 @@ impl Server {
         self.time.leap(by_ms);
     }
 
-    pub fn take_pipeline_turn(&mut self) {
-        self.pipeline.work(&self.stop).expect("the simulated disk does not fail");
+    /// Whether the process lives on: one that must cut its log ends where its disk takes nothing.
+    pub fn take_pipeline_turn(&mut self) -> bool {
+        match crate::caught(|| self.pipeline.work(&self.stop).expect("the simulated disk does not fail")) {
+            Ok(_) => {}
+            Err(why) if why.contains("no storage space") && self.mount().room.get() == Room::None => {
+                return false;
+            }
+            Err(why) => panic!("{why}"),
+        }
         assert_eq!(self.pipeline.state().digest_mismatches(), (0, None), "the tree is not the leader's");
+        true
     }
 
     pub fn durable(&self) -> Zxid {
@@ -226,8 +233,8 @@ impl Server {
     }
 
     /// The log's helper does what it has to do.
-    pub fn help_log(&self) {
-        self.mount().help();
+    pub fn help_log(&self, room: Room) {
+        self.mount().help(self.clock.now_ms(), room);
     }
 
     // Connections of clients.
@@ -237,7 +244,7 @@ impl Server {
     }
 
     /// What has come over a connection is read, as `edge/turn` reads a socket; whether the core takes anything now.
-    pub fn deliver(&mut self, id: ConnectionId, bytes: &mut Vec<u8>, is_over: bool) -> bool {
+    pub fn deliver(&mut self, id: ConnectionId, bytes: &[u8], is_over: bool) -> bool {
         let core = &mut self.cores[usize::from(id.core)];
         if !core.wants_input(id) {
             return false;
@@ -245,20 +252,20 @@ impl Server {
         core.rouse();
         core.drain();
         if !bytes.is_empty() {
-            core.received(id, &std::mem::take(bytes));
+            core.received(id, bytes);
         } else if is_over {
             core.hung_up(id);
         }
         true
     }
 
-    /// One turn of a client core. `send` is given what leaves for a connection, and whether it is closed behind that. The core
-    /// `rests` then, as one does that finds nothing more to do.
+    /// One turn of a client core. `send` is offered what leaves for a connection, and whether it is closed behind that, and says how
+    /// much the socket takes. The core `rests` then, as one does that finds nothing more to do.
     pub fn take_core_turn(
         &mut self,
         index: usize,
         rests: bool,
-        mut send: impl FnMut(ConnectionId, &[u8], bool),
+        mut send: impl FnMut(ConnectionId, &[u8], bool) -> usize,
     ) {
         let (core, now_ms) = (&mut self.cores[index], self.clock.now_ms());
         core.rouse();
@@ -274,10 +281,15 @@ impl Server {
         core.take_rearmed(&mut rearmed);
         for id in dirty {
             let Some((unsent, phase)) = core.output(id) else { continue };
-            let (sent, is_over) = (unsent.len(), matches!(phase, Phase::Finishing | Phase::Dead));
-            send(id, unsent, is_over);
-            core.sent(id, sent);
-            if is_over {
+            let unsent = if phase == Phase::Dead { &[] } else { unsent };
+            let (wanted, is_over) = (unsent.len(), matches!(phase, Phase::Finishing | Phase::Dead));
+            let sent = send(id, unsent, is_over);
+            if sent > 0 {
+                core.sent(id, sent);
+            }
+            if sent < wanted {
+                core.mark_dirty(id);
+            } else if is_over {
                 core.closed(id);
             }
         }

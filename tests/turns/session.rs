@@ -50,7 +50,7 @@ pub struct Session<A> {
     is_opening: bool,
     id: SessionId,
     password: [u8; 16],
-    last_zxid: Zxid,
+    pub last_zxid: Zxid,
     xid: i32,
     asked: VecDeque<Asked<A>>,
     heard_ms: u64,
@@ -123,7 +123,9 @@ impl<A> Session<A> {
     fn say(&mut self, world: &mut World, xid: Xid, request: &Request<'_>) {
         let mut bytes = Vec::new();
         request.write(xid, &mut bytes);
-        world.send(self.wire.expect("only who is connected speaks"), &bytes);
+        // Right behind what it answers to, the connection may have been closed.
+        let Some(wire) = self.wire else { return };
+        world.send(wire, &bytes);
         self.said_ms = world.now_ms;
     }
 

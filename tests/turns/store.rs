@@ -12,7 +12,7 @@ use super::{
     },
 };
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     ffi::OsString,
     fs,
@@ -20,7 +20,7 @@ use std::{
     path::Path,
     rc::Rc,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 use zkfast::{
     pipeline::LogDisk,
@@ -35,12 +35,24 @@ use zkfast_wire::Zxid;
 /// Small, so that a run fills several segments; a half has room for 8 writes in flight.
 const SIZES: Sizes = Sizes { segment: 160 << 10, half: 40 << 10 };
 
+/// What is left of a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Room {
+    Plenty,
+    /// What the log has reserved.
+    Reserved,
+    /// Not even that, as behind a snapshot of the volume.
+    None,
+}
+
 /// A disk under the directory of a log, between two openings of it.
 pub struct Mount {
     in_flight_max: usize,
     /// Files that were there before.
     older: Vec<String>,
     pub disk: Disk,
+    pub room: Cell<Room>,
+    begun: Instant,
     helper: Arc<Mutex<Helper>>,
 }
 
@@ -50,10 +62,16 @@ impl Mount {
     }
 
     /// The helper does all that it has to do, and looks ahead.
-    pub fn help(&self) {
+    pub fn help(&self, now_ms: u64, room: Room) {
+        let now = self.begun + Duration::from_millis(now_ms);
+        if self.room.replace(room) != room {
+            self.disk.set_full(room != Room::Plenty);
+            self.disk.starve(room == Room::None);
+        }
+        self.disk.set_time(now);
         let mut helper = self.helper();
         while helper.serve() {}
-        helper.help(Instant::now());
+        helper.help(now);
     }
 }
 
@@ -82,7 +100,17 @@ pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFl
         }
     });
     MOUNTS.with_borrow_mut(|mounts| {
-        mounts.insert(logs.into(), Rc::new(Mount { in_flight_max, older, disk, helper }))
+        mounts.insert(
+            logs.into(),
+            Rc::new(Mount {
+                in_flight_max,
+                older,
+                disk,
+                room: Cell::new(Room::Plenty),
+                begun: Instant::now(),
+                helper,
+            }),
+        )
     });
     log
 }

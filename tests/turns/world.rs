@@ -5,7 +5,7 @@ use super::{
     network::Network,
     plan::{Fault, LIMPS_MS, Lasting, LeftOut, Plan},
     server::Server,
-    store::{self, Disks},
+    store::{self, Disks, Room},
     story,
     support::simulated_disk::Random,
 };
@@ -19,13 +19,16 @@ use zkfast::{
         epochs::{self, EpochFile},
     },
 };
-use zkfast_wire::{Epoch, Stat, Zxid};
+use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
 /// A client core may take nothing for a second before it is given up. Nobody writes more than this in a second here.
 const DELIVERIES_MAX: usize = 1000;
 
 /// Time that passes between two rounds at most when nothing is broken any more.
 const RECOVERING_ROUND_MS: u64 = 80;
+
+/// The calendar begins later than the clocks of the servers.
+const BEGIN_MS: u64 = 1_000_000;
 
 /// One client's connection.
 struct Wire {
@@ -50,6 +53,8 @@ struct Machine {
     hangs_until_ms: u64,
     /// Of so many rounds a slow disk completes a write in one.
     disk_rounds: u64,
+    /// What is left of the disk, and until when.
+    room: (Room, u64),
     starts_at_ms: u64,
     /// The newest transaction that its log ever had durable.
     durable: Zxid,
@@ -82,6 +87,8 @@ pub struct World {
     pub reports_ms: u64,
     /// Nothing is broken any more but what lasts.
     pub recovers: bool,
+    /// Some disk was: writes may be refused.
+    pub was_full: bool,
     network: Rc<RefCell<Network>>,
     machines: Vec<Machine>,
     wires: Vec<Wire>,
@@ -93,6 +100,11 @@ pub struct World {
     heals_at_ms: u64,
     next_fault_ms: u64,
     disks: Disks,
+}
+
+/// Of so many bytes, those that pass a socket at once: mostly all.
+fn piece(bytes: usize, random: &mut Random) -> usize {
+    if bytes > 1 && random.below(8) == 0 { 1 + random.below(bytes as u64) as usize } else { bytes }
 }
 
 impl World {
@@ -109,6 +121,9 @@ impl World {
         let servers = plan.shape.servers;
         let mut network = Network::new(servers, random.next());
         network.latency_ms_max = plan.latency_ms_max;
+        // Mostly there is something to lose by then.
+        let active_ms = plan.active_rounds * plan.round_ms_max / 6;
+        let first_fault_ms = random.below(plan.fault_every_ms.min(active_ms / 2));
         let disks = Disks::new();
         let machine = |index| Machine {
             dirs: disks.directories(index),
@@ -116,6 +131,7 @@ impl World {
             stalled_until_ms: vec![0; 1 + plan.shape.cores],
             hangs_until_ms: 0,
             disk_rounds: 1,
+            room: (Room::Plenty, 0),
             starts_at_ms: 0,
             durable: Zxid::ZERO,
             stored: Epoch(0),
@@ -124,10 +140,10 @@ impl World {
         Self {
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
             random,
-            // The calendar begins later than the clocks of the servers.
-            now_ms: 1_000_000,
+            now_ms: BEGIN_MS,
             reports_ms: plan.reports_ms(),
             recovers: false,
+            was_full: false,
             network: Rc::new(RefCell::new(network)),
             machines: (0..servers).map(machine).collect(),
             wires: Vec::new(),
@@ -135,7 +151,7 @@ impl World {
             deliveries_max: 0,
             writes_max: 0,
             heals_at_ms: 0,
-            next_fault_ms: 0,
+            next_fault_ms: BEGIN_MS + first_fault_ms,
             disks,
             plan,
         }
@@ -171,10 +187,14 @@ impl World {
         self.wires[wire].up.extend_from_slice(bytes);
     }
 
-    /// What the server has sent, and whether it has closed the connection behind that.
+    /// The whole frames that the server has sent, and whether it has closed the connection behind that.
     pub fn receive(&mut self, wire: usize) -> (Vec<u8>, bool) {
         let wire = &mut self.wires[wire];
-        (std::mem::take(&mut wire.down), wire.is_closed)
+        let mut whole = 0;
+        while let Ok(Some(payload)) = frame::cut(&wire.down[whole..], usize::MAX) {
+            whole += frame::LENGTH_BYTES + payload.len();
+        }
+        (wire.down.drain(..whole).collect(), wire.is_closed)
     }
 
     /// The client turns to another connection. What it has sent over this one still arrives.
@@ -232,13 +252,13 @@ impl World {
         }
         let parts = 3 + 2 * self.plan.shape.cores as u64;
         let first = self.random.below(parts);
-        for part in 0..parts {
-            if self.chance(5) {
+        for part in (first..parts).chain(0..first) {
+            if self.chance(5) || self.machines[index].server.is_none() {
                 continue;
             }
-            match ((first + part) % parts) as usize {
+            match part as usize {
                 0 => self.complete_write(index),
-                1 => self.server(index).help_log(),
+                1 => self.help_log(index),
                 2 if self.runs(index, 0) => self.take_pipeline_turn(index),
                 2 => {}
                 part => {
@@ -256,7 +276,9 @@ impl World {
 
     fn take_pipeline_turn(&mut self, index: usize) {
         let server = self.server(index);
-        server.take_pipeline_turn();
+        if !server.take_pipeline_turn() {
+            return self.crash(index, 0);
+        }
         let Backlog { deliveries, .. } = server.backlog();
         let durable = server.durable();
         self.machines[index].durable = durable.max(self.machines[index].durable);
@@ -305,6 +327,14 @@ impl World {
         }
     }
 
+    fn help_log(&mut self, index: usize) {
+        let Machine { hangs_until_ms, room: (room, until_ms), .. } = self.machines[index];
+        let room = if self.now_ms < until_ms { room } else { Room::Plenty };
+        if self.now_ms >= hangs_until_ms {
+            self.server(index).help_log(room);
+        }
+    }
+
     fn complete_write(&mut self, index: usize) {
         let machine = &self.machines[index];
         let (hangs, rounds) = (self.now_ms < machine.hangs_until_ms, machine.disk_rounds);
@@ -321,8 +351,11 @@ impl World {
         let is_reversed = self.random.below(2) == 0;
         for place in 0..open.len() {
             let wire = &mut self.wires[open[if is_reversed { open.len() - 1 - place } else { place }]];
-            if self.random.below(4) > 0 {
-                server.deliver(wire.id, &mut wire.up, wire.is_left);
+            if (wire.is_left || !wire.up.is_empty()) && self.random.below(4) > 0 {
+                let count = piece(wire.up.len(), &mut self.random);
+                if server.deliver(wire.id, &wire.up[..count], wire.is_left) {
+                    wire.up.drain(..count);
+                }
             }
         }
     }
@@ -334,9 +367,12 @@ impl World {
         server.take_core_turn(core, rests, |id, bytes, is_over| {
             let place =
                 open.iter().position(|wire| wires[*wire].id == id).expect("a connection of this core");
+            let count = piece(bytes.len(), &mut self.random);
+            let is_over = is_over && count == bytes.len();
             let wire = &mut wires[if is_over { open.remove(place) } else { open[place] }];
-            wire.down.extend_from_slice(bytes);
+            wire.down.extend_from_slice(&bytes[..count]);
             wire.is_closed = is_over;
+            count
         });
     }
 
@@ -387,6 +423,11 @@ impl World {
             Fault::BreakLink => self.network.borrow_mut().break_one(),
             Fault::HangingDisk => self.machines[index].hangs_until_ms = until_ms,
             Fault::SlowDisk => self.machines[index].disk_rounds = 1 + self.random.below(60),
+            Fault::FullDisk => {
+                let room = if self.chance(2) { Room::Reserved } else { Room::None };
+                self.machines[index].room = (room, until_ms);
+                self.was_full = true;
+            }
             Fault::StalledCore => {
                 let core = 1 + self.random.below(self.plan.shape.cores as u64) as usize;
                 self.machines[index].stalled_until_ms[core] = until_ms;
@@ -408,6 +449,7 @@ impl World {
         self.plan.round_ms_max = RECOVERING_ROUND_MS;
         for machine in &mut self.machines {
             machine.stalled_until_ms.fill(0);
+            machine.room = (Room::Plenty, 0);
             (machine.hangs_until_ms, machine.disk_rounds, machine.starts_at_ms) = (0, 1, 0);
         }
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use zkfast_wire::{
     Acl, ErrorCode, OpCode, Request,
-    request::{CreateRequest, PathWatch, SetDataRequest},
+    request::{CreateRequest, PathWatch, SetDataRequest, SetWatchesRequest},
 };
 
 const SHARED: &str = "/shared";
@@ -15,42 +15,55 @@ const SHARED: &str = "/shared";
 #[derive(Debug)]
 pub enum Asked {
     /// A node is made, unless it is there.
-    Create,
-    Sync,
+    Create { is_shared: bool },
+    /// Something of which only success is told.
+    Nothing,
     /// The own number is written.
     Write(u64),
     /// The own number is read.
     Read,
     /// The shared node is written: no version before this one.
-    SetShared {
-        least: i32,
-    },
+    SetShared { least: i32 },
     /// It is read, and perhaps watched.
-    GetShared {
-        least: i32,
-        watches: bool,
-    },
+    GetShared { least: i32, watches: bool },
 }
 
 pub struct Writer {
     path: String,
     pub session: Session<Asked>,
-    /// Both nodes are there.
-    is_made: bool,
+    /// Whether the own node is known to be there, and the shared one.
+    is_made: [bool; 2],
+    /// Own writes that were acknowledged.
+    pub written: u64,
+    /// Own numbers that were refused.
+    pub refused: Vec<u64>,
+    /// That of the own node, with the number that is `known`.
+    version: i32,
     /// The last own number that was acknowledged, or read; and the last that was sent.
     known: u64,
     sent: u64,
     /// The own number as it was last told over this connection. Nobody else writes it, and whoever comes back is told when all that
     /// it asked before is done or never will be: so the next answer shows the same.
     seen: Option<u64>,
-    /// The version of the shared node at which this connection watches it.
+    /// The version of the shared node at which this session watches it.
     watched: Option<i32>,
 }
 
 impl Writer {
     pub fn new(number: usize, timeout_ms: u64) -> Self {
         let (path, session) = (format!("/own{number}"), Session::new(timeout_ms));
-        Self { path, session, is_made: false, known: 0, sent: 0, seen: None, watched: None }
+        Self {
+            path,
+            session,
+            is_made: [false; 2],
+            written: 0,
+            refused: Vec::new(),
+            version: 0,
+            known: 0,
+            sent: 0,
+            seen: None,
+            watched: None,
+        }
     }
 
     pub fn act(&mut self, world: &mut World) {
@@ -98,6 +111,30 @@ impl Writer {
         self.session.ask(world, &Request::GetData(get), Asked::Read);
     }
 
+    fn create(&mut self, world: &mut World) {
+        for (is_shared, path) in [(true, SHARED), (false, &self.path)] {
+            if !self.is_made[usize::from(is_shared)] {
+                let (acl, data) = (Some(vec![Acl::OPEN]), Some(&[0; 8][..]));
+                let create = CreateRequest { path: path.into(), data, acl, flags: 0, ttl_ms: None };
+                self.session.ask(
+                    world,
+                    &Request::Create(OpCode::Create, create),
+                    Asked::Create { is_shared },
+                );
+            }
+        }
+    }
+
+    /// As libraries do when a session has come back.
+    fn watch_again(&mut self, world: &mut World) {
+        let watches = SetWatchesRequest {
+            relative_zxid: self.session.last_zxid,
+            data: vec![SHARED.into()],
+            ..SetWatchesRequest::default()
+        };
+        self.session.ask(world, &Request::SetWatches(watches), Asked::Nothing);
+    }
+
     pub fn hear(&mut self, world: &mut World) {
         for heard in self.session.hear(world) {
             self.take(world, heard);
@@ -109,43 +146,69 @@ impl Writer {
             Heard::Connected { is_new } => {
                 if is_new {
                     // Its server may be behind the one before.
-                    self.session.ask(world, &Request::Sync(Some("/".into())), Asked::Sync);
+                    self.session.ask(world, &Request::Sync(Some("/".into())), Asked::Nothing);
                 }
-                if !self.is_made {
-                    for path in [SHARED.to_owned(), self.path.clone()] {
-                        let (acl, data) = (Some(vec![Acl::OPEN]), Some(&[0; 8][..]));
-                        let create = CreateRequest { path: path.into(), data, acl, flags: 0, ttl_ms: None };
-                        self.session.ask(world, &Request::Create(OpCode::Create, create), Asked::Create);
-                    }
+                if self.watched.is_some() {
+                    self.watch_again(world);
                 }
+                self.create(world);
                 self.read(world);
             }
-            Heard::Lost => (self.seen, self.watched) = (None, None),
-            Heard::Ended => {}
+            Heard::Lost => self.seen = None,
+            Heard::Ended => self.watched = None,
             Heard::Event => assert!(self.watched.take().is_some(), "nothing is watched"),
             Heard::Answer(asked, answer) => self.answered(world, &asked, &answer),
         }
     }
 
+    /// The own node has this number. Its version tells how many writes have landed: each once at most, and none unseen while the
+    /// connection stands.
+    fn know(&mut self, number: u64, answer: &Answer) {
+        let version = answer.stat.expect("a stat").version;
+        let (landed, sent) = (version - self.version, (number - self.known) as i32);
+        let most = if self.seen.is_some() { sent.min(1) } else { sent };
+        assert!(
+            (sent.min(1)..=most).contains(&landed),
+            "{}: {landed} writes have landed, of {most}",
+            self.path
+        );
+        (self.known, self.seen, self.version) = (number, Some(number), version);
+    }
+
     fn answered(&mut self, world: &mut World, asked: &Asked, answer: &Answer) {
-        if let Asked::Create = asked {
-            return assert!(matches!(answer.code, ErrorCode::OK | ErrorCode::NODE_EXISTS));
-        }
         if matches!(answer.code, ErrorCode::SESSION_EXPIRED | ErrorCode::SESSION_MOVED) {
             // Its connection will be closed.
             return;
         }
-        assert_eq!(answer.code, ErrorCode::OK, "{asked:?}");
+        let is_shared = !matches!(asked, Asked::Write(_) | Asked::Read);
+        match (asked, answer.code) {
+            (Asked::Write(number), ErrorCode::SYSTEM_ERROR) if world.was_full => {
+                return self.refused.push(*number);
+            }
+            (Asked::Create { .. } | Asked::SetShared { .. }, ErrorCode::SYSTEM_ERROR) if world.was_full => {
+                return;
+            }
+            (_, ErrorCode::NO_NODE) if world.was_full && !self.is_made[usize::from(is_shared)] => {
+                return self.create(world);
+            }
+            (Asked::Create { .. }, ErrorCode::NODE_EXISTS) | (_, ErrorCode::OK) => {}
+            (_, code) => panic!("{asked:?}: {code}"),
+        }
         match *asked {
-            Asked::Create | Asked::Sync => {}
-            Asked::Write(number) => (self.known, self.seen) = (number, Some(number)),
+            Asked::Nothing => {}
+            Asked::Create { is_shared } => self.is_made[usize::from(is_shared)] = true,
+            Asked::Write(number) => {
+                self.written += 1;
+                self.know(number, answer);
+            }
             Asked::Read => {
                 let number = u64::from_be_bytes(answer.data[..].try_into().expect("8 bytes"));
                 let (path, known, sent) = (&self.path, self.known, self.sent);
                 assert!((known..=sent).contains(&number), "{path}: {number}, not {known} to {sent}");
-                let seen = self.seen.replace(number).unwrap_or(number);
+                let seen = self.seen.unwrap_or(number);
                 assert_eq!(number, seen, "{path}: an older write has landed, or a newer one has gone");
-                (self.known, self.is_made) = (number, true);
+                assert!(!self.refused.contains(&number), "{path}: {number} was refused, and is there");
+                self.know(number, answer);
             }
             Asked::SetShared { least } | Asked::GetShared { least, .. } => {
                 let version = answer.stat.expect("a stat").version;

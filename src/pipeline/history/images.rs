@@ -14,7 +14,7 @@ use crate::{
         fatal::{end_process, or_end},
     },
     storage::{
-        DataDirs, recovery, replay,
+        DataDirs, cut_off, recovery, replay,
         snapshot::{self, ForeignImage, StoredImage},
     },
 };
@@ -53,6 +53,7 @@ impl<F: LogDisk> Pipeline<F> {
         log::info!("cutting the log behind {zxid}, as the leader says; it ended at {}", self.node.appended());
         self.shut_log();
         let dirs = self.options.dirs.clone();
+        self.save_above(zxid);
         or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
         or_end("the log cannot be cut", replay::truncate(&dirs, zxid));
         while self.pending.pop_back_if(|last| last.zxid > zxid).is_some() {}
@@ -67,6 +68,19 @@ impl<F: LogDisk> Pipeline<F> {
         }
         self.reopen_log(zxid);
         self.follow_up.push_front(Event::Truncated { zxid });
+    }
+
+    /// Keeps a copy of what is about to go. A disk without room for it must not keep the server out of its ensemble.
+    fn save_above(&self, kept: Zxid) {
+        let (dirs, last) = (&self.options.dirs, self.log.appended());
+        if kept >= last {
+            return;
+        }
+        let folder = dirs.logs.join(cut_off::folder(last));
+        match cut_off::save(dirs, kept, last) {
+            Ok(()) => log::info!("what is given up is kept in {}", folder.display()),
+            Err(error) => log::warn!("what is given up cannot be kept in {}: {error}", folder.display()),
+        }
     }
 
     /// Everything appended reaches the disk, and its completion is dropped; then no file of the log is open.
@@ -117,7 +131,7 @@ impl<F: LogDisk> Pipeline<F> {
         peers.installing = Some(Installing { link, zxid, begun: Instant::now() });
         let (dirs, config) = (self.options.dirs.clone(), peers.options.tree.clone());
         let (report, waker) = (peers.images.0.clone(), peers.links.waker());
-        let started = peers.everywhere.spawn("image", move || {
+        let started = peers.chores.start("image", move || {
             let outcome = read_image(reader, &dirs, config, zxid);
             // Nobody listens only if the server stops.
             let _ = report.send(Image { link, outcome });
@@ -158,6 +172,12 @@ impl<F: LogDisk> Pipeline<F> {
         let zxid = installing.zxid;
         self.shut_log();
         let dirs = self.options.dirs.clone();
+        let own = committed_nodes(&self.tree, self.tree.last_applied());
+        self.save_above(zxid);
+        if !own.is_empty() && !own.iter().any(|node| has(&tree, node)) {
+            // Nothing shows that it is the same history: the rest is kept, too.
+            self.save_above(Zxid(-1));
+        }
         or_end("the log cannot be cut", replay::truncate(&dirs, zxid));
         let bytes = stored.bytes;
         or_end("the leader's image cannot be taken over", stored.adopt(&dirs));
@@ -191,10 +211,6 @@ impl<F: LogDisk> Pipeline<F> {
 /// knows must have been deleted since, and the root counts deletions.
 fn continues(own: &Tree, image: &Tree, proven: Zxid) -> bool {
     let known = committed_nodes(own, proven);
-    let has = |tree: &Tree, (path, czxid, ctime_ms): &(String, Zxid, i64)| {
-        let stat = tree.node(path).map(|node| node.stat());
-        stat.is_some_and(|stat| (stat.czxid, stat.ctime_ms) == (*czxid, *ctime_ms))
-    };
     if known.is_empty() || known.iter().any(|node| has(image, node)) || Lapse::ForeignImageTaken.is_on() {
         return true;
     }
@@ -203,8 +219,16 @@ fn continues(own: &Tree, image: &Tree, proven: Zxid) -> bool {
         return theirs.iter().any(|node| has(own, node));
     }
     let at_root = known.iter().filter(|(path, ..)| path.rfind('/') == Some(0)).count() as i32;
-    let changes = |tree: &Tree| tree.node("/").map_or(0, |root| root.stat().cversion);
-    at_root > 0 && changes(image) >= changes(own).saturating_add(at_root)
+    // A creation adds 1 to both numbers.
+    let twice_deleted = |tree: &Tree| {
+        tree.node("/").map_or(0, |root| root.stat().cversion.wrapping_sub(root.stat().num_children))
+    };
+    at_root > 0 && twice_deleted(image).wrapping_sub(twice_deleted(own)) >= 2 * at_root
+}
+
+fn has(tree: &Tree, (path, czxid, ctime_ms): &(String, Zxid, i64)) -> bool {
+    let stat = tree.node(path).map(|node| node.stat());
+    stat.is_some_and(|stat| (stat.czxid, stat.ctime_ms) == (*czxid, *ctime_ms))
 }
 
 /// The znodes that last and were created through `proven`, those near the root first: path, transaction, time.
@@ -255,6 +279,9 @@ mod tests {
     use crate::{
         pipeline::fixture::{Fixture, author, delete, write_record, zxid},
         storage::{
+            DataDirs,
+            data_dirs::logs_in,
+            records::Records,
             recovery::{RecoveryOptions, recover},
             snapshot::SnapshotOptions,
         },
@@ -268,7 +295,15 @@ mod tests {
         fixture.pipeline.carry_out(&mut vec![Effect::Truncate { zxid }]);
     }
 
+    /// The records of which there is a copy.
+    fn saved(dirs: &DataDirs) -> Vec<Zxid> {
+        let logs = logs_in(&dirs.logs.join("cut-10000000a")).expect("a folder");
+        let zxids = |bytes: Vec<u8>| Records::new(&bytes).map(|record| record.zxid).collect::<Vec<_>>();
+        logs.iter().flat_map(|log| zxids(fs::read(&log.path).expect("a file"))).collect()
+    }
+
     fn check_cut(mut fixture: Fixture, last: u32) {
+        assert_eq!(saved(&fixture.dirs), (last + 1..=10).map(zxid).collect::<Vec<_>>());
         assert_eq!(fixture.snapshots(), [Zxid::ZERO], "no snapshot of what was cut off stays");
         assert_eq!(fixture.pipeline.tree.last_applied(), zxid(last));
         assert_eq!(fixture.pipeline.log.appended(), zxid(last));
@@ -332,6 +367,7 @@ mod tests {
         check(&history(1, &["a", "b", "c", "d"]), zxid(3), true);
         check(&history(4, &["a", "b", "c"]), zxid(3), false);
         check(&history(4, &[]), zxid(3), false);
+        check(&history(4, &["t", "u", "v", "w", "x", "y", "z"]), zxid(3), false);
         check(&history(4, &["a", "b", "c"]), Zxid::ZERO, true);
         // Few nodes at the root: it has seen as many changes soon. What is older than `proven` there and not here tells.
         let (own_small, theirs) = (history(9, &["a"]), history(4, &["a", "b", "c"]));
@@ -378,6 +414,11 @@ mod tests {
         assert!(
             fixture.dirs.snapshots.join("superseded-200000001/snapshot.0").exists(),
             "nobody asked for a purge"
+        );
+        assert_eq!(
+            saved(&fixture.dirs),
+            (1..=10).map(zxid).collect::<Vec<_>>(),
+            "it may have been another history"
         );
         assert_eq!(fixture.pipeline.tree.last_applied(), theirs);
         let tree = &fixture.pipeline.tree;

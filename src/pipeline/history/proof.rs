@@ -2,10 +2,10 @@
 //! it moved, and when the server stops. No request waits for it; a number that is late only says less (`storage/proven.rs`).
 
 use crate::{
+    cores::chore::Chore,
     pipeline::{LogDisk, Pipeline},
     storage::proven,
 };
-use std::thread::JoinHandle;
 use zkfast_wire::{ServerId, Zxid};
 
 /// Between two writes while a role stands: what is known to be committed in between is lost with the process.
@@ -17,7 +17,7 @@ pub(in crate::pipeline) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
     was_idle: bool,
-    writer: Option<JoinHandle<()>>,
+    writer: Option<Chore>,
 }
 
 impl<F: LogDisk> Pipeline<F> {
@@ -38,7 +38,7 @@ impl<F: LogDisk> Pipeline<F> {
         proof.next_ms = now_ms + WRITE_EVERY_MS;
         let directory = directory.clone();
         let write = move || store(&directory, proven);
-        match peers.everywhere.spawn("proof", write) {
+        match peers.chores.start("proof", write) {
             Ok(writer) => (proof.writer, proof.stored) = (Some(writer), Some(proven)),
             Err(error) => log::warn!("no thread can be had to store what is committed: {error}"),
         }

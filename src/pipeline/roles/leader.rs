@@ -75,7 +75,7 @@ impl<F: LogDisk> Pipeline<F> {
             Ok(decoded) => Ok(decoded),
             Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
         };
-        let is_short = self.await_reserve(request.body.len());
+        let is_short = self.lacks_reserve(request.body.len());
         match (op, decoded) {
             (OpCode::CreateSession, Ok(Request::CreateSession(timeout_ms))) if !is_short => {
                 let now_ms = self.clock.now_ms();

@@ -161,11 +161,11 @@ impl<F: LogDisk> Pipeline<F> {
         }
         if !self.local().upgrades {
             let (asker, code) = (write.asker, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
-            self.tell(asker.connection, Delivery::Failed { asker, code });
+            self.answer_in_turn(LaterAnswer::Failed { asker, code });
             return None;
         }
         // Who orders, refuses the write itself on a full disk. A learner's disk has no say in what is asked of its leader.
-        if self.duty != Duty::Orders || !self.await_reserve(write.body.len() + END_BYTES) {
+        if self.duty != Duty::Orders || !self.lacks_reserve(write.body.len() + END_BYTES) {
             self.upgrade(write.session);
             if self.duty == Duty::Orders && self.node.next_zxid().is_none() {
                 // The session took the last zxid of this epoch: the request comes first in the next.
