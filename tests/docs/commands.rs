@@ -13,6 +13,7 @@ const CARGO: &[&str] = &[
     "--example",
     "--profile",
     "--nocapture",
+    "--ignored",
     "--test-threads",
     "--help",
 ];
@@ -44,7 +45,8 @@ pub fn wrong(text: &str) -> Option<String> {
     }
 }
 
-fn is_setting(word: &str) -> bool {
+/// `NAME=value`, in front of a command.
+pub fn is_setting(word: &str) -> bool {
     let is_name =
         |name: &str| !name.is_empty() && name.chars().all(|char| char.is_ascii_uppercase() || char == '_');
     word.split_once('=').is_some_and(|(name, _)| is_name(name))

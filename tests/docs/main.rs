@@ -1,10 +1,11 @@
 //! What README and the pages under `docs/` say is so: their commands are run as they are printed, their tables have what the
 //! code has, their links lead somewhere, and no figure stands in two places.
 //!
-//! `page` says how a block is marked that is not to be run. `tests/examples` runs the programs of `examples/`, and
+//! `page` says how a block is marked that needs more than a shell. `tests/examples` runs the programs of `examples/`, and
 //! `tests/ensemble/guide.rs` the guide to an ensemble.
 
 mod commands;
+mod long;
 mod page;
 #[path = "../peers/mod.rs"]
 mod peers;
@@ -54,9 +55,23 @@ fn a_command_that_fails_is_noticed() {
     assert!(matches!(outcome, Err(_) | Ok(Err(_))), "it ran to its end");
 }
 
-/// Danger: a command that takes hours, or another host, names a test or an option that is gone.
+/// Danger: a command is printed where no test finds it.
 #[test]
-fn commands_that_are_not_run_could_be() {
+fn no_command_is_left_out() {
+    for page in pages() {
+        for (line, span) in page.code_spans() {
+            assert_ne!(long::place(span), Some(long::Place::Nowhere), "{}:{line}: {span}", page.path);
+        }
+        for block in page.blocks().iter().filter(|block| block.mark == Some("starts these tests")) {
+            let starts = ["tests/run\n", "cargo test --test docs long_commands -- --ignored --nocapture\n"];
+            assert!(starts.contains(&block.text), "{}:{}", page.path, block.line);
+        }
+    }
+}
+
+/// Danger: a long command names a test or an option that is gone.
+#[test]
+fn what_commands_name_exists() {
     let mut wrong = Vec::new();
     for page in pages() {
         let blocks = page.blocks().into_iter().filter(|block| block.language == "sh");

@@ -6,7 +6,10 @@
 //! |---|---|
 //! | `serves` | the last command is a server, which goes on while the rest of the page is run |
 //! | `beside a server` | the page expects one |
-//! | `by hand: WHY` | it is not run; its files, targets and options must exist |
+//! | `beside Apache` | it expects that of Debian's package |
+//! | `beside two hosts` | it expects the other servers of its first `properties` block |
+//! | `long` | it is run by `long`, on demand; always, its files, targets and options must exist |
+//! | `starts these tests` | it cannot be run by them |
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -31,10 +34,10 @@ pub struct Block<'a> {
 }
 
 impl Block<'_> {
-    /// Whether a test runs it.
+    /// Whether it is run with the rest of its page.
     pub fn is_run(&self) -> bool {
-        let is_by_hand = self.mark.is_some_and(|mark| mark.starts_with("by hand: "));
-        ["sh", "python"].contains(&self.language) && !is_by_hand
+        let is_apart = matches!(self.mark, Some("long" | "starts these tests"));
+        ["sh", "python"].contains(&self.language) && !is_apart
     }
 }
 

@@ -1,6 +1,6 @@
 //! A reader who types what a page says, from its first block to its last, in one shell.
 //!
-//! The shell has a network and processes of its own, so that ports are as printed and nothing is left behind. It stands in
+//! The shell has a network, mounts and processes of its own, so that ports are as printed and nothing is left behind. It stands in
 //! what looks like the root of the repository after a build. Programs that would build, or change the system, are stood in
 //! for: `cargo` starts what the test has built, and `sudo` installs below the site.
 
@@ -56,6 +56,19 @@ fn script_of(page: &Page) -> String {
         let server = match block.mark {
             Some("serves") => Some(text.as_str()),
             Some("beside a server") => Some("\"$SITE/zkfast\"\n"),
+            Some("beside Apache") => {
+                script += APACHE;
+                None
+            }
+            Some("beside two hosts") => {
+                let cfg = page
+                    .blocks()
+                    .into_iter()
+                    .find(|block| block.language == "properties")
+                    .expect("a zoo.cfg");
+                script += &format!("cat > zoo.cfg <<'END'\n{}END\n{TWO_HOSTS}", cfg.text);
+                None
+            }
             None => None,
             Some(other) => panic!("{}:{}: the mark {other:?} is unknown", page.path, block.line),
         };
@@ -76,6 +89,26 @@ until "$SITE/zkfast" status "$SITE/2181.cfg" > /dev/null 2>&1; do
     jobs %% > /dev/null
     sleep 0.05
 done
+"#;
+
+/// Debian's server runs. What it writes stays in the site: the shell has mounts of its own.
+const APACHE: &str = r#"printf '%s\n' "dataDir=$SITE/apache" clientPort=2181 > "$SITE/apache.cfg"
+mount --bind "$SITE/apache.cfg" /etc/zookeeper/conf/zoo.cfg
+mount -t tmpfs none /var/log/zookeeper
+/usr/share/zookeeper/bin/zkServer.sh start
+until zkfast status "$SITE/2181.cfg" > /dev/null 2>&1; do sleep 0.2; done
+"#;
+
+/// The second and the third host are addresses of this one, and serve.
+const TWO_HOSTS: &str = r#"for id in 1 2 3; do echo "127.0.0.$id localhost zoo$id.example.org"; done > "$SITE/hosts"
+mount --bind "$SITE/hosts" /etc/hosts
+mount -t tmpfs none /var/lib/zookeeper
+for id in 2 3; do
+    mkdir $id && echo $id > $id/myid
+    sed "s|^dataDir=.*|dataDir=$id|; s|2181|218$id|" zoo.cfg > $id.cfg
+    zkfast start $id.cfg
+done
+until zkfast status 3.cfg > /dev/null 2>&1; do sleep 0.05; done
 "#;
 
 /// Lays out the place in which a page is followed.
@@ -120,12 +153,13 @@ case "$*" in
     "run --release") exec "$built/zkfast" ;;
     "run --release -p loadgen -- "*) shift 5; exec "$built/loadgen" "$@" ;;
     "run --release -- "*) shift 3; exec "$built/zkfast" "$@" ;;
-    *) echo "cargo $*: mark this block as one to run by hand" >&2; exit 1 ;;
+    *) echo "cargo $*: mark this block as long" >&2; exit 1 ;;
 esac
 "#;
 
-/// Leaves the system as it is.
+/// Leaves the system as it is. The site has one user.
 const SUDO: &str = r#"#!/bin/bash
+if [ "$1" = -u ]; then shift 2; fi
 exec "${@/#\/usr\/local\//$SITE/usr/local/}"
 "#;
 
