@@ -1,4 +1,7 @@
 //! What requests to the AdminServer do to writes: one server under a steady load, by turns without them and with them.
+//!
+//! Whoever asks needs a CPU too, and so does whoever answers. So in a third turn the same requests go to a second server, which has
+//! nothing else to do: what that does to the first one, any neighbour would.
 
 use crate::{
     group::Group,
@@ -6,7 +9,7 @@ use crate::{
     servers::{Make, Server, free_ports},
     table::Sample,
 };
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use loadgen::mix::{Pace, Stream, mix};
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
@@ -21,8 +24,10 @@ use std::{
 pub const SETS: f64 = 5000.0;
 /// Requests over HTTP a second.
 pub const REQUESTS: f64 = 1000.0;
+/// A p99 is far noisier than a rate.
+const ROUNDS_A_PAIR: usize = 6;
 
-/// The samples without and with requests for `paths`, one after the other; and how many of these were answered a second.
+/// The samples without requests for `paths`, with them, and with them at a neighbour; and how many of these were answered a second.
 ///
 /// # Errors
 /// If the server has no AdminServer, or answers with another status than 200.
@@ -31,11 +36,15 @@ pub fn measure(
     directory: &Path,
     paths: &[String],
     lengths: Lengths,
-) -> anyhow::Result<([Vec<Sample>; 2], Vec<f64>)> {
-    let ports = free_ports(2)?;
-    let lines =
-        format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={}\n", ports[1]);
-    let server = Server::start_with(make, directory, ports[0], lines)?;
+) -> anyhow::Result<([Vec<Sample>; 3], Vec<f64>)> {
+    let ports = free_ports(4)?;
+    let start = |name, port, admin_port| {
+        let lines = format!(
+            "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin_port}\n"
+        );
+        Server::start_with(make, &directory.join(name), port, lines)
+    };
+    let (server, _neighbour) = (start("a", ports[0], ports[1])?, start("b", ports[2], ports[3])?);
     let hosts = server.hosts.clone();
     let group = Group::of(server, hosts);
     let sets = |pair, measure| {
@@ -43,20 +52,22 @@ pub fn measure(
         load(Pace::Open { streams, poisson: true, in_flight_limit: 100 }, 32, &group, pair, WARMUP, measure)
     };
     sets(0, lengths.first_warmup.max(WARMUP))?;
-    let (mut without, mut with, mut rates) = (Vec::new(), Vec::new(), Vec::new());
-    for pair in 1..=lengths.pairs {
-        without.push(sets(pair, lengths.measure)?);
-        let is_over = AtomicBool::new(false);
-        let (sample, rate) = thread::scope(|scope| {
-            let asking = scope.spawn(|| ask(ports[1], paths, &is_over));
-            let sample = sets(pair, lengths.measure);
-            is_over.store(true, Relaxed);
-            (sample, asking.join())
-        });
-        with.push(sample?);
-        rates.push(rate.map_err(|_| anyhow!("the thread that asks over HTTP panicked"))??);
+    let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
+    for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {
+        // Each comes first as often.
+        for turn in (pair..pair + 3).map(|turn| turn % 3) {
+            let (is_over, port) = (&AtomicBool::new(false), [None, Some(ports[1]), Some(ports[3])][turn]);
+            let (sample, rate) = thread::scope(|scope| {
+                let asking = port.map(|port| scope.spawn(move || ask(port, paths, is_over)));
+                let sample = sets(pair, lengths.measure);
+                is_over.store(true, Relaxed);
+                (sample, asking.map(|asking| asking.join().expect("who asks does not panic")))
+            });
+            samples[turn].push(sample?);
+            rates.extend(rate.transpose()?.filter(|_| turn == 1));
+        }
     }
-    Ok(([without, with], rates))
+    Ok((samples, rates))
 }
 
 /// Asks by a schedule, and catches up when it is late. Answers a second.

@@ -204,13 +204,15 @@ fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::
     line("p99 of sets", names, &pick(|s| s.p99_ms), "ms", 0.0);
     line("CPU beside the cores", names, &pick(|s| s.threads_us[2] * s.rate / 1e4), "%", 0.0);
     let rate = Spread::of(rates);
-    let times =
-        Spread::of(all[0].iter().zip(&all[1]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)));
+    let [times, at_neighbour] = [1, 2].map(|at| {
+        Spread::of(all[0].iter().zip(&all[at]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)))
+    });
     let least = 0.95 * admin::REQUESTS;
     let holds = [rate.median >= least, times.median <= UNMOVED];
     let [kept_up, unmoved] = holds.map(|holds| if holds { "pass" } else { "**FAIL**" });
     println!("| requests answered a second | | {} | >= {least}: {kept_up} |", rate.show());
     println!("| p99 with / p99 without | | {} | <= {UNMOVED}: {unmoved} |", times.show());
+    println!("| the same where a neighbour is asked | | {} | |", at_neighbour.show());
     Ok(holds == [true; 2])
 }
 
