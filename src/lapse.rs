@@ -37,11 +37,13 @@ pub enum Lapse {
     FormerRoleObeyed,
     /// What is told to a client core overtakes what had no room in its lane.
     LaneOvertaken,
+    /// A client is told that its session is over before that is committed.
+    EndToldEarly,
 }
 
 impl Lapse {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::LeftConnectionObeyed,
         Self::DiskAwaited,
         Self::ForeignImageTaken,
@@ -57,6 +59,7 @@ impl Lapse {
         Self::LostLearnerObeyed,
         Self::FormerRoleObeyed,
         Self::LaneOvertaken,
+        Self::EndToldEarly,
     ];
 
     /// Whether this precaution is left out by the servers of this thread.

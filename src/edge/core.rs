@@ -54,6 +54,8 @@ pub struct Core {
     notified: VecDeque<ConnectionId>,
     /// Those whose sessions were heard of since the last sweep.
     pub(super) touched: Vec<ConnectionId>,
+    /// One of them must not wait for the next sweep.
+    pub(super) has_late_touch: bool,
     pub(super) spare: Vec<Vec<u8>>,
     /// Slots of those who watch for an event: empty between two events.
     pub(super) watchers: Vec<u32>,
@@ -124,6 +126,7 @@ impl Core {
             answered: Vec::new(),
             notified: VecDeque::new(),
             touched: Vec::new(),
+            has_late_touch: false,
             spare: Vec::new(),
             watchers: Vec::new(),
             lists: Lists::default(),
@@ -364,6 +367,10 @@ impl Core {
         if !self.held.is_empty() {
             self.look_at_clock();
             self.release_held();
+        }
+        // The last place in the lane is the sweep's.
+        if self.has_late_touch && self.touches.room() > 1 {
+            self.send_touches();
         }
         self.uplink.ring();
     }

@@ -11,11 +11,15 @@ use zkfast_wire::SessionId;
 impl Core {
     /// Notes that the session has been heard of (S5).
     pub(super) fn touch(&mut self, connection: &mut Connection) {
-        connection.last_packet_ms = self.now_ms();
+        let before_ms = std::mem::replace(&mut connection.last_packet_ms, self.now_ms());
         connection.last_io_ms = connection.last_packet_ms;
         if !connection.is_touched && connection.session != SessionId(0) {
             connection.is_touched = true;
             self.touched.push(connection.id);
+            // Clients speak three times in a timeout. One that is later would trust its answer for longer than its session lasts, if
+            // this core got no CPU before the next sweep.
+            let silent_ms = connection.last_packet_ms.saturating_sub(before_ms);
+            self.has_late_touch |= silent_ms > u64::from(connection.timeout_ms.unsigned_abs()) * 3 / 8;
         }
     }
 
@@ -50,7 +54,8 @@ impl Core {
         }
     }
 
-    fn send_touches(&mut self) {
+    pub(super) fn send_touches(&mut self) {
+        self.has_late_touch = false;
         while !self.touched.is_empty() && self.touches.room() > 0 {
             let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
             let mut touches = Vec::new();

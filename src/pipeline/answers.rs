@@ -51,6 +51,7 @@ impl<F: LogDisk> Pipeline<F> {
             LaterAnswer::Resumed { connection, session, timeout_ms } => {
                 Delivery::Resumed { connection, session, timeout_ms }
             }
+            LaterAnswer::Ended { connection, .. } => Delivery::Refused { connection },
             // OP25.
             LaterAnswer::Ephemerals { asker, session, prefix } => {
                 let paths = self.tree.ephemerals_of(session).filter(|path| path.starts_with(&*prefix));

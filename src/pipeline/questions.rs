@@ -97,6 +97,8 @@ pub(super) enum LaterAnswer {
     Synced { asker: Asker, session: SessionId },
     /// The session goes on over this connection. Its client shall see what became of all that it asked before.
     Resumed { connection: ConnectionId, session: SessionId, timeout_ms: i32 },
+    /// It does not go on: its end is ordered.
+    Ended { connection: ConnectionId, session: SessionId },
     /// To getEphemerals, with this prefix.
     Ephemerals { asker: Asker, session: SessionId, prefix: Box<str> },
     /// To the end of a local session (S15).
@@ -115,9 +117,9 @@ impl LaterAnswer {
             | Self::Ephemerals { asker, .. }
             | Self::LocalClosed { asker, .. }
             | Self::Failed { asker, .. } => *asker,
-            Self::Resumed { connection, .. } | Self::Doubt { connection, .. } => {
-                Asker { connection: *connection, xid: Xid(0) }
-            }
+            Self::Resumed { connection, .. }
+            | Self::Ended { connection, .. }
+            | Self::Doubt { connection, .. } => Asker { connection: *connection, xid: Xid(0) },
         }
     }
 
@@ -125,9 +127,10 @@ impl LaterAnswer {
     /// answer stands behind the own requests of this server alone.
     pub(super) fn syncs(&self) -> Option<SessionId> {
         match self {
-            Self::Synced { session, .. } | Self::Resumed { session, .. } | Self::Doubt { session, .. } => {
-                Some(*session)
-            }
+            Self::Synced { session, .. }
+            | Self::Resumed { session, .. }
+            | Self::Ended { session, .. }
+            | Self::Doubt { session, .. } => Some(*session),
             Self::Ephemerals { .. } | Self::LocalClosed { .. } | Self::Failed { .. } => None,
         }
     }

@@ -240,12 +240,26 @@ impl<F: LogDisk> Pipeline<F> {
     /// A client that names its session: alive, or refused (C9, C10).
     pub(super) fn resume_session(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
         if !self.sessions.is_alive(session, &self.tree) {
-            return self.tell(connection, Delivery::Refused { connection });
+            return self.refuse_session(connection, session);
         }
         self.leave_earlier(session, connection);
         self.sessions.connect(session, connection, timeout_ms, self.clock.now_ms());
         self.own_here(session);
         self.welcome(connection, session, timeout_ms);
+    }
+
+    /// Tells a client that its session is over, once that is committed.
+    ///
+    /// The worked failure: 1. A leader that is cut off orders the end of a session, and says so to its client. 2. The others elect
+    /// another leader, for which the session lives. 3. The client, in a new session, finds the node of its lock and takes it for its
+    /// own. 4. The old session expires, and a second client gets the lock.
+    pub(super) fn refuse_session(&mut self, connection: ConnectionId, session: SessionId) {
+        let answer = LaterAnswer::Ended { connection, session };
+        if self.tree.sessions().contains(session) && !Lapse::EndToldEarly.is_on() {
+            self.answer_in_turn(answer);
+        } else {
+            self.answer_now(answer);
+        }
     }
 
     /// A client that came back has given up the connection that it had here, if it had one: that is closed, and what

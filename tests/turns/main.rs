@@ -103,6 +103,9 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
                 if one.is_some() {
                     tell(plan, &trouble);
                 }
+                if left_out().is_some() {
+                    break;
+                }
             }
         }
         if (seed + 1) % 5000 == 0 {

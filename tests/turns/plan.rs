@@ -204,7 +204,11 @@ impl Plan {
         // A server that nobody hears of tells nobody for longer that all is well.
         let silent_ms =
             if self.faults.iter().any(|fault| fault.silences()) { self.timeout_ms / 2 } else { 0 };
-        u64::from(TICK_MS) + limps_ms + silent_ms
+        // A core that stops right behind an answer has told of the word before.
+        let stalls =
+            self.faults.iter().any(|fault| matches!(fault, Fault::StalledCore | Fault::StoppedProcess));
+        let stalled_ms = if stalls { self.timeout_ms * 3 / 8 } else { 0 };
+        u64::from(TICK_MS) + limps_ms + silent_ms.max(stalled_ms)
     }
 
     /// Plans that differ from this one by having less of something.

@@ -168,12 +168,13 @@ impl<F: LogDisk> Pipeline<F> {
     pub(in crate::pipeline) fn revalidated(&mut self, session: SessionId, valid: bool) {
         let Some((connection, timeout_ms)) = self.forwarded.revalidated(session) else { return };
         if !valid {
-            self.tell(connection, Delivery::Refused { connection });
-            return;
+            return self.refuse_session(connection, session);
         }
         // Another one that asked for it at the same time.
         self.leave_earlier(session, connection);
         self.sessions.connect_only(session, connection);
+        // The leader counts from its answer, the client from ours, and cannot speak in between.
+        self.forwarded.touch(session, timeout_ms);
         self.welcome(connection, session, timeout_ms);
     }
 
