@@ -168,6 +168,11 @@ impl Core {
         match self.connections.borrow(id) {
             Some(mut connection) => {
                 self.opened(&mut connection, session, timeout_ms);
+                // The client counts its time from this answer, and could not speak while it waited.
+                let waited_ms = self.now_ms().saturating_sub(connection.last_packet_ms);
+                if waited_ms > u64::from(timeout_ms.unsigned_abs()) / 4 {
+                    self.touch(&mut connection);
+                }
                 self.put_back(connection);
             }
             // The client did not wait. The session lives until it expires, as in Apache.
