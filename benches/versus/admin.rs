@@ -20,8 +20,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Sets a second: enough for a p99 in each second, and far from what the server can do.
-pub const SETS: f64 = 5000.0;
 /// Requests over HTTP a second.
 pub const REQUESTS: f64 = 1000.0;
 /// A p99 is far noisier than a rate.
@@ -35,6 +33,7 @@ pub fn measure(
     make: &Make,
     directory: &Path,
     paths: &[String],
+    sets_a_second: u32,
     lengths: Lengths,
 ) -> anyhow::Result<([Vec<Sample>; 3], Vec<f64>)> {
     let ports = free_ports(4)?;
@@ -48,7 +47,8 @@ pub fn measure(
     let hosts = server.hosts.clone();
     let group = Group::of(server, hosts);
     let sets = |pair, measure| {
-        let streams = vec![Stream { rate: SETS, mix: mix("set").map_err(anyhow::Error::msg)? }];
+        let streams =
+            vec![Stream { rate: sets_a_second.into(), mix: mix("set").map_err(anyhow::Error::msg)? }];
         load(Pace::Open { streams, poisson: true, in_flight_limit: 100 }, 32, &group, pair, WARMUP, measure)
     };
     sets(0, lengths.first_warmup.max(WARMUP))?;

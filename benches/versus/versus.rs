@@ -74,6 +74,9 @@ struct Arguments {
         default_value = "/metrics,/readyz,/commands/ruok,/commands/srvr,/commands/mntr"
     )]
     admin_paths: Vec<String>,
+    /// Sets a second of that row
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
+    admin_sets: u32,
     /// Repetitions of the rows about size
     #[arg(long, default_value_t = 1)]
     scale_pairs: usize,
@@ -193,12 +196,13 @@ fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::
     /// The p99 of two equal measurements differ by about so much.
     const UNMOVED: f64 = 1.2;
     let directory = scratch(arguments)?;
-    let (all, rates) = admin::measure(make, directory.path(), &arguments.admin_paths, lengths)?;
+    let (all, rates) =
+        admin::measure(make, directory.path(), &arguments.admin_paths, arguments.admin_sets, lengths)?;
     let pick = |of: fn(&table::Sample) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     let names = ["without", "with"];
     println!(
         "\n| {} sets a second, and requests to the admin port | | | goal |\n|---|---|---|---|",
-        admin::SETS
+        arguments.admin_sets
     );
     line("p50 of sets", names, &pick(|s| s.p50_ms), "ms", 0.0);
     line("p99 of sets", names, &pick(|s| s.p99_ms), "ms", 0.0);
