@@ -197,6 +197,8 @@ pub enum CloseReason {
     ReadOnly,
     /// A session that only this server knew has expired (S15).
     LocalExpired,
+    /// Its session was taken for over, and is there: the client shall ask again.
+    Undecided,
     /// The leader has not ordered what it asked, and will not: the session speaks through another server (C28), or the leader
     /// passed it over. What was answered before is sent.
     PassedOver,

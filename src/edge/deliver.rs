@@ -198,6 +198,7 @@ impl Core {
             CloseReason::SessionMoved => "its session came in on another connection",
             CloseReason::ReadOnly => "this server is read-only now, and cannot ask for its session",
             CloseReason::LocalExpired => "its local session has expired",
+            CloseReason::Undecided => "it is not decided yet whether its session goes on",
             CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
             CloseReason::PassedOver => return self.passed_over(id),
         };

@@ -4,7 +4,10 @@ use super::{
     Duty, LogDisk, Pipeline,
     questions::{LaterAnswer, Queued},
 };
-use crate::cores::messages::{CommitBatch, ConnectionId, Delivery, Step};
+use crate::{
+    cores::messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step},
+    lapse::Lapse,
+};
 use std::sync::{
     Arc,
     atomic::{Ordering, fence},
@@ -50,6 +53,11 @@ impl<F: LogDisk> Pipeline<F> {
             }
             LaterAnswer::Resumed { connection, session, timeout_ms } => {
                 Delivery::Resumed { connection, session, timeout_ms }
+            }
+            LaterAnswer::Ended { connection, session }
+                if self.is_known(session) && !Lapse::EndToldEarly.is_on() =>
+            {
+                Delivery::Close { connection, reason: CloseReason::Undecided }
             }
             LaterAnswer::Ended { connection, .. } => Delivery::Refused { connection },
             // OP25.

@@ -255,8 +255,10 @@ impl<F: LogDisk> Pipeline<F> {
     /// own. 4. The old session expires, and a second client gets the lock.
     pub(super) fn refuse_session(&mut self, connection: ConnectionId, session: SessionId) {
         let answer = LaterAnswer::Ended { connection, session };
-        if self.tree.sessions().contains(session) && !Lapse::EndToldEarly.is_on() {
-            self.answer_in_turn(answer);
+        // A local session that becomes the ensemble's is nobody's in between.
+        let is_certain = !self.tree.sessions().contains(session) && self.local.is_none();
+        if !is_certain && !Lapse::EndToldEarly.is_on() {
+            self.answer_behind_own(session, answer);
         } else {
             self.answer_now(answer);
         }

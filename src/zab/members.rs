@@ -9,7 +9,8 @@
 //! otherwise, it takes no part in elections until its own file says the same: it follows whom the others elect. Whoever
 //! could decide by the old count has somebody among them who knows. A configuration that is merely newer is taken over.
 //!
-//! Lines that an operator changes by hand, server by server, are no such change: nobody is bound by the ones before.
+//! Lines that an operator changes by hand, server by server, are no such change: nobody is bound by the ones before, as long as
+//! there cannot be two quorums. That is so with one voter more or fewer.
 
 use crate::quorum::{Quorum, Voters};
 use bytes::Bytes;
@@ -62,7 +63,7 @@ impl Members {
         let differs = !counts_alike(&newer, &self.own);
         // A change has the zxid of its transaction. With the beginning of its epoch a leader marks lines that had no version.
         let is_change = Zxid(newer.version).counter() != 0 && newer.version > self.replaced;
-        if is_change || !differs {
+        if is_change || !differs || !quorums_meet(&newer, &self.own) {
             (self.differs, self.version, self.text) = (differs, newer.version, text.clone());
         }
     }
@@ -91,6 +92,18 @@ impl Members {
         let newer = std::str::from_utf8(text).ok().and_then(|text| Ensemble::parse(text).ok())?;
         (newer.version > self.version && !newer.members.is_empty()).then_some(newer)
     }
+}
+
+/// Whether each majority of the one shares a voter with each of the other; of groups that is not worked out.
+fn quorums_meet(one: &Ensemble, other: &Ensemble) -> bool {
+    let shared = one.voters().filter(|voter| other.voters().any(|theirs| theirs.id == voter.id)).count();
+    let needed_of_shared = |ensemble: &Ensemble| {
+        let voters = ensemble.voters().count();
+        (voters / 2 + 1).saturating_sub(voters - shared)
+    };
+    one.groups.is_empty()
+        && other.groups.is_empty()
+        && needed_of_shared(one) + needed_of_shared(other) > shared
 }
 
 /// Whether the same servers decide, by the same rule. Where they are does not matter for that.
@@ -149,8 +162,12 @@ mod tests {
         check(&Members::new(&own, 0, Some(&text(5, 8))), 8, true);
         check(&Members::new(&ensemble(&text(5, 0)), 0, Some(&text(5, 8))), 8, false);
         // Changed by hand, while the leader has its old lines still.
-        check(&Members::new(&own, 8, Some(&text(5, 8))), 0, false);
-        check(&Members::new(&own, 0, Some(&text(5, 1 << 32))), 0, false);
+        for (replaced, version) in [(8, 8), (0, 1 << 32)] {
+            for (voters, binds) in [(1, true), (2, false), (4, false), (5, true)] {
+                let members = Members::new(&own, replaced, Some(&text(voters, version)));
+                check(&members, if binds { version } else { 0 }, binds);
+            }
+        }
         check(&Members::new(&own, 0, Some(&Bytes::from_static(b"x"))), 0, false);
     }
 }

@@ -78,7 +78,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         let folder = dirs.logs.join(cut_off::folder(last));
         match cut_off::save(dirs, kept, last) {
-            Ok(()) => log::info!("what is given up is kept in {}", folder.display()),
+            Ok(()) => log::warn!("what is given up is kept in {}", folder.display()),
             Err(error) => log::warn!("what is given up cannot be kept in {}: {error}", folder.display()),
         }
     }
