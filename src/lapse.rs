@@ -39,11 +39,13 @@ pub enum Lapse {
     LaneOvertaken,
     /// A client is told that its session is over before that is committed.
     EndToldEarly,
+    /// A session lives on only by what the server hears that was asked for it last.
+    OwnerAloneHeard,
 }
 
 impl Lapse {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::LeftConnectionObeyed,
         Self::DiskAwaited,
         Self::ForeignImageTaken,
@@ -60,6 +62,7 @@ impl Lapse {
         Self::FormerRoleObeyed,
         Self::LaneOvertaken,
         Self::EndToldEarly,
+        Self::OwnerAloneHeard,
     ];
 
     /// Whether this precaution is left out by the servers of this thread.

@@ -245,6 +245,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.leave_earlier(session, connection);
         self.sessions.connect(session, connection, timeout_ms, self.clock.now_ms());
         self.own_here(session);
+        self.learners.note_timeout(session, timeout_ms);
         self.welcome(connection, session, timeout_ms);
     }
 

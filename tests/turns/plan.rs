@@ -61,7 +61,7 @@ impl Fault {
 
     /// Whether what a server tells its leader may be lost while it speaks to its clients.
     const fn silences(self) -> bool {
-        matches!(self, Self::Partition | Self::OneWay)
+        matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline)
     }
 }
 

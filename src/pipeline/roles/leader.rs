@@ -161,12 +161,16 @@ impl<F: LogDisk> Pipeline<F> {
             let now_ms = self.clock.now_ms();
             self.sessions.moved_away(session, timeout_ms, now_ms);
             self.learners.own(session, Owner::Learner(link));
+            self.learners.note_timeout(session, timeout_ms);
         }
         self.follow_up.push_back(Event::RevalidateAnswer { link, session, valid });
     }
 
-    /// Sessions that a learner has heard of (S11). One that has gone to another server since has perhaps another timeout
+    /// Sessions that a learner has heard of (S11). One that has gone to another server since lives on too, by the timeout that it has
     /// there.
+    ///
+    /// The worked failure: 1. A client asks a server that stands still for its session, gives up, and gets it from this learner.
+    /// 2. The first server runs again, reads the old request and owns the session. 3. The client only pings, is answered, and expires.
     pub(in crate::pipeline) fn touch_forwarded(&mut self, link: LinkId, data: &Bytes) {
         if self.duty != Duty::Orders {
             return;
@@ -174,9 +178,14 @@ impl<F: LogDisk> Pipeline<F> {
         let now_ms = self.clock.now_ms();
         self.learners.heard(link, now_ms);
         for (session, timeout_ms) in touches(data) {
+            if !self.sessions.is_alive(session, &self.tree) {
+                continue;
+            }
             // Who is heard of first, of a session that nobody spoke for in this reign, owns it.
-            if self.sessions.is_alive(session, &self.tree)
-                && self.learners.may_speak(session, Owner::Learner(link))
+            if self.learners.may_speak(session, Owner::Learner(link)) {
+                self.sessions.track(session, timeout_ms, now_ms);
+            } else if let Some(timeout_ms) = self.learners.timeout_ms(session)
+                && !Lapse::OwnerAloneHeard.is_on()
             {
                 self.sessions.track(session, timeout_ms, now_ms);
             }

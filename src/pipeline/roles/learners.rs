@@ -34,6 +34,8 @@ pub(in crate::pipeline) struct LearnersClients {
     pub(in crate::pipeline) requests: VecDeque<LearnerRequest>,
     pub(in crate::pipeline) request_bytes: usize,
     owners: HashMap<SessionId, Owner>,
+    /// With which sessions came back last, milliseconds.
+    timeouts: HashMap<SessionId, i32>,
     /// When each learner last said of which sessions it had heard, milliseconds of the server's clock; also of those whose
     /// links are gone, for a while.
     heard: HashMap<LinkId, u64>,
@@ -72,6 +74,16 @@ impl LearnersClients {
         }
     }
 
+    /// The session has come back to its owner with this timeout, milliseconds.
+    pub(in crate::pipeline) fn note_timeout(&mut self, session: SessionId, timeout_ms: i32) {
+        self.timeouts.insert(session, timeout_ms);
+    }
+
+    /// The last of these in this reign.
+    pub(in crate::pipeline) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
+        self.timeouts.get(&session).copied()
+    }
+
     /// A learner has said of which sessions it had heard.
     pub(in crate::pipeline) fn heard(&mut self, link: LinkId, now_ms: u64) {
         if self.heard.len() > limits::QUORUM_LINKS_MAX {
@@ -102,6 +114,7 @@ impl LearnersClients {
 
     pub(in crate::pipeline) fn closed(&mut self, session: SessionId) {
         self.owners.remove(&session);
+        self.timeouts.remove(&session);
     }
 
     /// Sessions of which an owner is known.
