@@ -14,29 +14,45 @@ const SEEDS: u64 = 10_000;
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
     ("LeftConnectionObeyed", 6),
-    ("DiskAwaited", 7827),
-    ("ExpiryPutOff", 14),
-    ("CoreAwaited", 79),
-    ("OverflowUnbounded", 4738),
-    ("SnapshotPins", 27),
+    ("DiskAwaited", 15),
+    ("ExpiryPutOff", 130),
+    ("CoreAwaited", 66),
+    ("OverflowUnbounded", 184),
+    ("SnapshotPins", 80),
     ("WelcomedEarly", 2),
-    ("DeadlinesForgotten", 44),
-    ("MovedSessionObeyed", 3),
-    ("EventsLast", 1),
+    ("DeadlinesForgotten", 15),
+    ("MovedSessionObeyed", 4),
+    ("EventsLast", 0),
     ("AckBeforeFlush", 1),
-    ("DiffWithGap", 1),
-    ("OutstandingForgotten", 33),
+    ("DiffWithGap", 4),
+    ("OutstandingForgotten", 4),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 1317),
+    ("ZxidNotCompared", 1096),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
-    ("LeaderCountsItselfEarly", 2),
+    ("LeaderCountsItselfEarly", 1),
+    ("EndToldEarly", 1204),
+    ("OwnerAloneHeard", 1077),
+    ("PulseUnheard", 2),
+    ("LaneOvertaken", 39),
 ];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
     &[("ForeignImageTaken", 1), ("CommittedGivenUp", 0), ("ProvenForgotten", 0)];
+
+/// Those that the first 2,500 seeds do not notice.
+const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
+
+/// Danger: a precaution can be left out, and nobody looks for it.
+#[test]
+fn each_lapse_is_listed() {
+    for name in zkfast::lapse::Lapse::ALL.map(|lapse| format!("{lapse:?}")) {
+        let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name);
+        assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
+    }
+}
 
 fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Option<String>) {
     for (name, known) in known {
