@@ -146,8 +146,12 @@ impl Leading {
         self.elsewhere =
             if is_elsewhere { self.elsewhere.with(place) } else { self.elsewhere.without(place) };
         let voters = member.quorum.voters();
+        // Then one without a link is taken for dead. Not before: within a round Apache's servers replace their links.
         let is_alive = |place: usize| {
-            place == self.own_place || member.peers_up.contains(&voters[place]) || self.has_come(place)
+            !has_gone_on
+                || place == self.own_place
+                || member.peers_up.contains(&voters[place])
+                || self.has_come(place)
         };
         let places = (0..voters.len()).filter(|place| !self.elsewhere.has(*place) && is_alive(*place));
         let left = places.fold(Voters::NONE, Voters::with);

@@ -248,6 +248,11 @@ fn a_role_that_rests_on_an_old_vote_ends_with_the_next_word() {
         story.hears_in(round, ServerId(1), ME, z(1, 1), ServerState::Looking);
         assert_eq!(story.looks(), looks, "round {round}");
     }
+    // The link of its voter is being replaced, while the third says its first word.
+    let mut story = elected(&[z(1, 1)], 1);
+    story.on(Event::PeerDown { peer: ServerId(1) });
+    story.hears(ServerId(3), ServerId(3), z(1, 1), ServerState::Leading);
+    assert!(!story.looks());
 }
 
 /// Danger: what was said before a role was taken is all that a new connection brings.
