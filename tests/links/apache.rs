@@ -213,7 +213,10 @@ fn as_leader_of_apache() {
     for force_snapshot in [false, true] {
         let cluster = Cluster::new(3, None);
         let leader = cluster.member(3, force_snapshot);
-        let (first, second) = (cluster.apache(1, &[]), cluster.apache(2, &[]));
+        // One after the other: two that hear of one another first elect one of them.
+        let first = cluster.apache(1, &[]);
+        await_that("an Apache follower", &[&leader], || is(&first, "follower"));
+        let second = cluster.apache(2, &[]);
         await_that("two Apache followers", &[&leader], || is(&first, "follower") && is(&second, "follower"));
         let expected = Some(Role::Leading { established: true, synced_followers: 2 });
         await_that("both up to date", &[&leader], || leader.report().role == expected);

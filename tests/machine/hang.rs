@@ -90,8 +90,12 @@ fn cgroups(kind: &str, controller: &str) -> Option<PathBuf> {
 pub fn hang_thread(pid: u32, name: &str) -> Option<Hang> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let group = format!("zkfast-test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let thread = thread_id(pid, name);
-    let first = "mkdir \"$0\" && echo \"$1\" > \"$0/tasks\" && echo FROZEN > \"$0/freezer.state\" &&
+    let mut thread = thread_id(pid, name);
+    if name == "pipeline" {
+        // Behind a slow write the other one has its turns.
+        thread = format!("{thread} {}", thread_id(pid, "pipeline-2"));
+    }
+    let first = "mkdir \"$0\" && for task in $1; do echo $task > \"$0/tasks\"; done && echo FROZEN > \"$0/freezer.state\" &&
         until grep -q FROZEN \"$0/freezer.state\"; do sleep 0.01; done && echo hangs && cat
         echo THAWED > \"$0/freezer.state\"
         # With those that it has started since, which belong to its group.
@@ -102,10 +106,10 @@ pub fn hang_thread(pid: u32, name: &str) -> Option<Hang> {
     // The whole process goes into a group of the test's own, and the thread into one below it.
     let second = "old=$(sed -n 's/^0:://p' \"/proc/$2/cgroup\")
         mkdir \"$0\" && echo \"$2\" > \"$0/cgroup.procs\" && mkdir \"$0/thread\" &&
-        echo threaded > \"$0/thread/cgroup.type\" && echo \"$1\" > \"$0/thread/cgroup.threads\" &&
+        echo threaded > \"$0/thread/cgroup.type\" && for task in $1; do echo $task > \"$0/thread/cgroup.threads\"; done &&
         echo 1 > \"$0/thread/cgroup.freeze\" &&
         until grep -q 'frozen 1' \"$0/thread/cgroup.events\"; do sleep 0.01; done && echo hangs && cat
-        echo 0 > \"$0/thread/cgroup.freeze\"; echo \"$1\" > \"$0/cgroup.threads\"; rmdir \"$0/thread\"
+        echo 0 > \"$0/thread/cgroup.freeze\"; for task in $1; do echo $task > \"$0/cgroup.threads\"; done; rmdir \"$0/thread\"
         echo \"$2\" > \"$0/../$old/cgroup.procs\"; rmdir \"$0\"";
     let mut why = String::new();
     for (kind, controller, script) in [("cgroup", "freezer", first), ("cgroup2", "", second)] {
