@@ -28,7 +28,7 @@ pub fn place(span: &str) -> Option<Place> {
         [script, _, ..] if script.starts_with("tests/") || script.starts_with("benches/") => {
             Some(Place::Repository)
         }
-        ["zkfast", _, _, ..] | ["versus" | "sudo" | "apt-get" | "curl" | "echo", _, ..] => {
+        ["zkfast", _, _, ..] | ["versus" | "ssh" | "sudo" | "apt-get" | "curl" | "echo", _, ..] => {
             Some(Place::Nowhere)
         }
         _ => None,
@@ -86,7 +86,10 @@ fn long_commands_do_what_the_pages_say() {
             }
         }
     }
-    assert!(!all.is_empty(), "no command has {only:?}");
+    for wanted in only.split(',') {
+        assert!(all.iter().any(|(text, _)| text.contains(wanted)), "no command has {wanted:?}");
+    }
+    assert!(rustix::process::geteuid().is_root(), "without root some of them skip their work");
     all.retain(|(text, place)| {
         let begun = Instant::now();
         let is_good = if *place == Place::BesideServer { works_beside_server(text) } else { works(text) };

@@ -39,9 +39,10 @@ fn commands_do_what_the_pages_say() {
         for page in pages.iter().filter(|page| page.blocks().iter().any(Block::is_run)) {
             scope.spawn(|| match session::run(page) {
                 Ok(out) => println!("{}:\n{out}", page.path),
-                Err(why) => {
-                    eprintln!("skipped, because this machine does not let the test have a network: {why}")
-                }
+                Err(why) => assert!(
+                    std::env::var_os("ZKFAST_DOCS_SKIP").is_some(),
+                    "this machine does not let the test have a network (ZKFAST_DOCS_SKIP=1 skips it): {why}"
+                ),
             });
         }
     });
@@ -61,6 +62,10 @@ fn no_command_is_left_out() {
     for page in pages() {
         for (line, span) in page.code_spans() {
             assert_ne!(long::place(span), Some(long::Place::Nowhere), "{}:{line}: {span}", page.path);
+        }
+        for Block { language, line, .. } in page.blocks() {
+            let is_known = ["sh", "python", "", "text", "properties", "yaml"].contains(&language);
+            assert!(is_known, "{}:{line}: nobody runs {language}", page.path);
         }
         for block in page.blocks().iter().filter(|block| block.mark == Some("starts these tests")) {
             let starts = ["tests/run\n", "cargo test --test docs long_commands -- --ignored --nocapture\n"];
