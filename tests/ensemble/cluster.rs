@@ -205,7 +205,7 @@ impl Cluster {
 
     /// From its next start on each server's configuration has all servers.
     pub fn name_all(&mut self) {
-        self.shape.unnamed = 0;
+        (self.shape.unnamed, self.shape.versioned) = (0, 0);
     }
 
     /// From its next start on each server has these further lines, in place of those before.
