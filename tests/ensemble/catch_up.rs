@@ -217,6 +217,7 @@ fn a_follower_that_missed_much_is_sent_an_image() {
 /// Danger: a long history is read from the files and sent while writes go on, and one of them is missed.
 #[test]
 fn a_follower_is_sent_the_records_that_it_missed() {
-    catch_up(Work::Creates, &["snapshotSizeFactor=1000000"], Way::Records);
-    catch_up(Work::Sets, &["commitLogCount=2000000"], Way::Records);
+    let keeps_logs = "autopurge.purgeInterval=0";
+    catch_up(Work::Creates, &["snapshotSizeFactor=1000000", keeps_logs], Way::Records);
+    catch_up(Work::Sets, &["commitLogCount=2000000", keeps_logs], Way::Records);
 }
