@@ -67,7 +67,9 @@ fn works_beside_server(text: &str) -> bool {
                 .map(|run| format!("cp one {run}\n")),
         );
     }
-    let page = Page::new(text, &format!("<!-- beside a server -->\n```sh\n{lines}{text}\n```\n"));
+    // A search that the generator's own limit ends has a result, too.
+    let behind = if text.starts_with("loadgen find-max") { " > out || grep 'lower bound' out" } else { "" };
+    let page = Page::new(text, &format!("<!-- beside a server -->\n```sh\n{lines}{text}{behind}\n```\n"));
     matches!(std::panic::catch_unwind(|| session::run(&page)), Ok(Ok(_)))
 }
 
