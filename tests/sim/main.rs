@@ -56,7 +56,7 @@ fn every_mutation_is_caught() {
         let from = match mutation {
             Mutation::EpochBeforeHistory => 5_280,
             Mutation::AcceptedEpochNotSaved | Mutation::CommittedGivenUp => 1_250,
-            Mutation::AcksOutliveLink => 680,
+            Mutation::AcksOutliveLink => 1_720,
             Mutation::EpochNotCompared => 1_060,
             _ => 0,
         };
