@@ -284,6 +284,7 @@ impl Election {
             return None;
         }
         let is_followed = !ground.estranged.has(heard.vote.leader, now_ms);
+        let is_first_word = self.heard.get(&from).is_none_or(|last| last.state != ServerState::Looking);
         if heard.election_epoch > self.clock {
             self.clock = heard.election_epoch;
             self.heard.clear();
@@ -291,6 +292,9 @@ impl Election {
             self.propose(if is_better { heard.vote } else { self.own }, ground, effects);
         } else if is_followed && heard.vote.beats(&self.proposal, ground.quorum) {
             self.propose(heard.vote, ground, effects);
+        } else if is_first_word && heard.vote != self.proposal && self.own != Vote::NONE {
+            // It may have followed the old leader still when it was told, and kept nothing of that.
+            effects.push(Effect::Notify { to: from, notification: self.notification(ground) });
         }
         self.heard.insert(from, heard);
         self.conclude(now_ms, ground)
@@ -496,6 +500,21 @@ mod tests {
         fixture.peers_up.remove(&ServerId(2));
         let elected = fixture.hear(&mut election, 3, &says(best, 1, Looking), 10);
         assert_eq!(elected, Some(Elected { vote: best, election_epoch: 1 }));
+    }
+
+    /// Danger: the better candidate misses its leader first, and the other one hears of it only when the vote is sent again, 200 ms
+    /// later; or two that cannot agree answer one another for ever.
+    #[test]
+    fn who_comes_late_to_a_round_is_told_once() {
+        let mut fixture = Fixture::new(2, 3);
+        let own = vote(2, 4, 1);
+        let mut election = fixture.start(own);
+        fixture.effects.clear();
+        fixture.hear(&mut election, 1, &says(vote(3, 0, 1), 0, Following), 1);
+        for now_ms in 2..5 {
+            fixture.hear(&mut election, 1, &says(vote(1, 4, 1), 1, Looking), now_ms);
+            assert_eq!(fixture.told(), [(1, own, 1)]);
+        }
     }
 
     /// Q22. Danger: a round ends before the best vote is heard, or never.
