@@ -41,11 +41,13 @@ pub enum Lapse {
     EndToldEarly,
     /// A session lives on only by what the server hears that was asked for it last.
     OwnerAloneHeard,
+    /// A client core answers reads while its lane lacks what other cores have told.
+    BehindUnnoticed,
 }
 
 impl Lapse {
     /// All of them.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::LeftConnectionObeyed,
         Self::DiskAwaited,
         Self::ForeignImageTaken,
@@ -63,6 +65,7 @@ impl Lapse {
         Self::LaneOvertaken,
         Self::EndToldEarly,
         Self::OwnerAloneHeard,
+        Self::BehindUnnoticed,
     ];
 
     /// Whether this precaution is left out by the servers of this thread.

@@ -10,10 +10,13 @@
 //! only if they are empty. The producer: (a) pushes, (b) fence, (c) reads `asleep`. With both fences sequentially
 //! consistent, either (3) sees the push of (a), or (c) sees the flag of (1). There is no third order.
 //!
+//! A producer may say that it *owes* the lane something: a value that others have got already, or one for which there was no room.
+//! A consumer that finds it so is rung when the lane is whole again.
+//!
 //! The eventfd is watched edge-triggered and never read: each write wakes once, and its count of 64 bits does not run
 //! full. So a wake-up costs one system call on either side.
 
-use crossbeam::queue::ArrayQueue;
+use crossbeam::{queue::ArrayQueue, utils::CachePadded};
 use rustix::{
     event::{EventfdFlags, Timespec, epoll, eventfd},
     io::Errno,
@@ -23,7 +26,7 @@ use std::{
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering, fence},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering, fence},
     },
     time::Duration,
 };
@@ -177,10 +180,15 @@ pub fn timespec(duration: Duration) -> Timespec {
     Timespec::try_from(duration).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 })
 }
 
+/// Bits of a lane's debt: the producer owes something, and the consumer has seen that.
+const OWED: u8 = 1;
+const AWAITED: u8 = 2;
+
 /// The producing end of a lane.
 #[derive(Debug)]
 pub struct LaneSender<T> {
     queue: Arc<ArrayQueue<T>>,
+    debt: Arc<CachePadded<AtomicU8>>,
     doorbell: Doorbell,
 }
 
@@ -188,12 +196,16 @@ pub struct LaneSender<T> {
 #[derive(Debug)]
 pub struct LaneReceiver<T> {
     queue: Arc<ArrayQueue<T>>,
+    debt: Arc<CachePadded<AtomicU8>>,
 }
 
 /// Makes a lane of `slots` values to the core that owns `doorbell`.
 pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver<T>) {
-    let queue = Arc::new(ArrayQueue::new(slots));
-    (LaneSender { queue: Arc::clone(&queue), doorbell }, LaneReceiver { queue })
+    let (queue, debt) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
+    (
+        LaneSender { queue: Arc::clone(&queue), debt: Arc::clone(&debt), doorbell },
+        LaneReceiver { queue, debt },
+    )
 }
 
 impl<T> LaneSender<T> {
@@ -208,6 +220,21 @@ impl<T> LaneSender<T> {
     /// Wakes the consumer if it sleeps. Once a turn, after the pushes.
     pub fn ring(&self) {
         self.doorbell.ring();
+    }
+
+    /// From now on the lane lacks something, until [`Self::pay`].
+    pub fn owe(&self) {
+        if self.debt.load(Ordering::Relaxed) & OWED == 0 {
+            self.debt.store(OWED, Ordering::Release);
+        }
+    }
+
+    /// All that was owed has been pushed.
+    pub fn pay(&self) {
+        if self.debt.load(Ordering::Relaxed) & OWED != 0 && self.debt.swap(0, Ordering::AcqRel) & AWAITED != 0
+        {
+            self.ring();
+        }
     }
 
     /// Values that wait.
@@ -246,6 +273,12 @@ impl<T> LaneSender<T> {
 }
 
 impl<T> LaneReceiver<T> {
+    /// Whether the producer owes nothing. If it does, the bell rings when it has paid.
+    pub fn is_whole(&self) -> bool {
+        self.debt.load(Ordering::Acquire) & OWED == 0
+            || self.debt.fetch_or(AWAITED, Ordering::AcqRel) & OWED == 0
+    }
+
     /// The oldest value.
     pub fn pop(&self) -> Option<T> {
         self.queue.pop()
@@ -264,6 +297,20 @@ mod tests {
 
     /// Longer than any test takes: a lost wake-up hangs, and is not hidden by the time limit.
     const FOR_EVER: Duration = Duration::from_secs(3600);
+
+    /// Danger: who waits for what is owed sleeps on; or everybody is woken for each batch.
+    #[test]
+    fn only_who_has_seen_a_debt_is_rung_for_it() {
+        let (bell, end) = doorbell().unwrap();
+        let (sender, receiver) = lane::<u64>(1, bell.clone());
+        for (looks, rings) in [(false, 0), (true, 1), (false, 1)] {
+            sender.owe();
+            let _asleep = end.fall_asleep(|| !(looks && receiver.is_whole())).expect("something is owed");
+            sender.owe();
+            sender.pay();
+            assert_eq!((receiver.is_whole(), bell.rings()), (true, rings));
+        }
+    }
 
     /// Danger: a value is pushed just as the consumer falls asleep, and nobody ever wakes it (seen with glommio's own
     /// channel). Two threads play a long ping-pong of random bursts, so that each falls asleep all the time; a lost

@@ -83,6 +83,8 @@ pub struct Core {
     is_stopping: bool,
     /// The tree keeps nothing for this core's reader; it waits for another one.
     pub(super) is_forsaken: bool,
+    /// Its lane lacked something at the last drain: clients of other cores may know more than its view shows.
+    pub(super) is_behind: bool,
 }
 
 /// The tree, told what a core watches.
@@ -144,6 +146,7 @@ impl Core {
             is_read_only: false,
             is_stopping: false,
             is_forsaken: false,
+            is_behind: false,
         }
     }
 
@@ -344,7 +347,7 @@ impl Core {
 
     /// Whether there is news from the pipeline.
     pub fn has_deliveries(&self) -> bool {
-        !self.deliveries.is_empty()
+        !self.deliveries.is_empty() || self.is_behind && self.deliveries.is_whole()
     }
 
     /// Whether some input waits for room.

@@ -24,6 +24,14 @@ use zkfast_wire::SessionId;
 impl Core {
     /// Does everything that the pipeline has said so far; whether there was anything.
     pub fn drain(&mut self) -> bool {
+        // Asked first: then the lane has all that anybody was told before the last bytes came.
+        let is_whole = self.deliveries.is_whole();
+        let has_any = self.take_deliveries();
+        self.is_behind = !is_whole && !Lapse::BehindUnnoticed.is_on();
+        has_any
+    }
+
+    fn take_deliveries(&mut self) -> bool {
         if self.deliveries.is_empty() {
             return false;
         }

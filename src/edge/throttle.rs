@@ -16,6 +16,7 @@ impl Core {
     /// Whether one more request of `connection` may be taken in now.
     pub(super) fn may_take(&self, connection: &Connection) -> bool {
         if !self.uplink.has_room()
+            || self.is_behind
             || connection.output.unsent().len() >= limits::OUT_BUFFER_BYTES_PAUSE
             || matches!(connection.login, LoginStage::Away)
         {

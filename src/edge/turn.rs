@@ -6,7 +6,7 @@
 //! for a connection, answers of the pipeline and reads alike, leaves in one send.
 //!
 //! What the pipeline has said is done after bytes were received and before they are looked at: a client that learned
-//! of a write from another client finds it here, for it was in the lane before anybody was told.
+//! of a write from another client finds it here, for it was in the lane before anybody was told, or the lane says that it lacks something.
 
 use super::{
     EdgeCore, EdgeOptions, EdgeShared,

@@ -99,6 +99,8 @@ impl<F: LogDisk> Pipeline<F> {
         let batch = Arc::new(CommitBatch { steps: std::mem::take(&mut self.steps) });
         self.steps = self.recycled_steps();
         self.sent.push_back(Arc::clone(&batch));
+        // This thread may lose its CPU between two lanes, while the first core's clients are answered.
+        self.cores.iter().skip(1).for_each(|core| core.lanes.deliveries.owe());
         for core in &mut self.cores {
             core.push(Delivery::Batch(Arc::clone(&batch)));
         }

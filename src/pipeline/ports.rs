@@ -128,6 +128,16 @@ impl CorePort {
         } else if let Err(delivery) = self.lay(delivery) {
             self.overflow.push_back(delivery);
         }
+        self.tell_debt();
+    }
+
+    /// The core takes no request while its lane lacks what other cores' clients may have been told.
+    fn tell_debt(&self) {
+        if self.overflow.is_empty() && self.given_up.is_none() {
+            self.lanes.deliveries.pay();
+        } else {
+            self.lanes.deliveries.owe();
+        }
     }
 
     fn lay(&mut self, delivery: Delivery) -> Result<(), Delivery> {
@@ -157,6 +167,9 @@ impl CorePort {
             }
             self.kick = true;
             moved = true;
+        }
+        if moved {
+            self.tell_debt();
         }
         moved
     }
@@ -212,6 +225,7 @@ impl<F: LogDisk> Pipeline<F> {
         core.awaits_quiet = true;
         let keeps_since_bytes = (!rests).then_some(self.applied_bytes);
         core.given_up = Some(GivenUp { is_told: false, keeps_since_bytes });
+        core.tell_debt();
         log::error!(
             "client core {index} has not run for {} ms, and {} MiB are kept for it: going on without it. Its clients find \
              another one, or another server. Does its thread get a CPU (priorities, CPU sets, a debugger)?",

@@ -36,6 +36,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("OwnerAloneHeard", 1077),
     ("PulseUnheard", 2),
     ("LaneOvertaken", 39),
+    ("BehindUnnoticed", 0),
 ];
 
 /// The same for those that keep the last copy of the data.
