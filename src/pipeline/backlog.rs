@@ -20,6 +20,11 @@ impl<F: LogDisk> Pipeline<F> {
         self.log.durable()
     }
 
+    /// Whether the log waits for its disk or its helper.
+    pub fn is_writing(&self) -> bool {
+        self.log.is_in_flight()
+    }
+
     /// What is applied.
     pub fn state(&self) -> &Tree {
         &self.tree

@@ -298,16 +298,20 @@ impl<F: LogDisk> Pipeline<F> {
         self.peers.as_ref().is_some_and(|peers| peers.is_deaf)
     }
 
+    /// For how long the pipeline sleeps if nothing wakes it.
+    pub fn sleep_limit(&self) -> Duration {
+        let Some(peers) = &self.peers else { return SLEEP_MAX };
+        let next_ms = self.next_tick_ms.min(peers.node_tick_ms).min(peers.flush_at_ms);
+        Duration::from_millis(next_ms.saturating_sub(self.clock.now_ms())).min(SLEEP_MAX)
+    }
+
     /// Sleeps until a link, a client core or the disk has something to say, or it is time for something.
     pub(super) fn sleep_on_links(&mut self, bell: &BellEnd, stop: &StopFlag) {
-        let (now_ms, next_tick_ms) = (self.clock.now_ms(), self.next_tick_ms);
-        let peers = self.peers();
-        if std::mem::take(&mut peers.is_deaf) {
+        if std::mem::take(&mut self.peers().is_deaf) {
             // The links, which nobody reads, would wake this thread all the time.
             return std::thread::sleep(DEAF_PAUSE);
         }
-        let next_ms = next_tick_ms.min(peers.node_tick_ms).min(peers.flush_at_ms);
-        let limit = Duration::from_millis(next_ms.saturating_sub(now_ms)).min(SLEEP_MAX);
+        let limit = self.sleep_limit();
         let asleep = bell.fall_asleep(|| self.may_sleep(stop));
         if asleep.is_some() {
             or_end("the links cannot be waited for", self.links().sleep(limit));

@@ -107,9 +107,7 @@ pub fn thread_cpu_ms() -> Vec<(String, u64)> {
 
 /// The soft limit on open file descriptors, `u64::MAX` if there is none.
 pub fn max_files() -> u64 {
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap_or_default();
-    line.split_whitespace().nth(3).and_then(|soft| soft.parse().ok()).unwrap_or(u64::MAX)
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Bytes of all files below `dir`, as `ZooKeeperServer.getDirSize` counts them: the length that each file has, not the

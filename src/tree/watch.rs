@@ -179,7 +179,7 @@ impl InterestBooks {
 impl Drop for InterestBooks {
     /// A core that goes takes its bits along.
     fn drop(&mut self) {
-        for (core, counts) in self.cores.get_mut() {
+        for (core, counts) in self.cores.get_mut().iter_mut().filter(|(_, counts)| counts.all > 0) {
             let forget = |mask: &AtomicU64| mask.fetch_and(!(1 << *core), Ordering::SeqCst);
             for reach in [Reach::Path, Reach::Recursive] {
                 let masks = self.interest.buckets(reach);
@@ -192,9 +192,7 @@ impl Drop for InterestBooks {
             if counts.all_recursive > 0 {
                 forget(&self.interest.any_recursive);
             }
-            if counts.all > 0 {
-                forget(&self.interest.any);
-            }
+            forget(&self.interest.any);
         }
     }
 }

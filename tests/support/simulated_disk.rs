@@ -36,6 +36,12 @@ impl Random {
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
+
+    /// As [`Self::below`] with other numbers, and without a division.
+    #[allow(dead_code, reason = "for who asks at each turn")]
+    pub fn pick(&mut self, bound: u64) -> u64 {
+        ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
+    }
 }
 
 #[derive(Clone, Default)]
@@ -53,8 +59,8 @@ impl FileState {
     }
 
     fn write_durable(&mut self, at: usize, data: &[u8]) {
-        for sector in (at..at + data.len()).step_by(512) {
-            self.unsynced.remove(&sector);
+        if !self.unsynced.is_empty() {
+            (at..at + data.len()).step_by(512).for_each(|sector| _ = self.unsynced.remove(&sector));
         }
         put(&mut self.durable, at, data);
     }

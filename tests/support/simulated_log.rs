@@ -10,7 +10,7 @@ use std::{
 };
 use zkfast::storage::{
     TxnLog,
-    preparer::{Preparer, REQUESTS_MAX, Request, Shared},
+    preparer::{Preparer, REQUESTS_MAX, Request, Shared, Step},
     window::Half,
 };
 use zkfast_wire::Zxid;
@@ -35,11 +35,9 @@ impl Helper {
         request.map(|request| assert!(self.preparer.serve(request))).is_ok()
     }
 
-    /// One thing that it has to do, or its looking ahead at this time.
-    pub fn help(&mut self, now: Instant) {
-        if !self.serve() {
-            self.preparer.step(now);
-        }
+    /// One thing that it has to do, or its looking ahead at this time; whether there may be more.
+    pub fn help(&mut self, now: Instant) -> bool {
+        self.serve() || matches!(self.preparer.step(now), Step::More { .. })
     }
 }
 

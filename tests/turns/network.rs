@@ -66,6 +66,8 @@ struct Pair {
 #[derive(Default)]
 struct Desk {
     is_up: bool,
+    /// Nothing arrives before.
+    due_ms: u64,
     /// With the time at which each is to be heard.
     events: Vec<(u64, Event)>,
     /// The leader that is dialled, and since when.
@@ -74,6 +76,12 @@ struct Desk {
     votes: Vec<VecDeque<(u64, Notification)>>,
     /// The newest vote for each server without a connection.
     unsent: Vec<Option<Notification>>,
+}
+
+impl Desk {
+    fn expect(&mut self, at_ms: u64) {
+        self.due_ms = self.due_ms.min(at_ms);
+    }
 }
 
 pub struct Network {
@@ -108,7 +116,7 @@ impl Network {
     }
 
     fn arrival_ms(&mut self) -> u64 {
-        self.now_ms + self.random.below(self.latency_ms_max + 1)
+        self.now_ms + self.random.pick(self.latency_ms_max + 1)
     }
 
     fn is_cut(&self, one: usize, other: usize) -> bool {
@@ -118,6 +126,7 @@ impl Network {
     fn tell(&mut self, server: usize, at_ms: u64, event: Event) {
         if self.desks[server].is_up {
             self.desks[server].events.push((at_ms, event));
+            self.desks[server].expect(at_ms);
         }
     }
 
@@ -168,6 +177,7 @@ impl Network {
             }
         }
         self.blocked = vec![vec![None; servers]; servers];
+        self.desks.iter_mut().for_each(|desk| desk.expect(0));
     }
 
     /// Breaks one of the connections between servers.
@@ -186,6 +196,7 @@ impl Network {
             side.coming.clear();
             if side.is_open {
                 side.coming.push_back((self.now_ms, Message::End));
+                self.desks[side.server].expect(0);
             }
         }
     }
@@ -205,6 +216,7 @@ impl Network {
         if other.is_open {
             let at_ms = other.coming.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
             other.coming.push_back((at_ms, Message::End));
+            self.desks[other.server].expect(at_ms);
         }
     }
 
@@ -266,6 +278,7 @@ impl Network {
         let votes = &mut self.desks[to].votes[from];
         let at_ms = votes.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
         votes.push_back((at_ms, vote));
+        self.desks[to].expect(at_ms);
     }
 
     // What links do for their server.
@@ -282,30 +295,45 @@ impl Network {
         if other.is_open {
             let at_ms = other.coming.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
             other.coming.push_back((at_ms, message));
+            self.desks[other.server].expect(at_ms);
         }
     }
 
+    /// Whether something may have arrived for this server.
+    pub fn has_news(&self, server: usize) -> bool {
+        self.now_ms >= self.desks[server].due_ms
+    }
+
     fn receive(&mut self, server: usize, events: &mut Vec<Event>) {
+        if !self.has_news(server) {
+            return;
+        }
         let now_ms = self.now_ms;
         let told = &mut self.desks[server].events;
         told.sort_by_key(|(at_ms, _)| *at_ms);
         let due = told.partition_point(|(at_ms, _)| *at_ms <= now_ms);
         events.extend(told.drain(..due).map(|(_, event)| event));
+        let mut due_ms = told.first().map_or(u64::MAX, |(at_ms, _)| *at_ms);
         for from in 0..self.desks.len() {
-            if self.is_blocked(from, server) {
+            if self.desks[server].votes[from].is_empty() || self.is_blocked(from, server) {
                 continue;
             }
             let votes = &mut self.desks[server].votes[from];
             while let Some((_, notification)) = votes.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
                 events.push(Event::Notification { from: id_of(from), notification });
             }
+            due_ms = votes.front().map_or(due_ms, |(at_ms, _)| due_ms.min(*at_ms));
         }
         for link in 0..self.links.len() {
             let Some(side) = self.side_of(LinkId(link as u64), server) else { continue };
-            if !self.is_blocked(self.links[link][1 - side].server, server) {
+            let sides = &self.links[link];
+            if !sides[side].coming.is_empty() && !self.is_blocked(sides[1 - side].server, server) {
                 self.read(link, side, events);
+                due_ms =
+                    self.links[link][side].coming.front().map_or(due_ms, |(at_ms, _)| due_ms.min(*at_ms));
             }
         }
+        self.desks[server].due_ms = due_ms;
     }
 
     fn read(&mut self, number: usize, side: usize, events: &mut Vec<Event>) {

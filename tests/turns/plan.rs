@@ -114,6 +114,8 @@ pub struct Plan {
     pub value_bytes: usize,
     /// Of all sessions.
     pub timeout_ms: u64,
+    /// Of so many rounds a writer acts in one. Near a fault, and behind a move, it does in every other one.
+    pub acts_one_in: u64,
     /// Of so many times that a client could act it breaks off once.
     pub moves_one_in: u64,
     /// Somebody keeps the lock for so long at most.
@@ -123,8 +125,8 @@ pub struct Plan {
     /// Mean time between two faults, and how long one lasts at most.
     pub fault_every_ms: u64,
     pub fault_ms_max: u64,
-    /// For so many rounds there are faults.
-    pub active_rounds: u64,
+    /// For so long there are faults.
+    pub active_ms: u64,
     /// Time that passes between two rounds at most.
     pub round_ms_max: u64,
     /// A message between servers takes so long at most.
@@ -140,7 +142,7 @@ impl Plan {
             servers,
             cores: 1 + random.below(3) as usize,
             lane_slots: [4, 64][random.below(2) as usize],
-            snapshot_every: [100, 1000, u64::MAX / 8][random.below(3) as usize],
+            snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
             in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
             sends_images: false,
             left_out: None,
@@ -161,6 +163,7 @@ impl Plan {
         let possible: Vec<Fault> =
             Fault::ALL.into_iter().filter(|fault| servers > 1 || !fault.is_between_servers()).collect();
         let faults = (0..kinds).map(|_| possible[random.below(possible.len() as u64) as usize]).collect();
+        let round_ms_max = [10, 40, 80][random.below(3) as usize];
         let plan = Self {
             seed,
             left_out: None,
@@ -174,8 +177,9 @@ impl Plan {
             lasting,
             fault_every_ms: [1000, 4000, 10_000][random.below(3) as usize],
             fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
-            active_rounds: [500, 1500, 3000][random.below(3) as usize],
-            round_ms_max: [10, 40, 80][random.below(3) as usize],
+            active_ms: [80, 250, 500][random.below(3) as usize] * round_ms_max,
+            round_ms_max,
+            acts_one_in: if random.below(if lasting.is_some() { 8 } else { 16 }) == 0 { 2 } else { 64 },
             value_bytes: [1, 1, 1, 4000][random.below(4) as usize],
             latency_ms_max: [0, 5, 50][random.below(3) as usize],
         };
@@ -192,7 +196,7 @@ impl Plan {
             holds_ms_max: 20_000,
             fault_every_ms: 10_000,
             fault_ms_max: 15_000,
-            active_rounds: 2000,
+            active_ms: 25_000,
             round_ms_max: 80,
             ..self
         }
@@ -235,9 +239,9 @@ impl Plan {
         if self.shape.cores > if has_core { 1 } else { 2 } {
             add(&|plan| plan.shape.cores -= 1);
         }
-        if self.active_rounds > 10 {
-            add(&|plan| plan.active_rounds /= 2);
-            add(&|plan| plan.active_rounds = plan.active_rounds * 9 / 10);
+        if self.active_ms > 100 {
+            add(&|plan| plan.active_ms /= 2);
+            add(&|plan| plan.active_ms = plan.active_ms * 9 / 10);
         }
         plans
     }

@@ -57,9 +57,10 @@ struct Clients {
 
 impl Clients {
     fn take_turns(&mut self, world: &mut World) {
+        let is_near_fault = world.is_near_fault();
         for writer in &mut self.writers {
             writer.hear(world);
-            if world.chance(2) {
+            if world.chance(if is_near_fault || writer.is_eager() { 2 } else { world.plan.acts_one_in }) {
                 writer.act(world);
             }
         }
@@ -74,9 +75,9 @@ impl Clients {
     }
 
     /// What each of them has achieved.
-    fn achieved(&self) -> Vec<u64> {
+    fn achieved(&self) -> impl Iterator<Item = u64> {
         let written = self.writers.iter().map(|writer| writer.written);
-        written.chain(self.lockers.iter().map(|locker| locker.holds)).collect()
+        written.chain(self.lockers.iter().map(|locker| locker.holds))
     }
 }
 
@@ -88,7 +89,7 @@ pub fn run(plan: Plan) -> Figures {
         lockers: (0..plan.lockers).map(|number| Locker::new(number, plan.timeout_ms)).collect(),
     };
     let begun_ms = world.now_ms;
-    for _ in 0..plan.active_rounds {
+    while world.now_ms < begun_ms + plan.active_ms {
         world.disturb();
         world.go_on();
         clients.take_turns(&mut world);
@@ -99,14 +100,14 @@ pub fn run(plan: Plan) -> Figures {
             locker.die();
         }
     }
-    let (healed_ms, achieved) = (world.now_ms, clients.achieved());
+    let (healed_ms, achieved) = (world.now_ms, clients.achieved().collect::<Vec<_>>());
     // What is old is freed by and by while transactions are applied, and when every core has seen something newer.
     let all_free = matches!(plan.lasting, None | Some(Lasting::HangingSnapshots));
     let versions = loop {
         world.go_on();
         clients.take_turns(&mut world);
-        let (now, versions) = (clients.achieved(), world.versions());
-        let get_on = now.iter().zip(&achieved).all(|(now, before)| now > before);
+        let versions = world.versions();
+        let get_on = clients.achieved().zip(&achieved).all(|(now, before)| now > *before);
         if get_on && (versions <= VERSIONS_MAX || !all_free) {
             break versions;
         }
@@ -115,7 +116,11 @@ pub fn run(plan: Plan) -> Figures {
             // Who keeps breaking off, and comes to a server that stays broken, loses its session and its place at the lock by itself.
             world.plan.moves_one_in = u64::MAX;
         }
-        assert!(waits_ms < RECOVERY_MS || get_on, "somebody does not get on: {achieved:?} {now:?}");
+        assert!(
+            waits_ms < RECOVERY_MS || get_on,
+            "somebody does not get on: {achieved:?} {:?}",
+            clients.achieved().collect::<Vec<_>>()
+        );
         assert!(waits_ms < RECOVERY_MS, "{versions} old versions are kept");
     };
     let mut figures = Figures {

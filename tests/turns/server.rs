@@ -24,6 +24,7 @@ use zkfast::{
     edge::{EdgeOptions, EdgeShared, Phase, core::Core},
     pipeline::{
         Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
+        Work,
     },
     status::Board,
     storage::{DataDirs, LogConfig, epochs, proven, purge::PurgeMark, recovery::Recovered},
@@ -32,6 +33,9 @@ use zkfast_wire::{Ensemble, Zxid};
 use zkfast_zab::{Config, ProtocolKeys, RecoveredHistory, Tail};
 
 pub const TICK_MS: u32 = 1000;
+
+/// The log's helper looks at its disk so often if it is asked nothing.
+const HELPER_SLEEP_MS: u64 = 100;
 
 /// What all servers of a run have in common.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +63,14 @@ pub struct Server {
     cores: Vec<Core>,
     /// When each of them looks after its connections next, milliseconds of the server's clock.
     sweeps_ms: Vec<u64>,
+    /// When each of them wakes by itself, the pipeline, and the log's helper; 0 while they are awake.
+    cores_wake_ms: Vec<u64>,
+    pipeline_wakes_ms: u64,
+    helper_wakes_ms: u64,
+    /// Writes of the log may be under way.
+    is_writing: bool,
+    mount: Rc<Mount>,
+    ids: Vec<ConnectionId>,
     stop: StopFlag,
     dirs: DataDirs,
     _bells: Vec<BellEnd>,
@@ -179,7 +191,22 @@ impl Server {
             pipeline
         };
         let sweeps_ms = vec![0; shape.cores];
-        Self { time, clock, pipeline, cores, sweeps_ms, stop: StopFlag::default(), dirs, _bells: bells }
+        Self {
+            time,
+            clock,
+            pipeline,
+            cores,
+            cores_wake_ms: sweeps_ms.clone(),
+            sweeps_ms,
+            pipeline_wakes_ms: 0,
+            helper_wakes_ms: 0,
+            is_writing: false,
+            mount: store::mount(&dirs.logs),
+            ids: Vec::new(),
+            stop: StopFlag::default(),
+            dirs,
+            _bells: bells,
+        }
     }
 
     /// Power is lost. What the disk has kept lies in the directory.
@@ -205,16 +232,50 @@ impl Server {
         self.time.leap(by_ms);
     }
 
+    // Who has something to do. The others sleep, as their threads would.
+
+    pub fn is_pipeline_awake(&self) -> bool {
+        self.clock.now_ms() >= self.pipeline_wakes_ms || !self.pipeline.may_sleep(&self.stop)
+    }
+
+    pub fn is_core_awake(&self, index: usize) -> bool {
+        self.clock.now_ms() >= self.cores_wake_ms[index] || self.cores[index].has_deliveries()
+    }
+
+    pub fn is_helper_awake(&self) -> bool {
+        self.clock.now_ms() >= self.helper_wakes_ms
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
+    /// A client core begins a turn.
+    pub fn rouse(&mut self, index: usize) {
+        self.cores_wake_ms[index] = 0;
+        self.cores[index].rouse();
+    }
+
     /// Whether the process lives on: one that must cut its log ends where its disk takes nothing.
     pub fn take_pipeline_turn(&mut self) -> bool {
-        match crate::caught(|| self.pipeline.work(&self.stop).expect("the simulated disk does not fail")) {
-            Ok(_) => {}
-            Err(why) if why.contains("no storage space") && self.mount().room.get() == Room::None => {
+        let work =
+            crate::caught(|| self.pipeline.work(&self.stop).expect("the simulated disk does not fail"));
+        if self.mount.is_replaced.get() {
+            (self.mount, self.helper_wakes_ms) = (store::mount(&self.dirs.logs), 0);
+        }
+        match work {
+            Ok(Work::None) => {
+                self.pipeline_wakes_ms =
+                    self.clock.now_ms() + u64::from(self.pipeline.sleep_limit().subsec_millis());
+            }
+            Ok(Work::Done | Work::Over) => self.pipeline_wakes_ms = 0,
+            Err(why) if why.contains("no storage space") && self.mount.room.get() == Room::None => {
                 return false;
             }
             Err(why) => panic!("{why}"),
         }
         assert_eq!(self.pipeline.state().digest_mismatches(), (0, None), "the tree is not the leader's");
+        self.is_writing = self.pipeline.is_writing();
         true
     }
 
@@ -222,19 +283,23 @@ impl Server {
         self.pipeline.durable()
     }
 
-    /// The log is opened anew after a cut, and has another disk then.
-    fn mount(&self) -> Rc<Mount> {
-        store::mount(&self.dirs.logs)
-    }
-
     /// One of the writes of the log that are in flight reaches the disk; how many there were.
-    pub fn complete_write(&self, random: &mut Random) -> usize {
-        self.mount().disk.complete_any(random)
+    pub fn complete_write(&mut self, random: &mut Random) -> usize {
+        let count = self.mount.disk.complete_any(random);
+        self.is_writing = count > 1;
+        // Without one the log waits for the name of its file.
+        *(if count > 0 { &mut self.pipeline_wakes_ms } else { &mut self.helper_wakes_ms }) = 0;
+        count
     }
 
     /// The log's helper does what it has to do.
-    pub fn help_log(&self, room: Room) {
-        self.mount().help(self.clock.now_ms(), room);
+    pub fn help_log(&mut self, room: Room) {
+        let now_ms = self.clock.now_ms();
+        if self.mount.help(now_ms, room) {
+            self.pipeline_wakes_ms = 0;
+        } else {
+            self.helper_wakes_ms = now_ms + HELPER_SLEEP_MS;
+        }
     }
 
     // Connections of clients.
@@ -249,6 +314,7 @@ impl Server {
         if !core.wants_input(id) {
             return false;
         }
+        self.cores_wake_ms[usize::from(id.core)] = 0;
         core.rouse();
         core.drain();
         if !bytes.is_empty() {
@@ -275,11 +341,11 @@ impl Server {
             self.sweeps_ms[index] = now_ms + u64::from(TICK_MS / limits::SWEEPS_PER_TICK);
         }
         core.end_turn();
-        let mut dirty = Vec::new();
-        core.take_dirty(&mut dirty);
-        let mut rearmed = Vec::new();
-        core.take_rearmed(&mut rearmed);
-        for id in dirty {
+        // Each connection is asked whether it wants input.
+        core.take_rearmed(&mut self.ids);
+        self.ids.clear();
+        let mut goes_on = core.take_dirty(&mut self.ids) || !rests;
+        for id in self.ids.drain(..) {
             let Some((unsent, phase)) = core.output(id) else { continue };
             let unsent = if phase == Phase::Dead { &[] } else { unsent };
             let (wanted, is_over) = (unsent.len(), matches!(phase, Phase::Finishing | Phase::Dead));
@@ -289,11 +355,13 @@ impl Server {
             }
             if sent < wanted {
                 core.mark_dirty(id);
+                goes_on = true;
             } else if is_over {
                 core.closed(id);
             }
         }
         core.publish();
+        self.cores_wake_ms[index] = if goes_on || core.has_held() { 0 } else { self.sweeps_ms[index] };
         if rests {
             core.rest();
         }

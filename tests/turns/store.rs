@@ -52,6 +52,8 @@ pub struct Mount {
     older: Vec<String>,
     pub disk: Disk,
     pub room: Cell<Room>,
+    /// The log was opened anew, and has another one.
+    pub is_replaced: Cell<bool>,
     begun: Instant,
     helper: Arc<Mutex<Helper>>,
 }
@@ -61,8 +63,8 @@ impl Mount {
         self.helper.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The helper does all that it has to do, and looks ahead.
-    pub fn help(&self, now_ms: u64, room: Room) {
+    /// The helper does all that it has to do, or looks ahead; whether there was anything.
+    pub fn help(&self, now_ms: u64, room: Room) -> bool {
         let now = self.begun + Duration::from_millis(now_ms);
         if self.room.replace(room) != room {
             self.disk.set_full(room != Room::Plenty);
@@ -70,8 +72,9 @@ impl Mount {
         }
         self.disk.set_time(now);
         let mut helper = self.helper();
-        while helper.serve() {}
-        helper.help(now);
+        let has_work = helper.help(now);
+        while has_work && helper.serve() {}
+        has_work
     }
 }
 
@@ -99,7 +102,7 @@ pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFl
             while helper.lock().unwrap_or_else(PoisonError::into_inner).serve() {}
         }
     });
-    MOUNTS.with_borrow_mut(|mounts| {
+    let former = MOUNTS.with_borrow_mut(|mounts| {
         mounts.insert(
             logs.into(),
             Rc::new(Mount {
@@ -107,11 +110,13 @@ pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFl
                 older,
                 disk,
                 room: Cell::new(Room::Plenty),
+                is_replaced: Cell::new(false),
                 begun: Instant::now(),
                 helper,
             }),
         )
     });
+    former.inspect(|former| former.is_replaced.set(true));
     log
 }
 

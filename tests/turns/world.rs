@@ -1,5 +1,5 @@
-//! Servers, the ways between them and to their clients, and time. In each round every part that can take a turn most likely does,
-//! in an order that the seed decides; more often than not no time passes.
+//! Servers, the ways between them and to their clients, and time. In each round every part that has something to do most likely takes
+//! a turn, in an order that the seed decides. While any has, more often than not no time passes.
 
 use super::{
     network::Network,
@@ -9,7 +9,7 @@ use super::{
     story,
     support::simulated_disk::Random,
 };
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{cell::RefCell, ops::Range, rc::Rc, time::Duration};
 use zkfast::{
     cores::messages::ConnectionId,
     lapse::Lapse,
@@ -26,6 +26,9 @@ const DELIVERIES_MAX: usize = 1000;
 
 /// Time that passes between two rounds at most when nothing is broken any more.
 const RECOVERING_ROUND_MS: u64 = 80;
+
+/// Longest rounds before and behind a fault: time enough to have requests at each stage of their way.
+const NEAR_ROUNDS: u64 = 3;
 
 /// The calendar begins later than the clocks of the servers.
 const BEGIN_MS: u64 = 1_000_000;
@@ -62,6 +65,8 @@ struct Machine {
     stored: Epoch,
     /// The connections of each client core that are not closed, oldest first.
     wires: Vec<Vec<usize>>,
+    /// A bit for each client core with a connection that may have something to be read.
+    readable: u8,
 }
 
 /// The newest version of the shared node that clients were told of.
@@ -97,14 +102,18 @@ pub struct World {
     pub deliveries_max: usize,
     /// The most writes that one log had in flight, a progress mark included.
     pub writes_max: usize,
+    /// Some part had something to do in the last round, or a client said something.
+    is_busy: bool,
     heals_at_ms: u64,
+    /// From when to when the last fault lasts.
+    fault_ms: Range<u64>,
     next_fault_ms: u64,
     disks: Disks,
 }
 
 /// Of so many bytes, those that pass a socket at once: mostly all.
 fn piece(bytes: usize, random: &mut Random) -> usize {
-    if bytes > 1 && random.below(8) == 0 { 1 + random.below(bytes as u64) as usize } else { bytes }
+    if bytes > 1 && random.below(8) == 0 { 1 + random.pick(bytes as u64) as usize } else { bytes }
 }
 
 impl World {
@@ -122,8 +131,7 @@ impl World {
         let mut network = Network::new(servers, random.next());
         network.latency_ms_max = plan.latency_ms_max;
         // Mostly there is something to lose by then.
-        let active_ms = plan.active_rounds * plan.round_ms_max / 6;
-        let first_fault_ms = random.below(plan.fault_every_ms.min(active_ms / 2));
+        let first_fault_ms = random.below(plan.fault_every_ms.min(plan.active_ms / 2));
         let disks = Disks::new();
         let machine = |index| Machine {
             dirs: disks.directories(index),
@@ -136,6 +144,7 @@ impl World {
             durable: Zxid::ZERO,
             stored: Epoch(0),
             wires: vec![Vec::new(); plan.shape.cores],
+            readable: 0,
         };
         Self {
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
@@ -150,7 +159,9 @@ impl World {
             faults: 0,
             deliveries_max: 0,
             writes_max: 0,
+            is_busy: true,
             heals_at_ms: 0,
+            fault_ms: 0..0,
             next_fault_ms: BEGIN_MS + first_fault_ms,
             disks,
             plan,
@@ -158,7 +169,14 @@ impl World {
     }
 
     pub fn chance(&mut self, one_in: u64) -> bool {
-        self.random.below(one_in) == 0
+        self.random.pick(one_in) == 0
+    }
+
+    /// Whether a fault begins or ends within some rounds, or just has.
+    pub fn is_near_fault(&self) -> bool {
+        let near_ms = NEAR_ROUNDS * self.plan.round_ms_max;
+        let moments = [self.next_fault_ms, self.fault_ms.start, self.fault_ms.end];
+        !self.plan.faults.is_empty() && moments.iter().any(|at_ms| at_ms.abs_diff(self.now_ms) < near_ms)
     }
 
     // What clients do.
@@ -185,21 +203,33 @@ impl World {
 
     pub fn send(&mut self, wire: usize, bytes: &[u8]) {
         self.wires[wire].up.extend_from_slice(bytes);
+        self.note_readable(wire);
+    }
+
+    fn note_readable(&mut self, wire: usize) {
+        let Wire { server, id, .. } = self.wires[wire];
+        self.machines[server].readable |= 1 << id.core;
+        self.is_busy = true;
     }
 
     /// The whole frames that the server has sent, and whether it has closed the connection behind that.
     pub fn receive(&mut self, wire: usize) -> (Vec<u8>, bool) {
         let wire = &mut self.wires[wire];
+        if wire.down.is_empty() {
+            return (Vec::new(), wire.is_closed);
+        }
         let mut whole = 0;
         while let Ok(Some(payload)) = frame::cut(&wire.down[whole..], usize::MAX) {
             whole += frame::LENGTH_BYTES + payload.len();
         }
-        (wire.down.drain(..whole).collect(), wire.is_closed)
+        let rest = wire.down.split_off(whole);
+        (std::mem::replace(&mut wire.down, rest), wire.is_closed)
     }
 
     /// The client turns to another connection. What it has sent over this one still arrives.
     pub fn leave(&mut self, wire: usize) {
         self.wires[wire].is_left = true;
+        self.note_readable(wire);
     }
 
     /// A client was shown the state at `zxid` over this connection: no loss of power may take that back, whether one comes or not.
@@ -224,8 +254,10 @@ impl World {
 
     /// One round.
     pub fn go_on(&mut self) {
-        let ms = if self.chance(3) { self.random.below(self.plan.round_ms_max + 1) } else { 0 };
-        self.pass(ms);
+        if !std::mem::take(&mut self.is_busy) || self.chance(3) {
+            let ms = self.random.pick(self.plan.round_ms_max + 1);
+            self.pass(ms);
+        }
         self.last();
         for index in 0..self.machines.len() {
             self.go_on_with(index);
@@ -250,28 +282,42 @@ impl World {
             }
             return;
         }
-        let parts = 3 + 2 * self.plan.shape.cores as u64;
-        let first = self.random.below(parts);
-        for part in (first..parts).chain(0..first) {
-            if self.chance(5) || self.machines[index].server.is_none() {
-                continue;
-            }
+        // Each takes one turn at most; it may be for what another has done in this round.
+        let mut done = 0;
+        while let left @ 1.. = self.awake(index) & !done {
+            self.is_busy = true;
+            let first = self.random.pick(3 + 2 * self.plan.shape.cores as u64) as u32;
+            let part = (first + left.rotate_right(first).trailing_zeros()) % u32::BITS;
+            done |= 1 << part;
             match part as usize {
+                _ if self.chance(5) => {}
                 0 => self.complete_write(index),
                 1 => self.help_log(index),
-                2 if self.runs(index, 0) => self.take_pipeline_turn(index),
-                2 => {}
-                part => {
-                    let core = (part - 3) / 2;
-                    if !self.runs(index, 1 + core) {
-                    } else if part % 2 == 0 {
-                        self.deliver(index, core);
-                    } else {
-                        self.take_core_turn(index, core);
-                    }
-                }
+                2 => self.take_pipeline_turn(index),
+                part if part % 2 == 0 => self.deliver(index, (part - 3) / 2),
+                part => self.take_core_turn(index, (part - 3) / 2),
             }
         }
+    }
+
+    /// A bit for each part that has something to do and can: the disk, the log's helper, the pipeline, then the turn and the sockets
+    /// of each client core.
+    fn awake(&self, index: usize) -> u32 {
+        let machine = &self.machines[index];
+        let Some(server) = &machine.server else { return 0 };
+        let mut parts = 0;
+        if self.now_ms >= machine.hangs_until_ms {
+            parts = u32::from(server.is_writing()) | u32::from(server.is_helper_awake()) << 1;
+        }
+        if self.runs(index, 0) {
+            let has_news = self.machines.len() > 1 && self.network.borrow().has_news(index);
+            parts |= u32::from(has_news | server.is_pipeline_awake()) << 2;
+        }
+        for core in (0..self.plan.shape.cores).filter(|core| self.runs(index, 1 + core)) {
+            let is_readable = u32::from(machine.readable >> core & 1);
+            parts |= (u32::from(server.is_core_awake(core)) | is_readable << 1) << (3 + 2 * core);
+        }
+        parts
     }
 
     fn take_pipeline_turn(&mut self, index: usize) {
@@ -328,18 +374,14 @@ impl World {
     }
 
     fn help_log(&mut self, index: usize) {
-        let Machine { hangs_until_ms, room: (room, until_ms), .. } = self.machines[index];
+        let (room, until_ms) = self.machines[index].room;
         let room = if self.now_ms < until_ms { room } else { Room::Plenty };
-        if self.now_ms >= hangs_until_ms {
-            self.server(index).help_log(room);
-        }
+        self.server(index).help_log(room);
     }
 
     fn complete_write(&mut self, index: usize) {
-        let machine = &self.machines[index];
-        let (hangs, rounds) = (self.now_ms < machine.hangs_until_ms, machine.disk_rounds);
-        if !hangs && self.chance(rounds) {
-            let server = self.machines[index].server.as_ref().expect("it runs");
+        if self.chance(self.machines[index].disk_rounds) {
+            let server = self.machines[index].server.as_mut().expect("it runs");
             self.writes_max = self.writes_max.max(server.complete_write(&mut self.random));
         }
     }
@@ -348,6 +390,7 @@ impl World {
     fn deliver(&mut self, index: usize, core: usize) {
         let machine = &mut self.machines[index];
         let (server, open) = (machine.server.as_mut().expect("it runs"), &machine.wires[core]);
+        machine.readable &= !(1 << core);
         let is_reversed = self.random.below(2) == 0;
         for place in 0..open.len() {
             let wire = &mut self.wires[open[if is_reversed { open.len() - 1 - place } else { place }]];
@@ -357,11 +400,12 @@ impl World {
                     wire.up.drain(..count);
                 }
             }
+            machine.readable |= u8::from(wire.is_left || !wire.up.is_empty()) << core;
         }
     }
 
     fn take_core_turn(&mut self, index: usize, core: usize) {
-        let rests = self.random.below(2) == 0;
+        let rests = !self.chance(8);
         let (machine, wires) = (&mut self.machines[index], &mut self.wires);
         let (server, open) = (machine.server.as_mut().expect("it runs"), &mut machine.wires[core]);
         server.take_core_turn(core, rests, |id, bytes, is_over| {
@@ -404,6 +448,7 @@ impl World {
         let for_ms = self.random.below(self.plan.fault_ms_max);
         let until_ms = self.now_ms + for_ms;
         self.faults += 1;
+        self.fault_ms = self.now_ms..until_ms;
         match fault {
             Fault::Crash => self.crash(index, for_ms),
             Fault::CrashAll => (0..self.machines.len()).for_each(|index| self.crash(index, for_ms / 8)),
@@ -430,6 +475,10 @@ impl World {
             }
             Fault::StalledCore => {
                 let core = 1 + self.random.below(self.plan.shape.cores as u64) as usize;
+                // In its sleep, or in the middle of a turn.
+                if self.runs(index, core) && self.chance(2) {
+                    self.machines[index].server.iter_mut().for_each(|server| server.rouse(core - 1));
+                }
                 self.machines[index].stalled_until_ms[core] = until_ms;
             }
             Fault::StalledPipeline => self.machines[index].stalled_until_ms[0] = until_ms,

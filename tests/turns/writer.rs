@@ -47,6 +47,8 @@ pub struct Writer {
     seen: Option<u64>,
     /// The version of the shared node at which this session watches it.
     watched: Option<i32>,
+    /// For so many more times it acts soon.
+    eager: u64,
 }
 
 impl Writer {
@@ -63,13 +65,20 @@ impl Writer {
             sent: 0,
             seen: None,
             watched: None,
+            eager: 0,
         }
+    }
+
+    /// Whether it has just been connected.
+    pub fn is_eager(&self) -> bool {
+        self.eager > 0
     }
 
     pub fn act(&mut self, world: &mut World) {
         if !self.session.is_connected(world.now_ms) {
             return;
         }
+        self.eager = self.eager.saturating_sub(1);
         if world.chance(world.plan.moves_one_in) {
             // With a write on its way.
             self.write(world);
@@ -144,6 +153,7 @@ impl Writer {
     fn take(&mut self, world: &mut World, heard: Heard<Asked>) {
         match heard {
             Heard::Connected { is_new } => {
+                self.eager = world.random.below(12);
                 if is_new {
                     // Its server may be behind the one before.
                     self.session.ask(world, &Request::Sync(Some("/".into())), Asked::Nothing);
