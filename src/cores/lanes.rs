@@ -41,7 +41,8 @@ pub struct Doorbell {
 struct BellShared {
     asleep: AtomicBool,
     rings: AtomicU64,
-    event: OwnedFd,
+    /// None where no thread sleeps: [`mute_doorbell`].
+    event: Option<OwnedFd>,
 }
 
 /// The sleeping side: for a core that waits in an epoll instance of its own, among other things for its bell.
@@ -74,10 +75,18 @@ impl Drop for Asleep<'_> {
 /// # Errors
 /// If the process has no file descriptors left.
 pub fn doorbell() -> io::Result<(Doorbell, BellEnd)> {
-    let event = eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?;
+    Ok(bell_of(Some(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?)))
+}
+
+/// A bell for a simulated core: its flag alone. Who gives the core its turns asks [`BellEnd::is_asleep`].
+pub fn mute_doorbell() -> (Doorbell, BellEnd) {
+    bell_of(None)
+}
+
+fn bell_of(event: Option<OwnedFd>) -> (Doorbell, BellEnd) {
     let shared = Arc::new(BellShared { asleep: AtomicBool::new(false), rings: AtomicU64::new(0), event });
     let doorbell = Doorbell { shared };
-    Ok((doorbell.clone(), BellEnd { doorbell }))
+    (doorbell.clone(), BellEnd { doorbell })
 }
 
 impl Doorbell {
@@ -97,8 +106,9 @@ impl Doorbell {
 
     fn send(&self) {
         self.shared.rings.fetch_add(1, Ordering::Relaxed);
+        let Some(event) = &self.shared.event else { return };
         // A count that has no room left would wake the sleeper all the same.
-        let _ = rustix::io::write(&self.shared.event, &1u64.to_ne_bytes());
+        let _ = rustix::io::write(event, &1u64.to_ne_bytes());
     }
 
     /// System calls made to wake the core, since start.
@@ -108,13 +118,13 @@ impl Doorbell {
 
     /// The eventfd to which 1 is added to wake the sleeper: for the kernel to write to when a flush completes.
     pub fn wake_fd(&self) -> RawFd {
-        self.shared.event.as_raw_fd()
+        self.shared.event.as_ref().map_or(-1, AsRawFd::as_raw_fd)
     }
 }
 
 impl AsFd for BellEnd {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.doorbell.shared.event.as_fd()
+        self.doorbell.shared.event.as_ref().expect("no thread waits for a mute bell").as_fd()
     }
 }
 
@@ -141,6 +151,11 @@ impl BellEnd {
         fence(Ordering::SeqCst);
         let asleep = Asleep { flag };
         is_idle().then_some(asleep)
+    }
+
+    /// Whether the flag is up, and nobody has rung.
+    pub fn is_asleep(&self) -> bool {
+        self.doorbell.shared.asleep.load(Ordering::Relaxed)
     }
 
     /// For a thread that waits for nothing else.
@@ -275,7 +290,7 @@ impl<T> LaneSender<T> {
 impl<T> LaneReceiver<T> {
     /// Whether the producer owes nothing. If it does, the bell rings when it has paid.
     pub fn is_whole(&self) -> bool {
-        self.debt.load(Ordering::Acquire) & OWED == 0
+        self.debt.load(Ordering::SeqCst) & OWED == 0
             || self.debt.fetch_or(AWAITED, Ordering::AcqRel) & OWED == 0
     }
 

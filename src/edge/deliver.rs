@@ -28,6 +28,9 @@ impl Core {
         let is_whole = self.deliveries.is_whole();
         let has_any = self.take_deliveries();
         self.is_behind = !is_whole && !Lapse::BehindUnnoticed.is_on();
+        if has_any && !self.deliveries.is_whole() {
+            self.uplink.tell_of_room();
+        }
         has_any
     }
 

@@ -39,6 +39,11 @@ impl Core {
     pub(super) fn greet(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
         let Some(first) = bytes.first_chunk::<4>() else { return 0 };
         match Visitor::of(*first) {
+            // It may have seen a zxid on another core.
+            Visitor::ZooKeeper if self.is_behind && self.is_serving => {
+                self.hold(connection);
+                0
+            }
             Visitor::ZooKeeper => self.greet_client(connection, bytes),
             Visitor::FourLetterWord(word) => self.answer_word(connection, word, &bytes[word.len()..]),
             Visitor::Http => {

@@ -61,6 +61,33 @@ fn a_read_between_two_writes_sees_the_first() {
     assert_eq!(zxids, [2, 3, 3, 4, 4]);
 }
 
+/// Danger: a core whose lane was full shows older state than another core has told, or refuses who has seen that; or it has made
+/// room, and the pipeline sleeps on.
+#[test]
+fn a_core_that_is_behind_takes_nothing_until_it_has_all() {
+    let mut story = Story::new();
+    let (id, newcomer) = (story.client(), story.core.accepted("127.0.0.1:4001".parse().unwrap()));
+    story.ask(id, 1, &create("/a"));
+    story.core.end_turn();
+    std::mem::forget(story.bells[0].fall_asleep(|| true));
+    story.deliveries.owe();
+    story.deliver(Delivery::View(story.last));
+    story.core.drain();
+    story.core.received(newcomer, &connect(SessionId(0), &[], Zxid(story.last.0 + 1)));
+    story.core.end_turn();
+    assert!(!story.bells[0].is_asleep(), "there is room");
+    story.commit();
+    story.ask(id, 2, &get("/a", false));
+    assert_eq!((story.got(id).len(), story.phase(newcomer)), (1, Phase::Fresh));
+    assert!(!story.core.has_deliveries(), "it may sleep");
+    story.deliveries.pay();
+    assert!(story.core.has_deliveries());
+    story.core.drain();
+    story.core.end_turn();
+    assert_eq!(story.got(id)[0].reply(), (2, ErrorCode::OK));
+    assert!(matches!(story.phase(newcomer), Phase::Opening { .. }));
+}
+
 /// C24, G23: the reply of closeSession leaves, then the connection closes; its watches are gone.
 #[test]
 fn close_session_answers_and_then_closes() {

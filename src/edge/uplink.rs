@@ -54,6 +54,11 @@ impl Uplink {
         }
     }
 
+    /// The pipeline may sleep with something for which this core's lane had no room: the end of the turn wakes it.
+    pub fn tell_of_room(&mut self) {
+        self.must_ring = true;
+    }
+
     /// Wakes the pipeline if it sleeps and there is something new. At the end of a turn, and in a long one before.
     pub fn ring(&mut self) {
         self.unrung = 0;

@@ -134,3 +134,52 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cores::lanes::{lane, mute_doorbell},
+        pipeline::{
+            CoreLanes,
+            fixture::{Fixture, zxid},
+            ports::CorePort,
+        },
+    };
+
+    /// Danger: the first core has answered from a batch, and the last one, which it has not reached yet, takes a read.
+    #[test]
+    fn a_batch_that_one_lane_has_is_in_the_others_or_owed() {
+        const BATCHES: usize = 2000;
+        let mut fixture = Fixture::new(1);
+        let (pipeline, (bell, _)) = (&mut fixture.pipeline, mute_doorbell());
+        let port = |_| {
+            let (deliveries, end) = lane(BATCHES, bell.clone());
+            let (touches, submissions) = (lane(1, bell.clone()).1, lane(1, bell.clone()).1);
+            (CorePort::new(CoreLanes { touches, submissions, deliveries }), end)
+        };
+        let ends: Vec<_>;
+        (pipeline.cores, ends) = (0..64).map(port).unzip();
+        let cores = std::thread::spawn(move || {
+            let (mut first, mut last) = (0, 0);
+            while last < BATCHES {
+                first += std::iter::from_fn(|| ends[0].pop()).count();
+                let is_whole = ends[63].is_whole();
+                last += std::iter::from_fn(|| ends[63].pop()).count();
+                assert!(last >= first || !is_whole, "{last} of {first}");
+            }
+        });
+        for _ in 0..BATCHES {
+            let changes = zkfast_tree::Changes::default();
+            pipeline.steps.push(Step {
+                zxid: zxid(1),
+                changes,
+                answer: None,
+                opened_session: None,
+                closed_session: None,
+            });
+            pipeline.push_batch();
+        }
+        cores.join().expect("no lane lacks a batch unsaid");
+    }
+}

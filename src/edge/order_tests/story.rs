@@ -10,8 +10,8 @@ pub(super) struct Story {
     pub(super) touches: LaneReceiver<Vec<Touched>>,
     pub(super) deliveries: LaneSender<Delivery>,
     pub(super) last: Zxid,
-    /// Kept so that the bell's socket stays open.
-    _bells: Vec<lanes::BellEnd>,
+    /// The pipeline's, and the core's.
+    pub(super) bells: Vec<lanes::BellEnd>,
 }
 
 /// A packet that a client got.
@@ -74,7 +74,7 @@ impl Story {
             touches,
             deliveries,
             last: Zxid::ZERO,
-            _bells: vec![pipeline_end, core_end],
+            bells: vec![pipeline_end, core_end],
         }
     }
 
