@@ -80,8 +80,9 @@ impl Locker {
         }
         match self.stage {
             Stage::Idle if self.session.outstanding() == 0 => self.list(world),
+            Stage::Holds { until_ms } if world.now_ms >= until_ms => self.release(world),
             // When nothing is broken any more, each is to have it once.
-            Stage::Holds { until_ms } if world.now_ms >= until_ms || world.recovers => self.release(world),
+            Stage::Holds { .. } if world.recovers && world.chance(20) => self.release(world),
             _ => {}
         }
     }

@@ -120,7 +120,8 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     println!("{runs} runs in {:.1} s: {total:?}", begun.elapsed().as_secs_f64());
     assert_eq!(failed, Vec::<u64>::new(), "seeds that went wrong");
     let much = total.answers > 100 * runs && total.moves > runs && total.ends > 0 && total.holds > runs;
-    assert!(runs < 100 || much && total.refusals > 0, "nothing much happened");
+    let is_strained = total.refusals > 0 && total.with_full_lanes > 0 && total.with_overlaps > 0;
+    assert!(runs < 100 || much && is_strained, "nothing much happened");
 }
 
 /// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.

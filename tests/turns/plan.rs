@@ -116,6 +116,12 @@ pub struct Plan {
     pub timeout_ms: u64,
     /// Of so many rounds a writer acts in one. Near a fault, and behind a move, it does in every other one.
     pub acts_one_in: u64,
+    /// Requests of a writer that are under way at most.
+    pub outstanding_max: u64,
+    /// Of so many rounds a disk completes a write in one, from the beginning.
+    pub disk_rounds: u64,
+    /// Of so many turns that a client core could take it leaves one out.
+    pub skips_one_in: u64,
     /// Of so many times that a client could act it breaks off once.
     pub moves_one_in: u64,
     /// Somebody keeps the lock for so long at most.
@@ -159,7 +165,7 @@ impl Plan {
             Some(Lasting::HangingSnapshots) => Shape { snapshot_every: 100, ..shape },
             _ => shape,
         };
-        let kinds = random.below(4);
+        let kinds = [0, 1, 1, 2, 2, 2, 3, 3][random.below(8) as usize];
         let possible: Vec<Fault> =
             Fault::ALL.into_iter().filter(|fault| servers > 1 || !fault.is_between_servers()).collect();
         let faults = (0..kinds).map(|_| possible[random.below(possible.len() as u64) as usize]).collect();
@@ -179,11 +185,53 @@ impl Plan {
             fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
             active_ms: [80, 250, 500][random.below(3) as usize] * round_ms_max,
             round_ms_max,
-            acts_one_in: if random.below(if lasting.is_some() { 8 } else { 16 }) == 0 { 2 } else { 64 },
+            acts_one_in: if random.below(if lasting.is_some() { 12 } else { 32 }) == 0 { 2 } else { 64 },
+            outstanding_max: 5,
+            disk_rounds: 1,
+            skips_one_in: 5,
             value_bytes: [1, 1, 1, 4000][random.below(4) as usize],
             latency_ms_max: [0, 5, 50][random.below(3) as usize],
         };
-        if servers > 1 && random.below(8) == 0 { plan.with_long_locks() } else { plan }
+        match random.below(24) {
+            0..3 if servers > 1 => plan.with_long_locks(),
+            3 if lasting.is_none() => plan.with_writes_in_flight(),
+            4 if lasting.is_none() => plan.with_full_lanes(),
+            _ => plan,
+        }
+    }
+
+    /// Long values come faster than the disks take them, and power is lost.
+    fn with_writes_in_flight(self) -> Self {
+        let shape = Shape { in_flight_max: 8, ..self.shape };
+        Self { shape, value_bytes: 4000, outstanding_max: 16, disk_rounds: 12, ..self.crowded(Fault::Crash) }
+    }
+
+    /// Client cores fall behind, again and again.
+    fn with_full_lanes(self) -> Self {
+        let shape = Shape { cores: 3, lane_slots: 2, ..self.shape };
+        Self {
+            shape,
+            value_bytes: 1,
+            fault_every_ms: 100,
+            skips_one_in: 2,
+            ..self.crowded(Fault::StalledCore)
+        }
+    }
+
+    /// A short run in which everybody writes all the time, with this fault among others.
+    fn crowded(mut self, fault: Fault) -> Self {
+        self.faults.push(fault);
+        Self {
+            writers: 4,
+            lockers: 0,
+            acts_one_in: 2,
+            fault_every_ms: 400,
+            fault_ms_max: 200,
+            active_ms: 800,
+            round_ms_max: 10,
+            latency_ms_max: 0,
+            ..self
+        }
     }
 
     /// Locks that are held, and faults that last, for longer than a session does: by chance alone these seldom meet.

@@ -33,6 +33,9 @@ pub struct Figures {
     pub versions_max: usize,
     /// The most writes that one log had in flight, a progress mark included.
     pub writes_max: usize,
+    /// Runs in which a lane was full, and in which a log had several batches in flight.
+    pub with_full_lanes: u64,
+    pub with_overlaps: u64,
 }
 
 impl Figures {
@@ -43,6 +46,8 @@ impl Figures {
         self.holds += other.holds;
         self.refusals += other.refusals;
         self.writes_max = self.writes_max.max(other.writes_max);
+        self.with_full_lanes += other.with_full_lanes;
+        self.with_overlaps += other.with_overlaps;
         self.faults += other.faults;
         self.simulated_ms += other.simulated_ms;
         self.deliveries_max = self.deliveries_max.max(other.deliveries_max);
@@ -94,6 +99,11 @@ pub fn run(plan: Plan) -> Figures {
         world.go_on();
         clients.take_turns(&mut world);
     }
+    let ends_ms = world.calm_down();
+    while world.now_ms < ends_ms {
+        world.go_on();
+        clients.take_turns(&mut world);
+    }
     world.heal();
     for locker in &mut clients.lockers {
         if world.chance(2) {
@@ -129,6 +139,8 @@ pub fn run(plan: Plan) -> Figures {
         deliveries_max: world.deliveries_max,
         versions_max: versions,
         writes_max: world.writes_max,
+        with_full_lanes: u64::from(world.deliveries_max > 0),
+        with_overlaps: u64::from(world.writes_max > 2),
         ..Figures::default()
     };
     for writer in &clients.writers {

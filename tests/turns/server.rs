@@ -73,7 +73,8 @@ pub struct Server {
     ids: Vec<ConnectionId>,
     stop: StopFlag,
     dirs: DataDirs,
-    _bells: Vec<BellEnd>,
+    /// The pipeline's, then those of the client cores.
+    bells: Vec<BellEnd>,
 }
 
 impl Drop for Server {
@@ -125,10 +126,10 @@ impl Server {
         let mut tree = recovered.tree;
         let log = store::open(&dirs.logs, recovered.last, shape.in_flight_max);
 
-        let (bell, bell_end) = lanes::doorbell().expect("a bell");
+        let (bell, bell_end) = lanes::mute_doorbell();
         let (mut bells, mut cores, mut core_lanes) = (vec![bell_end], Vec::new(), Vec::new());
         for index in 0..shape.cores {
-            let (core_bell, core_end) = lanes::doorbell().expect("a bell");
+            let (core_bell, core_end) = lanes::mute_doorbell();
             bells.push(core_end);
             let (up, submissions) = lanes::lane(shape.lane_slots, bell.clone());
             let (deliveries, down) = lanes::lane(shape.lane_slots, core_bell);
@@ -205,7 +206,7 @@ impl Server {
             ids: Vec::new(),
             stop: StopFlag::default(),
             dirs,
-            _bells: bells,
+            bells,
         }
     }
 
@@ -232,14 +233,14 @@ impl Server {
         self.time.leap(by_ms);
     }
 
-    // Who has something to do. The others sleep, as their threads would.
+    // Who has something to do. The others sleep until their bell rings or their time is up.
 
     pub fn is_pipeline_awake(&self) -> bool {
-        self.clock.now_ms() >= self.pipeline_wakes_ms || !self.pipeline.may_sleep(&self.stop)
+        self.clock.now_ms() >= self.pipeline_wakes_ms || !self.bells[0].is_asleep()
     }
 
     pub fn is_core_awake(&self, index: usize) -> bool {
-        self.clock.now_ms() >= self.cores_wake_ms[index] || self.cores[index].has_deliveries()
+        self.clock.now_ms() >= self.cores_wake_ms[index] || !self.bells[1 + index].is_asleep()
     }
 
     pub fn is_helper_awake(&self) -> bool {
@@ -265,6 +266,7 @@ impl Server {
         }
         match work {
             Ok(Work::None) => {
+                std::mem::forget(self.bells[0].fall_asleep(|| self.pipeline.may_sleep(&self.stop)));
                 self.pipeline_wakes_ms =
                     self.clock.now_ms() + u64::from(self.pipeline.sleep_limit().subsec_millis());
             }
@@ -352,6 +354,7 @@ impl Server {
             let sent = send(id, unsent, is_over);
             if sent > 0 {
                 core.sent(id, sent);
+                goes_on |= core.has_held();
             }
             if sent < wanted {
                 core.mark_dirty(id);
@@ -361,8 +364,9 @@ impl Server {
             }
         }
         core.publish();
-        self.cores_wake_ms[index] = if goes_on || core.has_held() { 0 } else { self.sweeps_ms[index] };
-        if rests {
+        self.cores_wake_ms[index] = if goes_on { 0 } else { self.sweeps_ms[index] };
+        if !goes_on {
+            std::mem::forget(self.bells[1 + index].fall_asleep(|| !core.has_deliveries()));
             core.rest();
         }
     }

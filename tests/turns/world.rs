@@ -138,7 +138,7 @@ impl World {
             server: None,
             stalled_until_ms: vec![0; 1 + plan.shape.cores],
             hangs_until_ms: 0,
-            disk_rounds: 1,
+            disk_rounds: plan.disk_rounds,
             room: (Room::Plenty, 0),
             starts_at_ms: 0,
             durable: Zxid::ZERO,
@@ -290,7 +290,7 @@ impl World {
             let part = (first + left.rotate_right(first).trailing_zeros()) % u32::BITS;
             done |= 1 << part;
             match part as usize {
-                _ if self.chance(5) => {}
+                _ if self.chance(if part > 2 { self.plan.skips_one_in } else { 5 }) => {}
                 0 => self.complete_write(index),
                 1 => self.help_log(index),
                 2 => self.take_pipeline_turn(index),
@@ -490,12 +490,18 @@ impl World {
         }
     }
 
+    /// No further fault comes. Until when the last one lasts, as far as that matters to sessions.
+    pub fn calm_down(&mut self) -> u64 {
+        self.plan.faults.clear();
+        self.plan.round_ms_max = RECOVERING_ROUND_MS;
+        self.fault_ms.end.min(self.fault_ms.start + self.plan.timeout_ms * 3 / 2)
+    }
+
     /// Whatever was broken works again.
     pub fn heal(&mut self) {
         self.network.borrow_mut().heal();
         self.recovers = true;
-        self.plan.faults.clear();
-        self.plan.round_ms_max = RECOVERING_ROUND_MS;
+        self.calm_down();
         for machine in &mut self.machines {
             machine.stalled_until_ms.fill(0);
             machine.room = (Room::Plenty, 0);

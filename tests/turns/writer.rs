@@ -86,7 +86,7 @@ impl Writer {
             return heard.into_iter().for_each(|heard| self.take(world, heard));
         }
         // With much under way every read would wait for a write.
-        if self.session.outstanding() as u64 > world.random.below(5) {
+        if self.session.outstanding() as u64 > world.random.pick(world.plan.outstanding_max) {
             return;
         }
         match world.random.below(40) {
