@@ -268,30 +268,33 @@ fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyho
     Ok(reached)
 }
 
-/// Kills leaders of three servers, `--pairs` of each kind.
-fn leader_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let mut all: [Vec<f64>; 2] = [Vec::new(), Vec::new()];
-    for (make, all) in makes.iter().zip(&mut all) {
-        let directory = scratch(arguments)?;
-        let mut group = Group::start(make, directory.path(), 3)?;
-        for round in 0..arguments.pairs {
-            all.push(group.lose_leader(round)?.as_secs_f64() * 1e3);
+/// Does something to three servers of each kind, `--pairs` times and by turns.
+fn by_turns<T>(
+    arguments: &Arguments,
+    makes: &[Make; 2],
+    act: impl Fn(&mut Group, usize) -> anyhow::Result<T>,
+) -> anyhow::Result<[Vec<T>; 2]> {
+    let directories = [scratch(arguments)?, scratch(arguments)?];
+    let start = |at: usize| Group::start(&makes[at], directories[at].path(), 3);
+    let (mut groups, mut all) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
+    for round in 0..arguments.pairs {
+        for (group, all) in groups.iter_mut().zip(&mut all) {
+            all.push(act(group, round)?);
         }
     }
+    Ok(all)
+}
+
+/// Kills leaders of three servers, `--pairs` of each kind.
+fn leader_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+    let all = by_turns(arguments, makes, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
     println!("\n| three servers | | | goal |\n|---|---|---|---|");
     Ok(line("kill -9 of the leader to the first accepted write", names, &all, "ms", 200.0))
 }
 
 /// Kills followers of three servers, `--pairs` of each kind.
 fn follower_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let mut all: [Vec<faults::Disturbance>; 2] = [Vec::new(), Vec::new()];
-    for (make, all) in makes.iter().zip(&mut all) {
-        let directory = scratch(arguments)?;
-        let mut group = Group::start(make, directory.path(), 3)?;
-        for round in 0..arguments.pairs {
-            all.push(faults::lose_follower(&mut group, round)?);
-        }
-    }
+    let all = by_turns(arguments, makes, faults::lose_follower)?;
     let pick =
         |of: fn(&faults::Disturbance) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     println!("\n| three servers, 1000 sets a second through two of them | | | goal |\n|---|---|---|---|");
