@@ -43,11 +43,15 @@ pub enum Lapse {
     OwnerAloneHeard,
     /// A client core answers reads while its lane lacks what other cores have told.
     BehindUnnoticed,
+    /// A leader that was replaced says of a session that it never knew that it is over.
+    UnknownToldEnded,
+    /// Sessions expire while a client core has heard of more than its lane took.
+    TouchesUnawaited,
 }
 
 impl Lapse {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::LeftConnectionObeyed,
         Self::DiskAwaited,
         Self::ForeignImageTaken,
@@ -66,6 +70,8 @@ impl Lapse {
         Self::EndToldEarly,
         Self::OwnerAloneHeard,
         Self::BehindUnnoticed,
+        Self::UnknownToldEnded,
+        Self::TouchesUnawaited,
     ];
 
     /// Whether this precaution is left out by the servers of this thread.

@@ -55,7 +55,7 @@ pub const OUTSTANDING_BYTES_PER_CORE: usize = 64 << 20;
 /// Sessions in one submission of touches (row S5).
 pub const TOUCHES_PER_SUBMISSION: usize = 1024;
 
-/// Submissions of touches that wait for the pipeline, for each client core. What does not fit is told with the next sweep.
+/// Submissions of touches that wait for the pipeline, for each client core. What does not fit is told as soon as it does.
 pub const TOUCH_LANE_SLOTS: usize = 64;
 
 /// Connections that are sent nothing but events in one turn of a client core: a send costs some 5 us, so an event with

@@ -55,7 +55,6 @@ impl Core {
     }
 
     pub(super) fn send_touches(&mut self) {
-        self.has_late_touch = false;
         while !self.touched.is_empty() && self.touches.room() > 0 {
             let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
             let mut touches = Vec::new();
@@ -70,6 +69,9 @@ impl Core {
             }
             self.touches.push(touches).expect("there was room, and nobody else fills it");
         }
+        // Nobody expires for what the lane did not take.
+        self.has_late_touch = !self.touched.is_empty();
+        if self.has_late_touch { self.touches.owe() } else { self.touches.pay() }
     }
 
     /// S13, S14, R9: closes the connections of which [`Connection::idle_until_ms`] says so, and those for which nobody vouches

@@ -29,11 +29,29 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Hears which sessions the client cores have heard of, whatever else waits.
     pub(super) fn hear_touches(&mut self) {
+        (0..self.cores.len()).for_each(|index| self.hear_touches_of(index));
+    }
+
+    fn hear_touches_of(&mut self, index: usize) {
+        while let Some(touched) = self.cores[index].lanes.touches.pop() {
+            self.cores[index].touched_ms = self.now_ms;
+            self.submit(index, Submission::Touch(touched));
+        }
+    }
+
+    /// Hears the touches; whether those were all. While the pipeline stands still a lane fills with old ones, and its core keeps the
+    /// newest. It has a tick to tell them.
+    pub(super) fn hear_all_touches(&mut self) -> bool {
+        let mut is_all = true;
         for index in 0..self.cores.len() {
-            while let Some(touched) = self.cores[index].lanes.touches.pop() {
-                self.submit(index, Submission::Touch(touched));
+            let is_whole = self.cores[index].lanes.touches.is_whole();
+            self.hear_touches_of(index);
+            let core = &mut self.cores[index];
+            if !is_whole && self.now_ms < core.touched_ms + u64::from(self.options.tick_ms) {
+                (core.kick, is_all) = (true, false);
             }
         }
+        is_all || Lapse::TouchesUnawaited.is_on()
     }
 
     /// Hears the touches that wait in the lanes before anybody is declared dead: after a pause of the whole process
@@ -68,7 +86,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// there was anything.
     pub(super) fn expire_sessions(&mut self) -> bool {
         let Some(until_ms) = self.sessions.expire_until_ms else { return false };
-        if self.duty != Duty::Orders || self.is_backed_up() {
+        if self.duty != Duty::Orders || self.is_backed_up() || !self.hear_all_touches() {
             return false;
         }
         self.roll_over();

@@ -87,6 +87,8 @@ pub(super) struct CorePort {
     taken_at_bytes: u64,
     /// For how long it has taken nothing since it was rung for that, milliseconds.
     stalled_ms: Option<u64>,
+    /// When its lane of touches had something last, milliseconds of the server's clock.
+    pub(super) touched_ms: u64,
     /// Whether this turn pushed something that the core must see at once.
     pub(super) kick: bool,
     /// The core was told to close its connections and has not said that it has: what it asks is of a role that ended.
@@ -112,6 +114,7 @@ impl CorePort {
             taken: 0,
             taken_at_bytes: 0,
             stalled_ms: None,
+            touched_ms: 0,
             kick: false,
             awaits_quiet: false,
             given_up: None,

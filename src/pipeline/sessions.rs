@@ -3,17 +3,20 @@
 //! The sessions themselves are replicated state and live in the tree; here is what only the server that expires them
 //! knows: the connection of each session and the bucket in which it runs out.
 
-use super::{LogDisk, Pipeline, PipelineOptions, questions::LaterAnswer};
+use super::{Duty, LogDisk, Pipeline, PipelineOptions, questions::LaterAnswer};
 use crate::{
     cores::messages::{CloseReason, ConnectionId, Delivery, Touched},
     lapse::Lapse,
 };
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use zkfast_tree::{
     Tree,
     session::{self, ExpiryQueue},
 };
-use zkfast_wire::SessionId;
+use zkfast_wire::{ErrorCode, OpCode, SessionId, Xid};
+
+/// Ended sessions that are remembered. To tell the client of an older one costs an ensemble a transaction.
+const ENDED_KEPT: usize = 4096;
 
 /// Connections and deadlines of the sessions.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ pub(super) struct SessionTable {
     spared: HashMap<SessionId, u64>,
     /// Sessions whose end has been proposed and is not applied yet: nothing revives them.
     closing: HashSet<SessionId>,
+    /// The last sessions whose end was applied here, oldest first.
+    ended: VecDeque<SessionId>,
     next_id: SessionId,
     tick_ms: i64,
     /// When sessions were last looked at, milliseconds of the server's clock.
@@ -50,6 +55,7 @@ impl SessionTable {
             expiry: ExpiryQueue::new(i64::from(options.tick_ms)),
             spared: HashMap::new(),
             closing: HashSet::new(),
+            ended: VecDeque::new(),
             next_id: session::first_id(options.server_id, machine_ms),
             tick_ms: i64::from(options.tick_ms),
             expired_at_ms: 0,
@@ -67,6 +73,7 @@ impl SessionTable {
             expiry: ExpiryQueue::new(self.tick_ms),
             spared: HashMap::new(),
             closing: HashSet::new(),
+            ended: std::mem::take(&mut self.ended),
             next_id: self.next_id,
             expired_at_ms: 0,
             was_put_off: false,
@@ -219,6 +226,10 @@ impl SessionTable {
         self.expiry.remove(session);
         self.spared.remove(&session);
         self.closing.remove(&session);
+        if self.ended.len() == ENDED_KEPT {
+            self.ended.pop_front();
+        }
+        self.ended.push_back(session);
         self.forget(session);
     }
 
@@ -256,13 +267,30 @@ impl<F: LogDisk> Pipeline<F> {
     /// own. 4. The old session expires, and a second client gets the lock.
     pub(super) fn refuse_session(&mut self, connection: ConnectionId, session: SessionId) {
         let answer = LaterAnswer::Ended { connection, session };
+        let may_be_newer = self.may_be_of_later_reign(session);
+        if may_be_newer && self.duty == Duty::Orders {
+            if self.lacks_reserve(0) {
+                return self.tell(connection, Delivery::Close { connection, reason: CloseReason::Undecided });
+            }
+            self.propose(None, SessionId(0), Xid(0), OpCode::Error, Err(ErrorCode::UNIMPLEMENTED), &[]);
+            return self.answer_in_turn(answer);
+        }
         // A local session that becomes the ensemble's is nobody's in between.
-        let is_certain = !self.tree.sessions().contains(session) && self.local.is_none();
+        let is_certain = !may_be_newer && !self.tree.sessions().contains(session) && self.local.is_none();
         if !is_certain && !Lapse::EndToldEarly.is_on() {
             self.answer_behind_own(session, answer);
         } else {
             self.answer_now(answer);
         }
+    }
+
+    /// Whether this member has neither the session nor seen it end. Its leader may have been replaced without knowing, and the new
+    /// one have made it. So the leader orders a transaction that does nothing: if a quorum takes that, there was no other.
+    pub(super) fn may_be_of_later_reign(&self, session: SessionId) -> bool {
+        self.peers.is_some()
+            && !self.tree.sessions().contains(session)
+            && !self.sessions.ended.contains(&session)
+            && !Lapse::UnknownToldEnded.is_on()
     }
 
     /// A client that came back has given up the connection that it had here, if it had one: that is closed, and what

@@ -196,8 +196,15 @@ impl Plan {
             0..3 if servers > 1 => plan.with_long_locks(),
             3 if lasting.is_none() => plan.with_writes_in_flight(),
             4 if lasting.is_none() => plan.with_full_lanes(),
+            5 => plan.with_stalls(),
             _ => plan,
         }
+    }
+
+    /// Pipelines stand still for about as long as sessions last, whose clients move, or only ping.
+    fn with_stalls(self) -> Self {
+        let (faults, moves_one_in) = (vec![Fault::StalledPipeline], self.moves_one_in.min(200));
+        Self { faults, moves_one_in, fault_every_ms: 3000, fault_ms_max: 8000, ..self.with_long_locks() }
     }
 
     /// Long values come faster than the disks take them, and power is lost.

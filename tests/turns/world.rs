@@ -22,7 +22,7 @@ use zkfast::{
 use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
 /// A client core may take nothing for a second before it is given up. Nobody writes more than this in a second here.
-const DELIVERIES_MAX: usize = 1000;
+const DELIVERIES_MAX: usize = 400;
 
 /// Time that passes between two rounds at most when nothing is broken any more.
 const RECOVERING_ROUND_MS: u64 = 80;

@@ -162,6 +162,12 @@ impl<F: LogDisk> Pipeline<F> {
             self.sessions.moved_away(session, timeout_ms, now_ms);
             self.learners.own(session, Owner::Learner(link));
             self.learners.note_timeout(session, timeout_ms);
+        } else if self.duty == Duty::Orders && self.may_be_of_later_reign(session) {
+            // Ahead of the sync behind which the learner tells its client.
+            let (op, body) = (OpCode::Error as i32, Bytes::new());
+            let nothing =
+                ForwardedRequest { session: SessionId(0), cxid: 0, op, body, identities: Vec::new() };
+            self.take_request(link, Box::new(nothing));
         }
         self.follow_up.push_back(Event::RevalidateAnswer { link, session, valid });
     }
