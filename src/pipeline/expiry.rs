@@ -34,7 +34,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     fn hear_touches_of(&mut self, index: usize) {
         while let Some(touched) = self.cores[index].lanes.touches.pop() {
-            self.cores[index].touched_ms = self.now_ms;
+            self.cores[index].touched_ms = self.clock.now_ms();
             self.submit(index, Submission::Touch(touched));
         }
     }

@@ -139,7 +139,9 @@ impl<F: LogDisk> Pipeline<F> {
             self.drain_touches();
             self.look_for_expired();
         }
-        self.expire_local();
+        if self.local.is_some() && self.hear_all_touches() {
+            self.expire_local();
+        }
         self.is_short_of_space();
         self.show_status();
         self.publish();

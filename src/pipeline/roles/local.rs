@@ -205,7 +205,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Closes the connections of local sessions that ran out, once a tick.
     pub(in crate::pipeline) fn expire_local(&mut self) {
-        if self.local.is_none() || self.is_suspended() || !self.hear_all_touches() {
+        if self.is_suspended() {
             // What was heard of them waits in the lanes.
             return;
         }
