@@ -54,10 +54,11 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 5_280,
-            Mutation::AcceptedEpochNotSaved | Mutation::CommittedGivenUp => 1_250,
-            Mutation::AcksOutliveLink => 1_720,
-            Mutation::EpochNotCompared => 1_060,
+            Mutation::EpochBeforeHistory => 1_430,
+            Mutation::AcceptedEpochNotSaved => 1_480,
+            Mutation::CommittedGivenUp => 1_280,
+            Mutation::AcksOutliveLink => 1_190,
+            Mutation::EpochNotCompared => 760,
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {

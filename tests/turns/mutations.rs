@@ -13,44 +13,48 @@ const SEEDS: u64 = 10_000;
 
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
-    ("LeftConnectionObeyed", 6),
-    ("DiskAwaited", 15),
-    ("ExpiryPutOff", 130),
+    ("LeftConnectionObeyed", 18),
+    ("DiskAwaited", 2),
+    ("ExpiryPutOff", 59),
     ("CoreAwaited", 66),
-    ("OverflowUnbounded", 184),
-    ("SnapshotPins", 80),
-    ("WelcomedEarly", 2),
-    ("DeadlinesForgotten", 15),
-    ("MovedSessionObeyed", 4),
-    ("EventsLast", 0),
+    ("OverflowUnbounded", 2526),
+    ("SnapshotPins", 1164),
+    ("WelcomedEarly", 0),
+    ("DeadlinesForgotten", 11),
+    ("MovedSessionObeyed", 1),
+    ("EventsLast", 1),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 4),
     ("OutstandingForgotten", 4),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 1096),
+    ("ZxidNotCompared", 314),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 1),
-    ("EndToldEarly", 1204),
-    ("OwnerAloneHeard", 1077),
-    ("PulseUnheard", 2),
-    ("LaneOvertaken", 39),
-    ("BehindUnnoticed", 0),
+    ("EndToldEarly", 2860),
+    ("PulseUnheard", 224),
+    ("LaneOvertaken", 58),
+    ("BehindUnnoticed", 713),
+    ("TouchesUnawaited", 5165),
+    ("UnknownToldEnded", 9879),
 ];
+
+/// The same where every plan is one with stalls: the ordinary ones seldom come to it.
+const OF_STALLS: &[(&str, u64)] = &[("OwnerAloneHeard", 205)];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
     &[("ForeignImageTaken", 1), ("CommittedGivenUp", 0), ("ProvenForgotten", 0)];
 
-/// Those that the first 2,500 seeds do not notice.
+/// Those that no seed is known to notice.
 const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
 
 /// Danger: a precaution can be left out, and nobody looks for it.
 #[test]
 fn each_lapse_is_listed() {
     for name in zkfast::lapse::Lapse::ALL.map(|lapse| format!("{lapse:?}")) {
-        let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name);
+        let is_known = KNOWN.iter().chain(OF_STALLS).chain(OF_LAST_COPY).any(|(known, _)| *known == name);
         assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
     }
 }
@@ -70,6 +74,9 @@ fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Op
 #[test]
 fn each_precaution_that_is_left_out_is_noticed() {
     find_each(KNOWN, |seed, left_out| try_run(&Plan { left_out, ..Plan::from_seed(seed) }).err());
+    find_each(OF_STALLS, |seed, left_out| {
+        try_run(&Plan { left_out, ..Plan::from_seed(seed).with_stalls() }).err()
+    });
 }
 
 /// The same where servers begin anew.

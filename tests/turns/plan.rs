@@ -202,7 +202,7 @@ impl Plan {
     }
 
     /// Pipelines stand still for about as long as sessions last, whose clients move, or only ping.
-    fn with_stalls(self) -> Self {
+    pub fn with_stalls(self) -> Self {
         let (faults, moves_one_in) = (vec![Fault::StalledPipeline], self.moves_one_in.min(200));
         Self { faults, moves_one_in, fault_every_ms: 3000, fault_ms_max: 8000, ..self.with_long_locks() }
     }
