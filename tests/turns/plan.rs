@@ -114,7 +114,7 @@ pub struct Plan {
     pub value_bytes: usize,
     /// Of all sessions.
     pub timeout_ms: u64,
-    /// Of so many rounds a writer acts in one. Near a fault, and behind a move, it does in every other one.
+    /// Of so many rounds a writer acts in one. Near a fault, and when it has just been connected, it does in every other one.
     pub acts_one_in: u64,
     /// Requests of a writer that are under way at most.
     pub outstanding_max: u64,
