@@ -131,7 +131,9 @@ impl<F: LogDisk> Pipeline<F> {
     /// A leader has proposed this record to this server.
     pub(in crate::pipeline) fn note_proposal(&mut self, time_ms: i64) {
         if self.duty == Duty::Forwards && matches!(self.node.role(), Role::Following { .. }) {
-            note_since(&self.counters.proposal_latency, time_ms, self.wall_ms, 1);
+            // It may have been ordered after this turn began.
+            let now_ms = if time_ms > self.wall_ms { self.clock.wall_ms() } else { self.wall_ms };
+            note_since(&self.counters.proposal_latency, time_ms, now_ms, 1);
         }
     }
 
