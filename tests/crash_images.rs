@@ -347,6 +347,12 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
     assert!(is_much || wanted < 2000, "nothing much happened");
 }
 
+/// Danger: the records reach into the block of the progress mark, and the repair leaves the mark. One image in 30,000 is like that.
+#[test]
+fn a_progress_mark_right_behind_the_records_is_removed() {
+    run(2414, tempfile::tempdir().unwrap().path(), &mut Tally::default());
+}
+
 /// After a failed or a short write nothing more may be reported, ever: what the disk holds is unknown (ATC'20).
 #[test]
 fn a_failed_or_short_write_is_fatal_and_never_retried() {

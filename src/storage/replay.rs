@@ -114,7 +114,7 @@ pub enum Repair {
     Trim {
         /// The log file.
         path: PathBuf,
-        /// Its bytes through its last flush mark.
+        /// Its bytes through its last flush mark, or through its last record if that ends by the progress mark.
         bytes: u64,
     },
     /// Remove a log without a record. Its name is the zxid that the next transaction will get.
@@ -280,9 +280,10 @@ pub fn replay<E: From<ReplayError>>(
         let may_be_torn = index + 1 == used || was_taken_over(&bytes, &needed[index + 1])?;
         match tail::judge(&bytes, end, records.ending(), last) {
             Verdict::Clean if tail::progress(&bytes).is_some() => {
-                outcome
-                    .repairs
-                    .push(Repair::Trim { path: log.path.clone(), bytes: FlushMark::file_end(end as u64) });
+                // In the last block the progress mark lies where the flush mark would: that one never arrived.
+                let marked = FlushMark::file_end(end as u64);
+                let bytes = if marked < bytes.len() as u64 { marked } else { end as u64 };
+                outcome.repairs.push(Repair::Trim { path: log.path.clone(), bytes });
             }
             Verdict::Clean => {}
             Verdict::Torn if may_be_torn && end == LOG_HEADER.len() => {
