@@ -54,6 +54,9 @@ pub struct Core {
     notified: VecDeque<ConnectionId>,
     /// Those whose sessions were heard of since the last sweep.
     pub(super) touched: Vec<ConnectionId>,
+    /// The same of connections that have closed since, each of which the pipeline had to let in. [`Submission::Gone`] says it too, but
+    /// may wait behind requests while sessions expire.
+    pub(super) last_touches: Vec<Touched>,
     /// One of them must not wait for the next sweep.
     pub(super) has_late_touch: bool,
     pub(super) spare: Vec<Vec<u8>>,
@@ -128,6 +131,7 @@ impl Core {
             answered: Vec::new(),
             notified: VecDeque::new(),
             touched: Vec::new(),
+            last_touches: Vec::new(),
             has_late_touch: false,
             spare: Vec::new(),
             watchers: Vec::new(),
@@ -259,6 +263,7 @@ impl Core {
             self.by_session.remove(&connection.session);
             // The list of who was heard of finds it no more.
             let heard = connection.is_touched.then(|| connection.touched());
+            self.last_touches.extend(heard.filter(|_| !connection.outstanding.ends_session()));
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard });
         }
     }

@@ -120,6 +120,22 @@ fn who_ends_a_session_is_heard_of_by_that_alone() {
     assert_eq!(heard.iter().map(|touched| touched.connection).collect::<Vec<_>>(), [stays]);
 }
 
+/// S5. Danger: a client is answered and leaves. The word of that waits behind requests, and its session expires meanwhile.
+#[test]
+fn the_last_word_of_a_closed_connection_waits_for_no_request() {
+    let mut story = Story::new();
+    let id = story.client();
+    story.core.sweep();
+    while story.touches.pop().is_some() {}
+    story.ask(id, 1, &Request::Ping);
+    story.core.closed(id);
+    for expected in [&[id][..], &[]] {
+        story.core.sweep();
+        let heard = std::iter::from_fn(|| story.touches.pop()).flatten();
+        assert_eq!(heard.map(|touched| touched.connection).collect::<Vec<_>>(), expected);
+    }
+}
+
 /// S3, S11. Danger: a client comes back on another core with a shorter timeout and dies. What this core had heard of it before is
 /// told last, and its locks stay for as long as the old timeout was.
 #[test]

@@ -47,6 +47,7 @@ impl Core {
 
     /// Forgets who was heard of.
     pub(super) fn forget_touched(&mut self) {
+        self.last_touches.clear();
         for id in std::mem::take(&mut self.touched) {
             if let Some(connection) = self.connections.get(id) {
                 connection.is_touched = false;
@@ -57,7 +58,8 @@ impl Core {
     pub(super) fn send_touches(&mut self) {
         while !self.touched.is_empty() && self.touches.room() > 0 {
             let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
-            let mut touches = Vec::new();
+            // Their connections are still named in the list, so it is not empty while there are any.
+            let mut touches = std::mem::take(&mut self.last_touches);
             for id in self.touched.drain(rest..) {
                 let Some(connection) = self.connections.get(id) else { continue };
                 connection.is_touched = false;

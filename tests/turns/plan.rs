@@ -59,6 +59,11 @@ impl Fault {
         matches!(self, Self::Partition | Self::OneWay | Self::BreakLink)
     }
 
+    /// Whether a learner may lose its link by it, while its leader goes on.
+    const fn ends_links(self) -> bool {
+        matches!(self, Self::Crash | Self::BreakLink | Self::HangingDisk | Self::FullDisk)
+    }
+
     /// Whether what a server tells its leader may be lost while it speaks to its clients.
     const fn silences(self) -> bool {
         matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline)
@@ -266,7 +271,9 @@ impl Plan {
         // A core that stops right behind an answer has told of the word before.
         let stalls =
             self.faults.iter().any(|fault| matches!(fault, Fault::StalledCore | Fault::StoppedProcess));
-        let stalled_ms = if stalls { self.timeout_ms * 3 / 8 } else { 0 };
+        // So has a learner that loses its link right behind one: the quorum protocol has no last word.
+        let parts = self.shape.servers > 1 && self.faults.iter().any(|fault| fault.ends_links());
+        let stalled_ms = if stalls || parts { self.timeout_ms * 3 / 8 } else { 0 };
         u64::from(TICK_MS) + limps_ms + silent_ms.max(stalled_ms)
     }
 

@@ -106,6 +106,10 @@ impl<F: LogDisk> Pipeline<F> {
     /// Does what concerns local sessions; hands back the rest. For a core whose clients are served.
     pub(in crate::pipeline) fn submit_local(&mut self, submission: Submission) -> Option<Submission> {
         let Some(local) = &mut self.local else { return Some(submission) };
+        // What was heard over an earlier connection must not set the deadline back.
+        let has_moved = |touch: &Touched| {
+            self.sessions.connection(touch.session).is_some_and(|now| now != touch.connection)
+        };
         match submission {
             Submission::OpenSession { connection, timeout_ms } => {
                 self.open_local(connection, timeout_ms);
@@ -117,11 +121,11 @@ impl<F: LogDisk> Pipeline<F> {
             }
             Submission::Write(write) if local.contains(write.session) => self.write_local(write),
             Submission::Touch(mut touched) => {
-                touched.retain(|touch| !local.touch(touch));
+                touched.retain(|touch| !has_moved(touch) && !local.touch(touch));
                 (!touched.is_empty()).then_some(Submission::Touch(touched))
             }
             Submission::Gone { session, heard: Some(touch), .. } if local.contains(session) => {
-                assert!(local.touch(&touch), "it has just been found");
+                assert!(has_moved(&touch) || local.touch(&touch), "it has just been found");
                 self.sessions.disconnect(session, touch.connection);
                 None
             }
@@ -263,6 +267,23 @@ mod tests {
         assert_eq!(local.expired(9000), []);
         assert_eq!(local.expired(9100), [SessionId(1)]);
         assert_eq!(local.len(), 0);
+    }
+
+    /// Danger: a client comes back with a long timeout, and what another core heard of it before ends its session by the short one.
+    #[test]
+    fn an_earlier_connection_says_nothing_of_a_local_session() {
+        let mut fixture = Fixture::new(0);
+        let (pipeline, old) = (fixture.alone(), touched(5));
+        pipeline.local = Some(LocalSessions::new(true, 100));
+        pipeline.local().track(old.session, 4000, 1300);
+        pipeline.sessions.connect_only(old.session, asker(1).connection);
+        pipeline.submit(0, Submission::Touch(vec![old]));
+        pipeline.submit(
+            0,
+            Submission::Gone { connection: old.connection, session: old.session, heard: Some(old) },
+        );
+        let ended_ms = (0..9000).step_by(100).find(|now_ms| !pipeline.local().expired(*now_ms).is_empty());
+        assert_eq!(ended_ms, Some(5400));
     }
 
     /// Danger: an ephemeral of a session that the leader does not know outlives its client.
