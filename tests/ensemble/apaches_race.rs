@@ -4,7 +4,7 @@
 //! A follower that loses its leader applies the rest of its log to its tree (`fastForwardDataBase`) without waiting for
 //! the thread that applies commits (`CommitProcessor.shutdown` joins its workers alone). What that thread is just
 //! applying then lands behind newer writes of the same node: the server's log has them, its tree does not, and if it
-//! leads next, its tree is what counts.
+//! leads next, its tree is what counts. Its list of commits ends with that older write, too: it cuts a follower back to there.
 //!
 //! No member can keep another one from doing that. What is told apart here, so that a test need not fail for it: the
 //! log of the server in question has that very write, its tree did not, and it says itself that it lost a leader
@@ -13,7 +13,7 @@
 
 use crate::{
     cluster::Cluster,
-    history::{History, Rewritten},
+    history::{History, Outcome, Rewritten},
     peers::{Kind, tree::Tree},
 };
 use std::{
@@ -119,6 +119,44 @@ pub fn ordered_on_an_old_tree(cluster: &Cluster, paths: &[String], history: &His
     proven_of(history, has_all)
 }
 
+/// Whom a leader of Apache's cuts back by this line, to what, and what it has applied itself: more than that learner had.
+fn cut_of(line: &str) -> Option<(usize, i64, i64)> {
+    let behind = |words: &str| line.split_once(words)?.1.split(' ').next();
+    let zxid = |words: &str| i64::from_str_radix(behind(words)?, 16).ok();
+    let learner = behind("Synchronizing with Learner sid: ")?.parse().ok()?;
+    let (listed, applied) = (zxid("maxCommittedLog=0x")?, zxid("lastProcessedZxid=0x")?);
+    let is_cut = (listed + 1..applied).contains(&zxid("peerLastZxid=0x")?);
+    (is_cut && Zxid(listed).epoch() == Zxid(applied).epoch()).then_some((learner, listed, applied))
+}
+
+/// The registers that a follower of Apache's showed as they were before, since a leader of Apache's cut committed writes off it.
+pub fn cut_by_an_old_list(cluster: &Cluster, history: &History) -> Proven {
+    let logs: Vec<String> = (0..cluster.size()).map(|index| cluster.log_text(index)).collect();
+    let mut proven = Proven::default();
+    for (learner, kept, applied) in logs.iter().flat_map(|log| log.lines().filter_map(cut_of)) {
+        if logs[learner - 1].contains(&format!("Truncating log to get in sync with the leader {kept:#x}\n")) {
+            proven.extend(stale_behind(history, kept, applied));
+        }
+    }
+    proven
+}
+
+/// Of each register that was written behind `kept` and through `applied`, the last write before.
+fn stale_behind(history: &History, kept: i64, applied: i64) -> Proven {
+    let seen = history.entries.iter().filter_map(|entry| match entry.outcome {
+        Outcome::Done { mzxid, .. } => Some((entry.key, mzxid)),
+        Outcome::Unknown => None,
+    });
+    let (seen, mut proven) = (seen.collect::<BTreeSet<_>>(), Proven::default());
+    for &(key, _) in seen.iter().filter(|(_, zxid)| (kept + 1..=applied).contains(zxid)) {
+        proven
+            .words
+            .insert(key, format!("key {key}: Apache cut commits behind {kept:#x} off its own follower"));
+        proven.stale.extend(seen.range((key, 0)..=(key, kept)).next_back());
+    }
+    proven
+}
+
 /// `has_all`: whether the leader that ordered the later transaction of the pair has all of these, versions and zxids, in
 /// its log.
 fn proven_of(history: &History, has_all: impl Fn(&Rewritten, &BTreeSet<(i32, i64)>) -> bool) -> Proven {
@@ -189,7 +227,7 @@ fn old_registers(
 mod tests {
     use super::*;
     use crate::{
-        history::{Action, Entry, Outcome},
+        history::{Action, Entry},
         peers::tree::Node,
     };
     use std::{borrow::Cow, time::Duration};
@@ -244,6 +282,19 @@ mod tests {
         assert!(!led_after_a_loss("leading in epoch 2:", 2));
         assert!(lost_a_leader(&life(&log(&[START, LOOKS, FOLLOWS, LOOKS, FOLLOWS]), "")));
         assert!(!lost_a_leader(&life(&log(&[START, LOOKS, FOLLOWS, LOOKS, START, LOOKS, FOLLOWS]), "")));
+    }
+
+    #[test]
+    fn a_cut_excuses_only_the_last_state_before_what_was_committed() {
+        let line = |applied: &str| {
+            format!(
+                "Synchronizing with Learner sid: 1 maxCommittedLog=0x4b minCommittedLog=0x1 lastProcessedZxid={applied} peerLastZxid=0x51"
+            )
+        };
+        assert_eq!(cut_of(&line("0x52")), Some((1, 0x4b, 0x52)));
+        assert_eq!(["0x4b", "0x51", "0x100000000"].map(|applied| cut_of(&line(applied))), [None; 3]);
+        let seen = history(&[(0, 1, 0x40), (0, 2, 0x4a), (0, 3, 0x50), (1, 1, 0x41), (1, 2, 0x53)]);
+        assert_eq!(stale_behind(&seen, 0x4b, 0x52).stale, [(0, 0x4a)].into());
     }
 
     const LATER: i64 = 1 << 32;

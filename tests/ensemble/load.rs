@@ -4,7 +4,7 @@
 //! the others. One more client watches: it must be told of a change before it sees the changed data.
 
 use crate::{
-    apaches_race::{Proven, has_an_old_tree, ordered_on_an_old_tree},
+    apaches_race::{Proven, cut_by_an_old_list, has_an_old_tree, ordered_on_an_old_tree},
     cluster::Cluster,
     history::{Action, Entry, History, Outcome, Syncs},
     peers::{Client, DEADLINE, Dice, Kind, tree},
@@ -218,6 +218,7 @@ impl Load {
         }
         let mut found = std::mem::take(&mut *self.shared.complaints.lock().expect("no holder panics"));
         proven.extend(ordered_on_an_old_tree(cluster, &paths, &history));
+        proven.extend(cut_by_an_old_list(cluster, &history));
         let rest = proven.left_out_of(&history);
         found.extend(rest.contradictions(syncs).into_values().flatten());
         found.extend(
