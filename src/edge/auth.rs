@@ -167,7 +167,7 @@ impl Core {
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         let header = ReplyHeader { xid, zxid: Zxid::ZERO, err };
-        write_reply(&mut self.spare, &self.counters, connection, header, body);
+        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| body(out));
     }
 }
 

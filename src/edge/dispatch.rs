@@ -52,7 +52,7 @@ impl Core {
     /// Takes in what may be taken in of `bytes`; returns how many. The rest comes again.
     pub(super) fn take_in(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
         let mut chunk = Chunk::new(bytes);
-        let mut taken = 0;
+        let (mut taken, mut fetched) = (0, 0);
         let until_ns = self.now_ns + limits::TIME_PER_CONNECTION_NS;
         while taken < bytes.len() {
             let rest = &bytes[taken..];
@@ -81,6 +81,10 @@ impl Core {
                         Ok(None) => break,
                         Ok(Some(payload)) => {
                             let start = taken + frame::LENGTH_BYTES;
+                            let is_last = start + payload.len() == bytes.len();
+                            if taken >= fetched && !is_last && connection.outstanding.is_empty() {
+                                fetched = taken + self.fetch_for_frames(rest);
+                            }
                             taken = start + payload.len();
                             self.take_frame(connection, &mut chunk, start..taken);
                         }
@@ -278,6 +282,7 @@ impl Core {
             if self.now_ns > until_ns && !connection.outstanding.has_write() {
                 return self.hold_for_others(connection);
             }
+            self.fetch_for_waiting(&mut connection.outstanding);
             let Some(waiting) = self.pop_waiting(connection) else { return };
             match waiting.what {
                 What::Local(op, body) => {
@@ -298,7 +303,13 @@ impl Core {
                 What::Refusal => {
                     let header =
                         ReplyHeader { xid: waiting.xid, zxid: Zxid(-1), err: ErrorCode::UNIMPLEMENTED };
-                    super::replies::write_reply(&mut self.spare, &self.counters, connection, header, |_| {});
+                    super::replies::write_reply(
+                        &mut self.spare,
+                        &self.counters,
+                        connection,
+                        header,
+                        |_, _| {},
+                    );
                     self.end(connection);
                 }
                 What::Write(_) | What::Sync(_) | What::Ephemerals => unreachable!("looked at above"),

@@ -9,6 +9,7 @@
 
 mod accept;
 pub mod admission;
+mod ahead;
 mod answers;
 mod audit;
 mod auth;

@@ -90,6 +90,8 @@ fn kept_bytes_of(what: &What) -> usize {
 pub struct Outstanding {
     queue: VecDeque<Waiting>,
     kept_bytes: usize,
+    /// So many at the head were shown by [`Self::look_ahead`].
+    shown: usize,
 }
 
 impl Outstanding {
@@ -121,9 +123,19 @@ impl Outstanding {
         self.queue.front()
     }
 
+    /// Up to `count` requests from the head on, unless the head is alone or was shown before.
+    pub fn look_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
+        if self.shown > 0 || self.queue.len() < 2 {
+            return None;
+        }
+        self.shown = self.queue.len().min(count);
+        Some(self.queue.range(..self.shown))
+    }
+
     /// Takes the head out, to answer it now.
     pub fn pop(&mut self) -> Option<Waiting> {
         let waiting = self.queue.pop_front()?;
+        self.shown = self.shown.saturating_sub(1);
         self.kept_bytes -= kept_bytes_of(&waiting.what);
         Some(waiting)
     }

@@ -202,11 +202,10 @@ impl Core {
         xid: Xid,
         body: impl FnOnce(&Sight<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        let identities = connection.identities.clone();
-        let sight = Sight { reader: &self.reader, identities: &identities, options: &self.options };
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         let mut outcome = Ok(());
-        write_reply(&mut self.spare, &self.counters, connection, header, |out| {
+        write_reply(&mut self.spare, &self.counters, connection, header, |out, identities| {
+            let sight = Sight { reader: &self.reader, identities, options: &self.options };
             let start = out.len();
             outcome = body(&sight, out);
             if let Err(code) = outcome {

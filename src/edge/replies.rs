@@ -2,7 +2,7 @@
 
 use super::{connection::Connection, core::Core};
 use crate::status::CoreCounters;
-use zkfast_wire::{ErrorCode, ReplyHeader, Xid, reply};
+use zkfast_wire::{ErrorCode, Id, ReplyHeader, Xid, reply};
 
 impl Core {
     /// Writes a reply at this core's view.
@@ -14,7 +14,7 @@ impl Core {
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         let header = ReplyHeader { xid, zxid: self.reader.view(), err };
-        write_reply(&mut self.spare, &self.counters, connection, header, body);
+        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| body(out));
     }
 
     /// Writes a reply that is no more than its code.
@@ -36,18 +36,18 @@ impl Core {
     }
 }
 
-/// Writes one reply into a connection's out-buffer.
+/// Writes one reply into a connection's out-buffer; `body` is told for whom.
 pub(super) fn write_reply(
     spare: &mut Vec<Vec<u8>>,
     counters: &CoreCounters,
     connection: &mut Connection,
     header: ReplyHeader,
-    body: impl FnOnce(&mut Vec<u8>),
+    body: impl FnOnce(&mut Vec<u8>, &[Id<'static>]),
 ) {
     connection.output.lend(spare);
     let out = connection.output.tail();
     let before = out.len();
-    reply::write(out, header, body);
+    reply::write(out, header, |out| body(out, &connection.identities));
     let reply_bytes = out.len() - before;
     connection.figures.sent += 1;
     counters.packets_sent.increment();

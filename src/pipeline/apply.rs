@@ -1,9 +1,6 @@
 //! Out of the order into the tree: the only place where a transaction is applied.
 
-use super::{
-    Duty, LogDisk, Pipeline, fatal::end_process, ports::kept_bytes, roles::latency::note_since,
-    submissions::leading_buffer,
-};
+use super::{Duty, LogDisk, Pipeline, fatal::end_process, ports::kept_bytes, roles::latency::note_since};
 use crate::{
     config::limits,
     cores::{
@@ -13,7 +10,7 @@ use crate::{
     },
 };
 use zkfast_tree::{Answer, Applied, Changes};
-use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid, jute::leading_buffer};
 
 impl<F: LogDisk> Pipeline<F> {
     /// Applies everything proposed through `through`, oldest first, and adds a step for each to the batch.

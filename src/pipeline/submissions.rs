@@ -13,7 +13,7 @@ use crate::{
 };
 use std::sync::Arc;
 use zkfast_tree::session;
-use zkfast_wire::{ErrorCode, Zxid};
+use zkfast_wire::{ErrorCode, Zxid, jute::leading_buffer};
 use zkfast_zab::ROLLOVER_MARGIN;
 
 /// The path with which the body of most requests begins: for prefetching, so anything may be in it.
@@ -28,12 +28,6 @@ fn path_of(submission: &Submission) -> Option<&[u8]> {
 /// the default `jute.maxbuffer` behind short ones.
 fn ends_group(submission: &Submission) -> bool {
     matches!(submission, Submission::Write(write) if write.body.len() > 4096)
-}
-
-/// A length and as many bytes.
-pub(super) fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
-    let (length, rest) = bytes.split_first_chunk()?;
-    rest.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)
 }
 
 impl<F: LogDisk> Pipeline<F> {

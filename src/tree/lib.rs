@@ -194,24 +194,7 @@ impl Tree {
     /// of a batch before its first request is prepared; on a tree of a million znodes it takes most of the waiting for
     /// memory out of each (docs/design-decisions.md, "Lists, counts and watches"). Has no other effect.
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
-        /// So many znodes take a megabyte, and are in the caches as it is.
-        const CACHED_NODES: usize = 4096;
-        if self.node_count() <= CACHED_NODES {
-            return;
-        }
-        let mut hashes = [0; 32];
-        let mut paths = paths.into_iter();
-        loop {
-            let mut count = 0;
-            for (hash, path) in hashes.iter_mut().zip(paths.by_ref()) {
-                *hash = self.znodes.hash(path.as_ref());
-                count += 1;
-            }
-            self.znodes.prefetch(&hashes[..count]);
-            if count < hashes.len() {
-                return;
-            }
-        }
+        self.znodes.prefetch(paths);
     }
 
     /// The sessions of the database.

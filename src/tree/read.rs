@@ -63,6 +63,11 @@ impl Reader {
         self.reading.node(self.reading.key(path))
     }
 
+    /// Fetches into the caches what reading these paths will touch. Any bytes may be given. Has no other effect.
+    pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
+        self.reading.prefetch(paths);
+    }
+
     /// Number of nodes below `path`, system nodes included (T25): `None` if there is no such node.
     pub fn all_children_number(&self, path: &str) -> Option<i32> {
         self.node(path).map(|node| node.descendant_count())

@@ -241,6 +241,12 @@ fn java_text(bytes: &[u8]) -> String {
     text
 }
 
+/// A length and as many bytes, if `bytes` begin with that.
+pub fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    rest.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -57,6 +57,41 @@ impl Shared {
         hasher.write(path);
         hasher.finish()
     }
+
+    /// Asks the processor to fetch what the next look-ups of these paths will touch. The three steps of a look-up,
+    /// entry, slot, version, are each a cache miss and depend on one another; done for many paths side by side, the misses
+    /// overlap. That pays with a thousand znodes already.
+    ///
+    /// # Safety
+    /// The caller is the writer, or a reader between two quiescent points.
+    unsafe fn prefetch<P: AsRef<[u8]>>(&self, mut paths: impl Iterator<Item = P>) {
+        while let Some(first) = paths.next() {
+            let mut group = [(0, std::ptr::null_mut()); PREFETCH_MAX];
+            let mut count = 0;
+            for ((hash, _), path) in group.iter_mut().zip(std::iter::once(first).chain(paths.by_ref())) {
+                *hash = self.hash(path.as_ref());
+                self.table.prefetch_entry(*hash);
+                count += 1;
+            }
+            for (hash, slot) in &mut group[..count] {
+                // SAFETY: as the caller has promised.
+                *slot = unsafe { self.table.first_candidate(*hash) };
+                prefetch_record(*slot);
+            }
+            for (_, slot) in &group[..count] {
+                // SAFETY: a slot is freed only after it left the table and every reader then passed a quiescent point.
+                if let Some(slot) = unsafe { slot.as_ref() } {
+                    prefetch_record(slot.head());
+                    if !slot.family_head().is_null() {
+                        prefetch(slot.family_head());
+                    }
+                }
+            }
+            if count < PREFETCH_MAX {
+                return;
+            }
+        }
+    }
 }
 
 impl Drop for Shared {
@@ -85,6 +120,13 @@ fn prefetch<T>(address: *const T) {
     }
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = address;
+}
+
+/// The same for the lines of a slot or a version of ordinary length. Not for null, which costs a walk of the page tables each time.
+fn prefetch_record<T>(record: *const T) {
+    if !record.is_null() {
+        [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
+    }
 }
 
 /// A path with its hash, computed once for however many look-ups.
@@ -149,11 +191,6 @@ impl Znodes {
         Key { path, hash: self.shared.hash(path.as_bytes()) }
     }
 
-    /// The hash of a path, which need not be text.
-    pub(crate) fn hash(&self, path: &[u8]) -> u64 {
-        self.shared.hash(path)
-    }
-
     /// Number of nodes, the root counted once.
     pub(crate) fn count(&self) -> usize {
         self.count
@@ -166,29 +203,10 @@ impl Znodes {
         unsafe { self.shared.table.find(key.hash, key.path, NEWEST).map(|slot| NodeRef::new(slot, NEWEST)) }
     }
 
-    /// Asks the processor to fetch what the next look-ups of these paths will touch. The three steps of a look-up,
-    /// entry, slot, version, are each a cache miss on a large tree and depend on one another; done for many paths side
-    /// by side, the misses overlap.
-    pub(crate) fn prefetch(&self, hashes: &[u64]) {
-        let mut slots = [std::ptr::null_mut(); PREFETCH_MAX];
-        for group in hashes.chunks(PREFETCH_MAX) {
-            for &hash in group {
-                self.shared.table.prefetch_entry(hash);
-            }
-            for (slot, &hash) in slots.iter_mut().zip(group) {
-                // SAFETY: this is the writer.
-                *slot = unsafe { self.shared.table.first_candidate(hash) };
-                prefetch(*slot);
-                prefetch(slot.cast::<u8>().wrapping_add(64));
-            }
-            for &slot in slots.iter().take(group.len()) {
-                // SAFETY: a slot in the table is valid, and nothing is freed while the writer is borrowed.
-                if let Some(slot) = unsafe { slot.as_ref() } {
-                    prefetch(slot.head());
-                    prefetch(slot.family_head());
-                }
-            }
-        }
+    /// See [`Shared::prefetch`].
+    pub(crate) fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
+        // SAFETY: this is the writer.
+        unsafe { self.shared.prefetch(paths.into_iter()) }
     }
 
     /// A node to change.
@@ -557,6 +575,14 @@ impl ZnodeReader {
         let view = self.view.0;
         // SAFETY: the published view is not above `view` and no quiescent point passes while `self` is borrowed.
         unsafe { self.shared.table.find(key.hash, key.path, view).map(|slot| NodeRef::new(slot, view)) }
+    }
+
+    /// See [`Shared::prefetch`].
+    pub(crate) fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
+        if self.is_awake {
+            // SAFETY: no quiescent point passes while `self` is borrowed.
+            unsafe { self.shared.prefetch(paths) }
+        }
     }
 
     /// The root at this view.

@@ -153,18 +153,18 @@ impl Table {
     /// The slot that [`find`](Self::find) will look at first, or null: for prefetching alone.
     ///
     /// # Safety
-    /// Called by the writer.
+    /// The caller is the writer, or a reader between two quiescent points.
     pub(super) unsafe fn first_candidate(&self, hash: u64) -> *mut Slot {
         let Place { shard, tag } = place(hash);
-        let run = self.runs[shard].load(Ordering::Relaxed);
+        let run = self.runs[shard].load(Ordering::Acquire);
         if run == 0 {
             return ptr::null_mut();
         }
-        // SAFETY: the writer's current run is valid.
+        // SAFETY: runs are freed only after a quiescent point of every reader.
         let entries = unsafe { entries(run) };
         let home = home(tag, entries.len());
         for entry in entries[home..].iter().take(UNIT) {
-            let entry = entry.load(Ordering::Relaxed);
+            let entry = entry.load(Ordering::Acquire);
             if entry == EMPTY {
                 break;
             }
