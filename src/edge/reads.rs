@@ -35,6 +35,7 @@ impl<'a> Sight<'a> {
     }
 
     /// The node at `path`, if it exists and the connection has any of `wanted` on it.
+    #[inline(always)]
     fn node(&self, path: &str, wanted: Perms) -> Result<NodeRef<'a>, ErrorCode> {
         let node = self.reader.node(path).ok_or(ErrorCode::NO_NODE)?;
         if self.may(&node, wanted) { Ok(node) } else { Err(ErrorCode::NO_AUTH) }

@@ -6,11 +6,13 @@
 //!
 //! **The only room of this crate with `unsafe`.** Outside it, no call can break memory: every reference into the tree
 //! borrows the writer or a reader, the writer's methods that change anything take `&mut`, and so do a reader's
-//! `set_view` and `publish`. Files: [`znode`] the records, [`table`] path to slot, [`retired`] when memory is freed.
+//! `set_view` and `publish`. Files: [`znode`] the records, [`table`] path to slot, [`retired`] when memory is freed,
+//! [`ahead`] what is fetched into the caches.
 //!
 //! Why a store of our own: a set of a node costs 6-12 us in path-copied
 //! immutable maps and 2-3 us in a general lock-free map with a chain per key; the goal here is well below 1.5 us.
 
+mod ahead;
 mod retired;
 mod table;
 mod znode;
@@ -57,41 +59,6 @@ impl Shared {
         hasher.write(path);
         hasher.finish()
     }
-
-    /// Asks the processor to fetch what the next look-ups of these paths will touch. The three steps of a look-up,
-    /// entry, slot, version, are each a cache miss and depend on one another; done for many paths side by side, the misses
-    /// overlap. That pays with a thousand znodes already.
-    ///
-    /// # Safety
-    /// The caller is the writer, or a reader between two quiescent points.
-    unsafe fn prefetch<P: AsRef<[u8]>>(&self, mut paths: impl Iterator<Item = P>) {
-        while let Some(first) = paths.next() {
-            let mut group = [(0, std::ptr::null_mut()); PREFETCH_MAX];
-            let mut count = 0;
-            for ((hash, _), path) in group.iter_mut().zip(std::iter::once(first).chain(paths.by_ref())) {
-                *hash = self.hash(path.as_ref());
-                self.table.prefetch_entry(*hash);
-                count += 1;
-            }
-            for (hash, slot) in &mut group[..count] {
-                // SAFETY: as the caller has promised.
-                *slot = unsafe { self.table.first_candidate(*hash) };
-                prefetch_record(*slot);
-            }
-            for (_, slot) in &group[..count] {
-                // SAFETY: a slot is freed only after it left the table and every reader then passed a quiescent point.
-                if let Some(slot) = unsafe { slot.as_ref() } {
-                    prefetch_record(slot.head());
-                    if !slot.family_head().is_null() {
-                        prefetch(slot.family_head());
-                    }
-                }
-            }
-            if count < PREFETCH_MAX {
-                return;
-            }
-        }
-    }
 }
 
 impl Drop for Shared {
@@ -105,27 +72,6 @@ impl Drop for Shared {
             self.table.free_all();
             leftovers.free();
         }
-    }
-}
-
-/// Look-ups prepared side by side: about as many misses as a core can have under way.
-const PREFETCH_MAX: usize = 32;
-
-/// Asks the processor to fetch the line at `address`, which may be anything.
-fn prefetch<T>(address: *const T) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a prefetch reads nothing and cannot fault.
-    unsafe {
-        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
-    }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = address;
-}
-
-/// The same for the lines of a slot or a version of ordinary length. Not for null, which costs a walk of the page tables each time.
-fn prefetch_record<T>(record: *const T) {
-    if !record.is_null() {
-        [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
     }
 }
 

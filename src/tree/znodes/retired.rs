@@ -285,7 +285,7 @@ impl Retirement {
 
     fn free_some(&mut self, limit: usize, shared: &Shared, fill: &mut [Fill]) {
         if let Some(next) = self.retired.get(PREFETCHED_AHEAD) {
-            super::prefetch(next.record.address());
+            super::ahead::prefetch(next.record.address());
         }
         let mut left = limit;
         while left > 0

@@ -146,7 +146,7 @@ impl Table {
         let run = self.runs[shard].load(Ordering::Relaxed);
         let (start, units) = run_parts(run);
         if units != 0 {
-            super::prefetch(start.wrapping_add(home(tag, units * UNIT)));
+            super::ahead::prefetch(start.wrapping_add(home(tag, units * UNIT)));
         }
     }
 

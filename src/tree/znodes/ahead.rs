@@ -1,0 +1,61 @@
+//! Records are fetched into the caches ahead of their use. Part of the version store.
+
+use super::Shared;
+
+/// Look-ups prepared side by side: about as many misses as a core can have under way.
+const PREFETCH_MAX: usize = 32;
+
+/// Asks the processor to fetch the line at `address`, which may be anything.
+pub(super) fn prefetch<T>(address: *const T) {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: a prefetch reads nothing and cannot fault.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
+}
+
+/// The same for the lines of a slot or a version of ordinary length. Not for null, which costs a walk of the page tables each time.
+fn prefetch_record<T>(record: *const T) {
+    if !record.is_null() {
+        [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
+    }
+}
+
+impl Shared {
+    /// Asks the processor to fetch what the next look-ups of these paths will touch. The three steps of a look-up,
+    /// entry, slot, version, are each a cache miss and depend on one another; done for many paths side by side, the misses
+    /// overlap. That pays with a thousand znodes already.
+    ///
+    /// # Safety
+    /// The caller is the writer, or a reader between two quiescent points.
+    pub(super) unsafe fn prefetch<P: AsRef<[u8]>>(&self, mut paths: impl Iterator<Item = P>) {
+        while let Some(first) = paths.next() {
+            let mut group = [(0, std::ptr::null_mut()); PREFETCH_MAX];
+            let mut count = 0;
+            for ((hash, _), path) in group.iter_mut().zip(std::iter::once(first).chain(paths.by_ref())) {
+                *hash = self.hash(path.as_ref());
+                self.table.prefetch_entry(*hash);
+                count += 1;
+            }
+            for (hash, slot) in &mut group[..count] {
+                // SAFETY: as the caller has promised.
+                *slot = unsafe { self.table.first_candidate(*hash) };
+                prefetch_record(*slot);
+            }
+            for (_, slot) in &group[..count] {
+                // SAFETY: a slot is freed only after it left the table and every reader then passed a quiescent point.
+                if let Some(slot) = unsafe { slot.as_ref() } {
+                    prefetch_record(slot.head());
+                    if !slot.family_head().is_null() {
+                        prefetch(slot.family_head());
+                    }
+                }
+            }
+            if count < PREFETCH_MAX {
+                return;
+            }
+        }
+    }
+}
