@@ -193,11 +193,10 @@ fn a_follower_that_stands_still_shows_in_the_figures() {
     let mut writer = cluster.server(leader).client(20_000);
     write(&mut writer, 1, 100);
     cluster.server(slow).freeze(true);
-    let frozen = Instant::now();
     // One in a thousand is timed on its way back.
     write(&mut writer, 1000, 1500);
     // Sleeps: the time is what is measured.
-    std::thread::sleep(PAUSE.saturating_sub(frozen.elapsed()));
+    std::thread::sleep(PAUSE);
     cluster.server(slow).freeze(false);
     write(&mut writer, 3000, 100);
 
@@ -236,8 +235,10 @@ fn a_follower_that_stands_still_shows_in_the_figures() {
         }
         at_least(leader, &format!("max_{}_ack_latency", slow + 1), pause_ms / 2);
     }
-    let quorum_ms = value(leader, "avg_quorum_ack_latency");
-    assert!(quorum_ms.is_none_or(|ms| ms < pause_ms), "a quorum waits for no third one: {quorum_ms:?}");
+    let sum_ms = |index: usize, name: &str| value(index, &format!("sum_{name}")).expect("a whole number");
+    let (quorum_ms, slow_ms) =
+        (sum_ms(leader, "quorum_ack_latency"), sum_ms(slow, "proposal_ack_creation_latency"));
+    assert!(quorum_ms < slow_ms, "a quorum waits for no third one: {quorum_ms} ms in all, beside {slow_ms}");
 }
 
 /// Many writes at a time, each awaited at the end.
