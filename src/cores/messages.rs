@@ -106,6 +106,8 @@ pub struct Touched {
     pub timeout_ms: i32,
     /// When its last packet came, milliseconds of the server's monotonic clock.
     pub at_ms: u64,
+    /// Of what [`Submission::Gone`] says. It counts only if it comes first: afterwards the session may have had other connections.
+    pub is_copy: bool,
 }
 
 /// From the pipeline to a client core.

@@ -193,6 +193,7 @@ impl Connection {
             session: self.session,
             timeout_ms: self.timeout_ms,
             at_ms: self.last_packet_ms,
+            is_copy: false,
         }
     }
 

@@ -263,7 +263,9 @@ impl Core {
             self.by_session.remove(&connection.session);
             // The list of who was heard of finds it no more.
             let heard = connection.is_touched.then(|| connection.touched());
-            self.last_touches.extend(heard.filter(|_| !connection.outstanding.ends_session()));
+            if !connection.outstanding.ends_session() {
+                self.last_touches.extend(heard.map(|heard| Touched { is_copy: true, ..heard }));
+            }
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard });
         }
     }

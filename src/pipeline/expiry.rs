@@ -33,7 +33,10 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     fn hear_touches_of(&mut self, index: usize) {
-        while let Some(touched) = self.cores[index].lanes.touches.pop() {
+        while let Some(mut touched) = self.cores[index].lanes.touches.pop() {
+            touched.retain(|touch| {
+                !touch.is_copy || self.sessions.connection(touch.session) == Some(touch.connection)
+            });
             self.cores[index].touched_ms = self.clock.now_ms();
             self.submit(index, Submission::Touch(touched));
         }
@@ -207,7 +210,7 @@ mod tests {
     #[test]
     fn a_session_is_spared_until_its_learner_answers_without_it() {
         const TIMEOUT_MS: u64 = 4000;
-        const PAUSE_MS: u64 = 1700;
+        const PAUSE_MS: u64 = 1900;
         let (session, link) = (SessionId(5), LinkId(1));
         let mut fixture = Fixture::new(0);
         fixture.make_session(session, TIMEOUT_MS as i32);
@@ -232,6 +235,39 @@ mod tests {
         assert_eq!(spared, 1, "its client may have been told that all is well");
     }
 
+    /// Danger: a learner answers a ping that is late, and loses power. Its client trusts that for two thirds of its timeout.
+    #[test]
+    fn a_session_outlives_the_trust_in_a_silent_learner() {
+        let (session, link) = (SessionId(5), LinkId(1));
+        let mut fixture = Fixture::new(0);
+        let pipeline = fixture.alone();
+        pipeline.options.tick_ms = 2000;
+        pipeline.learners.own(session, Owner::Learner(link));
+        pipeline.learners.heard(link, 25_000);
+        assert!(pipeline.may_be_told_for_ms(session, 40_000, 52_600).is_some());
+        assert_eq!(pipeline.may_be_told_for_ms(session, 40_000, 54_000), None);
+    }
+
+    /// S3. Danger: the last word of a connection is heard twice, and between the two its session got another timeout.
+    #[test]
+    fn the_copy_of_a_last_word_counts_only_ahead_of_it() {
+        for (is_ahead, expected_ms) in [(true, 5000..20_000), (false, 40_000..60_000)] {
+            let (session, connection) = (SessionId(5), asker(1).connection);
+            let mut fixture = Fixture::new(0);
+            fixture.make_session(session, 4000);
+            let copy = Touched { connection, session, timeout_ms: 4000, at_ms: 1000, is_copy: true };
+            fixture.touches.push(vec![copy]).expect("room");
+            let pipeline = fixture.alone();
+            match is_ahead {
+                true => pipeline.sessions.connect_only(session, connection),
+                false => pipeline.sessions.track(session, 40_000, 1100),
+            }
+            pipeline.hear_touches();
+            let (deadline_ms, _) = pipeline.sessions.expiry.buckets().next().expect("a deadline");
+            assert!(expected_ms.contains(&deadline_ms), "{deadline_ms}");
+        }
+    }
+
     /// Danger: the disk hangs, the log takes no more, and sessions expire whose clients speak all the time, for that is told behind
     /// their writes.
     #[test]
@@ -240,7 +276,7 @@ mod tests {
         let mut fixture = Fixture::new(0);
         fixture.make_session(session, 4000);
         let connection = asker(1).connection;
-        let touch = |at_ms| vec![Touched { connection, session, timeout_ms: 4000, at_ms }];
+        let touch = |at_ms| vec![Touched { connection, session, timeout_ms: 4000, at_ms, is_copy: false }];
         fixture.touches.push(touch(5000)).expect("room");
         let pipeline = fixture.alone();
         pipeline.unappended.push_back((Zxid(9), Bytes::from_static(b"no room")));

@@ -337,7 +337,8 @@ mod tests {
         let (session, old) = (SessionId(5), asker(1).connection);
         let new = ConnectionId { slot: 8, ..old };
         let sessions = &mut fixture.pipeline.sessions;
-        let touch = |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1 };
+        let touch =
+            |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1, is_copy: false };
         sessions.connect_only(session, old);
         assert!(sessions.is_current(&touch(old)));
         assert_eq!(sessions.leave(session, new), Some(old));

@@ -293,7 +293,7 @@ mod tests {
     fn each_submission_meets_each_duty() {
         let asker = asker(1);
         let (connection, session, timeout_ms) = (asker.connection, SESSION, TIMEOUT_MS);
-        let touched = || Touched { connection, session, timeout_ms, at_ms: 1 };
+        let touched = || Touched { connection, session, timeout_ms, at_ms: 1, is_copy: false };
         let write = || {
             let (op, body) = (OpCode::SetData, bytes::Bytes::new());
             Submission::Write(Write { asker, session, op, body, identities: [].into() })

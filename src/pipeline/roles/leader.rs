@@ -141,7 +141,8 @@ impl<F: LogDisk> Pipeline<F> {
             return None;
         }
         let tick_ms = u64::from(self.options.tick_ms);
-        let until_ms = heard_ms + u64::from(timeout_ms.unsigned_abs()) / 2 + tick_ms;
+        // One that has lost power closes nothing, and clients wait for two thirds of their timeout.
+        let until_ms = heard_ms + u64::from(timeout_ms.unsigned_abs()) * 2 / 3 + tick_ms;
         let is_silent = now_ms > heard_ms + tick_ms;
         let rest_ms = until_ms.checked_sub(now_ms).filter(|rest_ms| is_silent && *rest_ms > 0)?;
         i32::try_from(rest_ms).ok()
@@ -283,7 +284,7 @@ mod tests {
         fixture.pipeline.sessions.connect(session, connection, 4000, now_ms);
         fixture.pipeline.answer_revalidation(LinkId(1), session, 4000);
         let moved_ms = fixture.pipeline.clock.now_ms();
-        let touch = |at_ms| Touched { connection, session, timeout_ms: 4000, at_ms };
+        let touch = |at_ms| Touched { connection, session, timeout_ms: 4000, at_ms, is_copy: false };
         fixture.pipeline.touch(&[touch(now_ms)]);
         assert!(fixture.take_deliveries().is_empty(), "heard before it moved");
         fixture.pipeline.touch(&[touch(moved_ms + 1)]);

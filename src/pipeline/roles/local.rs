@@ -247,7 +247,7 @@ mod tests {
 
     fn touched(session: i64) -> Touched {
         let connection = ConnectionId { core: 0, slot: 0, generation: 0 };
-        Touched { connection, session: SessionId(session), timeout_ms: 300, at_ms: 1200 }
+        Touched { connection, session: SessionId(session), timeout_ms: 300, at_ms: 1200, is_copy: false }
     }
 
     #[test]
