@@ -64,8 +64,9 @@ pub struct ClientCore {
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     must_go_on: bool,
-    expectation: Expectation,
-    /// The kernel last told of a single connection and nothing else.
+    /// Of clients, while all is answered, and of the pipeline: a client may be quick where the disk is slow.
+    expectations: [Expectation; 2],
+    /// The kernel last told of a single connection, and of nothing else but the answer to its request.
     is_with_one: bool,
 }
 
@@ -117,7 +118,7 @@ impl ClientCore {
             ids: Vec::new(),
             next_sweep_ms,
             must_go_on: false,
-            expectation: Expectation::default(),
+            expectations: Default::default(),
             is_with_one: false,
         })
     }
@@ -185,14 +186,16 @@ impl ClientCore {
             Err(Errno::INTR) => &mut [],
             Err(error) => panic!("a client core cannot wait for its sockets: {error}"),
         };
-        if asleep.is_some() {
+        let has_slept = asleep.is_some();
+        drop(asleep);
+        if has_slept {
             self.core.rouse();
             let now_ns = self.options.clock.now_ns();
             self.counters.activity.turn(now_ns / 1_000_000);
-            self.expectation.slept(now_ns - begun_ns);
+            self.expectation().slept(now_ns - begun_ns);
         }
-        drop(asleep);
-        self.is_with_one = matches!(events, [event] if event.data.u64() != BELL);
+        let awaits_one = self.is_with_one && self.core.load.requests == 1;
+        self.is_with_one = matches!(events, [event] if event.data.u64() != BELL || awaits_one);
         for event in events {
             match event.data.u64() {
                 BELL => {}
@@ -211,11 +214,15 @@ impl ClientCore {
         }
     }
 
+    fn expectation(&mut self) -> &mut Expectation {
+        &mut self.expectations[usize::from(self.core.load.requests > 0)]
+    }
+
     /// Before the core sleeps: looks for something to do, if one client alone has lately asked again and again. Whether
     /// there is something. With more clients the answers to those who ask meanwhile would not leave together, which
     /// costs more than a sleep.
     fn look(&mut self, begun_ns: u64) -> bool {
-        if !(self.options.looks_out && self.is_with_one && self.expectation.is_soon()) {
+        if !(self.options.looks_out && self.is_with_one && self.expectation().is_soon()) {
             return false;
         }
         loop {
@@ -224,7 +231,7 @@ impl ClientCore {
                 return true;
             }
             if self.options.clock.now_ns() - begun_ns >= LOOK_NS_MAX {
-                self.expectation.looked_in_vain();
+                self.expectation().looked_in_vain();
                 return false;
             }
             // Whoever else wants this CPU, that client perhaps, has it now.
