@@ -105,7 +105,7 @@ pub struct Lengths {
     pub first_warmup: Duration,
 }
 
-/// Load before each measurement.
+/// Load before each measurement, unless that is shorter.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
 /// The CPU times of a group's threads at the end of the warm-up: what it took to connect is not the load's.
@@ -152,7 +152,7 @@ pub fn measure(
             group.resume()?;
             let (warmup, measure) = match pair {
                 0 => (lengths.first_warmup, Duration::from_millis(100)),
-                _ => (WARMUP, lengths.measure),
+                _ => (WARMUP.min(lengths.measure), lengths.measure),
             };
             let pace =
                 Pace::Closed { mix: mix(row.mix).map_err(anyhow::Error::msg)?, in_flight: row.in_flight };
