@@ -53,12 +53,14 @@ impl Core {
         read_at_ns: u64,
     ) {
         let before = connection.output.unsent().len();
-        match Request::decode(op, &mut Decoder::new(body)) {
-            Ok(request) => self.serve(connection, xid, request),
-            // C27: the connection stays.
-            Err(error) => {
-                log::debug!("{}: {op:?} cannot be read: {error}.", connection.name());
-                self.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR);
+        if op != OpCode::GetData || !self.serve_plain_get(connection, xid, body) {
+            match Request::decode(op, &mut Decoder::new(body)) {
+                Ok(request) => self.serve(connection, xid, request),
+                // C27: the connection stays.
+                Err(error) => {
+                    log::debug!("{}: {op:?} cannot be read: {error}.", connection.name());
+                    self.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR);
+                }
             }
         }
         let reply_bytes = connection.output.unsent().len() - before;
@@ -82,6 +84,21 @@ impl Core {
             self.look_at_clock();
         }
         self.reads_since_look = reads + 1;
+    }
+
+    /// Answers a getData that leaves no watch and succeeds; false for any other. Bytes that name a node are text, so this most
+    /// frequent request needs no decoding, which was a tenth of its time.
+    fn serve_plain_get(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
+        let path = jute::leading_buffer(body).filter(|path| body[size_of::<i32>() + path.len()..] == [0]);
+        let Some(node) = path.and_then(|path| self.reader.node_named(path)) else { return false };
+        if !self.options.allows(node.acl(), Perms::READ, &connection.identities) {
+            return false;
+        }
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| {
+            reply::put_data(out, node.data(), &node.stat());
+        });
+        true
     }
 
     fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {

@@ -64,6 +64,12 @@ impl Reader {
         self.reading.node(self.reading.key(path))
     }
 
+    /// The node whose path has these very bytes, which need not be text.
+    #[inline]
+    pub fn node_named(&self, path: &[u8]) -> Option<NodeRef<'_>> {
+        self.reading.node_named(path)
+    }
+
     /// Fetches into the caches what reading these paths will touch. Any bytes may be given. Has no other effect.
     pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         self.reading.prefetch(paths);

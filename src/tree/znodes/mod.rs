@@ -146,7 +146,12 @@ impl Znodes {
     pub(crate) fn node(&self, key: Key<'_>) -> Option<NodeRef<'_>> {
         // SAFETY: this is the writer. `NEWEST` sees the head of each chain, which is never freed while linked; nothing
         // is changed or freed while `self` is borrowed.
-        unsafe { self.shared.table.find(key.hash, key.path, NEWEST).map(|slot| NodeRef::new(slot, NEWEST)) }
+        unsafe {
+            self.shared
+                .table
+                .find(key.hash, key.path.as_bytes(), NEWEST)
+                .map(|slot| NodeRef::new(slot, NEWEST))
+        }
     }
 
     /// See [`Shared::prefetch`].
@@ -158,7 +163,7 @@ impl Znodes {
     /// A node to change.
     pub(crate) fn node_mut(&mut self, key: Key<'_>) -> Option<NodeMut<'_>> {
         // SAFETY: this is the writer.
-        let slot = unsafe { self.shared.table.find(key.hash, key.path, NEWEST) }?;
+        let slot = unsafe { self.shared.table.find(key.hash, key.path.as_bytes(), NEWEST) }?;
         Some(NodeMut { znodes: self, slot })
     }
 
@@ -517,10 +522,21 @@ impl ZnodeReader {
 
     /// The node at this view.
     pub(crate) fn node(&self, key: Key<'_>) -> Option<NodeRef<'_>> {
+        self.find(key.hash, key.path.as_bytes())
+    }
+
+    /// The same by bytes that need not be text.
+    #[inline]
+    pub(crate) fn node_named(&self, path: &[u8]) -> Option<NodeRef<'_>> {
+        self.find(self.shared.hash(path), path)
+    }
+
+    #[inline]
+    fn find(&self, hash: u64, path: &[u8]) -> Option<NodeRef<'_>> {
         assert!(self.is_awake, "who rests reads nothing");
         let view = self.view.0;
         // SAFETY: the published view is not above `view` and no quiescent point passes while `self` is borrowed.
-        unsafe { self.shared.table.find(key.hash, key.path, view).map(|slot| NodeRef::new(slot, view)) }
+        unsafe { self.shared.table.find(hash, path, view).map(|slot| NodeRef::new(slot, view)) }
     }
 
     /// See [`Shared::prefetch`].

@@ -110,7 +110,7 @@ impl Table {
     ///
     /// # Safety
     /// The caller is the writer, or a reader between two quiescent points whose published view is not above `view`.
-    pub(super) unsafe fn find(&self, hash: u64, path: &str, view: i64) -> Option<NonNull<Slot>> {
+    pub(super) unsafe fn find(&self, hash: u64, path: &[u8], view: i64) -> Option<NonNull<Slot>> {
         let Place { shard, tag } = place(hash);
         let run = self.runs[shard].load(Ordering::Acquire);
         if run == 0 {
@@ -128,7 +128,7 @@ impl Table {
             if tag_of(entry) == tag && entry != GONE {
                 let slot = slot_of(entry);
                 // SAFETY: a slot is freed only after it left the table and every reader then passed a quiescent point.
-                let matches = unsafe { (*slot).is_visible(view) && Slot::path(slot) == path };
+                let matches = unsafe { (*slot).is_visible(view) && Slot::path(slot).as_bytes() == path };
                 if matches {
                     return NonNull::new(slot);
                 }
