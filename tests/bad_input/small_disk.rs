@@ -81,7 +81,7 @@ impl SmallDisk {
             let output = holder.wait_with_output().expect("the end of a process");
             why += &script::text(&output.stderr);
         }
-        eprintln!("skipped, because this machine does not let the test mount {medium:?}: {why}");
+        crate::peers::skip::because(format!("this machine does not let the test mount {medium:?}: {why}"));
         None
     }
 

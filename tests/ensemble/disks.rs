@@ -227,7 +227,7 @@ impl Hang {
         let deadline = Instant::now() + DEADLINE;
         while !traced(pid) {
             if tracer.try_wait().expect("the state of a child").is_some() {
-                eprintln!("skipped: this machine does not let strace look at another process");
+                crate::peers::skip::because("this machine does not let strace look at another process");
                 return None;
             }
             assert!(Instant::now() < deadline, "strace does not attach");

@@ -141,7 +141,7 @@ fn links_that_are_taken_down_lose_nothing() {
     let network = match Network::new() {
         Ok(network) => network,
         Err(why) => {
-            eprintln!("skipped, because this machine does not let the test make networks: {why}");
+            crate::peers::skip::because(format!("this machine does not let the test make networks: {why}"));
             return;
         }
     };

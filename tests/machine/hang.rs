@@ -120,6 +120,6 @@ pub fn hang_thread(pid: u32, name: &str) -> Option<Hang> {
             Err(words) => why += &words,
         }
     }
-    eprintln!("skipped: no control group here takes one thread from the CPU: {why}");
+    crate::peers::skip::because(format!("no control group here takes one thread from the CPU: {why}"));
     None
 }

@@ -10,6 +10,7 @@ pub mod dice;
 pub mod kdc;
 pub mod script;
 pub mod server;
+pub mod skip;
 pub mod tree;
 
 pub use client::{Client, Handshake, Incoming, Refusal};
