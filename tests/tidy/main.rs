@@ -9,6 +9,8 @@ mod cycles;
 mod names;
 mod package;
 mod rules;
+#[path = "../peers/skip.rs"]
+mod skip;
 
 use rules::Finding;
 use std::fs;

@@ -82,7 +82,7 @@ fn the_packages_can_be_packed() {
 #[test]
 fn a_clone_has_what_an_installation_needs() {
     if !Path::new(env!("CARGO_MANIFEST_DIR")).join(".git").exists() {
-        crate::peers::skip::because("these sources are no repository");
+        crate::skip::because("these sources are no repository");
         return;
     }
     let clone = tempfile::tempdir().expect("a directory");
