@@ -27,7 +27,7 @@ fn works_or_says_why(launcher: &[&str], words: &[&str], refused_cores: u32) {
                 server.client(10_000).get("/confined", false).expect("acknowledged before the kill");
             }
             Err((status, _)) if status.code() == Some(CANNOT) => {
-                crate::peers::skip::because(format!(
+                peers::skip::because(format!(
                     "this kernel does not let a process be confined by {:?}",
                     settings.launcher
                 ));
@@ -93,7 +93,7 @@ fn a_directory_of_somebody_else_is_named_at_start() {
     let settings = Settings { launcher, ..Settings::default() };
     let reachable = Path::new(env!("CARGO_BIN_EXE_zkfast"));
     if is_root && !may_be_reached_by_all(reachable) {
-        crate::peers::skip::because(format!("another user cannot run {}", reachable.display()));
+        peers::skip::because(format!("another user cannot run {}", reachable.display()));
         return;
     }
     make_home_readable(home.path(), is_root);

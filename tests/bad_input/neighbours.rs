@@ -50,7 +50,7 @@ fn value(status: &str, key: &str) -> String {
 fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
     let cpus = fs::read_to_string("/sys/devices/system/cpu/present").unwrap_or_default();
     if Kind::under_test() != Kind::Zkfast || !cpus.starts_with("0-") {
-        crate::peers::skip::because("one CPU is everybody's");
+        peers::skip::because("one CPU is everybody's");
         return;
     }
     let without = "for word; do shift; [ $word = --overprovisioned ] || set -- \"$@\" $word; done;";

@@ -95,7 +95,7 @@ fn a_lock_file_of_root_keeps_nobody_out() {
     let program = Path::new(env!("CARGO_BIN_EXE_zkfast"));
     let is_root = rustix::process::geteuid().is_root();
     if Kind::under_test() != Kind::Zkfast || !is_root || !may_be_reached_by_all(program) {
-        crate::peers::skip::because("only root can leave a file for another user");
+        peers::skip::because("only root can leave a file for another user");
         return;
     }
     let home = peers::directory();

@@ -32,7 +32,7 @@ fn the_way_is_told_and_can_be_forced() {
                 server.client(10_000).create("/a", b"", 0).expect("create");
             }
             Err((status, _)) if status.code() == Some(77) => {
-                crate::peers::skip::because("io_uring cannot be forbidden here")
+                peers::skip::because("io_uring cannot be forbidden here")
             }
             Err((_, text)) => assert!(told.is_err_and(|told| text.contains(told)), "{text}"),
         }

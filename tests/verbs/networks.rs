@@ -6,7 +6,7 @@ use std::process::Command;
 /// Runs a script in which `zkfast` is the program, and `await FILE` waits until that server has a mode.
 fn in_own_network(commands: &str) {
     if !rustix::process::geteuid().is_root() {
-        return crate::peers::skip::because("only root can make a network");
+        return peers::skip::because("only root can make a network");
     }
     let whole = format!(
         "ip link set lo up
