@@ -82,6 +82,10 @@ pub trait Directory: Send + 'static {
     fn free_bytes(&self) -> io::Result<u64>;
     /// Whether what was reserved can be written again and again without further room.
     fn overwrites_in_place(&self) -> bool;
+    /// Whether the first write of a place takes one more block and no more flushes than a later one.
+    fn first_write_is_cheap(&self) -> bool {
+        false
+    }
     /// Writes the file header, durably.
     fn write_header(&mut self, file: &Self::File) -> io::Result<()>;
     /// Writes zeros; not durable before `sync`. Whole blocks, at most [`ZERO_CHUNK_BYTES`].
@@ -142,12 +146,24 @@ pub enum Durability {
     Fsync,
 }
 
+/// Where the kernel tells of the device under `directory`.
+fn block_device(directory: &Path) -> Option<String> {
+    let device = directory.metadata().ok()?.dev();
+    Some(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+}
+
+/// Whether `directory` is known to be on ext4 without a journal.
+fn lacks_journal(directory: &Path) -> bool {
+    let task = || {
+        let device = std::fs::read_link(block_device(directory)?).ok()?;
+        std::fs::read_to_string(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task")).ok()
+    };
+    task().is_some_and(|task| task.trim() == "<none>")
+}
+
 /// Whether the device under `directory` makes a write durable in one request: it has FUA, or no cache to write back.
 pub(super) fn writes_through(directory: &Path) -> bool {
-    let Ok(metadata) = directory.metadata() else { return false };
-    let device = metadata.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let block = format!("/sys/dev/block/{major}:{minor}");
+    let Some(block) = block_device(directory) else { return false };
     // A partition has no queue of its own; its disk, one level up, has.
     let read = |name: &str| {
         let own = std::fs::read_to_string(format!("{block}/queue/{name}"));
@@ -171,6 +187,8 @@ pub struct LogDirectory {
     copies_on_write: bool,
     /// It does so with the log's files as well.
     copies_logs: bool,
+    /// The inode is written beside the data, and one emptying of the disk's cache is for both.
+    first_write_is_cheap: bool,
     zero_chunk: MmapMut,
 }
 
@@ -188,6 +206,7 @@ impl LogDirectory {
             direct: true,
             copies_on_write: COPY_ON_WRITE.contains(&kind),
             copies_logs: false,
+            first_write_is_cheap: lacks_journal(path) && !writes_through(path),
             zero_chunk,
         };
         // First: on a full disk theirs is all the room that there is.
@@ -296,6 +315,10 @@ impl Directory for LogDirectory {
 
     fn overwrites_in_place(&self) -> bool {
         !self.copies_logs
+    }
+
+    fn first_write_is_cheap(&self) -> bool {
+        self.first_write_is_cheap
     }
 
     fn write_header(&mut self, file: &Self::File) -> io::Result<()> {

@@ -5,7 +5,7 @@
 //! writes"). A prepared file already holds its durable file header, so that once it has its name it is a valid, empty log for
 //! every reader. Zeros go out in small chunks at a quarter of the disk's time; a segment that is wanted before it is
 //! zeroed is handed over as it is: the writer does not wait for zeros, it only writes a little slower without them,
-//! unless the disk is nearly full.
+//! unless the disk is nearly full. Where there is no journal to spare, zeros wait while the log writes long batches.
 //!
 //! A full disk is nothing to end for: what cannot be made, named or synced for want of room is tried again, and whoever
 //! writes to the log is told meanwhile that there is none.
@@ -51,6 +51,13 @@ const GROWTH_FACTOR: u64 = 4;
 /// before it has its zeros: many times what is written in the milliseconds until the next one comes. The size of the
 /// segment tells nothing: a small one (`preAllocSize`) fits into the last corner of a disk.
 const GROWTH_BYTES: u64 = 64 << 20;
+
+/// The zeros under a batch of so many bytes take the disk longer than the write of an inode, which is all that they spare without a
+/// journal.
+const LONG_BATCH_BYTES: u64 = 32 * 1024;
+
+/// How long zeros wait behind such a batch: several flushes. A segment that is wanted meanwhile comes as much later.
+const LONG_BATCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long to wait before asking again for space that was not there.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
@@ -115,6 +122,8 @@ pub struct Shared<F> {
     answers: ArrayQueue<Answer<F>>,
     /// The writer wants the next segment even if it is not zeroed yet.
     wanted: AtomicBool,
+    /// It wrote a long batch since the helper last looked.
+    wrote_long: AtomicBool,
     /// There was no room for the next segment.
     space_is_low: AtomicBool,
     /// The next segment has its room and the disk more ([`GROWTH_BYTES`]), or it is not for want of room that there is none:
@@ -134,6 +143,7 @@ impl<F> Shared<F> {
         Arc::new(Self {
             answers: ArrayQueue::new(ANSWERS_MAX),
             wanted: AtomicBool::new(false),
+            wrote_long: AtomicBool::new(false),
             space_is_low: AtomicBool::new(false),
             may_grow: AtomicBool::new(false),
             wake_wanted: AtomicBool::new(false),
@@ -157,6 +167,13 @@ impl<F> Shared<F> {
     /// Says that the next segment is needed as it is.
     pub fn want(&self) {
         self.wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Says that a batch of so many bytes was written.
+    pub fn note_batch(&self, bytes: u64) {
+        if bytes >= LONG_BATCH_BYTES {
+            self.wrote_long.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Takes `want` back: there is one in hand.
@@ -496,6 +513,13 @@ impl<D: Directory> Preparer<D> {
                 if is_wanted && may_lack_zeros || segment.zeroed_bytes == segment.reserved_bytes {
                     return self.hand_over(now, segment, is_wanted && may_lack_zeros);
                 }
+                if may_lack_zeros
+                    && self.directory.first_write_is_cheap()
+                    && self.shared.wrote_long.swap(false, Ordering::Relaxed)
+                {
+                    self.stage = Stage::Zeroing(segment);
+                    return Step::More { pause: LONG_BATCH_PAUSE };
+                }
                 match self.zero_chunk(&mut segment) {
                     Ok(()) => {
                         self.stage = Stage::Zeroing(segment);
@@ -568,185 +592,4 @@ impl<D: Directory> Preparer<D> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::sync::{Mutex, atomic::AtomicU64};
-
-    /// A disk with so many bytes left behind what was reserved.
-    #[derive(Clone)]
-    struct Disk {
-        free_bytes: Arc<AtomicU64>,
-        overwrites_in_place: bool,
-        /// No directory takes another name.
-        refuses_names: Arc<AtomicBool>,
-        reserved: Arc<Mutex<Vec<u64>>>,
-    }
-
-    impl Disk {
-        fn new(free_bytes: u64) -> Self {
-            Self {
-                free_bytes: Arc::new(free_bytes.into()),
-                overwrites_in_place: true,
-                refuses_names: Arc::default(),
-                reserved: Arc::default(),
-            }
-        }
-    }
-
-    fn preparer(disk: &Disk, segment_bytes: u64) -> (Arc<Shared<()>>, Preparer<Disk>) {
-        let shared = Shared::new(None);
-        (Arc::clone(&shared), Preparer::new(disk.clone(), shared, segment_bytes))
-    }
-
-    /// Steps until the next answer.
-    fn answer(preparer: &mut Preparer<Disk>, now: Instant) -> Answer<()> {
-        for _ in 0..1000 {
-            if let Some(answer) = preparer.shared.answer() {
-                return answer;
-            }
-            preparer.step(now);
-        }
-        panic!("no answer");
-    }
-
-    fn prepared(preparer: &mut Preparer<Disk>, now: Instant) -> Segment<()> {
-        match answer(preparer, now) {
-            Answer::Prepared(segment) => segment,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    fn name(sequence: u64, before_bytes: u64) -> Request<()> {
-        Request::Name { sequence, first: Zxid(1), before_bytes }
-    }
-
-    impl Directory for Disk {
-        type File = ();
-
-        fn create(&mut self, _: &str) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn reserve(&mut self, (): &(), bytes: u64) -> io::Result<()> {
-            self.reserved.lock().unwrap().push(bytes);
-            Ok(())
-        }
-
-        fn free_bytes(&self) -> io::Result<u64> {
-            Ok(self.free_bytes.load(Ordering::Relaxed))
-        }
-
-        fn overwrites_in_place(&self) -> bool {
-            self.overwrites_in_place
-        }
-
-        fn write_header(&mut self, (): &()) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn write_zeros(&mut self, (): &(), _: u64, _: u64) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn sync(&mut self, (): &()) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn trim(&mut self, (): &(), _: u64) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn rename(&mut self, _: &str, _: &str) -> io::Result<()> {
-            match self.refuses_names.load(Ordering::Relaxed) {
-                true => Err(io::ErrorKind::StorageFull.into()),
-                false => Ok(()),
-            }
-        }
-
-        fn sync_names(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-
-        fn remove(&mut self, _: &str) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    /// Danger: a small segment fits into the last corner of a disk, the one in use grows meanwhile, and the log dies of a
-    /// full disk in the middle of a record.
-    #[test]
-    fn a_segment_grows_only_where_there_is_room_behind_the_next_one() {
-        for (free_bytes, is_roomy) in [(0, false), (GROWTH_BYTES - 1, false), (GROWTH_BYTES, true)] {
-            let (shared, mut preparer) = preparer(&Disk::new(free_bytes), SEGMENT_BYTES_MIN);
-            let now = Instant::now();
-            assert!(!shared.may_grow(), "nobody has looked");
-            preparer.step(now);
-            assert_eq!(shared.may_grow(), is_roomy, "{free_bytes} left");
-            assert!(!shared.space_is_low());
-            // Whoever must not grow gets the next one with all its zeros, and soon.
-            shared.want();
-            let segment = prepared(&mut preparer, now);
-            assert_eq!(segment.zeroed_bytes == segment.reserved_bytes, !is_roomy);
-            assert!(preparer.serve(name(segment.sequence, 0)));
-            assert!(!shared.may_grow(), "nobody has looked for the one after it");
-        }
-    }
-
-    /// Danger: a server that nobody uses takes 128 MiB of the disk, or a busy one rolls its log all the time.
-    #[test]
-    fn segments_grow_with_use() {
-        const MEBIBYTE: u64 = 1 << 20;
-        let disk = Disk::new(u64::MAX);
-        let (_, preparer) = preparer(&disk, SEGMENT_BYTES_FIRST);
-        let mut preparer = preparer.growing_to(64 * MEBIBYTE);
-        let now = Instant::now();
-        preparer.first_segment(0).unwrap();
-        // What the log before held, each time that a new one is begun; and what is made for the one after that.
-        for before in [0, 4, 4, 16, 64, 64, 5, 1, 0] {
-            let next = prepared(&mut preparer, now);
-            preparer.serve(name(next.sequence, before * MEBIBYTE));
-            assert!(matches!(preparer.shared.answer(), Some(Answer::Named(_))));
-        }
-        prepared(&mut preparer, now);
-        let reserved = disk.reserved.lock().unwrap();
-        let reserved: Vec<u64> = reserved.iter().map(|bytes| bytes / MEBIBYTE).collect();
-        assert_eq!(reserved, [4, 4, 4, 16, 16, 64, 64, 64, 20, 4, 4]);
-    }
-
-    /// Danger: the server ends because a full disk has no block for a longer directory.
-    #[test]
-    fn a_name_waits_for_room() {
-        let disk = Disk::new(u64::MAX);
-        let (shared, mut preparer) = preparer(&disk, SEGMENT_BYTES_MIN);
-        let now = Instant::now();
-        let segment = prepared(&mut preparer, now);
-        disk.refuses_names.store(true, Ordering::Relaxed);
-        preparer.serve(name(segment.sequence, 0));
-        for _ in 0..3 {
-            preparer.step(now + 2 * SPACE_RETRY);
-            assert!(shared.answer().is_none() && shared.space_is_low());
-        }
-        disk.refuses_names.store(false, Ordering::Relaxed);
-        let named = answer(&mut preparer, Instant::now() + 2 * SPACE_RETRY);
-        assert!(matches!(named, Answer::Named(sequence) if sequence == segment.sequence), "{named:?}");
-        assert!(!shared.space_is_low());
-    }
-
-    /// Danger: where each write needs room of its own, a log that has reserved its segment dies of a full disk.
-    #[test]
-    fn what_is_left_decides_where_nothing_is_written_in_place() {
-        for overwrites_in_place in [true, false] {
-            let disk = Disk { overwrites_in_place, ..Disk::new(GROWTH_BYTES) };
-            let (shared, mut preparer) = preparer(&disk, SEGMENT_BYTES_MIN);
-            let now = Instant::now();
-            prepared(&mut preparer, now);
-            assert!(!shared.space_is_low());
-            for (free_bytes, is_low) in [(GROWTH_BYTES - 1, true), (GROWTH_BYTES, false)] {
-                disk.free_bytes.store(free_bytes, Ordering::Relaxed);
-                let step = preparer.step(now);
-                assert_eq!(step == Step::Idle { again: None }, overwrites_in_place, "somebody looks again");
-                assert_eq!(shared.space_is_low(), is_low && !overwrites_in_place, "{free_bytes} bytes left");
-            }
-        }
-    }
-}
+mod tests;

@@ -527,6 +527,7 @@ impl<F: Flusher> TxnLog<F> {
         });
         assert!(batch.last > self.written);
         self.written = batch.last;
+        self.shared.note_batch(batch.bytes);
         self.streak = if self.written == self.appended { 0 } else { self.streak.saturating_add(1) };
         let elapsed_ns = u64::try_from(flight.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let mut flushed =
