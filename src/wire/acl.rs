@@ -109,7 +109,12 @@ impl<'a> Acl<'a> {
     pub const READ_ONLY: Acl<'static> = Acl { perms: Perms::READ, id: Id::new("world", "anyone") };
 
     /// Reads {perms, id}.
+    #[inline]
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
+        // Most creates have it, and its two strings take longer to check than all the rest.
+        if decoder.skip_if(b"\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone") {
+            return Ok(Acl::OPEN);
+        }
         Ok(Self { perms: Perms(decoder.i32("ACL.perms")?), id: Id::decode(decoder)? })
     }
 
@@ -147,6 +152,22 @@ impl<'a> Acl<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Danger: the short way for the open entry takes another one for it, and opens a node to everybody.
+    #[test]
+    fn only_the_open_entry_reads_as_open() {
+        let like = |perms, scheme, id| Acl { perms, id: Id::new(scheme, id) };
+        let others = [like(Perms::ALL, "world", "anyone2"), like(Perms::ALL, "world", "anyonE")];
+        for acl in
+            [Acl::OPEN, Acl::READ_ONLY, like(Perms(0x11f), "world", "anyone")].into_iter().chain(others)
+        {
+            let mut bytes = Vec::new();
+            acl.encode(&mut bytes);
+            let mut decoder = Decoder::new(&bytes);
+            assert_eq!((Acl::decode(&mut decoder), decoder.remaining()), (Ok(acl), 0));
+            assert!(Acl::decode(&mut Decoder::new(&bytes[..bytes.len() - 1])).is_err());
+        }
+    }
 
     /// Danger: a client looks for its own address in an ACL that whoAmI told it, and finds another spelling.
     #[test]

@@ -92,6 +92,16 @@ impl<'a> Decoder<'a> {
         Ok(*array)
     }
 
+    /// Whether these very bytes come next; if so, they are consumed.
+    #[inline]
+    pub fn skip_if<const N: usize>(&mut self, bytes: &[u8; N]) -> bool {
+        let is_next = self.rest().first_chunk() == Some(bytes);
+        if is_next {
+            self.offset += N;
+        }
+        is_next
+    }
+
     /// One byte.
     pub fn u8(&mut self, expected: &'static str) -> Result<u8, DecodeError> {
         Ok(self.array::<1>(expected)?[0])

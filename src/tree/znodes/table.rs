@@ -146,7 +146,10 @@ impl Table {
         let run = self.runs[shard].load(Ordering::Relaxed);
         let (start, units) = run_parts(run);
         if units != 0 {
-            super::ahead::prefetch(start.wrapping_add(home(tag, units * UNIT)));
+            let home = start.wrapping_add(home(tag, units * UNIT));
+            // A path that is not there is looked for until an empty entry comes: most often into the next line.
+            super::ahead::prefetch(home);
+            super::ahead::prefetch(home.wrapping_add(UNIT / 2));
         }
     }
 
