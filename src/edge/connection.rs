@@ -132,6 +132,8 @@ pub struct Connection {
     pub was_held_too_long: bool,
     /// Whether it is in the core's list of connections to flush.
     pub is_dirty: bool,
+    /// An event is among what it has not been sent.
+    pub has_event: bool,
     /// Whether it is in the core's list of sessions to touch.
     pub is_touched: bool,
     /// When its last packet came, milliseconds of the server's clock.
@@ -165,6 +167,7 @@ impl Connection {
             held_since_ns: 0,
             was_held_too_long: false,
             is_dirty: false,
+            has_event: false,
             is_touched: false,
             last_packet_ms: now_ms,
             last_io_ms: now_ms,

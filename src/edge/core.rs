@@ -343,6 +343,7 @@ impl Core {
         if let Some(connection) = self.connections.get(id) {
             connection.last_io_ms = now_ms;
             connection.output.advance(count);
+            connection.has_event &= !connection.output.unsent().is_empty();
             self.freed_bytes += connection.output.give_back(&mut self.spare);
         }
     }

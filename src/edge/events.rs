@@ -58,6 +58,7 @@ impl Core {
         } else {
             connection.output.lend(&mut self.spare);
             connection.output.tail().put_slice(event);
+            connection.has_event = true;
             connection.figures.sent += 1;
             self.counters.packets_sent.increment();
             self.counters.watch_bytes.add(event.len() as u64);

@@ -21,6 +21,7 @@ mod deliver;
 mod dispatch;
 mod events;
 mod handshake;
+mod linger;
 mod lists;
 mod login;
 mod out_buffer;

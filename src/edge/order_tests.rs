@@ -23,6 +23,7 @@ use zkfast_wire::{
     },
 };
 
+mod lingering;
 mod story;
 mod strain;
 mod watching;

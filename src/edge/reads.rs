@@ -299,6 +299,7 @@ impl Core {
             Some(kind) => {
                 connection.output.lend(&mut self.spare);
                 put_notification(connection.output.tail(), Zxid(-1), kind, path);
+                connection.has_event = true;
                 connection.figures.sent += 1;
                 self.counters.packets_sent.increment();
             }

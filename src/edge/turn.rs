@@ -14,6 +14,7 @@ use super::{
     auth::certified,
     connection::Phase,
     core::Core,
+    linger::Lingering,
     socket::Socket,
     tickets::Tickets,
 };
@@ -61,6 +62,7 @@ pub struct ClientCore {
     /// Into which every socket of this core is read.
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
+    lingering: Lingering,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     must_go_on: bool,
@@ -116,6 +118,7 @@ impl ClientCore {
             queued: VecDeque::new(),
             buffer: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice(),
             ids: Vec::new(),
+            lingering: Lingering::default(),
             next_sweep_ms,
             must_go_on: false,
             expectations: Default::default(),
@@ -173,8 +176,11 @@ impl ClientCore {
         };
         let limit = match asleep {
             None => Duration::ZERO,
-            Some(_) => limit
-                .min(Duration::from_millis(self.next_sweep_ms.saturating_sub(self.options.clock.now_ms()))),
+            Some(_) => {
+                let due_ns = self.lingering.next_due_ns().map(|due_ns| due_ns.saturating_sub(begun_ns));
+                let sweep_ms = self.next_sweep_ms.saturating_sub(self.options.clock.now_ms());
+                limit.min(Duration::from_millis(sweep_ms)).min(due_ns.map_or(limit, Duration::from_nanos))
+            }
         };
         if asleep.is_some() {
             self.core.rest();
@@ -327,7 +333,17 @@ impl ClientCore {
         let mut ids = std::mem::take(&mut self.ids);
         self.must_go_on |= self.core.take_dirty(&mut ids);
         for id in ids.drain(..) {
-            self.flush(id);
+            if self.core.may_linger(id) {
+                self.lingering.keep(id, self.core.now_ns);
+            } else {
+                self.flush(id);
+            }
+        }
+        if self.lingering.next_due_ns().is_some() {
+            self.core.look_at_clock();
+            while let Some(id) = self.lingering.take_due(self.core.now_ns) {
+                self.flush(id);
+            }
         }
         self.core.take_rearmed(&mut ids);
         for id in ids.drain(..) {
@@ -344,6 +360,7 @@ impl ClientCore {
     fn flush(&mut self, id: ConnectionId) {
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         let Some((unsent, phase)) = self.core.output(id) else { return };
+        self.lingering.forget(id);
         let is_ending = matches!(phase, Phase::Finishing | Phase::Dead);
         let stream = &mut socket.stream;
         let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !stream.holds_back()) {
@@ -374,6 +391,7 @@ impl ClientCore {
     fn close(&mut self, id: ConnectionId) {
         let Some(mut socket) = self.sockets[id.slot as usize].take() else { return };
         socket.stream.finish();
+        self.lingering.forget(id);
         self.shared.leave(socket.host);
         self.shared.unseat(usize::from(id.core));
         self.core.closed(id);

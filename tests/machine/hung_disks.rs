@@ -6,7 +6,7 @@
 use crate::{
     cluster::{Cluster, Shape},
     hang, load,
-    peers::{self, Client, DEADLINE, Kind, Server, Settings, script, server},
+    peers::{self, Client, DEADLINE, Kind, Server, Settings, client, script, server},
     pinging::Pinging,
     session::{Failure, Session},
     small_disk::SmallDisk,
@@ -19,7 +19,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_wire::ErrorCode;
+use zkfast_wire::{ErrorCode, OpCode};
 
 const DISK_MEBIBYTES: u32 = 200;
 /// tickTime of the field's configurations; the shortest session is two of them.
@@ -227,6 +227,36 @@ fn nor_does_a_leaders_disk() {
     let Some((cluster, own, disk)) = ensemble(true, STALLED_TICK_MS) else { return };
     let others = (0..cluster.size()).filter(|index| *index != own).map(|index| cluster.address(index));
     the_dead_leave(cluster.address(own), others.collect(), &disk);
+}
+
+/// Danger: among many writes the answer to a read waits to leave with that of the write behind it, for as long as the disk hangs.
+#[test]
+fn a_read_ahead_of_a_write_waits_for_no_disk() {
+    const CROWD: usize = 600;
+    let home = peers::directory();
+    let Some(disk) = hang::disk(home.path(), DISK_MEBIBYTES) else { return };
+    // All connections are on one client core.
+    let settings = Settings { cores: 2, tick_ms: TICK_MS, launcher: disk.launcher(), ..Settings::default() };
+    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let [mut crowd, mut reader] = [(); 2].map(|()| server.client(10 * timeout_ms()));
+    reader.create("/a", b"old", 0).expect("a node");
+    let hang = hang::hang_disk(&disk);
+    let set = client::set("/a", Some(b"new"), -1);
+    for _ in 0..CROWD {
+        crowd.submit(OpCode::SetData, &set);
+    }
+    crowd.flush().expect("an open connection");
+    let deadline = Instant::now() + DEADLINE;
+    while server.monitor("zk_outstanding_requests").and_then(|count| count.parse().ok()) < Some(CROWD - 1) {
+        assert!(Instant::now() < deadline, "the writes are not taken");
+    }
+    let read = reader.submit(OpCode::GetData, &client::path_watch("/a", false));
+    let write = reader.submit(OpCode::SetData, &set);
+    reader.flush().expect("an open connection");
+    let (data, _) = client::data_and_stat(&reader.reply(read).expect("the node"));
+    assert_eq!(data.as_deref(), Some(&b"old"[..]));
+    drop(hang);
+    reader.reply(write).expect("the disk goes on");
 }
 
 /// R15, ZOOKEEPER-3531. Danger: a snapshot is being written to a disk that hangs, and all that was changed since it began is kept

@@ -43,6 +43,11 @@ impl Story {
     }
 
     pub(super) fn with(change: impl FnOnce(&mut EdgeOptions)) -> Self {
+        Self::with_lane(64, change)
+    }
+
+    /// With room for so many submissions.
+    pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut EdgeOptions)) -> Self {
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
         let mut options = EdgeOptions::new(&cfg, 1, false, Clock::start());
         change(&mut options);
@@ -52,7 +57,7 @@ impl Story {
         let (to_pipeline, pipeline_end) = lanes::doorbell().unwrap();
         let (to_core, core_end) = lanes::doorbell().unwrap();
         let bell = to_pipeline.clone();
-        let (up, submissions) = lanes::lane(64, to_pipeline);
+        let (up, submissions) = lanes::lane(slots, to_pipeline);
         let (touched, touches) = lanes::lane(64, bell);
         let (deliveries, down) = lanes::lane(64, to_core);
         let mut tree = Tree::new(TreeConfig::default());
