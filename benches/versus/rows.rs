@@ -48,6 +48,9 @@ pub struct Goal {
     pub cpu: f64,
 }
 
+/// The goal of every load beside an earlier build: no more than 3 % slower.
+pub const NO_SLOWER: Goal = Goal { rate: 0.97, p99: 0.0, cpu: 0.0 };
+
 const fn row(
     id: &'static str,
     mix: &'static str,
@@ -74,7 +77,7 @@ const fn tls(row: Row) -> Row {
 pub const ROWS: &[Row] = &[
     row("set-1x1", "set", 1, 1, 2.0, 4.0, 2.0),
     row("set-64x1", "set", 64, 1, 2.2, 3.0, 3.0),
-    row("set-64x16", "set", 64, 16, 10.0, 10.0, 15.0),
+    row("set-64x16", "set", 64, 16, 12.0, 10.0, 15.0),
     row("create-64x16", "create", 64, 16, 12.0, 20.0, 20.0),
     row("get-1x1", "get", 1, 1, 5.0, 0.0, 4.0),
     row("get-64x1", "get", 64, 1, 2.2, 0.0, 4.0),

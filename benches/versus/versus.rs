@@ -23,7 +23,7 @@ mod servers;
 mod table;
 
 use group::Group;
-use rows::{Lengths, ROWS};
+use rows::{Lengths, ROWS, Row};
 use servers::Make;
 use table::Spread;
 
@@ -144,7 +144,8 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             println!("{}", table::HEAD);
             head = true;
         }
-        let (lines, row_reached) = table::show_row(row, names, &samples);
+        let goal = if arguments.before.is_some() { rows::NO_SLOWER } else { row.goal };
+        let (lines, row_reached) = table::show_row(&Row { goal, ..*row }, names, &samples);
         print!("{lines}");
         reached &= row_reached;
     }
