@@ -247,7 +247,8 @@ struct Unnamed {
     first: Zxid,
     /// The file has its name, and the directory is not synced.
     is_renamed: bool,
-    not_before: Instant,
+    /// When it is tried again. The next step says so, which is told the time.
+    not_before: Option<Instant>,
 }
 
 /// The helper.
@@ -392,8 +393,7 @@ impl<D: Directory> Preparer<D> {
                         before_bytes.saturating_mul(GROWTH_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST);
                     self.segment_bytes = wanted.min(most);
                 }
-                let not_before = Instant::now();
-                self.name(Unnamed { sequence, first, is_renamed: false, not_before });
+                self.name(Unnamed { sequence, first, is_renamed: false, not_before: None });
                 if matches!(self.stage, Stage::HandedOver { sequence: ready } if ready == sequence) {
                     self.shared.may_grow.store(false, Ordering::Relaxed);
                     self.stage = Stage::Absent { not_before: None };
@@ -440,7 +440,7 @@ impl<D: Directory> Preparer<D> {
             }
             Err(error) if is_full(&error) => {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
-                self.unnamed = Some(Unnamed { not_before: Instant::now() + SPACE_RETRY, ..segment });
+                self.unnamed = Some(Unnamed { not_before: None, ..segment });
             }
             Err(error) => self.fail("name the log segment", to, error),
         }
@@ -465,10 +465,12 @@ impl<D: Directory> Preparer<D> {
 
     /// One small piece of the work on the next segment.
     pub fn step(&mut self, now: Instant) -> Step {
-        if let Some(segment) = self.unnamed {
-            if now < segment.not_before {
-                return Step::Idle { again: Some(segment.not_before - now) };
+        if let Some(segment) = &mut self.unnamed {
+            let not_before = *segment.not_before.get_or_insert(now + SPACE_RETRY);
+            if now < not_before {
+                return Step::Idle { again: Some(not_before - now) };
             }
+            let segment = *segment;
             self.name(segment);
             return Step::More { pause: Duration::ZERO };
         }

@@ -44,6 +44,15 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
+/// The seed that somebody asks for, or a share of those of a run.
+fn seeds(one_in: u64) -> Range<u64> {
+    let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
+    match setting("ZKFAST_TURNS_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => from..from + setting("ZKFAST_TURNS_SEEDS").unwrap_or(150) / one_in,
+    }
+}
+
 /// The precaution that is to be left out, if somebody asks for that.
 fn left_out() -> Option<LeftOut> {
     let name = std::env::var("ZKFAST_TURNS_LEFT_OUT").ok()?;
@@ -86,21 +95,17 @@ fn tell(mut plan: Plan, trouble: &str) {
 #[test]
 fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     zkfast::cores::memory::keep_freed();
-    let one = setting("ZKFAST_TURNS_SEED");
-    let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
-    let seeds = match one {
-        Some(seed) => seed..seed + 1,
-        None => from..from + setting("ZKFAST_TURNS_SEEDS").unwrap_or(150),
-    };
+    let mut runs = 0;
     let (mut total, mut failed, begun) = (Figures::default(), Vec::<u64>::new(), Instant::now());
-    for seed in seeds.clone() {
+    for seed in seeds(1) {
+        runs += 1;
         let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed) };
         match try_run(&plan) {
             Ok(figures) => total.add(figures),
             Err(trouble) => {
                 println!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
                 failed.push(seed);
-                if one.is_some() {
+                if setting("ZKFAST_TURNS_SEED").is_some() {
                     tell(plan, &trouble);
                 }
                 if left_out().is_some() {
@@ -116,7 +121,6 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
             );
         }
     }
-    let runs = seeds.end - seeds.start;
     println!("{runs} runs in {:.1} s: {total:?}", begun.elapsed().as_secs_f64());
     assert_eq!(failed, Vec::<u64>::new(), "seeds that went wrong");
     let much = total.answers > 100 * runs && total.moves > runs && total.ends > 0 && total.holds > runs;
@@ -127,9 +131,19 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
 /// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.
 #[test]
 fn the_last_copy_of_the_data_stays() {
-    let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
-    let seeds: Range<u64> = from..from + setting("ZKFAST_TURNS_SEEDS").unwrap_or(150) / 10;
-    for seed in seeds {
-        assert!(last_copy::survives(seed, left_out()), "ZKFAST_TURNS_FROM={seed}");
+    for seed in seeds(10) {
+        assert!(last_copy::survives(seed, left_out()), "ZKFAST_TURNS_SEED={seed}");
+    }
+}
+
+/// Danger: what a long run has found is gone when its seed is played again: the order of a hash table or the machine's clock has a say.
+#[test]
+fn a_seed_plays_the_same_again() {
+    for seed in seeds(10) {
+        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed) };
+        let [first, again] = [(); 2].map(|()| story::overheard(|| drop(try_run(&plan))));
+        assert!(!first.is_empty(), "ZKFAST_TURNS_SEED={seed}: nobody was heard");
+        let differs = first.iter().zip(&again).find(|(first, again)| first != again);
+        assert_eq!((differs, first.len()), (None, again.len()), "ZKFAST_TURNS_SEED={seed}");
     }
 }

@@ -25,7 +25,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("EventsLast", 1),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 4),
-    ("OutstandingForgotten", 4),
+    ("OutstandingForgotten", 9),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
     ("ZxidNotCompared", 314),
@@ -35,7 +35,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("EndToldEarly", 2860),
     ("PulseUnheard", 224),
     ("LaneOvertaken", 58),
-    ("BehindUnnoticed", 713),
+    ("BehindUnnoticed", 8152),
     ("TouchesUnawaited", 5165),
     ("UnknownToldEnded", 9879),
 ];

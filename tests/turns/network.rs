@@ -35,6 +35,7 @@ fn index_of(id: ServerId) -> usize {
     (id.0 - 1) as usize
 }
 
+#[derive(Debug)]
 enum Message {
     Packet(Packet),
     /// SNAP, and the image behind it.
@@ -289,6 +290,7 @@ impl Network {
     }
 
     fn send(&mut self, link: LinkId, from: usize, message: Message) {
+        crate::story::says(&message);
         let Some(side) = self.side_of(link, from) else { return };
         let at_ms = self.arrival_ms();
         let other = &mut self.links[link.0 as usize][1 - side];

@@ -1,10 +1,14 @@
-//! What the servers say while a run is told again: their log lines, with the time and the server.
+//! What the servers say while a run is told again: their log lines and what they send, with the time and the server.
 
 use log::{LevelFilter, Log, Metadata, Record};
-use std::cell::Cell;
+use std::{
+    cell::{Cell, RefCell},
+    fmt::Debug,
+};
 
 thread_local! {
     static NOW: Cell<(u64, usize)> = const { Cell::new((0, 0)) };
+    static SAID: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
 struct Teller;
@@ -12,6 +16,20 @@ struct Teller;
 /// It is this server's turn, at this time.
 pub fn note(now_ms: u64, server: usize) {
     NOW.set((now_ms, server));
+}
+
+/// The server sends this to another one, or to a client.
+pub fn says(what: &impl Debug) {
+    SAID.with_borrow_mut(|said| {
+        said.iter_mut().for_each(|said| said.push(format!("{:?} {what:?}", NOW.get())))
+    });
+}
+
+/// All that servers send during a run, and when.
+pub fn overheard(run: impl FnOnce()) -> Vec<String> {
+    SAID.set(Some(Vec::new()));
+    run();
+    SAID.take().expect("set above")
 }
 
 /// From now on every line is told; and each packet, if somebody asks for that.

@@ -414,6 +414,7 @@ impl World {
             let count = piece(bytes.len(), &mut self.random);
             let is_over = is_over && count == bytes.len();
             let wire = &mut wires[if is_over { open.remove(place) } else { open[place] }];
+            story::says(&&bytes[..count]);
             wire.down.extend_from_slice(&bytes[..count]);
             wire.is_closed = is_over;
             count

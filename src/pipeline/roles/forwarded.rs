@@ -5,7 +5,7 @@ use crate::{
     cores::messages::ConnectionId,
     pipeline::questions::{LaterAnswer, Question, Queued},
 };
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use zkfast_wire::{OpCode, SessionId, TxnHeader, quorum::ForwardedRequest};
 
 /// What a learner's clients wait for. The places of its queues are numbers of requests forwarded before.
@@ -24,8 +24,11 @@ pub(in crate::pipeline) struct Forwarded {
     later: VecDeque<Queued<u64>>,
     /// Answers that wait for the leader's word, too.
     syncs: VecDeque<Queued<u64>>,
-    revalidations: HashMap<SessionId, VecDeque<(ConnectionId, i32)>>,
-    touched: HashMap<SessionId, i32>,
+    /// These two are told in the order of their keys: that of a hash table differs from run to run, and a seed would not replay.
+    revalidations: BTreeMap<SessionId, VecDeque<(ConnectionId, i32)>>,
+    touched: BTreeMap<SessionId, i32>,
+    /// The next PING begins with this one of them, so that each has its turn where one PING does not take all.
+    told_next: SessionId,
 }
 
 impl Forwarded {
@@ -227,7 +230,7 @@ impl Forwarded {
 
     /// The same with their connections, for a server that has become the leader itself; nothing is left.
     pub(in crate::pipeline) fn take_revalidations(&mut self) -> Vec<Question> {
-        let all = self.revalidations.drain();
+        let all = std::mem::take(&mut self.revalidations).into_iter();
         all.flat_map(|(session, waiting)| {
             waiting.into_iter().map(move |(connection, timeout_ms)| Question::Resume {
                 session,
@@ -274,14 +277,12 @@ impl Forwarded {
 
     /// At most `max` of the sessions that were heard of; the others are told with the next PING.
     pub(in crate::pipeline) fn take_touched(&mut self, max: usize) -> Vec<(SessionId, i32)> {
-        if self.touched.len() <= max {
-            return self.touched.drain().collect();
-        }
-        let taken: Vec<_> =
-            self.touched.iter().take(max).map(|(session, timeout)| (*session, *timeout)).collect();
-        for (session, _) in &taken {
-            self.touched.remove(session);
-        }
+        let mut later = self.touched.split_off(&self.told_next).into_iter();
+        let mut earlier = std::mem::take(&mut self.touched).into_iter();
+        let taken = later.by_ref().chain(&mut earlier).take(max).collect();
+        let mut left = later.chain(earlier).peekable();
+        self.told_next = left.peek().map_or(SessionId(i64::MIN), |(session, _)| *session);
+        self.touched.extend(left);
         taken
     }
 }
@@ -473,5 +474,18 @@ mod tests {
         touched.extend(forwarded.take_touched(4));
         touched.sort_unstable();
         assert_eq!(touched, all);
+    }
+
+    /// S11. Danger: those whom a PING has taken are heard of again and again, and the others never have their turn.
+    #[test]
+    fn nobody_is_told_of_twice_while_another_waits() {
+        let mut forwarded = Forwarded::default();
+        let mut told = Vec::new();
+        for _ in 0..3 {
+            (-4..5).for_each(|session| forwarded.touch(SessionId(session), 4_000));
+            told.extend(forwarded.take_touched(3).into_iter().map(|(session, _)| session.0));
+        }
+        told.sort_unstable();
+        assert_eq!(told, Vec::from_iter(-4..5));
     }
 }

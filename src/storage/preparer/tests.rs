@@ -192,12 +192,12 @@ fn a_name_waits_for_room() {
     let segment = prepared(&mut preparer, now);
     disk.refuses_names.store(true, Ordering::Relaxed);
     preparer.serve(name(segment.sequence, 0));
-    for _ in 0..3 {
-        preparer.step(now + 2 * SPACE_RETRY);
+    for waits in 0..3 {
+        preparer.step(now + waits * SPACE_RETRY);
         assert!(shared.answer().is_none() && shared.space_is_low());
     }
     disk.refuses_names.store(false, Ordering::Relaxed);
-    let named = answer(&mut preparer, Instant::now() + 2 * SPACE_RETRY);
+    let named = answer(&mut preparer, now + 3 * SPACE_RETRY);
     assert!(matches!(named, Answer::Named(sequence) if sequence == segment.sequence), "{named:?}");
     assert!(!shared.space_is_low());
 }
