@@ -172,10 +172,8 @@ impl<F: LogDisk> Pipeline<F> {
         let zxid = installing.zxid;
         self.shut_log();
         let dirs = self.options.dirs.clone();
-        let own = committed_nodes(&self.tree, self.tree.last_applied());
         self.save_above(zxid);
-        if !own.is_empty() && !own.iter().any(|node| has(&tree, node)) {
-            // Nothing shows that it is the same history: the rest is kept, too.
+        if may_be_last_copy(&self.tree, &tree) {
             self.save_above(Zxid(-1));
         }
         or_end("the log cannot be cut", replay::truncate(&dirs, zxid));
@@ -218,12 +216,27 @@ fn continues(own: &Tree, image: &Tree, proven: Zxid) -> bool {
     if !theirs.is_empty() {
         return theirs.iter().any(|node| has(own, node));
     }
-    let at_root = known.iter().filter(|(path, ..)| path.rfind('/') == Some(0)).count() as i32;
+    let at_root = known.iter().filter(|(path, ..)| is_at_root(path)).count() as i32;
     // A creation adds 1 to both numbers.
     let twice_deleted = |tree: &Tree| {
         tree.node("/").map_or(0, |root| root.stat().cversion.wrapping_sub(root.stat().num_children))
     };
     at_root > 0 && twice_deleted(image).wrapping_sub(twice_deleted(own)) >= 2 * at_root
+}
+
+/// Whether this server may have what nobody else has, though the image passes for a continuation.
+///
+/// 1. The others begin anew, and come to this server's very epoch and counter. 2. It follows, and has their znodes on top of its own.
+/// 3. Later it is sent an image, which has some of its znodes. But it lacks what the old ones hung on: a znode at the root, or has
+/// another one of that name. Within one history those seldom go.
+fn may_be_last_copy(own: &Tree, image: &Tree) -> bool {
+    let known = committed_nodes(own, own.last_applied());
+    let shares_none = !known.is_empty() && !known.iter().any(|node| has(image, node));
+    shares_none || known.iter().any(|node| is_at_root(&node.0) && !has(image, node))
+}
+
+fn is_at_root(path: &str) -> bool {
+    path.rfind('/') == Some(0)
 }
 
 fn has(tree: &Tree, (path, czxid, ctime_ms): &(String, Zxid, i64)) -> bool {
@@ -275,7 +288,7 @@ fn read_image(
 
 #[cfg(test)]
 mod tests {
-    use super::{continues, snapshot};
+    use super::{continues, may_be_last_copy, snapshot};
     use crate::{
         pipeline::fixture::{Fixture, author, delete, write_record, zxid},
         storage::{
@@ -380,7 +393,26 @@ mod tests {
         check(&later, zxid(3), true);
     }
 
-    /// The same for a whole server. Danger: it gives its history up, or part of it, before it knows.
+    /// Danger: a server has followed others that began anew, and the znodes which it has of them pass for proof that its old ones
+    /// were deleted. Or each image leaves a copy of all files, which nothing purges.
+    #[test]
+    fn files_are_kept_where_a_znode_at_the_root_is_missing() {
+        let history = |names: &[(u32, &str)]| {
+            let mut tree = author();
+            for (counter, name) in names {
+                write_record(&mut tree, zxid(*counter), name);
+            }
+            tree
+        };
+        let own = history(&[(1, "app"), (2, "app/data"), (5, "new")]);
+        let check =
+            |theirs, expected| assert_eq!(may_be_last_copy(&own, &history(theirs)), expected, "{theirs:?}");
+        check(&[(5, "new"), (6, "newer")], true);
+        check(&[(3, "app"), (5, "new")], true);
+        check(&[(1, "app"), (5, "new"), (6, "newer")], false);
+    }
+
+    /// Danger: a server that refuses an image gives its history up, or part of it, before it knows.
     #[test]
     fn a_foreign_image_changes_nothing() {
         let mut fixture = Fixture::known_to(10);
