@@ -267,7 +267,11 @@ impl ClientCore {
                 Received::Bytes(count) => self.core.received(id, &self.buffer[..count]),
                 // With TLS, what came may not have been for the client.
                 Received::Nothing => break,
-                Received::End => return self.core.hung_up(id),
+                Received::End => {
+                    // Who has closed its half may still read what is answered, lingering or not.
+                    self.flush(id);
+                    return self.core.hung_up(id);
+                }
             }
         }
         if socket.must_queue() {
