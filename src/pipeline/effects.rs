@@ -152,7 +152,7 @@ impl<F: LogDisk> Pipeline<F> {
                 self.peers().latency.begin_sync(link, SyncKind::Image);
                 self.send_snapshot(link, zxid);
             }
-            Effect::Notify { to, notification } => self.links().notify(to, notification),
+            Effect::Notify { to, notification } => self.notify(to, notification),
             Effect::Serve { service, epoch } => self.serve(service, epoch),
             Effect::StopServing if self.is_suspended() => {
                 self.end_suspension("the last leader goes on in its epoch");

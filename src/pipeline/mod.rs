@@ -11,7 +11,7 @@
 //! | [`effects`] | events are delivered to `zab`, and what it asks for is carried out |
 //! | [`apply`] | what is committed changes the tree |
 //! | [`questions`] | who waits for what |
-//! | [`answers`] | what the client cores are told; [`ports`]: what becomes of one that does not run; [`backlog`]: how much waits |
+//! | [`answers`] | what the client cores are told; [`ports`]: what becomes of one that does not run, [`readers`]: of a helper; [`backlog`]: how much waits |
 //! | [`sessions`], [`expiry`], [`reaper`] | who is connected where; sessions and nodes whose time is over |
 //! | [`roles`] | a member's service to clients, by role |
 //! | [`peers`], [`history`] | what other servers say, and what they are sent |
@@ -33,6 +33,7 @@ mod order;
 mod peers;
 mod ports;
 mod questions;
+mod readers;
 mod reaper;
 mod relay;
 mod roles;
@@ -241,6 +242,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     looked_at_cores: (u64, u64),
     /// Everybody waits for a client core that does not run.
     awaits_core: bool,
+    helpers: readers::HelperWatch,
     reserve: space::ReserveWatch,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
@@ -330,6 +332,7 @@ impl<F: LogDisk> Pipeline<F> {
             steps: Vec::new(),
             looked_at_cores: (0, 0),
             awaits_core: false,
+            helpers: readers::HelperWatch::default(),
             reserve: space::ReserveWatch::default(),
             first_core: 0,
             effects: Vec::new(),

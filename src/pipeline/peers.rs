@@ -11,7 +11,9 @@ use super::{
         images::{Image, Installing},
         proof::Proof,
     },
-    roles::{disk::DiskWatch, latency::Latency, status::RoleFigures},
+    roles::{
+        candidacy::Withheld, disk::DiskWatch, gathering::Gathering, latency::Latency, status::RoleFigures,
+    },
 };
 use crate::{
     config::limits,
@@ -33,16 +35,10 @@ use std::{
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::{Packet, Txn, Zxid};
-use zkfast_zab::{Config, Effect, Event, RecoveredHistory, Role};
+use zkfast_zab::{Config, Effect, Event, RecoveredHistory};
 
 /// How long a member that hears nobody waits before it looks again.
 const DEAF_PAUSE: Duration = Duration::from_millis(5);
-
-/// Between two writes of the log of a learner that catches up, unless [`CATCH_UP_FLUSH_BYTES`] wait.
-const CATCH_UP_FLUSH_MS: u64 = 3;
-
-/// So many are written at once.
-const CATCH_UP_FLUSH_BYTES: u64 = 256 << 10;
 
 /// What a member needs beyond a standalone server's pipeline.
 #[derive(Debug)]
@@ -97,10 +93,8 @@ pub(super) struct Peers<L> {
     pub(super) viewed: Zxid,
     pub(super) purged: Zxid,
     node_tick_ms: u64,
-    /// The last write of the log, milliseconds of the server's clock.
-    flushed_ms: u64,
-    /// When what waits for the next one must be written.
-    flush_at_ms: u64,
+    pub(super) gathering: Gathering,
+    pub(super) withheld: Withheld,
     pub(super) figures: RoleFigures,
     pub(super) latency: Latency,
     pub(super) disk: DiskWatch,
@@ -134,8 +128,8 @@ impl<L> Peers<L> {
             viewed: appended,
             purged: Zxid(i64::MIN),
             node_tick_ms: 0,
-            flushed_ms: 0,
-            flush_at_ms: u64::MAX,
+            gathering: Gathering::new(),
+            withheld: Withheld::new(),
             figures: RoleFigures::new(now_ms),
             latency: Latency::default(),
             disk: DiskWatch::default(),
@@ -184,6 +178,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         self.tick_node();
         let has_heard = self.hear_links();
+        self.release_votes();
         self.take_image() || has_heard
     }
 
@@ -301,7 +296,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
         let Some(peers) = &self.peers else { return SLEEP_MAX };
-        let next_ms = self.next_tick_ms.min(peers.node_tick_ms).min(peers.flush_at_ms);
+        let next_ms = self.next_tick_ms.min(peers.node_tick_ms).min(peers.gathering.flush_at_ms);
         Duration::from_millis(next_ms.saturating_sub(self.clock.now_ms())).min(SLEEP_MAX)
     }
 
@@ -316,36 +311,6 @@ impl<F: LogDisk> Pipeline<F> {
         if asleep.is_some() {
             or_end("the links cannot be waited for", self.links().sleep(limit));
             self.peers().has_looked = true;
-        }
-    }
-
-    /// Whether the records of the turn are written now. A learner that catches up, whom nobody waits for, writes a few
-    /// hundred times a second, or when there is much: a disk that it shares with others makes them wait for each of its
-    /// writes, and for all the bytes of one.
-    pub(super) fn is_flush_due(&mut self) -> bool {
-        let Some(peers) = &mut self.peers else { return true };
-        let (now_ms, waiting) = (self.clock.now_ms(), self.log.pending_bytes());
-        let catches_up = matches!(
-            self.node.role(),
-            Role::Following { active: false, .. } | Role::Observing { active: false, .. }
-        );
-        let is_full = !self.unappended.is_empty();
-        let at_ms = peers.flushed_ms + CATCH_UP_FLUSH_MS;
-        if catches_up && waiting > 0 && waiting < CATCH_UP_FLUSH_BYTES && !is_full && now_ms < at_ms {
-            peers.flush_at_ms = at_ms;
-            return false;
-        }
-        peers.flush_at_ms = u64::MAX;
-        if waiting > 0 {
-            peers.flushed_ms = now_ms;
-        }
-        true
-    }
-
-    /// Forgets the oldest of the records that are kept for others.
-    pub(super) fn trim_window(&mut self) {
-        if let Some(peers) = &mut self.peers {
-            peers.history.window.trim(self.log.durable().min(self.tree.last_applied()));
         }
     }
 }

@@ -52,7 +52,7 @@ const LOOK_BYTES: u64 = 8 << 20;
 const LOOK_MS_MAX: u64 = LOOK_MS + 50;
 
 /// Memory that is kept for a core that is stopped in the middle of a turn, bytes.
-const KEPT_BYTES: u64 = 256 << 20;
+pub(super) const KEPT_BYTES: u64 = 256 << 20;
 
 /// Memory that a transaction takes until every core has seen it, bytes: its record, which its step refers to, the old version
 /// of a node, with about as much data, and the step.

@@ -81,7 +81,7 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(Work::Done);
         }
         self.log.arm_wake()?;
-        if self.reserve.is_awaited && !self.awaits_core {
+        if self.reserve.is_awaited && !self.awaits_reader() {
             self.log.wake_with_segment();
         }
         Ok(Work::None)
@@ -99,7 +99,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
         is_busy |= self.push_overflow();
         self.hear_touches();
-        if self.awaits_core {
+        self.look_at_helpers();
+        if self.awaits_reader() {
             self.hear_given_up();
             self.send_batch();
             self.turn_deaf();
@@ -188,12 +189,17 @@ impl<F: LogDisk> Pipeline<F> {
         Ok(true)
     }
 
+    /// Whether a client core or a helper stands still, and no more can be kept for it.
+    fn awaits_reader(&self) -> bool {
+        self.awaits_core || self.helpers.is_awaited
+    }
+
     /// Whether taking more work would only lengthen queues.
     pub(super) fn is_backed_up(&self) -> bool {
         let orders = self.duty == Duty::Orders;
         !self.unappended.is_empty()
             || self.is_suspended()
-            || self.awaits_core
+            || self.awaits_reader()
             || self.reserve.is_awaited
             || orders && self.node.next_zxid().is_none() && !self.pending.is_empty()
             || orders && self.pending.len() >= limits::PENDING_TRANSACTIONS

@@ -168,6 +168,12 @@ impl Tree {
         self.znodes.forsake(core)
     }
 
+    /// Where the slowest of the images and of the readers that are no core's stands; `None` if all of them rest. While the number
+    /// stays the same, nothing that is replaced is freed.
+    pub fn helpers_epoch(&self) -> Option<u64> {
+        self.znodes.helpers_epoch()
+    }
+
     /// The last applied transaction.
     pub fn last_applied(&self) -> Zxid {
         self.last_applied

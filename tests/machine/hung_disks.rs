@@ -114,6 +114,31 @@ fn a_client_hears_that_its_leader_hangs_before_its_lock_is_given_away() {
     one_lock(true);
 }
 
+/// Danger: a follower whose disk hangs has all the history and the largest number. It is elected, and a healthy quorum waits for it
+/// until initLimit.
+#[test]
+fn a_member_whose_disk_hangs_is_not_elected() {
+    let lines = vec![format!("tickTime={TICK_MS}"), "initLimit=100".to_owned()];
+    let mut cluster =
+        Cluster::new(&[Kind::under_test(); 3], Shape { lines, alone: true, ..Shape::default() });
+    let Some(disk) = hang::disk(cluster.home(2), DISK_MEBIBYTES) else { return };
+    cluster.launch(0);
+    cluster.launch(1);
+    cluster.await_all();
+    cluster.launch_behind(2, disk.launcher(), &disk.file("myid"));
+    cluster.await_all();
+    let leader = cluster.leader();
+    let mut client = cluster.server(2).client(10 * timeout_ms());
+    let _hang = hang::hang_disk(&disk);
+    client.create("/not-on-its-disk", b"", 0).expect("the others are a quorum");
+    cluster.kill(leader);
+    cluster.launch(leader);
+    cluster.await_modes("the healthy ones serve", |modes| {
+        modes[..2].iter().all(|mode| matches!(mode.as_deref(), Some("leader" | "follower")))
+    });
+    cluster.server(leader).client(timeout_ms()).set("/not-on-its-disk", b"", 0).expect("nothing is lost");
+}
+
 /// S5, S10, S11. Danger: a follower's disk stalls for some seconds, and clients that never were silent lose their sessions: its own,
 /// which could have gone elsewhere, or even those of others.
 #[test]
@@ -238,7 +263,7 @@ fn a_read_ahead_of_a_write_waits_for_no_disk() {
     // All connections are on one client core.
     let settings = Settings { cores: 2, tick_ms: TICK_MS, launcher: disk.launcher(), ..Settings::default() };
     let server = Server::start(Kind::under_test(), home.path(), &settings);
-    let [mut crowd, mut reader] = [(); 2].map(|()| server.client(10 * timeout_ms()));
+    let [mut crowd, mut reader, mut leaver] = [(); 3].map(|()| server.client(10 * timeout_ms()));
     reader.create("/a", b"old", 0).expect("a node");
     let hang = hang::hang_disk(&disk);
     let set = client::set("/a", Some(b"new"), -1);
@@ -255,6 +280,11 @@ fn a_read_ahead_of_a_write_waits_for_no_disk() {
     reader.flush().expect("an open connection");
     let (data, _) = client::data_and_stat(&reader.reply(read).expect("the node"));
     assert_eq!(data.as_deref(), Some(&b"old"[..]));
+    let read = leaver.submit(OpCode::GetData, &client::path_watch("/a", false));
+    leaver.submit(OpCode::SetData, &set);
+    leaver.flush().expect("an open connection");
+    leaver.stream().shutdown(std::net::Shutdown::Write).expect("an open connection");
+    leaver.reply(read).expect("who has closed its half reads on");
     drop(hang);
     reader.reply(write).expect("the disk goes on");
 }

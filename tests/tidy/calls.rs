@@ -2,7 +2,7 @@
 
 use crate::bare::bare;
 
-/// Parts of the pipeline, and who alone may call them; as `src/ARCHITECTURE.md` draws it.
+/// Parts of the pipeline, and who alone may call them; as `src/ARCHITECTURE.md` has it. Nobody may call one that is not listed.
 const CALLERS: &[(&str, &[&str])] = &[
     ("turn", &[]),
     ("reaper", &["turn"]),
@@ -10,6 +10,30 @@ const CALLERS: &[(&str, &[&str])] = &[
     ("history", &["turn", "effects", "peers"]),
     ("apply", &["effects", "roles"]),
     ("order", &["submissions", "sessions", "expiry", "reaper", "roles"]),
+    ("readers", &["turn"]),
+    ("figures", &["turn"]),
+    ("submissions", &["turn", "expiry", "roles", "ports"]),
+    ("sessions", &["submissions", "expiry", "order", "roles"]),
+    ("effects", &["turn", "order", "peers", "roles", "history"]),
+    ("peers", &["turn", "effects", "roles", "history"]),
+    ("ports", &["turn", "submissions"]),
+    ("answers", &["turn", "submissions", "sessions", "order", "roles", "apply", "ports"]),
+    ("space", &["turn", "expiry", "reaper", "sessions", "order", "roles", "effects", "history"]),
+    (
+        "roles",
+        &[
+            "turn",
+            "submissions",
+            "sessions",
+            "order",
+            "peers",
+            "effects",
+            "history",
+            "apply",
+            "answers",
+            "ports",
+        ],
+    ),
 ];
 
 /// The file or folder of `pipeline`, and the methods of the pipeline there, without spaces.
@@ -25,7 +49,7 @@ fn wrong_calls(files: &[(String, String)]) -> Vec<String> {
     let parts: Vec<_> = files.iter().filter_map(|(path, source)| part(path, source)).collect();
     let mut wrong = Vec::new();
     for (owner, code) in &parts {
-        let Some((_, allowed)) = CALLERS.iter().find(|(name, _)| name == owner) else { continue };
+        let allowed = CALLERS.iter().find(|(name, _)| name == owner).map_or(&[][..], |(_, allowed)| allowed);
         for (at, _) in code.match_indices("(&mutself") {
             let Some((_, method)) = code[..at].rsplit_once("fn") else { continue };
             let call = format!("self.{method}(");
@@ -46,4 +70,7 @@ fn calls_within_the_pipeline_run_as_drawn() {
     assert_eq!(wrong_calls(&files), [""; 0]);
     files.push(("src/pipeline/roles/new.rs".into(), "impl Pipeline<F> { fn f() { self.tick(); }\n}".into()));
     assert_eq!(wrong_calls(&files), ["roles calls tick of turn"]);
+    files.pop();
+    files.push(("src/pipeline/new.rs".into(), "impl Pipeline<F> { fn f() { self.push_batch(); }\n}".into()));
+    assert_eq!(wrong_calls(&files), ["new calls push_batch of answers"]);
 }

@@ -77,6 +77,13 @@ impl History {
 }
 
 impl<F: LogDisk> Pipeline<F> {
+    /// Forgets the oldest of the records that are kept for others.
+    pub(super) fn trim_window(&mut self) {
+        if let Some(peers) = &mut self.peers {
+            peers.history.window.trim(self.log.durable().min(self.tree.last_applied()));
+        }
+    }
+
     /// Queues the records above `after` through `through`, those up to `committed` with their COMMIT.
     pub(super) fn send_history(&mut self, link: LinkId, after: Zxid, through: Zxid, committed: Zxid) {
         let peers = self.peers.as_mut().expect("a member");

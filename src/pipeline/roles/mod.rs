@@ -1,10 +1,13 @@
 //! When a member's clients are served, and what begins and ends with it (rows Q56, Q59, S8).
 //!
 //! What is asked of a [`leader`], a [`learner`], a [`read_only`] server, and of one that is [`suspended`] between two epochs;
-//! sessions that one server alone knows are [`local`]. [`status`] and [`latency`] tell of the roles.
+//! sessions that one server alone knows are [`local`]. [`status`] and [`latency`] tell of the roles. What the log's disk
+//! means for them: [`disk`], [`candidacy`], [`gathering`].
 
+pub(super) mod candidacy;
 pub(super) mod disk;
 pub(super) mod forwarded;
+pub(super) mod gathering;
 pub(super) mod latency;
 mod leader;
 mod learner;

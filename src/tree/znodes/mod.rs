@@ -194,6 +194,11 @@ impl Znodes {
         self.retirement.forsake(core)
     }
 
+    /// See [`Tree::helpers_epoch`](crate::Tree::helpers_epoch).
+    pub(crate) fn helpers_epoch(&self) -> Option<u64> {
+        self.retirement.helpers_epoch()
+    }
+
     /// Registered readers, including those that left since the last look.
     pub(crate) fn reader_count(&self) -> usize {
         self.retirement.reader_count()

@@ -201,6 +201,12 @@ impl Retirement {
         all_rest
     }
 
+    /// The oldest epoch of those who read now, and are no core.
+    pub(super) fn helpers_epoch(&self) -> Option<u64> {
+        let helpers = self.readers.iter().filter(|cell| cell.core.is_none() && cell.counts());
+        helpers.map(|cell| cell.epoch.load(Ordering::Acquire)).filter(|epoch| *epoch != RESTING).min()
+    }
+
     pub(super) fn reader_count(&self) -> usize {
         self.readers.len()
     }
