@@ -65,7 +65,7 @@ impl Service {
             wanted: text("find").to_lowercase(),
             is_deep: query.get("deep") == Some("true"),
         };
-        let visitor = Visitor { reader, identities, skip_acl: self.sources.skip_acl };
+        let mut visitor = Visitor { reader, identities, skip_acl: self.sources.skip_acl };
         match tokio::task::spawn_blocking(move || visitor.look(&look)).await {
             Ok(Ok(mut fields)) => {
                 fields.insert("is_writable".to_owned(), self.keys.is_writable.into());
@@ -82,7 +82,9 @@ impl Visitor {
         self.skip_acl || acl::allowed(node.acl(), wanted, &self.identities)
     }
 
-    fn look(&self, look: &Look) -> Result<Fields, Denial> {
+    fn look(&mut self, look: &Look) -> Result<Fields, Denial> {
+        let searches = look.is_deep && !look.wanted.is_empty();
+        let searched = searches.then(|| self.search(&look.path, &look.wanted, Instant::now() + SEARCH_MAX));
         let node = self.reader.node(&look.path).ok_or((StatusCode::NOT_FOUND, "There is no such node."))?;
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
@@ -91,8 +93,7 @@ impl Visitor {
         let may_read = self.may(node, Perms::READ);
         put("may_read", may_read.into());
         if may_read {
-            if look.is_deep && !look.wanted.is_empty() {
-                let (found, is_cut) = self.search(node.path(), &look.wanted);
+            if let Some((found, is_cut)) = searched {
                 put("found", found.into());
                 put("is_cut", is_cut.into());
             } else {
@@ -144,11 +145,12 @@ impl Visitor {
     }
 
     /// Paths below `top` whose last name has `wanted` in it, and whether there may be more.
-    fn search(&self, top: &str, wanted: &str) -> (Vec<String>, bool) {
-        let until = Instant::now() + SEARCH_MAX;
+    fn search(&mut self, top: &str, wanted: &str, until: Instant) -> (Vec<String>, bool) {
         let mut found = Vec::new();
         let mut open = vec![top.to_owned()];
         while let Some(path) = open.pop() {
+            // Or the pipeline takes this thread for one that stands still, and waits for it.
+            self.reader.publish();
             let Some(node) = self.reader.node(&path).filter(|node| self.may(*node, Perms::READ)) else {
                 continue;
             };
@@ -158,7 +160,7 @@ impl Visitor {
                 if name.to_lowercase().contains(wanted) {
                     found.push(child.clone());
                 }
-                if found.len() >= FOUND_MAX || open.len() % 1024 == 0 && Instant::now() > until {
+                if found.len() >= FOUND_MAX || Instant::now() >= until {
                     return (found, true);
                 }
                 open.push(child);
@@ -185,4 +187,20 @@ fn stat(node: NodeRef<'_>) -> Value {
         "data_length": stat.data_length,
         "num_children": stat.num_children,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_tree::{Tree, TreeConfig};
+
+    /// Danger: in a tree of some shape a search never looks at the clock, and all that is written meanwhile stays in memory.
+    #[test]
+    fn a_search_ends_when_its_time_is_over() {
+        let mut tree = Tree::new(TreeConfig::default());
+        let mut visitor = Visitor { reader: tree.reader(), identities: Vec::new(), skip_acl: true };
+        let in_time = visitor.search("/", "quota", Instant::now() + Duration::from_secs(3600));
+        assert_eq!(in_time, (vec!["/zookeeper/quota".to_owned()], false));
+        assert_eq!(visitor.search("/", "quota", Instant::now()), (Vec::new(), true));
+    }
 }
