@@ -70,6 +70,10 @@ use std::{
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum as wire};
 use zkfast_zab::{Event, LinkId};
 
+/// A look so soon behind the last one is left out, though never two in a row. Nearly always it is that of the turn which finds nothing
+/// more to do, half of all system calls that wait; and the sleep behind it ends at once if a socket is ready.
+const JUST_NOW: Duration = Duration::from_micros(50);
+
 /// Every connection between this server and the others.
 pub struct Links {
     context: LinkContext,
@@ -79,6 +83,8 @@ pub struct Links {
     quorum: QuorumPort,
     /// What happened outside of `receive`.
     pending: Vec<Event>,
+    /// The last look did not ask the kernel.
+    has_skipped: bool,
 }
 
 impl Links {
@@ -102,7 +108,15 @@ impl Links {
         open_up(&mut listeners, &mut context)?;
         let mut election = ElectionPort::default();
         election.configure(&context);
-        Ok(Self { context, bell, listeners, election, quorum: QuorumPort::default(), pending: Vec::new() })
+        Ok(Self {
+            context,
+            bell,
+            listeners,
+            election,
+            quorum: QuorumPort::default(),
+            pending: Vec::new(),
+            has_skipped: false,
+        })
     }
 
     fn listen(own: &[PeerAddress], context: &mut LinkContext) -> Result<Vec<Listener>, LinkError> {
@@ -201,6 +215,10 @@ impl Links {
 
 impl PeerLinks for Links {
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
+        self.has_skipped = limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < JUST_NOW;
+        if self.has_skipped {
+            return Ok(());
+        }
         let mut limit = if self.pending.is_empty() { limit } else { Duration::ZERO };
         if !limit.is_zero()
             && let Some(at) = self.look_at()

@@ -13,7 +13,7 @@ use zkfast_zab::{Event, LinkId};
 /// Every connection between this server and the others.
 pub trait PeerLinks {
     /// Sleeps until a socket, the bell or a thread is ready, a deadline of the links has come, or `limit` is over. With a
-    /// `limit` of zero it only looks. Call [`flush`](Self::flush) before.
+    /// `limit` of zero it only looks, and what has just come may be left to the next call. Call [`flush`](Self::flush) before.
     ///
     /// # Errors
     /// If the kernel refuses to wait: the process cannot go on.
