@@ -344,6 +344,19 @@ impl Server {
     /// Stops the process where it is (SIGSTOP), or lets it go on (SIGCONT).
     pub fn freeze(&self, is_frozen: bool) {
         send(&self.child, if is_frozen { "STOP" } else { "CONT" });
+        // The signal is only on its way: until one thread has had a CPU to take it, the others go on.
+        let deadline = Instant::now() + DEADLINE;
+        while is_frozen && self.has_live_thread() {
+            assert!(Instant::now() < deadline, "the server does not stop");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Whether a thread runs, or sleeps until somebody wakes it.
+    fn has_live_thread(&self) -> bool {
+        let tasks = fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten().flatten();
+        let mut stats = tasks.filter_map(|task| fs::read_to_string(task.path().join("stat")).ok());
+        stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'S'])))
     }
 
     /// Asks what it does (SIGQUIT), as for Java's thread dump.
