@@ -226,9 +226,11 @@ fn continues(own: &Tree, image: &Tree, proven: Zxid) -> bool {
 
 /// Whether this server may have what nobody else has, though the image passes for a continuation.
 ///
-/// 1. The others begin anew, and come to this server's very epoch and counter. 2. It follows, and has their znodes on top of its own.
-/// 3. Later it is sent an image, which has some of its znodes. But it lacks what the old ones hung on: a znode at the root, or has
-/// another one of that name. Within one history those seldom go.
+/// 1. The others begin anew, and come to this server's very epoch and counter.
+/// 2. It follows, and has their znodes on top of its own.
+/// 3. Later it is sent an image, which has some of its znodes.
+///
+/// But the image lacks what the old ones hung on, a znode at the root, or has another one of that name. Within one history those seldom go.
 fn may_be_last_copy(own: &Tree, image: &Tree) -> bool {
     let known = committed_nodes(own, own.last_applied());
     let shares_none = !known.is_empty() && !known.iter().any(|node| has(image, node));

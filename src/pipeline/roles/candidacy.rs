@@ -1,7 +1,8 @@
 //! A member stands for election only with a history that is on its disk.
 //!
-//! 1. A follower's disk hangs. It goes on, and has as much history as anybody. 2. The leader dies. 3. That follower has the
-//! largest number and is elected. 4. It cannot begin before its log is durable, and a healthy quorum waits for initLimit.
+//! 1. A follower's disk hangs. It goes on, and has as much history as anybody.
+//! 2. The leader dies. That follower has the largest number and is elected.
+//! 3. It cannot begin before its log is durable, and a healthy quorum waits for initLimit.
 //!
 //! So its votes for itself leave when its log has nothing more to write: as a rule a flush later. To the order that is a slow
 //! network. Votes for others leave at once.
