@@ -98,6 +98,10 @@ impl<F: LogDisk> Pipeline<F> {
         if self.is_left_behind(&submission) {
             return;
         }
+        if matches!(submission, Submission::Gone { .. }) {
+            // What was heard of it earlier comes by another lane. Behind its last word that would set its deadline back.
+            self.hear_touches();
+        }
         let duty = if self.cores[core].awaits_quiet { Duty::Idle } else { self.duty };
         // S2: the session must be the client's own, whoever answers for it.
         if let Submission::ResumeSession { connection, session, password, .. } = &submission

@@ -136,6 +136,15 @@ fn the_last_copy_of_the_data_stays() {
     }
 }
 
+/// S5. Danger: behind a pipeline that stood still, an old word of a closed connection is heard after its last one, and a session ends
+/// that was answered a moment ago. Two seeds in a million come to that.
+#[test]
+fn an_old_word_does_not_take_the_last_one_back() {
+    for seed in [489_324, 863_553] {
+        assert_eq!(try_run(&Plan::from_seed(seed)).err(), None, "ZKFAST_TURNS_SEED={seed}");
+    }
+}
+
 /// Danger: what a long run has found is gone when its seed is played again: the order of a hash table or the machine's clock has a say.
 #[test]
 fn a_seed_plays_the_same_again() {
