@@ -3,7 +3,7 @@
 //! It encodes its own requests with the jute primitives alone, so that an error in the server's request types cannot
 //! hide behind the same error here.
 
-use super::DEADLINE;
+use super::{DEADLINE, sleepers};
 use bytes::BufMut;
 use std::{
     collections::VecDeque,
@@ -205,6 +205,7 @@ impl Client {
 
     /// Reads the answer to a handshake that was sent.
     pub fn finish_handshake(mut self) -> Result<Self, Refusal> {
+        sleepers::wake_for(&mut self);
         let Some(answer) = self.next_frame().ok().flatten() else { return Err(Refusal::Closed) };
         let mut decoder = Decoder::new(&answer);
         assert_eq!(decoder.i32("protocolVersion"), Ok(0));
@@ -325,7 +326,6 @@ impl Client {
     }
 
     /// Whether nothing comes for so long; not even the end of the connection.
-    #[allow(dead_code, reason = "each test uses a part")]
     pub fn is_silent_for(&mut self, limit: Duration) -> bool {
         let usual = self.stream.read_timeout().expect("a read timeout");
         self.patience(limit);
@@ -344,6 +344,7 @@ impl Client {
     /// Waits for the reply to `wanted`, which must be the next reply.
     pub fn reply(&mut self, wanted: i32) -> Result<Vec<u8>, i32> {
         loop {
+            sleepers::wake_for(self);
             match self.next() {
                 Some(Incoming::Reply { xid, err, body, .. }) => {
                     assert_eq!(xid, wanted, "replies leave in the order of the requests (C18)");

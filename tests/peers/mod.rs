@@ -11,6 +11,7 @@ pub mod kdc;
 pub mod script;
 pub mod server;
 pub mod skip;
+mod sleepers;
 pub mod tree;
 
 pub use client::{Client, Handshake, Incoming, Refusal};

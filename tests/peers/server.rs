@@ -3,7 +3,7 @@
 //! Both kinds read the same zoo.cfg. Readiness is an answer to `srvr` with a mode in it, since that is the one sign
 //! that both give; the end is the end of the process.
 
-use super::{Client, DEADLINE};
+use super::{Client, DEADLINE, sleepers};
 use socket2::{Domain, Socket, Type};
 use std::{
     cell::Cell,
@@ -241,7 +241,11 @@ impl Server {
     /// Starts a server on a port that the test chose and does not wait: a member of an ensemble serves once a quorum of
     /// them runs.
     pub fn launch(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
-        Self::spawn(kind, home, port, settings)
+        let server = Self::spawn(kind, home, port, settings);
+        if kind == Kind::Apache {
+            sleepers::add(server.address);
+        }
+        server
     }
 
     /// Starts a server and kills it after `life`, whatever it is doing then.
@@ -402,12 +406,15 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        sleepers::remove(self.address);
         if self.child.try_wait().is_ok_and(|status| status.is_none()) {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
         if std::thread::panicking() {
-            let text = self.log_text();
+            // Without the frames of Java's stack traces, which would leave room for little else.
+            let text: String =
+                self.log_text().split_inclusive('\n').filter(|line| !line.starts_with("\tat ")).collect();
             let start = text.len().saturating_sub(8_000);
             let start = (start..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
             eprintln!(
