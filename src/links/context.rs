@@ -83,6 +83,11 @@ impl LinkContext {
         Ok(token)
     }
 
+    pub(super) fn watch_bell(&mut self, bell: impl AsFd) -> io::Result<()> {
+        self.places.insert(self.poller.add_bell(bell)?, SocketOwner::Bell);
+        Ok(())
+    }
+
     pub(super) fn unwatch(&mut self, fd: impl AsFd, token: Token) {
         self.poller.remove(fd);
         self.places.remove(&token);

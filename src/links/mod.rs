@@ -77,7 +77,8 @@ const JUST_NOW: Duration = Duration::from_micros(50);
 /// Every connection between this server and the others.
 pub struct Links {
     context: LinkContext,
-    bell: OwnedFd,
+    /// Watched for as long as it is open.
+    _bell: OwnedFd,
     listeners: Vec<Listener>,
     election: ElectionPort,
     quorum: QuorumPort,
@@ -88,8 +89,8 @@ pub struct Links {
 }
 
 impl Links {
-    /// Binds the election port and the quorum port, and begins to accept. `bell` is an eventfd or a socket that becomes readable when
-    /// the pipeline is wanted; the links read from it whatever wakes them, and mean nothing by it.
+    /// Binds the election port and the quorum port, and begins to accept. `bell` is an eventfd or a socket that is written to when
+    /// the pipeline is wanted. Each write ends a sleep; nothing is read from it.
     ///
     /// The threads that the links start later may run where the calling thread may: open them before pinning it.
     ///
@@ -103,14 +104,14 @@ impl Links {
         };
         let bell = bell.as_fd().try_clone_to_owned().map_err(LinkError::Poll)?;
         let mut context = LinkContext::new(options).map_err(LinkError::Poll)?;
-        context.watch(&bell, SocketOwner::Bell, true, false).map_err(LinkError::Poll)?;
+        context.watch_bell(&bell).map_err(LinkError::Poll)?;
         let mut listeners = Self::listen(&own, &mut context)?;
         open_up(&mut listeners, &mut context)?;
         let mut election = ElectionPort::default();
         election.configure(&context);
         Ok(Self {
             context,
-            bell,
+            _bell: bell,
             listeners,
             election,
             quorum: QuorumPort::default(),
@@ -236,7 +237,7 @@ impl PeerLinks for Links {
             let Some(place) = self.context.place(ready.token) else { continue };
             let context = &mut self.context;
             match place {
-                SocketOwner::Bell => silence(&self.bell),
+                SocketOwner::Bell => {}
                 SocketOwner::Waker => {
                     context.waker.silence();
                     self.quorum.woken(context, events);
@@ -378,11 +379,4 @@ fn is_reachable(listeners: &[Listener]) -> bool {
     [Port::ElectionPort, Port::QuorumPort]
         .iter()
         .all(|port| listeners.iter().any(|listener| listener.port == *port && listener.is_bound()))
-}
-
-/// Takes what woke the pipeline: an eventfd's count, or a socket's bytes.
-fn silence(bell: &OwnedFd) {
-    let mut bytes = [0; 64];
-    // It is readable, so this does not wait. An end or an error: the driver notices what matters.
-    let _ = rustix::io::read(bell, &mut bytes);
 }

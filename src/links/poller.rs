@@ -1,7 +1,7 @@
 //! One epoll for everything that can wake the pipeline: its bell, listeners, sockets, and the wake-up of the threads
 //! that look up names and read files for the links.
 //!
-//! Level-triggered: a turn reads a bounded share of each socket, and what it leaves is reported again the next time, so
+//! Sockets are level-triggered: a turn reads a bounded share of each socket, and what it leaves is reported again the next time, so
 //! there is no list of half-read sockets that could lose one.
 
 use rustix::event::{EventfdFlags, epoll, eventfd};
@@ -44,9 +44,18 @@ impl Poller {
 
     /// Waits for `fd` to become readable, or writable where asked for.
     pub(super) fn add(&mut self, fd: impl AsFd, readable: bool, writable: bool) -> io::Result<Token> {
+        self.add_with(fd, flags(readable, writable))
+    }
+
+    /// Reports each write to `fd` once, so that nobody has to read it.
+    pub(super) fn add_bell(&mut self, fd: impl AsFd) -> io::Result<Token> {
+        self.add_with(fd, epoll::EventFlags::IN | epoll::EventFlags::ET)
+    }
+
+    fn add_with(&mut self, fd: impl AsFd, flags: epoll::EventFlags) -> io::Result<Token> {
         let token = Token(self.token_next);
         self.token_next += 1;
-        epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags(readable, writable))?;
+        epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags)?;
         Ok(token)
     }
 
