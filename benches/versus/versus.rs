@@ -221,14 +221,24 @@ fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::
     Ok(holds == [true; 2])
 }
 
-fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let mut all: [Vec<scale::Nodes>; 2] = [Vec::new(), Vec::new()];
-    for _ in 0..arguments.scale_pairs {
-        for (make, all) in makes.iter().zip(&mut all) {
-            let directory = scratch(arguments)?;
-            all.push(scale::nodes(make, directory.path(), arguments.znodes)?);
+/// Measures each kind `--scale-pairs` times on a fresh directory. They take turns at being first: each leaves the machine's memory
+/// and disk in another state for the next.
+fn afresh<T>(
+    arguments: &Arguments,
+    makes: &[Make; 2],
+    measure: impl Fn(&Make, &Path) -> anyhow::Result<T>,
+) -> anyhow::Result<[Vec<T>; 2]> {
+    let mut all = [Vec::new(), Vec::new()];
+    for pair in 0..arguments.scale_pairs {
+        for at in [pair % 2, 1 - pair % 2] {
+            all[at].push(measure(&makes[at], scratch(arguments)?.path())?);
         }
     }
+    Ok(all)
+}
+
+fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+    let all = afresh(arguments, makes, |make, directory| scale::nodes(make, directory, arguments.znodes))?;
     let pick = |of: fn(&scale::Nodes) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     println!("\n| {} znodes of 100 bytes | | | goal |\n|---|---|---|---|", arguments.znodes);
     let mut reached = line("RSS when loaded", names, &pick(|n| n.resident_mb), "MB", 300.0);
@@ -240,13 +250,9 @@ fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::
 
 fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
     const ROUNDS: usize = 15;
-    let mut all: [Vec<scale::Sessions>; 2] = [Vec::new(), Vec::new()];
-    for _ in 0..arguments.scale_pairs {
-        for (make, all) in makes.iter().zip(&mut all) {
-            let directory = scratch(arguments)?;
-            all.push(scale::sessions(make, directory.path(), arguments.sessions, ROUNDS)?);
-        }
-    }
+    let all = afresh(arguments, makes, |make, directory| {
+        scale::sessions(make, directory, arguments.sessions, ROUNDS)
+    })?;
     let pick =
         |of: fn(&scale::Sessions) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     println!("\n| {} sessions | | | goal |\n|---|---|---|---|", arguments.sessions);
