@@ -20,7 +20,7 @@ use crate::{
         pulse::Pulse,
         trail::Trail,
     },
-    edge::{Arrivals, ClientCore, EdgeCore, EdgeOptions, EdgeShared, Entrance, Reception},
+    edge::{Arrivals, ClientCore, Door, EdgeCore, EdgeOptions, EdgeShared, Entrance, Reception},
     links::{LinkOptions, Links},
     ops::{admin::BackupOptions, audit::AuditLog, purge},
     pipeline::{
@@ -269,13 +269,13 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     });
     let stop = Arc::new(StopFlag::default());
     let inquiries = receivers.clone();
-    let reception =
-        Reception::new(entrances.clone(), credentials, receivers, edge_options, shared, board.reception());
-    let reception = reception.map_err(StartError::descriptors)?;
+    let door = Door::new(edge_options, shared, board.reception());
+    let reception = Reception::open(entrances.clone(), credentials, &mut edges, receivers, door);
     // Before any thread is pinned: it may run wherever there is room.
-    let reception = std::thread::Builder::new()
-        .name("accept".to_owned())
-        .spawn(move || reception.run())
+    let reception = reception
+        .map_err(StartError::descriptors)?
+        .map(|reception| std::thread::Builder::new().name("accept".to_owned()).spawn(move || reception.run()))
+        .transpose()
         .map_err(StartError::thread)?;
     let placement = Placement::choose(options.cores, options.pinning);
     let cores = start_cores(options, &placement, pipeline, edges, bell_end, &stop)?;
@@ -337,7 +337,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     stop.raise();
     bell.ring_always();
     join(cores)?;
-    reception.join().map_err(|_| StartError::thread("it panicked"))?;
+    reception.map_or(Ok(()), JoinHandle::join).map_err(|_| StartError::thread("it panicked"))?;
     log::info!("stopped");
     let StopCause::Restored(stopped) = cause else { return Ok(Ended::Stopped) };
     stopped();

@@ -1,4 +1,4 @@
-//! Letting connections in (rows R3, R4, R6, C30), on a thread of its own.
+//! Handing connections out to the client cores, on a thread of its own.
 //!
 //! One listener holds the client port for as long as the server lives, and each connection is handed to the client core that
 //! has the fewest. If each core had a listener (SO_REUSEPORT), the kernel would spread connections by a hash, 6 to 16 of 70
@@ -6,22 +6,26 @@
 //!
 //! A core finds its new connections in its [`Arrivals`] and is rung like for anything else. Those that speak TLS come to it when
 //! their handshake is over (`transport/handshakes`).
+//!
+//! With one client core and no TLS there is nothing to choose and nothing to wait for. That core stands at the door itself, which
+//! saves each connection the way over another thread.
 
-use super::{EdgeOptions, EdgeShared, auth::certified, census::RareLine};
+use super::{
+    ClientCore, EdgeOptions,
+    auth::certified,
+    census::RareLine,
+    door::{AtDoor, Door, Guest, REST_MS},
+};
 use crate::{
     config::limits,
     cores::{clock::Clock, inquiry::Inquiry, lanes::Doorbell},
-    status::CoreCounters,
     transport::{Credentials, Greeted, HandshakeError, Handshakes, Opening, Stream, Told},
 };
 use crossbeam::queue::{ArrayQueue, SegQueue};
 use rustix::{
     event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
     io::Errno,
-    net::{
-        SocketFlags, acceptfrom_with,
-        sockopt::{set_tcp_nodelay, socket_acceptconn},
-    },
+    net::sockopt::socket_acceptconn,
 };
 use std::{
     io,
@@ -34,9 +38,6 @@ use std::{
     time::Duration,
 };
 use zkfast_wire::Id;
-
-/// How long accepting rests after an error such as "too many open files" (R6), and while no core has room.
-const REST: Duration = Duration::from_millis(10);
 
 /// How long a core may leave its new connections where they are, milliseconds. Then others get them.
 const STALL_MS: u64 = 1000;
@@ -177,36 +178,34 @@ pub struct Reception {
     entrances: Vec<Entrance>,
     lobby: Option<Lobby>,
     seats: Vec<Seat>,
-    options: Arc<EdgeOptions>,
-    shared: Arc<EdgeShared>,
-    counters: Arc<CoreCounters>,
-    refusals: RareLine,
-    errors: RareLine,
+    door: Door,
     failures: RareLine,
 }
 
 impl Reception {
-    /// `arrivals` are those of the client cores in their order, each with what wakes its core. `credentials` are needed where
-    /// an entrance speaks TLS.
+    /// What is to run on a thread of its own, unless the only one of `cores` lets its connections in itself from now on.
+    /// `arrivals` are those of the cores in their order, each with what wakes its core. `credentials` are needed where an
+    /// entrance speaks TLS.
     ///
     /// # Errors
     /// If a listener cannot be made non-blocking, or the system has no thread or file descriptor left.
-    pub fn new(
+    pub fn open(
         entrances: Vec<Entrance>,
         credentials: Option<Credentials>,
+        cores: &mut [ClientCore],
         arrivals: Vec<(Arrivals, Doorbell)>,
-        options: Arc<EdgeOptions>,
-        shared: Arc<EdgeShared>,
-        counters: Arc<CoreCounters>,
-    ) -> io::Result<Self> {
+        door: Door,
+    ) -> io::Result<Option<Self>> {
         for entrance in &entrances {
             entrance.listener.set_nonblocking(true)?;
         }
-        let lobby = credentials.map(|credentials| Lobby::open(credentials, &options)).transpose()?;
+        if let ([core], [Entrance { listener, opening: None }]) = (cores, &entrances[..]) {
+            return core.stand_at(door, Arc::clone(listener)).map(|()| None);
+        }
+        let lobby = credentials.map(|credentials| Lobby::open(credentials, &door.options)).transpose()?;
         let seat = |(arrivals, doorbell)| Seat { arrivals, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
         let seats = arrivals.into_iter().map(seat).collect();
-        let (refusals, errors, failures) = Default::default();
-        Ok(Self { entrances, lobby, seats, options, shared, counters, refusals, errors, failures })
+        Ok(Some(Self { entrances, lobby, seats, door, failures: RareLine::default() }))
     }
 
     /// Lets connections in until the listeners are shut down.
@@ -214,7 +213,7 @@ impl Reception {
     /// # Panics
     /// If the kernel refuses to wait, which no state of this process explains.
     pub fn run(mut self) {
-        let clock: Clock = self.options.clock;
+        let clock: Clock = self.door.options.clock;
         while self.is_open() {
             let has_waiting = self.seats.iter().any(|seat| !seat.arrivals.0.waiting.is_empty());
             let has_room = self.lobby.as_ref().is_none_or(|lobby| lobby.handshakes.has_room());
@@ -248,7 +247,7 @@ impl Reception {
         Ok(polled.iter().zip(open).filter(is_ready).map(|(_, entrance)| entrance.clone()).collect())
     }
 
-    /// Takes in who waits, and refuses those who are too many.
+    /// Takes in who waits.
     fn accept(&mut self, entrance: &Entrance, now_ms: u64) {
         for _ in 0..limits::ACCEPTS_PER_TURN {
             if entrance.opening.is_some()
@@ -256,40 +255,16 @@ impl Reception {
             {
                 return;
             }
-            let (stream, address) =
-                match acceptfrom_with(&entrance.listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
-                    Ok(accepted) => accepted,
-                    // Nobody is left, or the listener was shut down.
-                    Err(Errno::AGAIN | Errno::INVAL) => return,
-                    // The one who waited has gone again; there may be others.
-                    Err(Errno::INTR | Errno::CONNABORTED) => continue,
-                    Err(error) => {
-                        if let Some(unsaid) = self.errors.may_say(now_ms) {
-                            log::warn!(
-                                "Accepting connections fails ({unsaid} more since the last line): {error}."
-                            );
-                        }
-                        std::thread::sleep(REST);
-                        return;
-                    }
-                };
-            let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { continue };
-            let host = peer.ip().to_canonical();
-            if let Err(reason) = self.shared.enter(host, &self.options) {
-                self.counters.connections_rejected.increment();
-                if let Some(unsaid) = self.refusals.may_say(now_ms) {
-                    log::warn!("Refusing {peer} ({unsaid} more since the last line): {reason}.");
-                }
-                reset(stream);
-                continue;
-            }
-            if let Err(error) = set_tcp_nodelay(&stream, true) {
-                log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
-            }
+            let Guest { socket, peer, host } = match self.door.open(&entrance.listener, now_ms) {
+                AtDoor::Guest(guest) => guest,
+                AtDoor::Gone => continue,
+                AtDoor::Nobody => return,
+                AtDoor::Trouble => return std::thread::sleep(Duration::from_millis(REST_MS)),
+            };
             match (entrance.opening, &self.lobby) {
-                (Some(opening), Some(lobby)) => lobby.handshakes.give(stream, opening, (peer, host)),
+                (Some(opening), Some(lobby)) => lobby.handshakes.give(socket, opening, (peer, host)),
                 _ => {
-                    let (stream, proved) = (Stream::plain(stream), Vec::new());
+                    let (stream, proved) = (Stream::plain(socket), Vec::new());
                     self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
                 }
             }
@@ -299,22 +274,23 @@ impl Reception {
     /// Hands those out whose handshakes are over.
     fn take_greeted(&mut self, now_ms: u64) {
         let Some(lobby) = &self.lobby else { return };
-        self.counters.tls_handshakes.set(lobby.handshakes.count() as u64);
+        self.door.counters.tls_handshakes.set(lobby.handshakes.count() as u64);
         // Before they are looked at: who comes behind the last one rings again.
         let _ = rustix::io::read(&lobby.bell, &mut [0; 8]);
         let over = Arc::clone(&lobby.over);
         while let Some(((peer, host), result)) = over.pop() {
             match result {
                 Ok(Greeted { stream, subject }) => {
-                    let proved = subject.map_or_else(Vec::new, |subject| certified(subject, &self.options));
+                    let proved =
+                        subject.map_or_else(Vec::new, |subject| certified(subject, &self.door.options));
                     if let Some(id) = proved.first() {
                         log::info!("Authenticated Id '{}' for scheme 'x509' ({peer}).", id.id);
                     }
                     self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
                 }
                 Err(error) => {
-                    self.shared.leave(host);
-                    self.counters.unsuccessful_handshakes.increment();
+                    self.door.shared.leave(host);
+                    self.door.counters.unsuccessful_handshakes.increment();
                     if let Some(unsaid) = self.failures.may_say(now_ms) {
                         log::warn!(
                             "Unsuccessful handshake with {peer} ({unsaid} more since the last line): {error}."
@@ -328,7 +304,7 @@ impl Reception {
     /// Gives a connection to the core that has the fewest, of those that run.
     fn hand_out(&mut self, mut accepted: Accepted, mut now_ms: u64) {
         loop {
-            let core = self.shared.seat(self.seats.len(), |core| !self.seats[core].is_stalled());
+            let core = self.door.shared.seat(self.seats.len(), |core| !self.seats[core].is_stalled());
             let seat = &mut self.seats[core];
             if seat.arrivals.0.waiting.is_empty() {
                 seat.taken_since_ms = now_ms;
@@ -342,12 +318,12 @@ impl Reception {
                 Err(back) => accepted = back,
             }
             // More come than it takes in. Those behind wait in the kernel's queue.
-            self.shared.unseat(core);
-            std::thread::sleep(REST);
-            now_ms = self.options.clock.now_ms();
+            self.door.shared.unseat(core);
+            std::thread::sleep(Duration::from_millis(REST_MS));
+            now_ms = self.door.options.clock.now_ms();
             self.look_after(now_ms);
             if !self.is_open() {
-                self.shared.leave(accepted.host);
+                self.door.shared.leave(accepted.host);
                 return;
             }
         }
@@ -366,17 +342,11 @@ impl Reception {
                 continue;
             }
             while let Some(accepted) = self.seats[core].arrivals.0.waiting.pop() {
-                self.shared.unseat(core);
+                self.door.shared.unseat(core);
                 self.hand_out(accepted, now_ms);
             }
         }
     }
-}
-
-/// Closes with a reset (R3), so that the client's connect does not look like a success that was then lost.
-fn reset(stream: OwnedFd) {
-    // If it fails the connection closes in the ordinary way.
-    let _ = socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO));
 }
 
 #[cfg(test)]
@@ -385,6 +355,7 @@ mod tests {
     use crate::{
         config::{JavaFlags, ZooCfg},
         cores::lanes::{BellEnd, doorbell},
+        edge::EdgeShared,
         status::Board,
     };
     use std::{net::TcpStream, path::Path};
@@ -408,15 +379,14 @@ mod tests {
             let address = listener.local_addr().expect("its number");
             let arrivals: Vec<Arrivals> = (0..cores).map(|_| Arrivals::default()).collect();
             let (bells, ends): (Vec<_>, Vec<_>) = (0..cores).map(|_| doorbell().expect("a bell")).unzip();
-            let reception = Reception::new(
+            let reception = Reception::open(
                 vec![Entrance { listener: Arc::new(listener), opening: None }],
                 None,
+                &mut [],
                 arrivals.iter().cloned().zip(bells).collect(),
-                Arc::new(options),
-                Arc::new(shared),
-                board.reception(),
+                Door::new(Arc::new(options), Arc::new(shared), board.reception()),
             );
-            let reception = reception.expect("a listener");
+            let reception = reception.expect("a listener").expect("several cores");
             Self { reception, arrivals, address, clients: Vec::new(), _bells: ends }
         }
 
@@ -442,8 +412,8 @@ mod tests {
         // Two clients of one core leave; the next two are its.
         for _ in 0..2 {
             let accepted = hall.arrivals[3].take().expect("one of ten");
-            hall.reception.shared.leave(accepted.host);
-            hall.reception.shared.unseat(3);
+            hall.reception.door.shared.leave(accepted.host);
+            hall.reception.door.shared.unseat(3);
         }
         hall.connect(2);
         assert_eq!(hall.waiting(), [10; 7]);

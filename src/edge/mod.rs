@@ -2,8 +2,8 @@
 //!
 //! [`core::Core`] is the state of one client core; it knows no socket, so tests drive it with bytes and a pipeline of
 //! their own. [`ClientCore`] moves the bytes between it and the sockets, in turns of one thread over one epoll
-//! instance; `accept` lets connections in and hands them out, on a thread of its own. Nothing here is shared with another core but the lanes, the counters and
-//! [`EdgeShared`].
+//! instance; `door` lets connections in, `accept` hands them out. Nothing here is shared with another core but the lanes, the
+//! counters and [`EdgeShared`].
 //!
 //! Absent on purpose: locks on the request path, timers per connection, and any knowledge of how an order is reached.
 
@@ -19,6 +19,7 @@ mod connection;
 pub mod core;
 mod deliver;
 mod dispatch;
+mod door;
 mod events;
 mod handshake;
 mod linger;
@@ -45,6 +46,7 @@ pub use accept::{Arrivals, Entrance, Reception};
 pub use auth::digest_identity;
 pub use census::EdgeShared;
 pub use connection::Phase;
+pub use door::Door;
 pub use turn::ClientCore;
 
 use crate::{

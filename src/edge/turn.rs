@@ -14,6 +14,7 @@ use super::{
     auth::certified,
     connection::Phase,
     core::Core,
+    door::{AtDoor, Door, Guest, OwnDoor},
     linger::Lingering,
     socket::Socket,
     tickets::Tickets,
@@ -38,13 +39,16 @@ use rustix::{
     },
     io::Errno,
 };
-use std::{collections::VecDeque, io, mem::MaybeUninit, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque, io, mem::MaybeUninit, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration,
+};
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
 
-/// What an event is about if not a connection; no slot has this number.
+/// What an event is about if not a connection; no slot has these numbers.
 const BELL: u64 = u64::MAX;
+const DOOR: u64 = u64::MAX - 1;
 
 /// A client core with its sockets. Lives on one thread.
 pub struct ClientCore {
@@ -54,6 +58,7 @@ pub struct ClientCore {
     core: Core,
     bell: BellEnd,
     arrivals: Arrivals,
+    door: Option<OwnDoor>,
     epoll: OwnedFd,
     /// By slot.
     sockets: Vec<Option<Socket>>,
@@ -113,6 +118,7 @@ impl ClientCore {
             core,
             bell,
             arrivals,
+            door: None,
             epoll,
             sockets: Vec::new(),
             queued: VecDeque::new(),
@@ -124,6 +130,14 @@ impl ClientCore {
             expectations: Default::default(),
             is_with_one: false,
         })
+    }
+
+    /// From now on this core lets in whoever comes to `listener`.
+    pub(super) fn stand_at(&mut self, door: Door, listener: Arc<TcpListener>) -> io::Result<()> {
+        let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
+        epoll::add(&self.epoll, &listener, EventData::new_u64(DOOR), flags)?;
+        self.door = Some(OwnDoor::new(door, listener));
+        Ok(())
     }
 
     /// Takes turns until the pipeline says that the server stops.
@@ -153,6 +167,7 @@ impl ClientCore {
         self.read_queued();
         let now_ms = self.options.clock.now_ms();
         self.take_new();
+        self.let_in(now_ms);
         self.core.take_judged();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
@@ -178,8 +193,9 @@ impl ClientCore {
             None => Duration::ZERO,
             Some(_) => {
                 let due_ns = self.lingering.next_due_ns().map(|due_ns| due_ns.saturating_sub(begun_ns));
-                let sweep_ms = self.next_sweep_ms.saturating_sub(self.options.clock.now_ms());
-                limit.min(Duration::from_millis(sweep_ms)).min(due_ns.map_or(limit, Duration::from_nanos))
+                let door_ms = self.door.as_ref().and_then(|door| door.due_ms).unwrap_or(u64::MAX);
+                let left_ms = self.next_sweep_ms.min(door_ms).saturating_sub(self.options.clock.now_ms());
+                limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos))
             }
         };
         if asleep.is_some() {
@@ -205,6 +221,7 @@ impl ClientCore {
         for event in events {
             match event.data.u64() {
                 BELL => {}
+                DOOR => self.door.iter_mut().for_each(OwnDoor::knocked),
                 name => {
                     let id = self.core.id_of(name as u32, (name >> 32) as u32);
                     let Some(socket) = socket(&mut self.sockets, id) else { continue };
@@ -302,9 +319,29 @@ impl ClientCore {
         if self.shared.enter(host, &self.options).is_err() {
             return self.counters.connections_rejected.increment();
         }
-        self.shared.seat(self.options.client_cores, |core| core == usize::from(self.core.index));
+        self.seat_here();
         let proved = local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &self.options));
         self.take_in(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
+    }
+
+    /// Takes in who waits at this core's own door.
+    fn let_in(&mut self, now_ms: u64) {
+        for _ in 0..limits::GREETINGS_PER_TURN {
+            match self.door.as_mut().map_or(AtDoor::Nobody, |door| door.open(now_ms)) {
+                AtDoor::Guest(Guest { socket, peer, host }) => {
+                    self.seat_here();
+                    self.take_in(Accepted { stream: Stream::plain(socket), peer, host, proved: Vec::new() });
+                }
+                AtDoor::Gone => {}
+                AtDoor::Nobody | AtDoor::Trouble => return,
+            }
+        }
+        self.must_go_on = true;
+    }
+
+    /// Counts a connection that nobody handed out as this core's.
+    fn seat_here(&self) {
+        self.shared.seat(self.options.client_cores, |core| core == usize::from(self.core.index));
     }
 
     fn take_in(&mut self, accepted: Accepted) {

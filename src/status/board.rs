@@ -76,7 +76,7 @@ impl Board {
         Arc::clone(&self.cores[index])
     }
 
-    /// The counters of the thread that lets connections in, for that thread to write.
+    /// The counters of the door, for the thread that lets connections in to write.
     pub fn reception(&self) -> Arc<CoreCounters> {
         Arc::clone(self.cores.last().expect("made with the board"))
     }

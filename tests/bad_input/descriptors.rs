@@ -22,6 +22,13 @@ fn settings(open_files_limit: Option<u32>) -> Settings {
     Settings { open_files_limit, snap_count: 20, lines, ..Settings::default() }
 }
 
+/// What is open stays open, whatever the limit.
+pub fn limit_files(server: &Server, limit: u32) {
+    let pid = server.pid().to_string();
+    let done = Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={limit}:")]).status();
+    assert!(done.is_ok_and(|status| status.success()), "prlimit limits a process of our own");
+}
+
 fn fill_a_segment(client: &mut Client, prefix: &str) {
     let value = vec![b'v'; VALUE_BYTES];
     for index in 0..VALUES {
@@ -91,13 +98,7 @@ fn without_descriptors_writes_go_on_and_the_rest_waits() {
     let settings = settings(None);
     let mut server = Server::start(Kind::Zkfast, home.path(), &settings);
     let mut client = server.client(10_000);
-    let limit = |limit: &str| {
-        let pid = server.pid().to_string();
-        let done = Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={limit}:")]).status();
-        assert!(done.is_ok_and(|status| status.success()), "prlimit limits a process of our own");
-    };
-    // What is open stays open; nothing more can be opened.
-    limit("3");
+    limit_files(&server, 3);
     let snapshots = count(home.path(), "snapshot.");
     fill_a_segment(&mut client, "short");
     // One segment may have been on its way before the limit: then another write uses it, and the next one is missed.
@@ -118,7 +119,7 @@ fn without_descriptors_writes_go_on_and_the_rest_waits() {
 
     // Nobody writes: the failed snapshot is made up for all the same.
     let segments = count(home.path(), "log.");
-    limit("1000");
+    limit_files(&server, 1000);
     await_more(home.path(), "snapshot.", snapshots, || client.ping());
     fill_a_segment(&mut client, "after");
     await_more(home.path(), "log.", segments, || {});

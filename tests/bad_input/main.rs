@@ -13,6 +13,7 @@ mod slow_readers;
 #[allow(dead_code, reason = "each test binary uses its part of this module")]
 mod small_disk;
 mod start_errors;
+mod waiting;
 
 use bytes::BufMut;
 use peers::{Client, Dice, Handshake, Kind, Server, Settings, client};
