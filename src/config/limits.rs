@@ -147,6 +147,10 @@ pub const INBOX_SLOTS: usize = 1024;
 /// New connections that a client core takes in one turn, so that a connect storm does not delay established sessions.
 pub const GREETINGS_PER_TURN: usize = 64;
 
+/// The same where the core accepts them itself. Those that were closed while they waited count against `maxClientCnxns` for two
+/// turns, and must not use up its default of 60.
+pub const OWN_ACCEPTS_PER_TURN: usize = 16;
+
 /// Sessions and ephemeral nodes that expire in one turn (row S4 expires whole buckets): 10,000 deaths at once must not
 /// hold up the writes of the living. One session with more ephemerals still goes in one turn, since it is one
 /// transaction.

@@ -326,7 +326,7 @@ impl ClientCore {
 
     /// Takes in who waits at this core's own door.
     fn let_in(&mut self, now_ms: u64) {
-        for _ in 0..limits::GREETINGS_PER_TURN {
+        for _ in 0..limits::OWN_ACCEPTS_PER_TURN {
             match self.door.as_mut().map_or(AtDoor::Nobody, |door| door.open(now_ms)) {
                 AtDoor::Guest(Guest { socket, peer, host }) => {
                     self.seat_here();
