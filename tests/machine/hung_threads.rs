@@ -17,7 +17,7 @@ use std::{
 use zkfast_wire::{ErrorCode, OpCode};
 
 /// A pipeline and two client cores, of which one stands still.
-const CORES: u32 = 3;
+const CORES_MIN: u32 = 3;
 /// The one.
 const THREAD: &str = "client-0";
 /// How long one answer may take before a client goes elsewhere.
@@ -25,12 +25,16 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Longer than a change of leaders takes.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// Apache's servers have no client cores.
 fn ensemble() -> Option<Cluster> {
+    ensemble_with(server::cores_of_the_run().unwrap_or(0).max(CORES_MIN))
+}
+
+/// Apache's servers have no client cores.
+fn ensemble_with(cores: u32) -> Option<Cluster> {
     if Kind::under_test() != Kind::Zkfast {
         return None;
     }
-    server::ask_for_cores(CORES);
+    server::ask_for_cores(cores);
     let shape = Shape { lines: vec!["maxSessionTimeout=100000".to_owned()], alone: true, ..Shape::default() };
     Some(Cluster::start(&[Kind::Zkfast; 3], shape))
 }
@@ -122,6 +126,22 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
     );
 }
 
+/// R5. Danger: the leader's only client core, which listens itself, takes the ensemble with it; or lets nobody in afterwards.
+#[test]
+fn the_only_client_core_stalls_and_comes_back() {
+    /// More than a lane has room for.
+    const WRITES: usize = 5_000;
+    let Some(cluster) = ensemble_with(2) else { return };
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.server(follower).client(8_000).create("/node", b"", 0).expect("a node");
+    let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
+    assert_eq!(write_for(cluster.address(follower), "/node", WRITES).0, WRITES, "while it stands still");
+    // The kernel tells of this one while nobody listens.
+    let _waiting = client::dial(cluster.address(leader));
+    drop(hang);
+    assert_eq!(write_for(cluster.address(leader), "/node", 1).0, 1, "when it runs again");
+}
+
 /// For how long a server says that its client core had not run, milliseconds, and how much it kept for it, MiB.
 fn given_up(log: &str) -> Option<(u64, u64)> {
     let (_, told) = log.split_once("has not run for ")?;
@@ -143,7 +163,7 @@ fn a_stalled_client_core_of_a_follower_costs_little_memory_and_no_truth() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut writer = cluster.server(leader).client(8_000);
     writer.create("/told", b"old", 0).expect("a node");
-    // Half of them are on the core that will stand still. Their sessions outlive that.
+    // Some of them are on the core that will stand still. Their sessions outlive that.
     let mut clients: Vec<Client> = (0..8).map(|_| cluster.server(follower).client(100_000)).collect();
     for client in &mut clients {
         client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");

@@ -100,12 +100,17 @@ pub fn ask_for_cores(cores: u32) {
     CORES_ASKED.set(cores);
 }
 
+/// What `ZKFAST_TEST_CORES` asks for.
+pub fn cores_of_the_run() -> Option<u32> {
+    std::env::var("ZKFAST_TEST_CORES").ok().map(|text| text.parse().expect("ZKFAST_TEST_CORES is a number"))
+}
+
 fn any_cores() -> u32 {
     if CORES_ASKED.get() != ANY_CORES {
         return CORES_ASKED.get();
     }
-    if let Ok(text) = std::env::var("ZKFAST_TEST_CORES") {
-        return text.parse().expect("ZKFAST_TEST_CORES is a number");
+    if let Some(cores) = cores_of_the_run() {
+        return cores;
     }
     let name = std::thread::current().name().map_or(0, |name| name.bytes().map(usize::from).sum());
     CORES[(name + CORES_GIVEN.replace(CORES_GIVEN.get() + 1)) % CORES.len()]
