@@ -76,7 +76,7 @@ const fn tls(row: Row) -> Row {
 /// Every load row.
 pub const ROWS: &[Row] = &[
     row("set-1x1", "set", 1, 1, 2.0, 4.0, 2.0),
-    row("set-64x1", "set", 64, 1, 2.2, 3.0, 3.0),
+    row("set-64x1", "set", 64, 1, 2.2, 4.0, 3.0),
     row("set-64x16", "set", 64, 16, 12.0, 10.0, 15.0),
     row("create-64x16", "create", 64, 16, 12.0, 20.0, 20.0),
     row("get-1x1", "get", 1, 1, 5.0, 0.0, 4.0),
