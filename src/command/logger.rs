@@ -22,6 +22,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use super::start_error::StartError;
 use crate::config::limits;
+use crate::cores::memory;
 use crate::status::calendar::date_time;
 
 /// How long an error line, or a flush, may wait for standard error.
@@ -68,7 +69,10 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
     let shape = if wanted_shape.as_deref() == Some("json") { Shape::Json } else { Shape::Text };
     thread::Builder::new()
         .name("log-lines".to_owned())
-        .spawn(move || write_lines(&queue, io::stderr(), shape, || go_on_in_new(file.as_deref())))
+        .spawn(move || {
+            memory::stay_small();
+            write_lines(&queue, io::stderr(), shape, || go_on_in_new(file.as_deref()));
+        })
         .map_err(|error| failed(&error))?;
     let my_id = my_id.map_or(String::new(), |id| id.to_string());
     let logger = Box::leak(Box::new(Logger { lines: lines.clone(), dropped: &DROPPED, my_id, shape }));

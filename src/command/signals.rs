@@ -19,7 +19,10 @@ use signal_hook::{
 };
 
 use super::{logger, state_page::StatePage};
-use crate::cores::audit::{AuditOrder, AuditSender};
+use crate::cores::{
+    audit::{AuditOrder, AuditSender},
+    memory,
+};
 
 /// Why the server stops.
 pub enum StopCause {
@@ -51,6 +54,7 @@ impl SignalWatch {
         let theirs = (Arc::clone(&page), Arc::clone(&audit));
         let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            memory::stay_small();
             for signal in signals.forever() {
                 match signal {
                     SIGQUIT => {

@@ -9,7 +9,7 @@
 //! What is freed is needed again soon: the allocator keeps it for [`KEPT_MS`] before the kernel gets it back. Else the same
 //! pages are cleared again and again, and no huge page stays whole.
 //!
-//! Named room for `unsafe`: one call of madvise, with addresses that may belong to anybody, and two of the allocator.
+//! Named room for `unsafe`: calls of madvise, with addresses that may belong to anybody, and two of the allocator.
 
 use super::placement::Everywhere;
 use rustix::mm::{Advice, madvise};
@@ -68,6 +68,7 @@ pub fn ready_ahead() -> io::Result<GrowthListener> {
 }
 
 fn work(newest: &AtomicUsize) {
+    stay_small();
     let mut seen = 0;
     let mut done = VecDeque::new();
     let mut entered = VecDeque::new();
@@ -109,6 +110,21 @@ fn touch(stretch: usize) -> bool {
     // SAFETY: this advice changes no byte and no mapping: it does what a write would do that leaves everything as it is,
     // and fails where that write would. So it is harmless whomever the addresses belong to, now or meanwhile.
     unsafe { madvise(start, GrowthListener::STRETCH_BYTES, Advice::LinuxPopulateWrite) }.is_ok()
+}
+
+/// For a thread that lives long and keeps little. The allocator gives each thread memory of its own, and the kernel a huge page
+/// at its first touch: 2 MiB for a few hundred bytes. This takes that page apart, and Linux from 6.12 on keeps only the pieces
+/// that are not all zeros.
+pub fn stay_small() {
+    const BYTES: usize = GrowthListener::STRETCH_BYTES;
+    let own = std::hint::black_box(Box::new(0_u8));
+    let start: *mut c_void = std::ptr::without_provenance_mut((&raw const *own).addr() / BYTES * BYTES);
+    // SAFETY: neither advice changes a byte or what may be done with it, whomever the addresses belong to. The first keeps the
+    // kernel from joining the pieces again; the second, being about a part of a huge page, splits it.
+    let _ = unsafe {
+        madvise(start, BYTES, Advice::LinuxNoHugepage)
+            .and_then(|()| madvise(start, BYTES / 2, Advice::LinuxCold))
+    };
 }
 
 /// Gives the kernel back what this thread has freed. The allocator does so by itself only when the thread goes on

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     config::limits,
-    cores::{clock::Clock, inquiry::Inquiry, lanes::Doorbell},
+    cores::{clock::Clock, inquiry::Inquiry, lanes::Doorbell, memory},
     transport::{Credentials, Greeted, HandshakeError, Handshakes, Opening, Stream, Told},
 };
 use crossbeam::queue::{ArrayQueue, SegQueue};
@@ -213,6 +213,7 @@ impl Reception {
     /// # Panics
     /// If the kernel refuses to wait, which no state of this process explains.
     pub fn run(mut self) {
+        memory::stay_small();
         let clock: Clock = self.door.options.clock;
         while self.is_open() {
             let has_waiting = self.seats.iter().any(|seat| !seat.arrivals.0.waiting.is_empty());

@@ -7,7 +7,7 @@ use crate::{
     config::limits,
     cores::{
         audit::{AuditEvent, AuditOrder, AuditReceiver, AuditResult, AuditSender, Audited, audit_lane},
-        clock,
+        clock, memory,
     },
     status::{calendar::date_time, environment},
 };
@@ -52,6 +52,7 @@ impl AuditLog {
         let mut writer =
             AuditWriter { path, file, text: Vec::new(), date: String::new(), server: server_name() };
         thread::Builder::new().name("audit".to_owned()).spawn(move || {
+            memory::stay_small();
             writer.run(&receiver);
             drop(end);
         })?;

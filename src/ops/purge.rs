@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::config::ZooCfg;
+use crate::cores::memory;
 use crate::storage::data_dirs::DataDirs;
 use crate::storage::origin;
 use crate::storage::purge::{KEPT_MIN, PurgeMark, purge};
@@ -85,6 +86,7 @@ fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
 fn every(interval: Duration, mut act: impl FnMut() + Send + 'static) -> io::Result<Purging> {
     let (stop, stopped) = mpsc::channel::<()>();
     let helper = thread::Builder::new().name("purge".to_owned()).spawn(move || {
+        memory::stay_small();
         loop {
             act();
             if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {

@@ -12,7 +12,10 @@
 
 use super::{Pipeline, StopFlag, Work};
 use crate::{
-    cores::lanes::{BellEnd, Sleeper},
+    cores::{
+        lanes::{BellEnd, Sleeper},
+        memory,
+    },
     status::Doing,
     storage::LogFailure,
 };
@@ -126,8 +129,9 @@ impl PipelineThread {
     /// If the log failed: the process must end, for nothing may be acknowledged any more.
     pub fn run(self) -> Result<(), LogFailure> {
         let Self { relay, mut first } = self;
-        if let Some(shift) = &mut first {
-            shift.pipeline.begin();
+        match &mut first {
+            Some(shift) => shift.pipeline.begin(),
+            None => memory::stay_small(),
         }
         loop {
             let shift = match first.take() {

@@ -1,6 +1,7 @@
 //! What the server does by itself: containers and TTL nodes go, quotas are counted and enforced, as Apache does it.
 
 mod disk_use;
+mod memory_use;
 #[path = "../peers/mod.rs"]
 mod peers;
 #[allow(dead_code, reason = "the tests of bad input use more")]

@@ -23,6 +23,7 @@ use crate::{
         gather::{Gather, Inquirer},
         inquiry::Inquiry,
         loan::{Eyes, EyesWanted, Loan},
+        memory,
     },
     status::{
         Board, Picture,
@@ -127,6 +128,7 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
         listener.set_nonblocking(true)?;
     }
     let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
+        memory::stay_small();
         runtime.block_on(async {
             let room = Arc::new(seats::Seats::default());
             for (listener, offer) in ports {

@@ -1,0 +1,38 @@
+//! What a server that has nothing to do holds of the machine's memory.
+
+use super::peers::{self, Kind, Server, Settings, skip};
+use std::time::{Duration, Instant};
+
+/// Its cores and the log's threads take 14 MiB in huge pages; the other helpers would take 12 more.
+const HUGE_KIB_MAX: u64 = 20 << 10;
+
+/// Danger: each helper thread holds a huge page for the few bytes that it needs.
+#[test]
+fn helpers_keep_no_huge_pages() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+    if !mode.contains("[madvise]") {
+        return skip::because("this machine gives huge pages to nobody, or also where nobody asks for them");
+    }
+    let home = peers::directory();
+    let lines = ["txnLogWriter=threads", "txnLogWritesInFlight=1", "autopurge.purgeInterval=1"]
+        .map(String::from)
+        .to_vec();
+    let server =
+        Server::start(Kind::Zkfast, home.path(), &Settings { cores: 2, lines, ..Settings::default() });
+    server.client(10_000).close();
+    let huge_kib = || -> u64 {
+        let sums =
+            std::fs::read_to_string(format!("/proc/{}/smaps_rollup", server.pid())).expect("our own child");
+        let line = sums.lines().find_map(|line| line.strip_prefix("AnonHugePages:"));
+        line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    };
+    let deadline = Instant::now() + peers::DEADLINE;
+    while huge_kib() > HUGE_KIB_MAX {
+        assert!(Instant::now() < deadline, "{} KiB in huge pages", huge_kib());
+        // Polled: a thread does not tell that it has begun.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
