@@ -4,6 +4,7 @@
 //! the others. One more client watches: it must be told of a change before it sees the changed data.
 
 use crate::{
+    apaches_hole,
     apaches_race::{Proven, cut_by_an_old_list, has_an_old_tree, ordered_on_an_old_tree},
     cluster::Cluster,
     history::{Action, Entry, History, Outcome, Syncs},
@@ -199,6 +200,7 @@ impl Load {
         }
         let paths: Vec<String> = (0..self.plan.keys).map(|key| key_path(&self.shared.root, key)).collect();
         let mut proven = Proven::default();
+        let mut found = std::mem::take(&mut *self.shared.complaints.lock().expect("no holder panics"));
         let (first, tree_of_first) = &trees[0];
         for (index, other) in &trees[1..] {
             let race = has_an_old_tree(cluster, *index, &paths, other, tree_of_first)
@@ -207,8 +209,10 @@ impl Load {
                 proven.extend(race);
                 continue;
             }
-            let story = format!("server {} against server {}, seed {}", first + 1, index + 1, self.seed);
-            tree::assert_equal(tree_of_first, other, &story);
+            let story = format!("server {} against server {}", first + 1, index + 1);
+            found.extend(
+                tree::differences(tree_of_first, other).iter().map(|line| format!("{story}: {line}")),
+            );
         }
         for key in 0..self.plan.keys {
             // Where one of them is old, the others have what was written last.
@@ -216,7 +220,6 @@ impl Load {
             let node = nodes.max_by_key(|node| node.stat.mzxid).expect("a server that runs");
             history.last.insert(key, (node.stat.version, value_of(node.data.as_deref().unwrap_or_default())));
         }
-        let mut found = std::mem::take(&mut *self.shared.complaints.lock().expect("no holder panics"));
         proven.extend(ordered_on_an_old_tree(cluster, &paths, &history));
         proven.extend(cut_by_an_old_list(cluster, &history));
         let rest = proven.left_out_of(&history);
@@ -238,9 +241,10 @@ impl Load {
             }
         }
         found.truncate(20);
-        assert!(found.is_empty(), "seed {}:\n{}", self.seed, found.join("\n"));
+        let hole = if found.is_empty() { None } else { apaches_hole::find(cluster) };
+        assert!(found.is_empty() || hole.is_some(), "seed {}:\n{}", self.seed, found.join("\n"));
         assert!(!history.acknowledged().is_empty(), "a load without a write");
-        let apaches_own = proven.words().inspect(|_| cluster.keep());
+        let apaches_own = hole.or(proven.words()).inspect(|_| cluster.keep());
         let expired = self.shared.expired.load(Ordering::Relaxed);
         Report { history, expired, seed: self.seed, apaches_own }
     }

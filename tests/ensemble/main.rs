@@ -10,6 +10,7 @@
 #[path = "../peers/mod.rs"]
 mod peers;
 
+mod apaches_hole;
 mod apaches_race;
 #[allow(dead_code, reason = "the tests of clients make more kinds of certificates")]
 #[path = "../tls/authority.rs"]
