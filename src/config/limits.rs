@@ -221,6 +221,10 @@ pub const LISTEN_BACKLOG: i32 = 4096;
 /// do not wait for requests of the last.
 pub const EVENTS_PER_TURN: usize = 256;
 
+/// The same while more watchers wait for an event than a turn tells. Most who ask then have just been told, and each of them keeps the
+/// last watcher waiting for a receive and a send.
+pub const EVENTS_WHILE_TELLING: usize = 128;
+
 /// Learner connections of one server: as many as `zab` leads at once. More: closed as they come.
 pub const QUORUM_LINKS_MAX: usize = 1024;
 

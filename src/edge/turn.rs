@@ -71,6 +71,8 @@ pub struct ClientCore {
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     must_go_on: bool,
+    /// More were to be told of an event than the last turn took.
+    has_untold: bool,
     /// Of clients, while all is answered, and of the pipeline: a client may be quick where the disk is slow.
     expectations: [Expectation; 2],
     /// The kernel last told of a single connection, and of nothing else but the answer to its request.
@@ -127,6 +129,7 @@ impl ClientCore {
             lingering: Lingering::default(),
             next_sweep_ms,
             must_go_on: false,
+            has_untold: false,
             expectations: Default::default(),
             is_with_one: false,
         })
@@ -203,7 +206,8 @@ impl ClientCore {
             self.counters.activity.go_on(Doing::Asleep);
         }
         let mut events = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let events = match epoll::wait(&self.epoll, &mut events, Some(&timespec(limit))) {
+        let room = if self.has_untold { limits::EVENTS_WHILE_TELLING } else { events.len() };
+        let events = match epoll::wait(&self.epoll, &mut events[..room], Some(&timespec(limit))) {
             Ok((events, _)) => events,
             Err(Errno::INTR) => &mut [],
             Err(error) => panic!("a client core cannot wait for its sockets: {error}"),
@@ -372,7 +376,8 @@ impl ClientCore {
     fn end_turn(&mut self) {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
-        self.must_go_on |= self.core.take_dirty(&mut ids);
+        self.has_untold = self.core.take_dirty(&mut ids);
+        self.must_go_on |= self.has_untold;
         for id in ids.drain(..) {
             if self.core.may_linger(id) {
                 self.lingering.keep(id, self.core.now_ns);
