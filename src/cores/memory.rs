@@ -119,8 +119,10 @@ pub fn stay_small() {
     const BYTES: usize = GrowthListener::STRETCH_BYTES;
     let own = std::hint::black_box(Box::new(0_u8));
     let start: *mut c_void = std::ptr::without_provenance_mut((&raw const *own).addr() / BYTES * BYTES);
-    // SAFETY: neither advice changes a byte or what may be done with it, whomever the addresses belong to. The first keeps the
-    // kernel from joining the pieces again; the second, being about a part of a huge page, splits it.
+    // The first advice keeps the kernel from joining the pieces again; the second, being about a part of a huge page, splits it.
+    // SAFETY: `start` is aligned and never dereferenced. Neither advice unmaps, discards or protects anything: they choose the size
+    // of pages and which are reclaimed first, and a piece that is dropped was all zeros and reads as such. So every reference into
+    // the range stays valid and sees the same bytes, whoever owns it. Where nothing is mapped the call fails.
     let _ = unsafe {
         madvise(start, BYTES, Advice::LinuxNoHugepage)
             .and_then(|()| madvise(start, BYTES / 2, Advice::LinuxCold))
