@@ -25,6 +25,7 @@ mod handshake;
 mod linger;
 mod lists;
 mod login;
+mod lookout;
 mod out_buffer;
 mod outstanding;
 mod reads;

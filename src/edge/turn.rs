@@ -16,13 +16,14 @@ use super::{
     core::Core,
     door::{AtDoor, Door, Guest, OwnDoor},
     linger::Lingering,
+    lookout::{Lookout, Watchfulness},
     socket::Socket,
     tickets::Tickets,
 };
 use crate::{
     config::limits,
     cores::{
-        expectation::{Expectation, LOOK_NS_MAX},
+        expectation::LOOK_NS_MAX,
         inquiry::{Inquiry, LocalConnection},
         lanes::{BellEnd, timespec},
         memory,
@@ -40,11 +41,15 @@ use rustix::{
     io::Errno,
 };
 use std::{
-    collections::VecDeque, io, mem::MaybeUninit, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration,
+    collections::VecDeque, io, mem::MaybeUninit, net::TcpListener, num::NonZero, os::fd::OwnedFd, sync::Arc,
+    time::Duration,
 };
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
+
+/// By so many nanoseconds the kernel may prolong a nap. Its default is 50,000, half of what a quick disk takes.
+const NAP_SLACK_NS: u64 = 1000;
 
 /// What an event is about if not a connection; no slot has these numbers.
 const BELL: u64 = u64::MAX;
@@ -73,10 +78,7 @@ pub struct ClientCore {
     must_go_on: bool,
     /// More were to be told of an event than the last turn took.
     has_untold: bool,
-    /// Of clients, while all is answered, and of the pipeline: a client may be quick where the disk is slow.
-    expectations: [Expectation; 2],
-    /// The kernel last told of a single connection, and of nothing else but the answer to its request.
-    is_with_one: bool,
+    lookout: Lookout,
 }
 
 impl ClientCore {
@@ -130,8 +132,7 @@ impl ClientCore {
             next_sweep_ms,
             must_go_on: false,
             has_untold: false,
-            expectations: Default::default(),
-            is_with_one: false,
+            lookout: Lookout::new(),
         })
     }
 
@@ -148,6 +149,10 @@ impl ClientCore {
     /// # Panics
     /// As [`Self::turn`].
     pub fn run(mut self) {
+        if self.options.looks_out {
+            // Where the system refuses, the bell ends each nap.
+            let _ = rustix::thread::set_current_timer_slack(NonZero::new(NAP_SLACK_NS));
+        }
         while !self.is_stopping() {
             self.turn(Duration::MAX, || true);
         }
@@ -186,7 +191,8 @@ impl ClientCore {
     fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         let begun_ns = self.options.clock.now_ns();
         self.counters.activity.turn(begun_ns / 1_000_000);
-        let asleep = match std::mem::take(&mut self.must_go_on) || self.look(begun_ns) {
+        let (goes_on, requests) = (std::mem::take(&mut self.must_go_on), self.core.load.requests);
+        let asleep = match goes_on || self.watch(begun_ns) {
             true => None,
             false => self
                 .bell
@@ -218,10 +224,17 @@ impl ClientCore {
             self.core.rouse();
             let now_ns = self.options.clock.now_ns();
             self.counters.activity.turn(now_ns / 1_000_000);
-            self.expectation().slept(now_ns - begun_ns);
+            self.lookout.expectation(requests).slept(now_ns - begun_ns);
         }
-        let awaits_one = self.is_with_one && self.core.load.requests == 1;
-        self.is_with_one = matches!(events, [event] if event.data.u64() != BELL || awaits_one);
+        let awaits_one = self.lookout.is_with_one && requests == 1;
+        if awaits_one && self.options.looks_out && !goes_on && self.core.has_deliveries() {
+            self.lookout.answered(self.options.clock.now_ns() - begun_ns);
+        }
+        self.lookout.is_with_one = match events {
+            [] => awaits_one,
+            [event] => event.data.u64() != BELL || awaits_one,
+            _ => false,
+        };
         for event in events {
             match event.data.u64() {
                 BELL => {}
@@ -241,29 +254,47 @@ impl ClientCore {
         }
     }
 
-    fn expectation(&mut self) -> &mut Expectation {
-        &mut self.expectations[usize::from(self.core.load.requests > 0)]
-    }
-
-    /// Before the core sleeps: looks for something to do, if one client alone has lately asked again and again. Whether
-    /// there is something. With more clients the answers to those who ask meanwhile would not leave together, which
-    /// costs more than a sleep.
-    fn look(&mut self, begun_ns: u64) -> bool {
-        if !(self.options.looks_out && self.is_with_one && self.expectation().is_soon()) {
+    /// What [`Lookout`] says is to be done before the core sleeps; whether there is something to do then.
+    fn watch(&mut self, begun_ns: u64) -> bool {
+        if !self.options.looks_out {
             return false;
         }
+        match self.lookout.watchfulness(self.core.load.requests) {
+            Watchfulness::Sleeps => false,
+            Watchfulness::Looks => self.look(begun_ns),
+            Watchfulness::Naps(ns) => self.nap(ns) || self.look(begun_ns + ns),
+        }
+    }
+
+    /// Sleeps for so many nanoseconds at most, which epoll would round up to a millisecond; whether there is something to do.
+    fn nap(&mut self, ns: u64) -> bool {
+        let is_idle = || !self.core.has_deliveries() && self.arrivals.is_empty();
+        let Some(asleep) = self.bell.fall_asleep(is_idle) else { return true };
+        self.core.rest();
+        let has_events = self.has_events(Duration::from_nanos(ns));
+        drop(asleep);
+        self.core.rouse();
+        has_events
+    }
+
+    /// Looks for something to do, for a moment from `begun_ns` on; whether there is something.
+    fn look(&mut self, begun_ns: u64) -> bool {
         loop {
-            let mut epoll = [PollFd::new(&self.epoll, PollFlags::IN)];
-            if self.core.has_deliveries() || poll(&mut epoll, Some(&timespec(Duration::ZERO))) != Ok(0) {
+            if self.core.has_deliveries() || self.has_events(Duration::ZERO) {
                 return true;
             }
-            if self.options.clock.now_ns() - begun_ns >= LOOK_NS_MAX {
-                self.expectation().looked_in_vain();
+            if self.options.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
+                self.lookout.expectation(self.core.load.requests).looked_in_vain();
                 return false;
             }
             // Whoever else wants this CPU, that client perhaps, has it now.
             std::thread::yield_now();
         }
+    }
+
+    /// Whether epoll has something to tell within `limit`.
+    fn has_events(&self, limit: Duration) -> bool {
+        poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timespec(limit))) != Ok(0)
     }
 
     /// Reads every socket that is queued, a bounded number of times each.
