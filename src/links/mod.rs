@@ -74,6 +74,10 @@ use zkfast_zab::{Event, LinkId};
 /// more to do, half of all system calls that wait; and the sleep behind it ends at once if a socket is ready.
 const JUST_NOW: Duration = Duration::from_micros(50);
 
+/// For so long dials, listeners and lookups are left alone while only packets and the bell end the sleeps: somebody waits for
+/// those, and the turn behind them has time.
+const UNTENDED: Duration = Duration::from_millis(1);
+
 /// Every connection between this server and the others.
 pub struct Links {
     context: LinkContext,
@@ -86,6 +90,8 @@ pub struct Links {
     pending: Vec<Event>,
     /// The last look did not ask the kernel.
     has_skipped: bool,
+    /// When [`Self::tend`] was called last.
+    tended: Instant,
 }
 
 impl Links {
@@ -117,6 +123,7 @@ impl Links {
             quorum: QuorumPort::default(),
             pending: Vec::new(),
             has_skipped: false,
+            tended: Instant::now(),
         })
     }
 
@@ -142,6 +149,24 @@ impl Links {
     fn look_at(&self) -> Option<Instant> {
         let listeners = self.listeners.iter().filter_map(Listener::look_at);
         listeners.chain(self.election.look_at(&self.context)).chain(self.quorum.look_at()).min()
+    }
+
+    /// Goes on with lookups, dials and listeners.
+    fn tend(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
+        self.tended = self.context.now;
+        for (host, found) in self.context.lookups.take_finished() {
+            self.election.name_found(&host, &found);
+            self.quorum.name_found(&host, &found);
+            for listener in &mut self.listeners {
+                listener.name_found(&host, &found, &mut self.context)?;
+            }
+        }
+        self.election.tend(&mut self.context);
+        self.quorum.tend(&mut self.context, events);
+        for listener in &mut self.listeners {
+            listener.tend(&mut self.context)?;
+        }
+        open_up(&mut self.listeners, &mut self.context)
     }
 
     fn accept(&mut self, index: usize, events: &mut Vec<Event>) {
@@ -232,9 +257,11 @@ impl PeerLinks for Links {
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
         self.context.now = Instant::now();
         events.append(&mut self.pending);
+        let mut is_awaited = self.context.poller.ready_count() > 0;
         for index in 0..self.context.poller.ready_count() {
             let ready = self.context.poller.ready(index);
             let Some(place) = self.context.place(ready.token) else { continue };
+            is_awaited &= matches!(place, SocketOwner::Bell | SocketOwner::Link(_));
             let context = &mut self.context;
             match place {
                 SocketOwner::Bell => {}
@@ -254,19 +281,10 @@ impl PeerLinks for Links {
             }
         }
         self.context.poller.clear();
-        for (host, found) in self.context.lookups.take_finished() {
-            self.election.name_found(&host, &found);
-            self.quorum.name_found(&host, &found);
-            for listener in &mut self.listeners {
-                listener.name_found(&host, &found, &mut self.context)?;
-            }
+        if is_awaited && self.context.now < self.tended + UNTENDED {
+            return Ok(());
         }
-        self.election.tend(&mut self.context);
-        self.quorum.tend(&mut self.context, events);
-        for listener in &mut self.listeners {
-            listener.tend(&mut self.context)?;
-        }
-        open_up(&mut self.listeners, &mut self.context)
+        self.tend(events)
     }
 
     fn dial(&mut self, leader: ServerId) {

@@ -142,25 +142,10 @@ impl Outbox {
         done: &mut Vec<Zxid>,
     ) -> Result<(WriteOutcome, usize), WriteError> {
         let starved = self.pull(done)?;
-        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let mut count = 0;
-        for part in &self.parts {
-            let bytes: &[u8] = match part {
-                Part::Run { bytes, sent, .. } => &bytes[*sent..],
-                Part::Shared(bytes) => bytes,
-                Part::Mark(_) | Part::Sample(_) => continue,
-                Part::Stream(_) => break,
-            };
-            if count == SLICES_MAX {
-                break;
-            }
-            slices[count] = IoSlice::new(bytes);
-            count += 1;
-        }
-        if count == 0 {
+        let Some(outcome) = self.offer(stream) else {
             return Ok((if starved { WriteOutcome::Starved } else { WriteOutcome::All }, 0));
-        }
-        let sent = match (&mut &*stream).write_vectored(&slices[..count]) {
+        };
+        let sent = match outcome {
             Ok(0) => return Err(WriteError::Socket(io::ErrorKind::WriteZero.into())),
             Ok(sent) => sent,
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
@@ -176,6 +161,26 @@ impl Outbox {
             Some(_) => WriteOutcome::Some,
         };
         Ok((written, sent))
+    }
+
+    /// Hands what may leave to the socket, if there is something; how much of it that took.
+    fn offer(&self, mut stream: &SharedStream) -> Option<io::Result<usize>> {
+        let ahead = self.parts.iter().take_while(|part| !matches!(part, Part::Stream(_)));
+        let mut ready = ahead.filter_map(|part| match part {
+            Part::Run { bytes, sent, .. } => Some(&bytes[*sent..]),
+            Part::Shared(bytes) => Some(&bytes[..]),
+            Part::Mark(_) | Part::Sample(_) | Part::Stream(_) => None,
+        });
+        let first = ready.next()?;
+        // Nearly always. A send goes a shorter way through the kernel than a writev, and needs no table.
+        let Some(second) = ready.next() else { return Some(stream.write(first)) };
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let mut count = 0;
+        for (slice, bytes) in slices.iter_mut().zip([first, second].into_iter().chain(ready)) {
+            *slice = IoSlice::new(bytes);
+            count += 1;
+        }
+        Some(stream.write_vectored(&slices[..count]))
     }
 
     /// Passes marks at the head and gets pieces of a stream there; whether that stream has none at the moment.
