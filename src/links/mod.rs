@@ -335,6 +335,7 @@ impl PeerLinks for Links {
         self.quorum.put(link, count, &self.context, |outbox| {
             outbox.put(count, |out| wire::encode_commits(first, last, out));
         });
+        self.quorum.committed(link, count, &mut self.context, &mut self.pending);
     }
 
     fn stream(&mut self, link: LinkId, through: Zxid, source: Source) -> io::Result<()> {

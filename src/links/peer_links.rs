@@ -50,7 +50,8 @@ pub trait PeerLinks {
     /// Queues an ACK for each zxid from `first` through `last`, which are of one epoch.
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid);
 
-    /// Queues a COMMIT for each zxid from `first` through `last`, which are of one epoch.
+    /// Queues a COMMIT for each zxid from `first` through `last`, which are of one epoch. What is queued on this link may leave
+    /// with them at once.
     fn send_commits(&mut self, link: LinkId, first: Zxid, last: Zxid);
 
     /// Queues what `source` will produce on a thread of its own; what is queued later waits for its end. When the last

@@ -111,6 +111,9 @@ pub(super) struct QuorumPort {
     dial: Option<(ServerId, Dial)>,
     /// Links with something to write that was not tried yet.
     dirty: Vec<LinkId>,
+    /// The learner that forwarded a request last, until it is told of a commit. A client waits behind it, and behind the others
+    /// perhaps nobody: it is written to first.
+    asker: Option<LinkId>,
     /// Links that wait for a thread to produce the next piece.
     starved: BTreeSet<LinkId>,
     given_up: GivenUp,
@@ -284,12 +287,14 @@ impl QuorumPort {
 
     fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext, events: &mut Vec<Event>) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let (traffic, introduced) = (&mut link.traffic, &mut link.introduced);
+        let (traffic, introduced, asker) = (&mut link.traffic, &mut link.introduced, &mut self.asker);
         let fed = link.inbox.feed(read, |packet| {
             traffic.packets_received += 1;
             let is_snap = matches!(packet, Packet::Snap { .. });
-            if let Packet::LearnerInfo(info) = &packet {
-                *introduced = info.server;
+            match &packet {
+                Packet::LearnerInfo(info) => *introduced = info.server,
+                Packet::Request(_) => *asker = Some(id),
+                _ => {}
             }
             events.push(Event::Packet { link: id, packet });
             !is_snap
@@ -389,6 +394,9 @@ impl QuorumPort {
     /// Writes what waits: one call for each link.
     pub(super) fn flush(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
         let mut dirty = std::mem::take(&mut self.dirty);
+        if let Some(at) = dirty.iter().position(|id| Some(*id) == self.asker) {
+            dirty.swap(0, at);
+        }
         for id in dirty.drain(..) {
             self.flush_link(id, context, events);
         }
@@ -401,6 +409,21 @@ impl QuorumPort {
             if waiting > context.options.queue_bytes_max {
                 self.fall(id, &LinkTrouble::Overflow(waiting), context, events);
             }
+        }
+    }
+
+    /// So many COMMITs were queued. A lone one for the learner that asked leaves at once, and is applied there while it is here. Where
+    /// there are more, proposals follow in the same turn, and share their send.
+    pub(super) fn committed(
+        &mut self,
+        id: LinkId,
+        count: u64,
+        context: &mut LinkContext,
+        events: &mut Vec<Event>,
+    ) {
+        if self.asker.take_if(|asker| *asker == id).is_some() && count == 1 {
+            self.dirty.retain(|dirty| *dirty != id);
+            self.flush_link(id, context, events);
         }
     }
 

@@ -477,3 +477,42 @@ fn links_may_move_to_their_thread() {
     is_send::<zkfast::links::ImageReader>();
     is_send::<zkfast::links::ImageEnd>();
 }
+
+/// Danger: a client of a learner waits while the leader applies; or each COMMIT costs a send of its own, under load too.
+#[test]
+fn a_lone_commit_for_the_learner_that_asked_leaves_before_the_flush() {
+    let ensemble = ensemble(1);
+    let mut host = Host::open(options(&ensemble, 1));
+    let ((mut asker, asking), (_other, silent)) =
+        (caller(&mut host, &ensemble), caller(&mut host, &ensemble));
+    let request = encoded(&[Packet::Request(Box::new(ForwardedRequest {
+        session: SessionId(5),
+        cxid: 6,
+        op: 5,
+        body: Bytes::new(),
+        identities: Vec::new(),
+    }))]);
+    let mut ask = |host: &mut Host| {
+        let before = host.packets().count();
+        asker.write_all(&request).expect("an open connection");
+        run(&mut [host], "the request", |hosts| hosts[0].packets().count() > before);
+    };
+    let queued =
+        |host: &Host| -> u64 { host.links.link_figures().iter().map(|link| link.queued_packets).sum() };
+
+    ask(&mut host);
+    host.links.send_commits(silent, Zxid(1), Zxid(1));
+    host.links.send_commits(asking, Zxid(1), Zxid(1));
+    assert_eq!(queued(&host), 1, "that of the other one");
+    host.links.send_commits(asking, Zxid(2), Zxid(2));
+    assert_eq!(queued(&host), 2, "nobody has asked again");
+    ask(&mut host);
+    host.links.send_commits(asking, Zxid(3), Zxid(4));
+    assert_eq!(queued(&host), 2, "a run waits");
+    host.links.flush();
+
+    let commits = encoded(&[1, 2, 3, 4].map(|at| Packet::Commit { zxid: Zxid(at) }));
+    let mut read = vec![0; commits.len()];
+    asker.read_exact(&mut read).expect("an open connection");
+    assert_eq!(read, commits);
+}
