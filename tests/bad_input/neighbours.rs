@@ -1,7 +1,7 @@
 //! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
 
 use super::peers::{self, Kind, Server, Settings, server};
-use std::{fs, io::Read, process::Stdio, thread};
+use std::{fs, io::Read, process::Stdio, thread, time::Duration};
 
 /// Danger: two servers that are started at the same moment listen on one port, and clients find now one, now the other.
 #[test]
@@ -45,6 +45,13 @@ fn value(status: &str, key: &str) -> String {
     status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or("").trim().to_owned()
 }
 
+/// Of a server without `--overprovisioned`, whose command line begins with `words`.
+fn with_own_cpus(cores: u32, words: &str) -> Settings {
+    let without = "for word; do shift; [ $word = --overprovisioned ] || set -- \"$@\" $word; done;";
+    let launcher = ["sh", "-c", &format!("{without} exec {words} \"$@\""), "sh"].map(str::to_owned);
+    Settings { cores, launcher: launcher.to_vec(), ..Settings::default() }
+}
+
 /// Danger: a server pins its threads to the first CPUs, as its neighbours do, and waits while others idle.
 #[test]
 fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
@@ -53,12 +60,9 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
         peers::skip::because("one CPU is everybody's");
         return;
     }
-    let without = "for word; do shift; [ $word = --overprovisioned ] || set -- \"$@\" $word; done;";
     let allowed_to = |cores, words: &str| {
         let home = peers::directory();
-        let launcher = ["sh", "-c", &format!("{without} exec {words} \"$@\""), "sh"].map(str::to_owned);
-        let settings = Settings { cores, launcher: launcher.to_vec(), ..Settings::default() };
-        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(cores, words));
         server.client(5_000).create("/a", b"", 0).expect("it serves");
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads");
         let masks = threads.map(|thread| {
@@ -76,4 +80,36 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
     let (masks, log) = allowed_to(1, "taskset -c 0");
     assert!(masks.iter().any(|(name, cpus)| name == "zkfast" && cpus == "0"), "{masks:?}");
     assert!(log.contains("1 cores bound to CPU 0"), "{log}");
+}
+
+/// Danger: cores that nap and look for a lone client's next step miss something meanwhile, or go on looking when it has no more.
+#[test]
+fn cores_that_were_awake_for_one_client_go_to_sleep_behind_it() {
+    if Kind::under_test() != Kind::Zkfast || thread::available_parallelism().map_or(1, usize::from) < 2 {
+        peers::skip::because("on one CPU no core looks for work");
+        return;
+    }
+    let home = peers::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(2, ""));
+    let (mut writer, mut watcher) = (server.client(30_000), server.client(30_000));
+    writer.create("/a", b"", 0).expect("it serves");
+    for round in 1..=40 {
+        watcher.get("/a", true).expect("it is there");
+        for _ in 0..50 {
+            writer.set("/a", b"x", -1).expect("it is there");
+        }
+        assert_eq!(watcher.event().1, "/a");
+        assert_eq!(writer.get("/a", false).expect("it is there").1.version, 50 * round);
+    }
+    let spent_ns = || -> u64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads").flatten();
+        let read =
+            |thread: &fs::DirEntry, file| fs::read_to_string(thread.path().join(file)).unwrap_or_default();
+        let cores = threads.filter(|thread| ["client-0\n", "pipeline\n"].contains(&&*read(thread, "comm")));
+        cores.filter_map(|core| read(&core, "schedstat").split(' ').next()?.parse::<u64>().ok()).sum()
+    };
+    let (before_ns, quiet) = (spent_ns(), Duration::from_millis(500));
+    assert!(before_ns > 0 && writer.is_silent_for(quiet));
+    let spent = Duration::from_nanos(spent_ns() - before_ns);
+    assert!(spent < quiet / 10, "{spent:?} for nothing");
 }
