@@ -8,6 +8,8 @@
 //! What the pipeline has said is done after bytes were received and before they are looked at: a client that learned
 //! of a write from another client finds it here, for it was in the lane before anybody was told, or the lane says that it lacks something.
 
+mod waiting;
+
 use super::{
     EdgeCore, EdgeOptions, EdgeShared,
     accept::{Accepted, Arrivals},
@@ -16,40 +18,26 @@ use super::{
     core::Core,
     door::{AtDoor, Door, Guest, OwnDoor},
     linger::Lingering,
-    lookout::{Lookout, Watchfulness},
+    lookout::Lookout,
     socket::Socket,
     tickets::Tickets,
 };
 use crate::{
     config::limits,
     cores::{
-        expectation::LOOK_NS_MAX,
         inquiry::{Inquiry, LocalConnection},
-        lanes::{BellEnd, timespec},
+        lanes::BellEnd,
         memory,
         messages::{ConnectionId, Submission},
     },
-    status::{CoreCounters, Doing},
+    status::CoreCounters,
     transport::{Received, Sent, Stream, WATCHED},
 };
-use rustix::{
-    event::{
-        PollFd, PollFlags,
-        epoll::{self, EventData},
-        poll,
-    },
-    io::Errno,
-};
-use std::{
-    collections::VecDeque, io, mem::MaybeUninit, net::TcpListener, num::NonZero, os::fd::OwnedFd, sync::Arc,
-    time::Duration,
-};
+use rustix::event::epoll::{self, EventData};
+use std::{collections::VecDeque, io, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
-
-/// By so many nanoseconds the kernel may prolong a nap. Its default is 50,000, half of what a quick disk takes.
-const NAP_SLACK_NS: u64 = 1000;
 
 /// What an event is about if not a connection; no slot has these numbers.
 const BELL: u64 = u64::MAX;
@@ -149,10 +137,7 @@ impl ClientCore {
     /// # Panics
     /// As [`Self::turn`].
     pub fn run(mut self) {
-        if self.options.looks_out {
-            // Where the system refuses, the bell ends each nap.
-            let _ = rustix::thread::set_current_timer_slack(NonZero::new(NAP_SLACK_NS));
-        }
+        self.prepare_naps();
         while !self.is_stopping() {
             self.turn(Duration::MAX, || true);
         }
@@ -185,116 +170,6 @@ impl ClientCore {
             self.next_sweep_ms = now_ms + sweep_interval_ms(&self.options);
         }
         self.end_turn();
-    }
-
-    /// Waits until there is something to do, and notes what the kernel tells.
-    fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
-        let begun_ns = self.options.clock.now_ns();
-        self.counters.activity.turn(begun_ns / 1_000_000);
-        let (goes_on, requests) = (std::mem::take(&mut self.must_go_on), self.core.load.requests);
-        let asleep = match goes_on || self.watch(begun_ns) {
-            true => None,
-            false => self
-                .bell
-                .fall_asleep(|| !self.core.has_deliveries() && self.arrivals.is_empty() && may_sleep()),
-        };
-        let limit = match asleep {
-            None => Duration::ZERO,
-            Some(_) => {
-                let due_ns = self.lingering.next_due_ns().map(|due_ns| due_ns.saturating_sub(begun_ns));
-                let door_ms = self.door.as_ref().and_then(|door| door.due_ms).unwrap_or(u64::MAX);
-                let left_ms = self.next_sweep_ms.min(door_ms).saturating_sub(self.options.clock.now_ms());
-                limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos))
-            }
-        };
-        if asleep.is_some() {
-            self.core.rest();
-            self.counters.activity.go_on(Doing::Asleep);
-        }
-        let mut events = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let room = if self.has_untold { limits::EVENTS_WHILE_TELLING } else { events.len() };
-        let events = match epoll::wait(&self.epoll, &mut events[..room], Some(&timespec(limit))) {
-            Ok((events, _)) => events,
-            Err(Errno::INTR) => &mut [],
-            Err(error) => panic!("a client core cannot wait for its sockets: {error}"),
-        };
-        let has_slept = asleep.is_some();
-        drop(asleep);
-        if has_slept {
-            self.core.rouse();
-            let now_ns = self.options.clock.now_ns();
-            self.counters.activity.turn(now_ns / 1_000_000);
-            self.lookout.expectation(requests).slept(now_ns - begun_ns);
-        }
-        let awaits_one = self.lookout.is_with_one && requests == 1;
-        if awaits_one && self.options.looks_out && !goes_on && self.core.has_deliveries() {
-            self.lookout.answered(self.options.clock.now_ns() - begun_ns);
-        }
-        self.lookout.is_with_one = match events {
-            [] => awaits_one,
-            [event] => event.data.u64() != BELL || awaits_one,
-            _ => false,
-        };
-        for event in events {
-            match event.data.u64() {
-                BELL => {}
-                DOOR => self.door.iter_mut().for_each(OwnDoor::knocked),
-                name => {
-                    let id = self.core.id_of(name as u32, (name >> 32) as u32);
-                    let Some(socket) = socket(&mut self.sockets, id) else { continue };
-                    let is_awaited = socket.stream.note_ready(event.flags);
-                    if socket.must_queue() {
-                        self.queued.push_back(id);
-                    }
-                    if is_awaited {
-                        self.core.mark_dirty(id);
-                    }
-                }
-            }
-        }
-    }
-
-    /// What [`Lookout`] says is to be done before the core sleeps; whether there is something to do then.
-    fn watch(&mut self, begun_ns: u64) -> bool {
-        if !self.options.looks_out {
-            return false;
-        }
-        match self.lookout.watchfulness(self.core.load.requests) {
-            Watchfulness::Sleeps => false,
-            Watchfulness::Looks => self.look(begun_ns),
-            Watchfulness::Naps(ns) => self.nap(ns) || self.look(begun_ns + ns),
-        }
-    }
-
-    /// Sleeps for so many nanoseconds at most, which epoll would round up to a millisecond; whether there is something to do.
-    fn nap(&mut self, ns: u64) -> bool {
-        let is_idle = || !self.core.has_deliveries() && self.arrivals.is_empty();
-        let Some(asleep) = self.bell.fall_asleep(is_idle) else { return true };
-        self.core.rest();
-        let has_events = self.has_events(Duration::from_nanos(ns));
-        drop(asleep);
-        self.core.rouse();
-        has_events
-    }
-
-    /// Looks for something to do, for a moment from `begun_ns` on; whether there is something.
-    fn look(&mut self, begun_ns: u64) -> bool {
-        loop {
-            if self.core.has_deliveries() || self.has_events(Duration::ZERO) {
-                return true;
-            }
-            if self.options.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
-                self.lookout.expectation(self.core.load.requests).looked_in_vain();
-                return false;
-            }
-            // Whoever else wants this CPU, that client perhaps, has it now.
-            std::thread::yield_now();
-        }
-    }
-
-    /// Whether epoll has something to tell within `limit`.
-    fn has_events(&self, limit: Duration) -> bool {
-        poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timespec(limit))) != Ok(0)
     }
 
     /// Reads every socket that is queued, a bounded number of times each.
