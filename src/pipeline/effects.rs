@@ -282,7 +282,7 @@ impl<F: LogDisk> Pipeline<F> {
 }
 
 /// Whether it makes no difference to an effect if what was committed ahead of it is applied already: it fills the log or
-/// a socket, or waits in a queue itself. A packet cannot leave before the turn's flush of the links.
+/// a socket, or waits in a queue itself. A packet may leave before that is applied: what it brings about is heard behind it.
 const fn is_blind_to_the_tree(effect: &Effect) -> bool {
     matches!(
         effect,

@@ -47,6 +47,11 @@ impl ClientCore {
         }
     }
 
+    /// Whether nothing has come for which the bell rings.
+    fn is_idle(&self) -> bool {
+        !self.core.has_deliveries() && self.arrivals.is_empty()
+    }
+
     fn awaits_one(&self) -> bool {
         self.lookout.is_with_one && self.core.load.requests == 1
     }
@@ -61,14 +66,15 @@ impl ClientCore {
             Watchfulness::Looks => self.look(begun_ns),
             Watchfulness::Naps(ns) => {
                 self.nap(ns);
-                self.look(begun_ns + ns)
+                // One that was given up meanwhile has emptied its lane, and has connections to close.
+                self.look(begun_ns + ns) || self.core.is_forsaken
             }
         }
     }
 
     /// Sleeps until there is something to do, for so many nanoseconds at most. Epoll would round them up to a millisecond.
     fn nap(&mut self, ns: u64) {
-        let Some(asleep) = self.bell.fall_asleep(|| !self.core.has_deliveries()) else { return };
+        let Some(asleep) = self.bell.fall_asleep(|| self.is_idle()) else { return };
         self.core.rest();
         // However it ends, a look follows.
         let _ =
@@ -107,8 +113,7 @@ impl ClientCore {
 
     /// Sleeps until the kernel has something to tell or something is due, unless there is something to do already.
     fn sleep(&mut self, begun_ns: u64, limit: Duration, may_sleep: impl FnOnce() -> bool) {
-        let is_idle = || !self.core.has_deliveries() && self.arrivals.is_empty() && may_sleep();
-        let Some(asleep) = self.bell.fall_asleep(is_idle) else {
+        let Some(asleep) = self.bell.fall_asleep(|| self.is_idle() && may_sleep()) else {
             self.glance();
             return;
         };
