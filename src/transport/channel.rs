@@ -1,21 +1,24 @@
 //! The TLS side of a stream: records in and out of bytes, by rustls. No socket is known here.
 //!
-//! Records are opened in the caller's buffer and sealed into another one, so a connection that is idle holds no buffer of its own.
+//! rustls is given whole records only. So what one call decrypts is never longer than what it was given, and fits the caller's buffer.
+//! Handshake messages that span records are joined by rustls, in a buffer of its own of 64 KiB at most.
 
 use rustls::{
-    ClientConfig, Error, ServerConfig,
-    client::UnbufferedClientConnection,
+    ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection,
     pki_types::CertificateDer,
-    server::UnbufferedServerConnection,
-    unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus},
 };
-use std::{fmt, net::IpAddr, sync::Arc};
+use std::{
+    fmt,
+    io::{self, BufRead, Write},
+    net::IpAddr,
+    sync::Arc,
+};
+
+/// Bytes of a record's header: content type, version, length.
+const HEADER_BYTES: usize = 5;
 
 /// Bytes of the longest record (RFC 8446, 5.2; RFC 5246, 6.2.3).
-pub(super) const RECORD_BYTES_MAX: usize = 5 + (16 << 10) + 2048;
-
-/// Bytes of a message of the handshake that may come before it is whole: a client's chain of certificates.
-const FLIGHT_BYTES_MAX: usize = 128 << 10;
+pub(super) const RECORD_BYTES_MAX: usize = HEADER_BYTES + (16 << 10) + 2048;
 
 /// Plain bytes that are sealed at a time.
 pub(super) const SEALED_AT_ONCE: usize = 64 << 10;
@@ -34,33 +37,17 @@ pub(super) enum ChannelState {
     Over,
 }
 
-/// Which end of a connection this is.
-enum End {
-    Called(UnbufferedServerConnection),
-    Calling(UnbufferedClientConnection),
-}
-
-/// Does the same with either end: rustls gives both the same methods, and no trait for them.
-macro_rules! either {
-    ($end:expr, |$connection:ident| $body:expr) => {
-        match $end {
-            End::Called($connection) => $body,
-            End::Calling($connection) => $body,
-        }
-    };
-}
-
 /// A connection's keys and what is under way.
 pub(super) struct Channel {
-    end: End,
-    /// What came and makes no whole record yet.
+    connection: Connection,
+    /// What came and makes no whole record yet; shorter than [`RECORD_BYTES_MAX`].
     partial: Vec<u8>,
-    /// What the other side said right behind its handshake.
+    /// What the other side sent right after its handshake.
     early: Vec<u8>,
     /// Sealed, and not yet taken by the socket.
     pub(super) unsent: Vec<u8>,
     pub(super) state: ChannelState,
-    /// Why records could not be opened, for whoever wants to tell.
+    /// Why records could not be opened, for the log.
     pub(super) failure: Option<Error>,
 }
 
@@ -73,38 +60,37 @@ impl fmt::Debug for Channel {
 impl Channel {
     /// A server's side, before the first byte.
     pub(super) fn accept(config: Arc<ServerConfig>) -> Result<Self, Error> {
-        Ok(Self::new(End::Called(UnbufferedServerConnection::new(config)?)))
+        Ok(Self::new(ServerConnection::new(config)?.into()))
     }
 
     /// The side that has called `address`. It speaks first: shake hands with nothing.
     pub(super) fn call(config: Arc<ClientConfig>, address: IpAddr) -> Result<Self, Error> {
-        Ok(Self::new(End::Calling(UnbufferedClientConnection::new(config, address.into())?)))
+        Ok(Self::new(ClientConnection::new(config, address.into())?.into()))
     }
 
-    fn new(end: End) -> Self {
+    fn new(mut connection: Connection) -> Self {
+        // `seal` is given a bounded piece, and takes all of it out again.
+        connection.set_buffer_limit(None);
         let (partial, early, unsent) = Default::default();
-        Self { end, partial, early, unsent, state: ChannelState::Shaking, failure: None }
+        Self { connection, partial, early, unsent, state: ChannelState::Shaking, failure: None }
     }
 
     /// The other side's certificate, if it has shown one, which was accepted.
     pub(super) fn certificate(&self) -> Option<&CertificateDer<'static>> {
-        either!(&self.end, |connection| connection.peer_certificates()?.first())
+        self.connection.peer_certificates()?.first()
     }
 
     /// Goes on with the handshake with what has come. What is to be sent for it lies in `unsent`, also after an error.
     pub(super) fn shake(&mut self, received: &[u8]) -> Result<ChannelState, Error> {
-        self.partial.extend_from_slice(received);
-        if self.partial.len() > FLIGHT_BYTES_MAX {
-            return Err(Error::General("a message of the handshake is too long".to_owned()));
-        }
         let mut records = std::mem::take(&mut self.partial);
+        records.extend_from_slice(received);
         let mut early = std::mem::take(&mut self.early);
-        let opened = self.open(&mut records, |bytes| early.extend_from_slice(bytes));
+        let opened = self.open(&records, |bytes| early.extend_from_slice(bytes));
         self.early = early;
         opened.map(|()| self.state)
     }
 
-    /// What the other side said right behind its handshake, once. `buffer` is longer than a flight of it.
+    /// What the other side sent right after its handshake, once.
     pub(super) fn take_early(&mut self, buffer: &mut [u8]) -> usize {
         let early = std::mem::take(&mut self.early);
         let (now, later) = early.split_at(early.len().min(buffer.len()));
@@ -126,100 +112,88 @@ impl Channel {
     }
 
     /// Opens the records in `incoming` and gives `take` what was in them. The begin of another one is kept. What TLS itself has
-    /// to say lies in `unsent` then, also after an error.
-    pub(super) fn open(&mut self, incoming: &mut [u8], mut take: impl FnMut(&[u8])) -> Result<(), Error> {
-        let mut start = 0;
-        either!(&mut self.end, |connection| loop {
-            let UnbufferedStatus { mut discard, state } =
-                connection.process_tls_records(&mut incoming[start..]);
-            let is_last = match state {
-                Ok(ConnectionState::ReadTraffic(mut traffic)) => {
-                    while let Some(record) = traffic.next_record() {
-                        let record = record?;
-                        discard += record.discard;
-                        take(record.payload);
-                    }
-                    false
-                }
-                Ok(ConnectionState::EncodeTlsData(mut message)) => {
-                    append(&mut self.unsent, |room| match message.encode(room) {
-                        Ok(count) => Ok(count),
-                        Err(EncodeError::InsufficientSize(wanted)) => Err(wanted.required_size),
-                        Err(EncodeError::AlreadyEncoded) => Ok(0),
-                    });
-                    false
-                }
-                Ok(ConnectionState::TransmitTlsData(message)) => {
-                    // It leaves in its order, ahead of all that is sealed from now on.
-                    message.done();
-                    false
-                }
-                Ok(ConnectionState::PeerClosed) => {
-                    self.state = ChannelState::Over;
-                    false
-                }
-                Ok(ConnectionState::BlockedHandshake | ConnectionState::Closed) => true,
-                Ok(ConnectionState::WriteTraffic(_)) => {
-                    if self.state == ChannelState::Shaking {
-                        self.state = ChannelState::Open;
-                    }
-                    true
-                }
-                // Early data is not asked for, and other states are for other ways to use rustls.
-                Ok(state) => return Err(Error::General(format!("unexpected: {state:?}"))),
-                Err(error) => {
-                    self.explain();
-                    return Err(error);
-                }
-            };
-            start += discard;
-            if is_last {
-                self.partial = incoming[start..].to_vec();
-                return Ok(());
+    /// to send lies in `unsent` then, also after an error.
+    pub(super) fn open(&mut self, incoming: &[u8], take: impl FnMut(&[u8])) -> Result<(), Error> {
+        let opened = match whole_records(incoming) {
+            Some(length) => {
+                self.partial = incoming[length..].to_vec();
+                self.feed(&incoming[..length], take)
             }
-        })
+            // rustls finds the same, and makes the alert.
+            None => self.feed(incoming, take).and(Err(InvalidMessage::InvalidContentType.into())),
+        };
+        while self.connection.wants_write() {
+            self.connection.write_tls(&mut self.unsent).map_err(general)?;
+        }
+        opened
     }
 
-    /// After an error: takes the alert that tells the other side of it.
-    fn explain(&mut self) {
-        either!(&mut self.end, |connection| if let Ok(ConnectionState::EncodeTlsData(mut alert)) =
-            connection.process_tls_records(&mut []).state
-        {
-            append(&mut self.unsent, |room| match alert.encode(room) {
-                Err(EncodeError::InsufficientSize(wanted)) => Err(wanted.required_size),
-                other => Ok(other.unwrap_or(0)),
-            });
-        });
+    fn feed(&mut self, mut records: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), Error> {
+        while !records.is_empty() && self.state != ChannelState::Over {
+            // It fails only where its buffer is full.
+            self.connection.read_tls(&mut records).map_err(|_| InvalidMessage::HandshakePayloadTooLarge)?;
+            let progress = self.connection.process_new_packets()?;
+            let (mut reader, mut left) = (self.connection.reader(), progress.plaintext_bytes_to_read());
+            while left > 0 {
+                let bytes = reader.fill_buf().map_err(general)?;
+                let count = bytes.len();
+                take(bytes);
+                reader.consume(count);
+                left -= count;
+            }
+            if progress.peer_has_closed() {
+                self.state = ChannelState::Over;
+            } else if self.state == ChannelState::Shaking && !self.connection.is_handshaking() {
+                self.state = ChannelState::Open;
+            }
+        }
+        // A close_notify must not pass for the end of a handshake that has proved nothing.
+        match self.state == ChannelState::Over && self.connection.is_handshaking() {
+            true => Err(Error::HandshakeNotComplete),
+            false => Ok(()),
+        }
     }
 
     /// Seals `bytes`, [`SEALED_AT_ONCE`] at most, into `room`, which has [`SEALED_BYTES_MAX`]. How many bytes that makes.
     pub(super) fn seal(&mut self, bytes: &[u8], room: &mut [u8]) -> Result<usize, Error> {
-        either!(&mut self.end, |connection| match connection.process_tls_records(&mut []).state? {
-            ConnectionState::WriteTraffic(mut traffic) => traffic.encrypt(bytes, room).map_err(refused),
-            state => Err(Error::General(format!("nothing can be sent: {state:?}"))),
-        })
+        self.connection.writer().write_all(bytes).map_err(general)?;
+        self.take_sealed(room)
     }
 
     /// Seals the last message: nothing follows.
     pub(super) fn seal_end(&mut self, room: &mut [u8]) -> Result<usize, Error> {
-        either!(&mut self.end, |connection| match connection.process_tls_records(&mut []).state? {
-            ConnectionState::WriteTraffic(mut traffic) => traffic.queue_close_notify(room).map_err(refused),
-            _ => Ok(0),
-        })
+        self.connection.send_close_notify();
+        self.take_sealed(room)
+    }
+
+    fn take_sealed(&mut self, mut room: &mut [u8]) -> Result<usize, Error> {
+        let mut count = 0;
+        while self.connection.wants_write() {
+            if room.is_empty() {
+                return Err(Error::EncryptError);
+            }
+            count += self.connection.write_tls(&mut room).map_err(general)?;
+        }
+        Ok(count)
     }
 }
 
-fn refused(error: EncryptError) -> Error {
+fn general(error: io::Error) -> Error {
     Error::General(error.to_string())
 }
 
-/// Lets `write` write behind `bytes`. It says how many bytes it wrote, or how many it needs.
-fn append(bytes: &mut Vec<u8>, mut write: impl FnMut(&mut [u8]) -> Result<usize, usize>) {
-    let end = bytes.len();
-    let mut room = 0;
-    while let Err(needed) = write(&mut bytes[end..]).map(|written| room = written) {
-        assert!(needed > bytes.len() - end, "there was room enough");
-        bytes.resize(end + needed, 0);
+/// How many of the first bytes are whole records; `None` if a header is impossible, so that waiting for more is of no use.
+fn whole_records(bytes: &[u8]) -> Option<usize> {
+    let mut end = 0;
+    while let [kind, _, _, high, low, ..] = bytes[end..] {
+        let length = HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
+        if length > RECORD_BYTES_MAX || !(20..=24).contains(&kind) {
+            return None;
+        }
+        if length > bytes.len() - end {
+            break;
+        }
+        end += length;
     }
-    bytes.truncate(end + room);
+    Some(end)
 }

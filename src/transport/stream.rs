@@ -158,7 +158,7 @@ pub(super) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
         let received = socket.receive(&mut records[kept..most]);
         let end = kept + if let Received::Bytes(count) = received { count } else { 0 };
         let mut taken = 0;
-        let opened = channel.open(&mut records[..end], |bytes| {
+        let opened = channel.open(&records[..end], |bytes| {
             buffer[taken..taken + bytes.len()].copy_from_slice(bytes);
             taken += bytes.len();
         });

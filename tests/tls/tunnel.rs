@@ -58,7 +58,7 @@ pub fn trusting_anybody() -> Arc<ClientConfig> {
 }
 
 #[derive(Debug)]
-struct Anybody;
+pub struct Anybody;
 
 impl ServerCertVerifier for Anybody {
     fn verify_server_cert(
