@@ -7,10 +7,11 @@ pub type Finding = (usize, String);
 
 /// Which rooms a room may import. A crate of the workspace is a room like any other. The order is the floors of
 /// `src/ARCHITECTURE.md`: command > ops > pipeline, edge > storage, links, cores > status, transport > config, identity >
-/// tree, zab > wire, sasl.
+/// tree, zab, client > wire, sasl.
 pub const FLOORS: &[(&str, &[&str])] = &[
     ("wire", &[]),
     ("sasl", &[]),
+    ("client", &["wire", "sasl"]),
     ("tree", &["wire"]),
     ("zab", &["wire"]),
     ("config", &["zab", "wire", "sasl"]),
@@ -22,7 +23,7 @@ pub const FLOORS: &[(&str, &[&str])] = &[
     ("links", &["status", "transport", "config", "zab", "wire", "sasl"]),
     ("pipeline", &["storage", "links", "cores", "status", "config", "tree", "zab", "wire"]),
     ("edge", &["cores", "status", "transport", "config", "tree", "wire", "sasl"]),
-    ("ops", &["storage", "cores", "status", "transport", "config", "identity", "tree", "wire"]),
+    ("ops", &["storage", "cores", "status", "transport", "config", "identity", "tree", "client", "wire"]),
     (
         "command",
         &[
@@ -37,6 +38,7 @@ pub const FLOORS: &[(&str, &[&str])] = &[
             "config",
             "tree",
             "zab",
+            "client",
             "wire",
             "sasl",
         ],
@@ -99,7 +101,7 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
         let head = before.rfind(|char: char| !is_word(char)).map_or(before, |end| &before[end + 1..]);
         let line = before.matches('\n').count() + 1;
         match head {
-            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" => {
+            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" | "zkfast_client" => {
                 found.push((line, head["zkfast_".len()..].to_owned()))
             }
             // In a crate of its own, `crate` is that room itself.
@@ -122,7 +124,7 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
 }
 
 fn in_own_crate(path: &str) -> bool {
-    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl")) || path.starts_with("loadgen/")
+    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl" | "client")) || path.starts_with("loadgen/")
 }
 
 fn is_room(name: &str) -> bool {
@@ -178,7 +180,7 @@ pub fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
             }
         },
         // The load generator is a client: it must know nothing of the server but the wire and how to log in.
-        None if path.starts_with("loadgen/") => ("loadgen", &["wire", "sasl"]),
+        None if path.starts_with("loadgen/") => ("loadgen", &["client", "wire", "sasl"]),
         None => return Vec::new(),
     };
     let words = |name: &str| format!("{from} must not import {name}: it may import {}", allowed.join(", "));

@@ -1,0 +1,40 @@
+//! Four-letter commands, such as `srvr`, which need no session.
+
+use crate::stream::{ClientStream, READ_BYTES_MIN};
+use rustls::ClientConnection;
+use std::{
+    io::{self, Read, Write},
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
+
+/// Sends `command` and returns the reply, cut at `bytes_max`; empty if the server closes the connection without one. `timeout`
+/// holds for connecting and for each read.
+///
+/// # Errors
+/// If the server cannot be reached, or the connection fails before the first byte of a reply.
+pub fn four_letter_command(
+    address: SocketAddr,
+    tls: Option<ClientConnection>,
+    command: &str,
+    timeout: Duration,
+    bytes_max: usize,
+) -> io::Result<String> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
+    let mut stream = ClientStream::new(socket, tls);
+    stream.write_all(command.as_bytes())?;
+    let (mut reply, mut chunk) = (Vec::new(), vec![0; READ_BYTES_MIN]);
+    while reply.len() < bytes_max {
+        match stream.read(&mut chunk) {
+            Ok(count @ 1..) => reply.extend_from_slice(&chunk[..count]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if reply.is_empty() => return Err(error),
+            // A server that resets the connection after its reply has still replied.
+            Ok(0) | Err(_) => break,
+        }
+    }
+    reply.truncate(bytes_max);
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}

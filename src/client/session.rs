@@ -1,0 +1,512 @@
+//! One session, without I/O: handshake, login, requests in order, pings, and what a new connection must be told again.
+//!
+//! The driver opens a transport and calls [`ClientSession::connect`]. It then sends [`ClientSession::output`], passes what arrives
+//! to [`ClientSession::receive`], and calls [`ClientSession::tick`] when that asked to be called. After an error from either, or
+//! from the transport, it calls [`ClientSession::disconnect`]. Paths are the server's: a chroot is the driver's matter.
+
+use crate::{
+    error::{ClientError, ConnectionError},
+    event::{ClientEvent, ClientState},
+    login::SaslLogin,
+    watches::{WatchChange, WatchSet},
+};
+use std::{
+    collections::VecDeque,
+    mem,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+use zkfast_wire::{
+    ConnectRequest, ConnectResponse, Decoder, ErrorCode, OpCode, Reply, ReplyHeader, Request, RequestHeader,
+    WatcherEvent, Xid, Zxid, frame, request::AuthRequest, watch::WatcherKind,
+};
+
+/// The longest reply: the names of some millions of children.
+const REPLY_BYTES_MAX: usize = 256 << 20;
+/// The longest reply to the handshake, which has 37 bytes. This tells a web server from a ZooKeeper server at once.
+const HANDSHAKE_BYTES_MAX: usize = 1 << 10;
+/// Watch events that may wait to be taken. Further ones are counted in [`ClientEvent::Dropped`].
+const EVENTS_MAX: usize = 1 << 16;
+/// The longest silence towards the server, however long the session timeout is (`ClientCnxn`).
+const PING_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// What a session asks of its servers.
+#[derive(Clone, Debug)]
+pub struct SessionOptions {
+    /// The session timeout to ask for, in milliseconds. Default 30,000.
+    pub timeout_ms: i32,
+    /// Whether a server without a quorum will do. Default false.
+    pub accepts_read_only: bool,
+    /// How long a server may take to accept a connection, and for each step of the handshake. Default 5 s.
+    pub connect_timeout: Duration,
+    /// How long a server that owes a reply may be silent. Default: two thirds of the negotiated session timeout, which leaves
+    /// time to move to another server.
+    pub reply_timeout: Option<Duration>,
+}
+
+impl Default for SessionOptions {
+    fn default() -> Self {
+        Self {
+            timeout_ms: 30_000,
+            accepts_read_only: false,
+            connect_timeout: Duration::from_secs(5),
+            reply_timeout: None,
+        }
+    }
+}
+
+/// The server's reply to one request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Response {
+    /// The request's operation.
+    pub op: OpCode,
+    /// The last transaction that the server had applied.
+    pub zxid: Zxid,
+    /// Success, or why there is no body.
+    pub code: ErrorCode,
+    /// What follows the header.
+    pub body: Vec<u8>,
+}
+
+impl Response {
+    /// Decodes the body.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] if the code is not success; [`ConnectionError::Protocol`] if the body is malformed.
+    pub fn reply(&self) -> Result<Reply<'_>, ClientError> {
+        if !self.code.is_ok() {
+            return Err(ClientError::Refused(self.code));
+        }
+        Ok(Reply::decode(self.op, &mut Decoder::new(&self.body))?)
+    }
+}
+
+/// The place where the outcome of a request will be. Dropping it discards the reply.
+#[derive(Debug)]
+pub struct PendingReply(Arc<Mutex<Option<Result<Response, ClientError>>>>);
+
+impl PendingReply {
+    pub(crate) fn failed(error: ClientError) -> Self {
+        Self(Arc::new(Mutex::new(Some(Err(error)))))
+    }
+
+    /// The outcome, once. `None` while the request is in flight.
+    pub fn take(&self) -> Option<Result<Response, ClientError>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    fn complete(self, outcome: Result<Response, ClientError>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+    }
+}
+
+#[derive(Debug)]
+struct InFlight {
+    xid: Xid,
+    op: OpCode,
+    watch: Option<WatchChange>,
+    reply: PendingReply,
+}
+
+/// How far the current connection is.
+#[derive(Debug)]
+enum Phase {
+    Down,
+    /// The login and its first token wait for the server's half of the handshake.
+    Handshake(Option<(SaslLogin, Vec<u8>)>),
+    Login(SaslLogin),
+    Ready,
+}
+
+/// A session, across all the connections that carry it.
+#[derive(Debug)]
+pub struct ClientSession {
+    options: SessionOptions,
+    state: ClientState,
+    phase: Phase,
+    granted: ConnectResponse,
+    /// A session from a read-only server exists on that server alone, and is not offered to the next.
+    is_global: bool,
+    last_zxid: Zxid,
+    next_xid: i32,
+    /// Oldest first: replies come in the order of the requests.
+    in_flight: VecDeque<InFlight>,
+    /// Replies to `add_auth` may overtake other replies, so they have a queue of their own. `None` for one sent again.
+    auths_in_flight: VecDeque<Option<PendingReply>>,
+    pings_in_flight: usize,
+    credentials: Vec<(String, Option<Vec<u8>>)>,
+    watches: WatchSet,
+    events: VecDeque<ClientEvent>,
+    output: Vec<u8>,
+    output_sent: usize,
+    input: Vec<u8>,
+    last_sent: Instant,
+    last_received: Instant,
+    /// Since when the server has owed a reply without a break.
+    owed_since: Instant,
+}
+
+impl ClientSession {
+    /// A session that no server knows yet.
+    pub fn new(options: SessionOptions, now: Instant) -> Self {
+        Self {
+            options,
+            state: ClientState::Disconnected,
+            phase: Phase::Down,
+            granted: ConnectResponse::refused(None),
+            is_global: false,
+            last_zxid: Zxid::ZERO,
+            next_xid: 1,
+            in_flight: VecDeque::new(),
+            auths_in_flight: VecDeque::new(),
+            pings_in_flight: 0,
+            credentials: Vec::new(),
+            watches: WatchSet::default(),
+            events: VecDeque::new(),
+            output: Vec::new(),
+            output_sent: 0,
+            input: Vec::new(),
+            last_sent: now,
+            last_received: now,
+            owed_since: now,
+        }
+    }
+
+    /// Where the session stands.
+    pub fn state(&self) -> ClientState {
+        self.state
+    }
+
+    /// The session's id, password and negotiated timeout; zeros before the first handshake.
+    pub fn granted(&self) -> &ConnectResponse {
+        &self.granted
+    }
+
+    /// The newest transaction that any reply has shown.
+    pub fn last_zxid(&self) -> Zxid {
+        self.last_zxid
+    }
+
+    /// Starts the handshake on a new transport. `login` is from [`SaslLogin::begin`].
+    ///
+    /// # Panics
+    /// If the session has ended, or still has a transport.
+    pub fn connect(&mut self, login: Option<(SaslLogin, Vec<u8>)>, now: Instant) {
+        assert!(!self.state.has_ended());
+        assert!(matches!(self.phase, Phase::Down));
+        let known = if self.is_global { self.granted } else { ConnectResponse::refused(None) };
+        let hello = ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: self.last_zxid,
+            timeout_ms: self.options.timeout_ms,
+            session: known.session,
+            password: &known.password,
+            read_only: Some(self.options.accepts_read_only),
+        };
+        frame::write(&mut self.output, |out| hello.encode(out));
+        self.phase = Phase::Handshake(login);
+        (self.last_sent, self.last_received, self.owed_since) = (now, now, now);
+    }
+
+    /// The transport is gone. Requests in flight fail with `cause`, which may also end the session.
+    pub fn disconnect(&mut self, cause: &ConnectionError) {
+        self.phase = Phase::Down;
+        (self.output, self.output_sent, self.input) = (Vec::new(), 0, Vec::new());
+        self.pings_in_flight = 0;
+        let requests = self.in_flight.drain(..).map(|request| request.reply);
+        for reply in requests.chain(self.auths_in_flight.drain(..).flatten()) {
+            reply.complete(Err(ClientError::Connection(cause.clone())));
+        }
+        self.enter(match cause {
+            ConnectionError::SessionExpired => ClientState::Expired,
+            ConnectionError::AuthFailed(_) => ClientState::AuthFailed,
+            _ => ClientState::Disconnected,
+        });
+    }
+
+    /// Ends the session on this side. Unless the server has answered closeSession, it keeps the session until its timeout.
+    pub fn abandon(&mut self) {
+        self.enter(ClientState::Closed);
+        self.disconnect(&ConnectionError::Closed);
+    }
+
+    /// Queues a request. It fails at once with [`ClientError::NotConnected`] unless the session is connected.
+    pub fn submit(&mut self, request: &Request<'_>, now: Instant) -> PendingReply {
+        match request {
+            Request::Auth(auth) => self.add_auth(auth, now),
+            _ => self.enqueue(request.op(), WatchChange::of(request), |out| request.encode(out), now),
+        }
+    }
+
+    /// Queues a request whose body the caller encodes. Watches and credentials set this way last for one connection.
+    pub fn submit_raw(&mut self, op: OpCode, body: impl FnOnce(&mut Vec<u8>), now: Instant) -> PendingReply {
+        self.enqueue(op, None, body, now)
+    }
+
+    /// Forgets watches without telling a server, and returns whether there were any.
+    pub fn forget_watches(&mut self, kind: WatcherKind, path: &str) -> bool {
+        let removed = self.watches.remove(kind, path);
+        self.events.extend(removed.iter().map(|watch| ClientEvent::WatchRemoved(*watch, path.to_owned())));
+        !removed.is_empty()
+    }
+
+    /// The oldest event that has not been taken.
+    pub fn next_event(&mut self) -> Option<ClientEvent> {
+        self.events.pop_front()
+    }
+
+    /// The bytes to send.
+    pub fn output(&self) -> &[u8] {
+        &self.output[self.output_sent..]
+    }
+
+    /// The first `count` bytes of [`Self::output`] have been sent.
+    pub fn sent(&mut self, count: usize) {
+        self.output_sent += count;
+        if self.output_sent > self.output.len() / 2 {
+            self.output.drain(..mem::take(&mut self.output_sent));
+        }
+    }
+
+    /// Takes bytes from the server, cut anywhere.
+    ///
+    /// # Errors
+    /// Why the connection must be dropped.
+    pub fn receive(&mut self, bytes: &[u8], now: Instant) -> Result<(), ConnectionError> {
+        self.last_received = now;
+        let mut input = mem::take(&mut self.input);
+        input.extend_from_slice(bytes);
+        let mut taken = 0;
+        loop {
+            let limit =
+                if matches!(self.phase, Phase::Handshake(_)) { HANDSHAKE_BYTES_MAX } else { REPLY_BYTES_MAX };
+            let cut = frame::cut(&input[taken..], limit);
+            let Some(payload) = cut.map_err(|error| ConnectionError::Protocol(error.to_string()))? else {
+                break;
+            };
+            taken += frame::LENGTH_BYTES + payload.len();
+            self.receive_frame(payload, now)?;
+        }
+        input.drain(..taken);
+        self.input = input;
+        Ok(())
+    }
+
+    /// Queues a ping if the session would otherwise be silent for too long, and returns when the next one is due.
+    pub fn ping_if_due(&mut self, now: Instant) -> Instant {
+        let interval = (self.timeout() / 3).min(PING_INTERVAL_MAX);
+        if !matches!(self.phase, Phase::Ready) {
+            return now + PING_INTERVAL_MAX;
+        }
+        if now >= self.last_sent + interval {
+            self.note_sending(now);
+            Request::Ping.write(Xid::PING, &mut self.output);
+            self.pings_in_flight += 1;
+        }
+        self.last_sent + interval
+    }
+
+    /// Pings, and checks that the server is alive. Returns when to call again. Pass on what has arrived before calling this.
+    ///
+    /// # Errors
+    /// [`ConnectionError::Timeout`].
+    pub fn tick(&mut self, now: Instant) -> Result<Instant, ConnectionError> {
+        let next_ping = self.ping_if_due(now);
+        if !self.is_owed_a_reply() {
+            return Ok(next_ping);
+        }
+        let silent_since = self.last_received.max(self.owed_since);
+        let deadline = match (&self.phase, self.options.reply_timeout) {
+            (Phase::Ready, Some(timeout)) => silent_since + timeout,
+            // A caller that was away for long must not blame the server for the time in which it was asked nothing.
+            (Phase::Ready, None) => {
+                (self.last_received + self.timeout() * 2 / 3).max(self.owed_since + self.timeout() / 3)
+            }
+            _ => silent_since + self.options.connect_timeout,
+        };
+        if now >= deadline {
+            let (waited, partial_bytes) = (deadline - silent_since, self.input.len());
+            return Err(ConnectionError::Timeout { waited, partial_bytes });
+        }
+        Ok(deadline.min(next_ping))
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.granted.timeout_ms.unsigned_abs().into())
+    }
+
+    fn is_owed_a_reply(&self) -> bool {
+        matches!(self.phase, Phase::Handshake(_) | Phase::Login(_))
+            || self.in_flight.len() + self.auths_in_flight.len() + self.pings_in_flight > 0
+    }
+
+    fn note_sending(&mut self, now: Instant) {
+        if !self.is_owed_a_reply() {
+            self.owed_since = now;
+        }
+        self.last_sent = now;
+    }
+
+    fn enter(&mut self, state: ClientState) {
+        if self.state != state && !self.state.has_ended() {
+            self.state = state;
+            self.events.push_back(ClientEvent::State(state));
+        }
+    }
+
+    fn take_xid(&mut self) -> Xid {
+        let xid = self.next_xid;
+        // Negative numbers have fixed meanings (ZOOKEEPER-3253).
+        self.next_xid = xid.checked_add(1).unwrap_or(1);
+        Xid(xid)
+    }
+
+    fn enqueue(
+        &mut self,
+        op: OpCode,
+        watch: Option<WatchChange>,
+        body: impl FnOnce(&mut Vec<u8>),
+        now: Instant,
+    ) -> PendingReply {
+        if !self.state.is_connected() {
+            return PendingReply::failed(ClientError::NotConnected);
+        }
+        self.note_sending(now);
+        let xid = match op {
+            OpCode::Ping => Xid::PING,
+            OpCode::Auth => Xid::AUTH,
+            _ => self.take_xid(),
+        };
+        frame::write(&mut self.output, |out| {
+            RequestHeader { xid, op: op.to_i32() }.encode(out);
+            body(out);
+        });
+        let slot = Arc::default();
+        let reply = PendingReply(Arc::clone(&slot));
+        match op {
+            OpCode::Auth => self.auths_in_flight.push_back(Some(reply)),
+            _ => self.in_flight.push_back(InFlight { xid, op, watch, reply }),
+        }
+        PendingReply(slot)
+    }
+
+    fn add_auth(&mut self, auth: &AuthRequest<'_>, now: Instant) -> PendingReply {
+        let credential = (auth.scheme.to_string(), auth.auth.map(<[u8]>::to_vec));
+        if self.state.is_connected() && !self.credentials.contains(&credential) {
+            self.credentials.push(credential);
+        }
+        self.enqueue(OpCode::Auth, None, |out| Request::Auth(auth.clone()).encode(out), now)
+    }
+
+    fn receive_frame(&mut self, payload: &[u8], now: Instant) -> Result<(), ConnectionError> {
+        let mut decoder = Decoder::new(payload);
+        let login_step = match mem::replace(&mut self.phase, Phase::Down) {
+            Phase::Down => return Ok(()),
+            Phase::Ready => {
+                self.phase = Phase::Ready;
+                return self.receive_reply(ReplyHeader::decode(&mut decoder)?, decoder);
+            }
+            Phase::Handshake(login) => {
+                let granted = ConnectResponse::decode(&mut decoder)?;
+                if granted.timeout_ms <= 0 {
+                    return Err(ConnectionError::SessionExpired);
+                }
+                self.granted = granted;
+                self.is_global |= granted.read_only != Some(true);
+                login
+            }
+            Phase::Login(mut login) => {
+                let header = ReplyHeader::decode(&mut decoder)?;
+                let Some(token) = login.step(header.err, decoder.rest())? else {
+                    self.become_ready(now);
+                    self.events.push_back(ClientEvent::LoggedIn);
+                    return Ok(());
+                };
+                Some((login, token))
+            }
+        };
+        match login_step {
+            Some((login, token)) => {
+                Request::Sasl(Some(&token)).write(self.take_xid(), &mut self.output);
+                self.phase = Phase::Login(login);
+            }
+            None => self.become_ready(now),
+        }
+        Ok(())
+    }
+
+    /// Credentials go first: the server checks them when it sets the watches.
+    fn become_ready(&mut self, now: Instant) {
+        self.phase = Phase::Ready;
+        self.note_sending(now);
+        for (scheme, auth) in &self.credentials {
+            let request = AuthRequest { scheme: scheme.into(), auth: auth.as_deref() };
+            Request::Auth(request).write(Xid::AUTH, &mut self.output);
+            self.auths_in_flight.push_back(None);
+        }
+        for request in self.watches.requests(self.last_zxid) {
+            request.write(Xid::SET_WATCHES, &mut self.output);
+        }
+        self.enter(match self.granted.read_only {
+            Some(true) => ClientState::ConnectedReadOnly,
+            _ => ClientState::Connected,
+        });
+    }
+
+    fn receive_reply(&mut self, header: ReplyHeader, mut body: Decoder<'_>) -> Result<(), ConnectionError> {
+        let ReplyHeader { xid, zxid, err: code } = header;
+        let oldest = self.in_flight.front().map(|request| request.xid);
+        match xid {
+            Xid::NOTIFICATION => self.receive_event(&WatcherEvent::decode(&mut body)?, zxid),
+            Xid::SET_WATCHES => {}
+            Xid::PING if oldest != Some(xid) => self.pings_in_flight = self.pings_in_flight.saturating_sub(1),
+            Xid::AUTH if !code.is_ok() => {
+                return Err(ConnectionError::AuthFailed(format!(
+                    "the server refuses the credentials ({code})"
+                )));
+            }
+            Xid::AUTH => {
+                if let Some(reply) = self.auths_in_flight.pop_front().flatten() {
+                    reply.complete(Ok(Response { op: OpCode::Auth, zxid, code, body: Vec::new() }));
+                }
+            }
+            _ => {
+                let Some(request) = self.in_flight.pop_front_if(|request| request.xid == xid) else {
+                    return Err(ConnectionError::Protocol(format!(
+                        "request {} is not the next in order",
+                        xid.0
+                    )));
+                };
+                self.last_zxid = self.last_zxid.max(zxid);
+                match request.watch {
+                    Some(WatchChange::Add(list, path)) => self.watches.add(list, path, code),
+                    Some(WatchChange::Remove(kind, path)) if code.is_ok() => {
+                        self.forget_watches(kind, &path);
+                    }
+                    Some(WatchChange::Remove(..)) | None => {}
+                }
+                if request.op == OpCode::CloseSession {
+                    self.enter(ClientState::Closed);
+                }
+                request.reply.complete(Ok(Response {
+                    op: request.op,
+                    zxid,
+                    code,
+                    body: body.rest().to_vec(),
+                }));
+            }
+        }
+        Ok(())
+    }
+
+    fn receive_event(&mut self, event: &WatcherEvent<'_>, zxid: Zxid) {
+        self.watches.fired(event.kind, &event.path);
+        if self.events.len() < EVENTS_MAX {
+            self.events.push_back(ClientEvent::Node { kind: event.kind, path: event.path.to_string(), zxid });
+        } else if let Some(ClientEvent::Dropped(count)) = self.events.back_mut() {
+            *count += 1;
+        } else {
+            self.events.push_back(ClientEvent::Dropped(1));
+        }
+    }
+}
