@@ -2,9 +2,11 @@
 
 use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
+
+use super::scripts::Script;
 
 /// A ZooKeeper server: Apache ZooKeeper's protocols, files and operations.
 ///
@@ -12,9 +14,9 @@ use clap::{Args, Parser, Subcommand};
 /// 127.0.0.1, port 2181, with its data in ./zkfast-data.
 #[derive(Clone, Debug, Default, Parser)]
 #[command(name = "zkfast", version = crate::status::version::FULL.as_str(), max_term_width = 110)]
-#[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct CommandLine {
-    /// A verb of zkServer.sh; without one the server runs in the foreground.
+    /// A verb; without one the server runs in the foreground.
     #[command(subcommand)]
     pub verb: Option<Verb>,
 
@@ -45,6 +47,25 @@ pub enum Verb {
     PrintCmd(Arguments),
     /// Make certificates for the servers of a zoo.cfg and for a client, and print the lines that turn TLS on.
     Secure(SecureArguments),
+    /// Remove old snapshots and logs, as zkCleanup.sh does.
+    Cleanup(CleanupArguments),
+}
+
+/// The words of `zkfast cleanup`.
+#[derive(Clone, Debug, Args)]
+#[non_exhaustive]
+pub struct CleanupArguments {
+    /// The server's configuration.
+    #[arg(value_name = "ZOO_CFG")]
+    pub config_file: Option<PathBuf>,
+
+    /// The same, or the directory of zoo.cfg.
+    #[arg(long, value_name = "ZOO_CFG")]
+    pub config: Option<PathBuf>,
+
+    /// How many snapshots to keep, at least 3. The logs that continue them are kept too.
+    #[arg(short = 'n', long, value_parser = clap::value_parser!(u32).range(3..))]
+    pub count: u32,
 }
 
 /// The words of `zkfast secure`.
@@ -90,8 +111,50 @@ fn client_name(name: &str) -> Result<String, &'static str> {
 impl CommandLine {
     /// Reads the words of a command line; on a wrong one (or `--help`) prints what is due and ends the process.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Self {
-        Self::parse_from(verb_first(words.into_iter().collect()))
+        let mut words: Vec<OsString> = words.into_iter().collect();
+        let script = words.first().and_then(|program| Script::named(program.as_ref()));
+        if let Some(verb) = script.and_then(Script::verb) {
+            words.insert(1, verb.into());
+        }
+        let words = verb_first(words);
+        let first = words.get(1).map(|word| word.to_string_lossy()).unwrap_or_default();
+        let complaint = match script {
+            _ if verbs().any(|verb| verb == first) => None,
+            // Without a verb the script starts no server.
+            Some(_) => Some(format!("Usage: {} {ZK_SERVER_USAGE}", words[0].display())),
+            None => mistyped_verb(&first),
+        };
+        if let Some(complaint) = complaint {
+            eprintln!("{complaint}");
+            std::process::exit(2);
+        }
+        Self::parse_from(words)
     }
+}
+
+const ZK_SERVER_USAGE: &str =
+    "[--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd}";
+
+fn verbs() -> impl Iterator<Item = String> {
+    let verbs: Vec<_> =
+        CommandLine::command().get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    verbs.into_iter().chain(["help".to_owned()])
+}
+
+/// What to say if the first word, which is no verb, does not look like a configuration file either.
+fn mistyped_verb(word: &str) -> Option<String> {
+    if word.is_empty() || word.starts_with('-') || word.contains(['/', '.']) || Path::new(word).exists() {
+        return None;
+    }
+    let guess =
+        closest(word, verbs()).map(|verb| format!(" Did you mean 'zkfast {verb}'?")).unwrap_or_default();
+    Some(format!("zkfast: '{word}' is neither a verb nor a file.{guess} 'zkfast help' lists the verbs."))
+}
+
+/// The name that `word` was probably meant to be.
+pub(super) fn closest<Name: AsRef<str>>(word: &str, names: impl Iterator<Item = Name>) -> Option<Name> {
+    let distance = |name: &Name| strsim::osa_distance(&word.to_lowercase(), &name.as_ref().to_lowercase());
+    names.filter(|name| distance(name) <= name.as_ref().len().div_ceil(3)).min_by_key(distance)
 }
 
 /// `zkServer.sh --config DIR start`: its option stands before the verb. Here it belongs to the verb.
@@ -172,7 +235,6 @@ impl Arguments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn parse(words: &str) -> Result<CommandLine, clap::Error> {
         CommandLine::try_parse_from(verb_first(words.split(' ').map(OsString::from).collect()))

@@ -16,6 +16,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
+use super::scripts::{Installation, Script};
 use crate::{config::Environment, storage::lock};
 
 /// `zkServer.sh` looks after a second whether the process still lives, and calls that started.
@@ -71,7 +72,14 @@ impl Daemon {
 
     fn command(&self) -> Command {
         let program = std::env::current_exe().unwrap_or_else(|_| "zkfast".into());
-        let mut command = Command::new(program);
+        let mut command = Command::new(&program);
+        // A copy of the program under the script's name takes nothing but verbs.
+        if Script::named(&program).is_some() {
+            command.arg("start-foreground");
+        }
+        if let Some(installation) = Installation::of_process() {
+            command.env("ZOOBINDIR", installation.bin);
+        }
         command.args(&self.options).arg("--config").arg(&self.config);
         command
     }

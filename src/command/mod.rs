@@ -5,13 +5,16 @@ mod address;
 mod admin;
 pub mod arguments;
 pub mod checks;
+mod cleanup;
 mod daemon;
 mod lines;
+mod local_time;
 pub mod logger;
 mod member;
 pub mod options;
 mod probe;
 mod ring_check;
+mod scripts;
 mod secure;
 pub mod serve;
 mod signals;
@@ -43,10 +46,8 @@ pub fn run(line: &CommandLine) -> Result<ExitCode, StartError> {
 
 /// Reads the configuration, starts the log lines, tells what the configuration warns of, serves in the foreground.
 fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
-    let mut environment = Environment::of_process();
-    if let Some(file) = arguments.config.as_deref().or(arguments.config_file.as_deref()) {
-        environment = environment.with_files_beside(file);
-    }
+    let file = arguments.config.as_deref().or(arguments.config_file.as_deref());
+    let environment = file.map_or_else(Environment::of_process, scripts::environment);
     let flags = JavaFlags::of(&environment);
     let mut options = ServeOptions::resolve(arguments, &flags)?;
     point_kerberos(&options.cfg.sasl)?;

@@ -9,9 +9,10 @@ use std::process::ExitCode;
 
 use super::arguments::{Arguments, Verb};
 use super::daemon::Daemon;
+use super::scripts::{self, Installation};
 use super::start_error::StartError;
-use super::{lines::Lines, probe, run_server, secure};
-use crate::config::{Environment, JavaFlags, ZooCfg, sasl::JAAS_KEY};
+use super::{cleanup, lines::Lines, probe, run_server, secure};
+use crate::config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use crate::status::version;
 
 /// Where the packages of Debian keep the configuration.
@@ -41,7 +42,7 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
         Verb::Status(arguments) => {
             let config = find_config(arguments)?;
             let load = || {
-                let flags = JavaFlags::of(&Environment::of_process().with_files_beside(&config));
+                let flags = JavaFlags::of(&scripts::environment(&config));
                 // Its server may have this flag in an environment of its own.
                 ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
             };
@@ -51,6 +52,14 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
             let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
             secure::run(arguments, &config)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Cleanup(arguments) => {
+            let named_dir = arguments.config_file.as_deref().filter(|path| path.is_dir());
+            let config_file = arguments.config_file.clone().filter(|_| named_dir.is_none());
+            let config = arguments.config.clone();
+            let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
+            cleanup::run(&config, named_dir, arguments.count as usize)?;
             Ok(ExitCode::SUCCESS)
         }
         Verb::PrintCmd(arguments) => {
@@ -71,7 +80,7 @@ fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {
         )
     })?;
     let log_dir = lines.get("dataLogDir").map(PathBuf::from);
-    let environment = Environment::of_process().with_files_beside(&config);
+    let environment = scripts::environment(&config);
     Ok(Daemon::new(config, arguments.options(), data_dir, log_dir, &environment))
 }
 
@@ -80,8 +89,8 @@ fn find_config(arguments: &Arguments) -> Result<PathBuf, StartError> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let program = std::env::current_exe().ok();
     let beside = program.as_deref().and_then(Path::parent).map(|dir| dir.join("../conf"));
-    let search =
-        Search { config_dir: variable("ZOOCFGDIR"), name: variable("ZOOCFG"), beside_program: beside };
+    let config_dir = variable("ZOOCFGDIR").or_else(|| Some(Installation::of_process()?.conf.into()));
+    let search = Search { config_dir, name: variable("ZOOCFG"), beside_program: beside };
     let config = search.find(arguments, |path| path.is_file())?;
     // A relative path must not depend on where the daemon lives.
     let config = std::path::absolute(&config).unwrap_or(config);

@@ -42,6 +42,11 @@ impl Environment {
         Self { variables, ..Self::default() }
     }
 
+    /// Sets a variable, as one of Apache's scripts would have.
+    pub(crate) fn set(&mut self, name: &str, value: OsString) {
+        self.variables.insert(name.to_owned(), value);
+    }
+
     /// As the files beside `config` change it.
     pub fn with_files_beside(mut self, config: &Path) -> Self {
         let dir = config.parent().unwrap_or(Path::new(""));
