@@ -63,7 +63,8 @@ groups:
           summary: "The data of {{ $labels.instance }} differ from those of another server"
 
       - alert: ZooKeeperFewFilesLeft
-        expr: open_file_descriptor_count{job="zookeeper"} > 0.9 * max_file_descriptor_count{job="zookeeper"}
+        # The server keeps 128 files for itself, and refuses clients before they are needed.
+        expr: open_file_descriptor_count{job="zookeeper"} > 0.9 * (max_file_descriptor_count{job="zookeeper"} - 128)
         for: 5m
         labels: {severity: warning}
         annotations:

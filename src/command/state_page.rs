@@ -44,6 +44,7 @@ impl StatePage {
         let last = Zxid(pipeline.last_applied.get().cast_signed());
         let quorum = self.board.quorum_now();
         let mode = quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode);
+        let role = crate::status::picture::server_state(mode, quorum.as_ref().map(|(_, quorum)| quorum));
         let state = quorum.map_or(String::new(), |(_, quorum)| format!(" ({})", quorum.peer_state));
         let sum = |number: fn(&crate::status::CoreCounters) -> u64| -> u64 {
             cores.iter().map(|core| number(core)).sum()
@@ -53,8 +54,7 @@ impl StatePage {
             let _ = writeln!(page, "  {text}");
         };
         line(format!(
-            "role      {}{state}{}, epoch {}, last zxid {last}",
-            mode.name(),
+            "role      {role}{state}{}, epoch {}, last zxid {last}",
             if self.board.is_serving() { "" } else { ", serving nobody" },
             last.epoch().0
         ));

@@ -66,7 +66,12 @@ impl Board {
             serving: AtomicBool::new(false),
             start: OnceLock::new(),
             trace_mask: AtomicI64::new(DEFAULT_TRACE_MASK),
-            quorum: Mutex::default(),
+            // A member is no standalone server before its pipeline's first turn either.
+            quorum: Mutex::new(cfg.is_distributed().then(|| {
+                let peer_state = "leader election".to_owned();
+                let quorum_size = cfg.ensemble.voters().count() as u64;
+                (Mode::default(), QuorumPicture { peer_state, quorum_size, ..QuorumPicture::default() })
+            })),
             marks: Mutex::default(),
         }
     }

@@ -9,7 +9,7 @@
 use super::counters::{PipelineCounters, STAGES};
 use super::histogram::Reading;
 use super::operations::OPERATIONS;
-use super::picture::{Picture, Spans};
+use super::picture::{Picture, Spans, server_state};
 use super::version;
 use std::ops::RangeInclusive;
 
@@ -210,7 +210,7 @@ pub fn lines(picture: &Picture) -> Vec<(String, Value)> {
 pub fn all(picture: &Picture) -> Vec<Metric> {
     let mut metrics = Metrics(Vec::with_capacity(128));
     metrics.text("version", &version::FULL);
-    metrics.text("server_state", picture.mode.name());
+    metrics.text("server_state", server_state(picture.mode, picture.quorum.as_ref()));
     if let Some(quorum) = &picture.quorum {
         metrics.text("peer_state", &quorum.peer_state);
         if let Some(observed) = quorum.observed {

@@ -170,6 +170,14 @@ pub struct StartPicture {
     pub records: u64,
 }
 
+/// The role as monitoring sees it. A member is `looking` until it has a leader and that leader has a quorum.
+pub(crate) fn server_state(mode: Mode, quorum: Option<&QuorumPicture>) -> &'static str {
+    match quorum {
+        Some(quorum) if mode != Mode::ReadOnly && !quorum.peer_state.ends_with("broadcast") => "looking",
+        _ => mode.name(),
+    }
+}
+
 /// What a member of an ensemble tells beyond a standalone server.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumPicture {

@@ -1,6 +1,7 @@
 //! What is told over HTTP: the AdminServer's commands beside what Apache 3.9.3 answered in each role
 //! (`tests/golden/apache-3.9.3-admin`), the metrics, the probes, and clients that are slow, silent or wrong.
 
+mod alerts;
 mod audit;
 mod backup;
 mod browser;
@@ -22,6 +23,9 @@ mod cluster;
 #[allow(dead_code, reason = "nothing stands between the servers here")]
 #[path = "../ensemble/proxy.rs"]
 mod proxy;
+#[allow(dead_code, reason = "one kind of full disk is enough here")]
+#[path = "../bad_input/small_disk.rs"]
+mod small_disk;
 #[allow(dead_code, reason = "no server is traced here")]
 #[path = "../durability/trace.rs"]
 mod trace;
@@ -299,6 +303,7 @@ fn probes_tell_whether_it_lives_and_whether_it_serves() {
         (503, "This ZooKeeper instance is not currently serving requests")
     );
     assert!(command(address, "ruok")["error"].is_string());
+    assert!(get(address, "/metrics").2.contains("server_state=\"looking\""));
     cluster.launch(1);
     cluster.launch(2);
     cluster.await_all();

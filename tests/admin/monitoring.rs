@@ -14,7 +14,7 @@ pub fn file(name: &str) -> PathBuf {
 }
 
 /// What Debian's promtool says, and its exit code.
-fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
+pub fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
     let mut child = Command::new("promtool")
         .args(words)
         .stdin(Stdio::piped())
@@ -92,55 +92,4 @@ pub fn check(page: &str, conventional: &str) {
         .filter(|name| *name != "up" && !there.contains(name))
         .collect();
     assert!(missing.is_empty(), "nobody tells {missing:?}");
-}
-
-/// Danger: the rules do not load, or none fires when a server is gone.
-#[test]
-fn an_alert_fires_when_a_server_is_stopped() {
-    let rules = file("alerts.yml");
-    let (told, status) = promtool(&["check", "rules", rules.to_str().expect("UTF-8")], "");
-    assert_eq!(status, Some(0), "{told}");
-    let home = tempfile::tempdir().expect("a temporary directory");
-    let story = format!(
-        r#"
-rule_files: ["{}"]
-evaluation_interval: 10s
-tests:
-  - interval: 10s
-    input_series:
-      - series: 'up{{job="zookeeper", instance="a"}}'
-        values: '1x12 0x24'
-      - series: 'up{{job="zookeeper", instance="b"}}'
-        values: '1x36'
-      - series: 'server_info{{job="zookeeper", instance="a", server_state="leader"}}'
-        values: '1x12 stale'
-      - series: 'server_info{{job="zookeeper", instance="b", server_state="follower"}}'
-        values: '1x36'
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: ZooKeeperServerDown
-        exp_alerts: []
-      - eval_time: 1m
-        alertname: ZooKeeperNoLeader
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: ZooKeeperServerDown
-        exp_alerts:
-          - exp_labels: {{job: zookeeper, instance: a, severity: critical}}
-            exp_annotations:
-              summary: "a does not answer"
-              description: "An ensemble serves as long as more than half of its voters run."
-      - eval_time: 4m
-        alertname: ZooKeeperNoLeader
-        exp_alerts:
-          - exp_labels: {{severity: critical}}
-            exp_annotations:
-              summary: "No server leads: nothing can be written"
-"#,
-        rules.display()
-    );
-    let path = home.path().join("story.yml");
-    fs::write(&path, story).expect("a file");
-    let (told, status) = promtool(&["test", "rules", path.to_str().expect("UTF-8")], "");
-    assert_eq!(status, Some(0), "{told}");
 }

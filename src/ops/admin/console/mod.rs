@@ -12,7 +12,7 @@ use super::{
 };
 use crate::status::{
     four_letter::Word,
-    picture::{Mode, Picture, QuorumPicture},
+    picture::{Mode, Picture, QuorumPicture, server_state},
     version,
 };
 pub use history::{Recording, SAMPLE_EVERY};
@@ -85,7 +85,7 @@ impl Service {
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
         put("version", version::FULL.as_str().into());
-        put("mode", if picture.serving { picture.mode.name() } else { "looking" }.into());
+        put("mode", server_state(picture.mode, picture.quorum.as_ref()).into());
         put("server_id", picture.settings.server_id.0.into());
         put("uptime_ms", picture.uptime_ms.into());
         put("last_zxid", picture.last_zxid.to_string().into());

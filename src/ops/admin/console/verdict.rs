@@ -1,7 +1,10 @@
 //! What is wrong, in words, worst first. Pure.
 
 use super::history::Sample;
-use crate::status::picture::{Mode, Picture, QuorumPicture};
+use crate::{
+    config::limits::FILES_RESERVED,
+    status::picture::{Mode, Picture, QuorumPicture, server_state},
+};
 use zkfast_wire::Ensemble;
 
 /// A follower that lags by fewer is only busy.
@@ -12,7 +15,8 @@ const FLUSH_US_MAX: u64 = 100_000;
 /// Sentences for whoever looks at the console; none if all is well.
 pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
     let mut found = Vec::new();
-    if !picture.serving {
+    // With `leaderServes=no` a healthy leader serves no clients.
+    if !picture.serving && server_state(picture.mode, picture.quorum.as_ref()) != "leader" {
         found.push(match &picture.quorum {
             Some(quorum) => format!(
                 "This server has no leader and serves no clients. {} of the {} voters must run and reach each other.",
@@ -44,8 +48,9 @@ pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
     if count("snapshot_error_count") > 0 {
         found.push("A snapshot has failed since the start, and without new ones the log keeps growing: its log lines say why.".to_owned());
     }
+    // Clients are refused before the server's own reserve is touched.
     let (open, most) = picture.files;
-    if most > 0 && open >= most / 10 * 9 {
+    if most > FILES_RESERVED && open >= most.saturating_sub(FILES_RESERVED) / 10 * 9 {
         found.push(format!(
             "{} of {} files and connections are open: soon nobody can connect. Raise the limit on open files.",
             thousands(open),
@@ -108,6 +113,8 @@ mod tests {
     fn what_is_wrong_is_said_in_words() {
         let mut picture = Picture { serving: true, ..Picture::default() };
         assert_eq!(problems(&picture, Sample::default()), [""; 0]);
+        let refusing = Picture { files: (900, 1024), ..picture.clone() };
+        assert!(problems(&refusing, Sample::default())[0].contains("900 of 1,024 files"));
         picture.mode = Mode::Leader;
         picture.settings.server_id = ServerId(1);
         picture.quorum = Some(QuorumPicture {
