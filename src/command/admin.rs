@@ -7,9 +7,9 @@ use crate::{
         admin::{self, Https},
         tls::{ClientAuth, TlsKeys},
     },
-    cores::{inquiry::Inquiry, lanes::Doorbell},
+    cores::{audit::AuditSender, inquiry::Inquiry, lanes::Doorbell},
     edge::{Arrivals, digest_identity},
-    ops::admin::{Admin, BackupOptions, Identify, Offer, Sources, start},
+    ops::admin::{Admin, BackupOptions, Context, Identify, Offer, Sources, start_in},
     status::Board,
     storage::DataDirs,
     transport::Credentials,
@@ -21,6 +21,9 @@ use std::{
 use subtle::ConstantTimeEq;
 use zkfast_wire::Id;
 
+/// Set in the environment of a server that restarts after the command `restore`.
+pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
+
 /// Starts to answer over HTTP, as the configuration says. What cannot be had is told in the log: clients are served without it.
 pub fn serve_http(
     cfg: &ZooCfg,
@@ -28,6 +31,7 @@ pub fn serve_http(
     cores: Vec<(Arrivals, Doorbell)>,
     dirs: &DataDirs,
     backup: BackupOptions,
+    audit: Option<AuditSender>,
 ) -> Option<Admin> {
     // Never plain text in place of TLS.
     let (server, credentials) = match credentials(cfg) {
@@ -61,9 +65,20 @@ pub fn serve_http(
         skip_acl: cfg.skip_acl,
         backup,
     };
-    start(ports, &cfg.admin, sources)
+    let context =
+        Context { audit, own_hosts: own_hosts(cfg), is_restored: std::env::var_os(RESTORED).is_some() };
+    start_in(ports, &cfg.admin, sources, context)
         .inspect_err(|error| log::error!("cannot answer over HTTP: {error}"))
         .ok()
+}
+
+/// The names of this machine, and those that the configuration has for it or its peers. No stranger decides what they resolve to.
+fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
+    let members =
+        cfg.ensemble.members.iter().flat_map(|member| &member.addresses).map(|address| &address.host);
+    let admin = cfg.admin.server.as_ref().and_then(|server| server.host.as_ref());
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    members.chain(admin).chain(&cfg.client_host).chain(&cfg.tls.host).cloned().chain([machine]).collect()
 }
 
 /// With what the AdminServer speaks TLS, if it does.

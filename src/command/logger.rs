@@ -212,8 +212,21 @@ fn format_line(now: SystemTime, my_id: &str, shape: Shape, record: &Record<'_>) 
         since.subsec_millis(),
         record.level(),
         thread,
-        record.args()
+        indented(&record.args().to_string())
     )
+}
+
+/// A message in which no text of a client's can pass for a line of the log, or steer a terminal.
+fn indented(message: &str) -> String {
+    let mut text = String::with_capacity(message.len());
+    for char in message.chars() {
+        match char {
+            '\n' => text.push_str("\n\t"),
+            _ if char.is_control() && char != '\t' => text.extend(char.escape_default()),
+            _ => text.push(char),
+        }
+    }
+    text
 }
 
 #[cfg(test)]
@@ -238,6 +251,12 @@ mod tests {
     }
 
     /// Danger: whoever collects the lines by program stumbles over one.
+    /// Danger: a name in a certificate or a login writes a line that never happened.
+    #[test]
+    fn a_message_forges_no_line() {
+        assert_eq!(indented("CN=a\n2026-01-01 INFO\r\u{1b}[2J"), "CN=a\n\t2026-01-01 INFO\\r\\u{1b}[2J");
+    }
+
     #[test]
     fn lines_may_be_json() {
         let line = record_line("1", "zkfast::edge::handshake", Level::Info, Shape::Json);

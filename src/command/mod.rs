@@ -102,6 +102,6 @@ fn begin_anew() -> StartError {
     log::logger().flush();
     // It has left its terminal, and nobody waits for its word any more.
     let words = std::env::args_os().skip(1).filter(|word| word != "--detached");
-    let error = this_program().args(words).exec();
+    let error = this_program().args(words).env(admin::RESTORED, "1").exec();
     StartError::new(format!("cannot start again: {error}"), "Start the server: it has the restored state.")
 }

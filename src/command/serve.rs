@@ -291,7 +291,14 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         // Nobody listens only when the process ends anyway.
         begin_anew: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
     };
-    let mut admin = admin::serve_http(cfg, Arc::clone(&board), inquiries, &dirs, backup);
+    let mut admin = admin::serve_http(
+        cfg,
+        Arc::clone(&board),
+        inquiries,
+        &dirs,
+        backup,
+        audit.as_ref().map(AuditLog::sender),
+    );
     let purging = purge::start(cfg, purges_unasked, &dirs, purged).map_err(StartError::thread)?;
     if purging.is_none() {
         log::info!(

@@ -3,7 +3,8 @@
 use super::{
     ConfigError,
     properties::{self, Property},
-    settings::{Settings, without_secret},
+    secrets::{key_without_secret, without_secret},
+    settings::Settings,
 };
 
 /// Apache's name for the provider that answers Prometheus.
@@ -49,6 +50,10 @@ pub struct AdminKeys {
     pub needs_certificate: bool,
     /// `admin.console.writable`: nodes can be changed in the console.
     pub is_writable: bool,
+    /// `admin.allowedHosts`: further names by which browsers may call it.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// `IPAuthenticationProvider.usexforwardedfor`: a caller's address is the one that a proxy reports.
+    pub(crate) uses_forwarded_for: bool,
     /// `admin.commandURL`: what stands in front of `/` and the name of a command.
     pub commands: String,
     /// `admin.idleTimeout`: milliseconds until a connection that asks nothing is closed.
@@ -89,7 +94,10 @@ impl AdminKeys {
                 "admin.needClientAuth=true keeps nobody out: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
             );
         }
+        let allowed_hosts = set.text("admin.allowedHosts").unwrap_or_default().split([',', ' ']);
         Ok(Self {
+            allowed_hosts: allowed_hosts.filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+            uses_forwarded_for: set.property_switch("IPAuthenticationProvider.usexforwardedfor", false),
             https,
             needs_certificate,
             is_writable: set.property_switch("admin.console.writable", false),
@@ -127,7 +135,7 @@ fn metrics(set: &mut Settings) -> Result<Option<HttpAddress>, ConfigError> {
 /// The lines of a `zoo.cfg` as they are read, for people to look at: without comments, and without secrets.
 pub fn shown(file: &[u8]) -> String {
     let line = |property: &Property| {
-        format!("{}={}\n", property.key, without_secret(&property.key, &property.value))
+        format!("{}={}\n", key_without_secret(&property.key), without_secret(&property.key, &property.value))
     };
     // One that cannot be read has stopped the start.
     properties::parse(file).unwrap_or_default().iter().map(line).collect()

@@ -209,7 +209,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("X509AuthenticationProvider.superUser", Obeyed),
     ("letAnySaslUserDoX", Obeyed),
     ("ensembleAuthName", Obeyed),
-    ("IPAuthenticationProvider.usexforwardedfor", Moot),
+    ("IPAuthenticationProvider.usexforwardedfor", Obeyed),
     ("enforce.auth.enabled", Obeyed),
     ("enforce.auth.schemes", Obeyed),
     ("sessionRequireClientSASLAuth", Obeyed),
@@ -271,6 +271,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("admin.enableServer", Obeyed),
     ("admin.serverAddress", Obeyed),
     ("admin.serverPort", Obeyed),
+    ("admin.allowedHosts", Obeyed),
     ("admin.commandURL", Obeyed),
     ("admin.idleTimeout", Obeyed),
     ("admin.portUnification", Obeyed),
@@ -343,6 +344,7 @@ pub const PROTECTING: &[&str] = &[
     "ssl.quorum.clientHostnameVerification",
     "admin.forceHttps",
     "admin.needClientAuth",
+    "IPAuthenticationProvider.usexforwardedfor",
 ];
 
 /// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.

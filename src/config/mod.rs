@@ -17,6 +17,7 @@ pub mod properties;
 pub mod protection;
 mod reports;
 pub mod sasl;
+mod secrets;
 mod settings;
 mod shell;
 pub mod tls;

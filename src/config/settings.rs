@@ -12,6 +12,7 @@ use super::error::ConfigError;
 use super::java_flags::JavaFlags;
 use super::keys::{self, Treatment, Way};
 use super::properties::Property;
+use super::secrets::{key_without_secret, without_secret};
 
 /// Where a value stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
-            Self::Flag { name, place } => write!(f, "-D{name} in {}", place.display()),
+            Self::Flag { name, place } => write!(f, "-D{} in {}", key_without_secret(name), place.display()),
         }
     }
 }
@@ -59,15 +60,8 @@ impl fmt::Display for Setting {
     /// `key=value (place)`, without secrets: it goes into the log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = &self.key;
-        write!(f, "{key}={} ({})", without_secret(key, &self.value), self.origin)
+        write!(f, "{}={} ({})", key_without_secret(key), without_secret(key, &self.value), self.origin)
     }
-}
-
-/// `value`, unless `key` is that of a password or its digest.
-pub(super) fn without_secret<'a>(key: &str, value: &'a str) -> &'a str {
-    let name = key.to_ascii_lowercase();
-    let is_secret = name.contains("passw") || name.contains("superdigest");
-    if is_secret && !key.ends_with("Path") { "***" } else { value }
 }
 
 /// What is set, and the warnings found so far.

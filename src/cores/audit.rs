@@ -42,6 +42,10 @@ pub enum Audited {
     Reconfig,
     /// An ephemeral node went with its session.
     EphemeralGone,
+    /// The AdminServer's command `snapshot`, which Apache does not audit.
+    Snapshot,
+    /// Its command `restore`.
+    Restore,
 }
 
 impl Audited {
@@ -57,6 +61,8 @@ impl Audited {
             Self::Multi => "multiOperation",
             Self::Reconfig => "reconfig",
             Self::EphemeralGone => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+            Self::Snapshot => "snapshot",
+            Self::Restore => "restore",
         }
     }
 }

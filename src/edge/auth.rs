@@ -128,6 +128,7 @@ impl Core {
             Some(ids) => {
                 connection.prove(ids);
                 self.reply_outside(connection, xid, ErrorCode::OK, |_| {});
+                self.release_withheld(connection);
             }
             None => {
                 self.counters.auth_failed.increment();

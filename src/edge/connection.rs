@@ -8,7 +8,7 @@ use crate::cores::{
     clock,
     messages::{ConnectionId, Touched},
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 use zkfast_sasl::Accepting;
 use zkfast_wire::{Id, SessionId, Zxid};
 
@@ -116,6 +116,8 @@ pub struct Connection {
     pub timeout_ms: i32,
     /// Who the client has proved to be; shared with the writes that are under way (G16).
     pub identities: Arc<[Id<'static>]>,
+    /// Changes that it missed while it was away and may not read: path, and the number of the event. They are sent if it authenticates.
+    pub(super) withheld: BTreeSet<(Box<str>, i32)>,
     /// Its SASL login.
     pub login: LoginStage,
     /// Bytes that came and have not been taken in: an incomplete frame, or frames that are held back.
@@ -159,6 +161,7 @@ impl Connection {
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),
+            withheld: BTreeSet::new(),
             login: LoginStage::Untried,
             input: Vec::new(),
             output: OutBuffer::default(),

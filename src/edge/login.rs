@@ -71,6 +71,7 @@ impl Core {
                 let own = Id { scheme: Cow::Borrowed("sasl"), id: Cow::Owned(identity) };
                 connection.prove([own].into_iter().chain(more));
                 self.reply_token(connection, xid, ErrorCode::OK, token.as_deref());
+                self.release_withheld(connection);
             }
             Err(refusal) => self.refuse_login(connection, xid, &refusal),
         }

@@ -248,7 +248,7 @@ impl Core {
         if had { ErrorCode::OK } else { ErrorCode::NO_WATCHER }
     }
 
-    /// W20: what happened while the client was away is told now, before the reply; the rest is watched again.
+    /// W20: what happened while the client was away is told now, before the reply, if it may read the node; the rest is watched again.
     ///
     /// | list | node is gone | changed since | else |
     /// |---|---|---|---|
@@ -295,16 +295,44 @@ impl Core {
         modes: Modes,
     ) {
         match missed {
-            // C19: there is no transaction to name.
-            Some(kind) => {
-                connection.output.lend(&mut self.spare);
-                put_notification(connection.output.tail(), Zxid(-1), kind, path);
-                connection.has_event = true;
-                connection.figures.sent += 1;
-                self.counters.packets_sent.increment();
+            Some(kind) if self.may_read(connection, path) => self.put_missed(connection, path, kind),
+            _ => {
+                // With a watch either way, so that checkWatches does not reveal the change.
+                connection.withheld.extend(missed.map(|kind| (path.into(), kind as i32)));
+                self.add_watch(connection, path, modes);
             }
-            None => self.add_watch(connection, path, modes),
         }
+    }
+
+    /// Sends the missed changes that a connection may read with its new identities. The C client sets its watches again before it
+    /// authenticates (W22): without this it would wait for ever.
+    pub(super) fn release_withheld(&mut self, connection: &mut Connection) {
+        for (path, number) in std::mem::take(&mut connection.withheld) {
+            if !self.may_read(connection, &path) {
+                connection.withheld.insert((path, number));
+                continue;
+            }
+            let kind = EventKind::from_i32(number).expect("made of one");
+            let modes = if kind == EventKind::NodeChildrenChanged { Modes::CHILD } else { Modes::DATA };
+            self.remove_watch(connection, &path, modes);
+            self.put_missed(connection, &path, kind);
+        }
+    }
+
+    /// That a node is absent is no secret: `exists` tells everybody.
+    fn may_read(&self, connection: &Connection, path: &str) -> bool {
+        self.reader
+            .node(path)
+            .is_none_or(|node| self.options.allows(node.acl(), Perms::READ, &connection.identities))
+    }
+
+    fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
+        connection.output.lend(&mut self.spare);
+        // C19: there is no transaction to name.
+        put_notification(connection.output.tail(), Zxid(-1), kind, path);
+        connection.has_event = true;
+        connection.figures.sent += 1;
+        self.counters.packets_sent.increment();
     }
 }
 

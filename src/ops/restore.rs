@@ -70,7 +70,11 @@ pub fn restore(
         tree.apply(&Bytes::copy_from_slice(&record)).map_err(|error| words(&error))?;
     }
     let znodes = tree.node_count();
-    snapshot::write(tree.image(), dirs, options).map_err(|error| words(&error))?;
+    snapshot::write(tree.image(), dirs, options).map_err(|error| {
+        // If only the sync of the directory failed, the file has its name. The next start would prefer it to all later writes.
+        let _ = std::fs::remove_file(&error.path);
+        format!("cannot {} {}: {}", error.action, error.path.display(), error.source)
+    })?;
     Ok(Restored { zxid, last: now, znodes })
 }
 

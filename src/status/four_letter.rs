@@ -338,12 +338,24 @@ fn wchs(picture: &Picture) -> String {
     format!("{watching} connections watching {} paths\nTotal watches:{total}\n", paths.len())
 }
 
+/// A client's text with its control characters escaped. A watch can be set on any text, not only on a valid path.
+fn one_line(text: &str) -> impl std::fmt::Display {
+    std::fmt::from_fn(move |f| {
+        text.chars().try_for_each(|char| {
+            match char.is_control() || ['\u{2028}', '\u{2029}'].contains(&char) {
+                true => write!(f, "{}", char.escape_default()),
+                false => f.write_char(char),
+            }
+        })
+    })
+}
+
 fn wchc(picture: &Picture) -> String {
     let mut out = String::new();
     for (session, paths) in picture.watches.iter().filter(|(_, paths)| !paths.is_empty()) {
         let _ = writeln!(out, "{session}");
         for path in paths {
-            let _ = writeln!(out, "\t{path}");
+            let _ = writeln!(out, "\t{}", one_line(path));
         }
     }
     out.push('\n');
@@ -359,7 +371,7 @@ fn wchp(picture: &Picture) -> String {
     }
     let mut out = String::new();
     for (path, sessions) in by_path {
-        let _ = writeln!(out, "{path}");
+        let _ = writeln!(out, "{}", one_line(path));
         for session in sessions {
             let _ = writeln!(out, "\t{session}");
         }
@@ -394,7 +406,7 @@ fn dump(picture: &Picture) -> String {
     for (session, paths) in &dump.ephemerals {
         let _ = writeln!(out, "{session}:");
         for path in paths {
-            let _ = writeln!(out, "\t{path}");
+            let _ = writeln!(out, "\t{}", one_line(path));
         }
     }
     // Apache lists its connections by the time at which it would close an idle one. Ours are closed when their

@@ -1,7 +1,7 @@
 //! `snapshot` and `restore`: a state leaves one server and is that of another.
 
 use crate::{
-    LINES, admin_address, ask,
+    LINES, admin_address, ask, await_that,
     cluster::{Cluster, Shape},
     peers::{self, Client, DEADLINE, Kind, Server, Settings, client, tree},
 };
@@ -115,14 +115,14 @@ fn a_snapshot_is_the_state_of_another_server() {
     let mut broken = taken.body.clone();
     broken[500] ^= 1;
     assert_eq!(restore(other_address, OWNER, &broken).status, 500);
-    assert_eq!(restore(other_address, OWNER, &taken.body).status, 429, "one in five minutes");
-    for name in ["zk_restore_error_count", "zk_restore_rate_limited_count"] {
-        assert_eq!(other.monitor(name).as_deref(), Some("1"), "{name}");
-    }
+    assert_eq!(
+        restore(other_address, OWNER, &taken.body[..700]).status,
+        500,
+        "a refusal starts no rate limit"
+    );
+    assert_eq!(other.monitor("zk_restore_error_count").as_deref(), Some("2"));
     assert!(witness.exists("/old-1", false).is_ok(), "nothing has changed");
     let at = other.address.port();
-    other.stop();
-    other = Server::start_at(Kind::Zkfast, other_home.path(), at, &settings(port));
     let answer = restore(other_address, OWNER, &taken.body);
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert!(answer.text().contains(&format!("\"last_zxid\": {zxid}")), "{}", answer.text());
@@ -134,6 +134,14 @@ fn a_snapshot_is_the_state_of_another_server() {
         std::thread::sleep(Duration::from_millis(10));
     }
     assert!(witness.again(other.address).is_err(), "its session has expired");
+    await_that("its AdminServer is back", || TcpStream::connect(other_address).is_ok());
+    let again = restore(other_address, OWNER, b"x");
+    let wait: u32 = again.header("retry-after").and_then(|text| text.parse().ok()).expect("seconds");
+    assert!(again.status == 429 && (200..=300).contains(&wait), "{}", again.head);
+    assert!(
+        again.text().contains(&format!("{wait} s")) && again.text().contains("admin.rateLimiterIntervalInMS")
+    );
+    assert_eq!(other.monitor("zk_restore_rate_limited_count").as_deref(), Some("1"));
     let mut client = other.client(10_000);
     assert_eq!(client.auth("digest", b"ann:secret"), 0);
     let mut found = tree::read(&mut client, "/");
@@ -225,4 +233,72 @@ fn stuck_downloads_hold_nobody_up_and_strange_pages_get_none() {
     }
     let of_browser = format!("{OWNER}Accept-Language: en\r\n");
     assert_eq!([snapshot(address, &of_browser).status, restore(address, &of_browser, b"").status], [403; 2]);
+}
+
+/// Danger: the client hangs up before the answer. The server goes on with its old state, the restored one lies on its disk, and the
+/// next start loses every write that was acknowledged since.
+#[test]
+fn an_abandoned_restore_is_finished_or_changes_nothing() {
+    let (home, port) = (peers::directory(), peers::server::free_port());
+    let mut settings = settings(port);
+    settings.lines.push("audit.enable=true".to_owned());
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    server.await_log(&["AdminServer: "]);
+    let (address, mut client) = (SocketAddr::from(([127, 0, 0, 1], port)), server.client(30_000));
+    fill(&mut client);
+    for index in 0..30 {
+        client.create(&format!("/{index}"), &vec![1; 1_000_000], 0).expect("a node");
+    }
+    let taken = snapshot(address, OWNER).body;
+    assert_eq!(snapshot(address, "Authorization: digest eve:x\r\n").status, 403);
+    let upload = |bytes: &[u8]| {
+        let mut stream = client::dial(address);
+        let head = format!(
+            "POST /commands/restore HTTP/1.1\r\nHost: a\r\n{OWNER}Content-Length: {}\r\n\r\n",
+            taken.len()
+        );
+        stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(bytes)).expect("an upload");
+        stream
+    };
+    let has_file = |is_wanted: &dyn Fn(&str) -> bool| {
+        let files = fs::read_dir(home.path().join("data/version-2")).expect("a directory");
+        files.flatten().any(|file| is_wanted(&file.file_name().to_string_lossy()))
+    };
+    let half = upload(&taken[..taken.len() / 2]);
+    assert_eq!(restore(address, OWNER, b"x").status, 429, "one at a time");
+    drop(half);
+    await_that("half an upload has failed", || {
+        server.monitor("zk_restore_error_count").as_deref() == Some("1")
+    });
+    assert!(!has_file(&|name| name.contains("upload")));
+
+    let whole = upload(&taken);
+    let deadline = Instant::now() + DEADLINE;
+    while !has_file(&|name| name.contains("snapshot.10000000")) {
+        assert!(Instant::now() < deadline, "nothing is restored");
+    }
+    drop(whole);
+    await_that("the server has the restored state", || {
+        server.four_letter("srvr").is_some_and(|text| text.contains("Zxid: 0x10000000"))
+    });
+    server.client(10_000).create("/after", b"", 0).expect("a node");
+    let log = server.log_text();
+    server.stop();
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    assert!(server.client(10_000).exists("/after", false).is_ok());
+
+    for deed in ["Wrote snapshot", "Restored snapshot"] {
+        assert!(log.lines().any(|line| line.contains(deed) && line.contains("ann from 127.0.0.1")), "{log}");
+    }
+    let audit = fs::read_to_string(home.path().join("data/zookeeper_audit.log")).expect("an audit log");
+    for (user, operation, result) in [
+        ("ann", "snapshot", "success"),
+        ("eve", "snapshot", "failure"),
+        ("ann", "restore", "failure"),
+        ("ann", "restore", "success"),
+    ] {
+        let line = format!("user={user}\tip=127.0.0.1\toperation={operation}\tresult={result}\n");
+        assert!(audit.contains(&line), "{line}");
+    }
+    assert!(!audit.contains("secret") && !log.contains("secret"));
 }

@@ -1,6 +1,7 @@
 //! What is told over HTTP: the AdminServer's commands beside what Apache 3.9.3 answered in each role
 //! (`tests/golden/apache-3.9.3-admin`), the metrics, the probes, and clients that are slow, silent or wrong.
 
+mod access;
 mod alerts;
 mod audit;
 mod backup;

@@ -104,6 +104,7 @@ impl Duel {
         self.root = format!("/d{:05}", self.streams);
         self.streams += 1;
         self.ledger = Ledger::default();
+        let stream = &without_unreadable_watches(stream, &self.root);
         let slots = stream.steps.iter().map(|step| step.slot + 1).max().unwrap_or(1);
         self.both(|side, root| side.begin(root, slots));
         for (index, step) in stream.steps.iter().enumerate() {
@@ -447,6 +448,35 @@ impl Duel {
         }
         Ok(())
     }
+}
+
+/// See `set-watches-read` in the table of exceptions.
+fn without_unreadable_watches(stream: &Stream, root: &str) -> Stream {
+    let mut stream = stream.clone();
+    let operations = stream.steps.iter_mut().flat_map(|step| match &mut step.action {
+        Action::Ask(operations) => &mut operations[..],
+        Action::Reconnect(reconnect) => reconnect.behind.as_mut_slice(),
+        Action::Expire => &mut [],
+    });
+    // Without the number of a sequential node.
+    let stem =
+        |place: &Place| place.text(root).map(|path| path.trim_end_matches(char::is_numeric).to_owned());
+    let (mut closed, mut last) = (Vec::new(), None);
+    for field in operations.flat_map(|operation| &mut operation.fields) {
+        match field {
+            Field::Path(place) => last = stem(place),
+            Field::Acl(Some(list))
+                if !list.iter().any(|entry| entry.perms & 1 == 1 && entry.scheme == Some("world")) =>
+            {
+                closed.push(last.clone());
+            }
+            Field::Paths("data" | "exist" | "child", places) => {
+                places.retain(|place| !closed.contains(&stem(place)))
+            }
+            _ => {}
+        }
+    }
+    stream
 }
 
 /// The events of a session's end come in no order: each run of events is sorted.

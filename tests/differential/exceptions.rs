@@ -105,6 +105,13 @@ pub const EXCEPTIONS: &[Exception] = &[
         what: "a request behind a setACL is checked against the new list: setACL is never sent ahead of others",
     },
     Exception {
+        id: "set-watches-read",
+        ticket: "Apache's setWatches reports changes of nodes that the client may not read",
+        until: None,
+        avoided: true,
+        what: "they are withheld until it may (row W20): setWatches names no node that its stream ever closes to readers",
+    },
+    Exception {
         id: "pending-quota",
         ticket: "Apache counts a quota when a write is applied, so that requests under way and parts of a multi pass it",
         until: None,

@@ -1,13 +1,20 @@
 //! The commands `snapshot` and `restore` (O102, O103), with Apache's order of refusals and its status codes.
+//!
+//! hyper drops a request's future when its client hangs up. So once a command is admitted it runs in a task of its own, to its end.
+//! A restore that was dropped after it had written the new snapshot would leave the server running on the old state, and the next
+//! start would lose every write since.
 
 use super::{
     Service, commands,
     content::{Answer, Content, json, stream},
-    guard::{Denial, HttpCaller, RateLimit},
+    guard::{HttpCaller, RateLimit},
 };
 use crate::{
     config::AdminKeys,
-    cores::loan::{Eyes, EyesWanted},
+    cores::{
+        audit::{AuditEvent, AuditResult, Audited, AuditedClient},
+        loan::{Eyes, EyesWanted},
+    },
     ops::restore::{Restored, restore},
     status::four_letter::Word,
     storage::snapshot::{self, Export, SnapshotOptions},
@@ -16,16 +23,18 @@ use http_body_util::BodyExt;
 use hyper::{
     Request, StatusCode,
     body::{Body, Incoming},
-    header::{CONNECTION, HeaderMap, HeaderValue},
+    header::{CONNECTION, HeaderMap, HeaderValue, RETRY_AFTER},
 };
 use std::{
     fs::File,
     io::{self, Write},
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use zkfast_tree::TreeConfig;
+use zkfast_wire::Zxid;
 
 /// Tells the process to begin anew; the closure is called when it serves nobody any more.
 pub type BeginAnew = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
@@ -42,19 +51,32 @@ pub struct BackupOptions {
     pub begin_anew: BeginAnew,
 }
 
-/// How often there may be a snapshot, and a restore.
+/// How often there may be a snapshot, and a restore. Of each one runs at a time.
 #[derive(Debug)]
 pub struct Paces {
     snapshot: RateLimit,
     restore: RateLimit,
+    snapshotting: Arc<Mutex<()>>,
+    restoring: Arc<Mutex<()>>,
 }
 
 impl Paces {
     /// Apache reads the interval for snapshots in microseconds (`Commands.SnapshotCommand`). Whoever takes one every minute can do
     /// that here, too.
-    pub fn of(keys: &AdminKeys) -> Self {
+    ///
+    /// Only a restore that succeeded counts, and that restarts the server: `is_restored` says that this start follows one.
+    pub fn of(keys: &AdminKeys, is_restored: bool) -> Self {
         let interval = Duration::from_millis(keys.restore_interval_ms.into());
-        Self { snapshot: RateLimit::new(interval / 1000), restore: RateLimit::new(interval) }
+        let restore = RateLimit::new(interval);
+        if is_restored {
+            restore.allows(Instant::now());
+        }
+        Self {
+            snapshot: RateLimit::new(interval / 1000),
+            restore,
+            snapshotting: Arc::default(),
+            restoring: Arc::default(),
+        }
     }
 }
 
@@ -64,39 +86,132 @@ const STOP_PATIENCE: Duration = Duration::from_secs(60);
 /// Pieces of a body on their way between the socket and the disk.
 const PIECES: usize = 4;
 
-fn denied(command: &str, (status, words): Denial) -> Answer {
-    json(status, &commands::refusal(command, words.to_owned()))
+/// Where an upload waits. A start removes files of such names.
+const UPLOAD: &str = "writing-snapshot.upload";
+
+/// One command of one caller, for its answer, the log and the audit log.
+struct Job {
+    service: Arc<Service>,
+    operation: Audited,
+    client: AuditedClient,
 }
 
-fn failed(command: &str, status: StatusCode, error: String) -> Answer {
-    log::warn!("the command {command} of the AdminServer: {error}");
-    json(status, &commands::refusal(command, error))
+impl Job {
+    /// # Errors
+    /// The answer to a caller who may not.
+    async fn admit(
+        service: &Arc<Service>,
+        operation: Audited,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+    ) -> Result<Self, Box<Answer>> {
+        let identities = service.identities(headers, caller).unwrap_or_default().into();
+        let client = AuditedClient { identities, address: caller.peer.ip().to_canonical() };
+        let job = Self { service: Arc::clone(service), operation, client };
+        let Err((status, words)) = service.authorise(headers, caller).await else { return Ok(job) };
+        job.audit(AuditResult::Failure);
+        if service.stranger_lines.allows(Instant::now()) {
+            log::warn!("Refused the command {} of {}: {words}.", operation.name(), job.caller());
+        }
+        Err(Box::new(json(status, &commands::refusal(operation.name(), words.to_owned()))))
+    }
+
+    /// Name and address, without the hash of a password.
+    fn caller(&self) -> String {
+        let name = self.client.identities.iter().find_map(|id| match &*id.scheme {
+            "digest" => id.id.split(':').next(),
+            "x509" => Some(&id.id),
+            _ => None,
+        });
+        format!("{} from {}", name.unwrap_or("an unnamed caller").escape_debug(), self.client.address)
+    }
+
+    fn audit(&self, result: AuditResult) {
+        if let Some(audit) = &self.service.context.audit {
+            audit.tell(AuditEvent {
+                client: Some(self.client.clone()),
+                ..AuditEvent::of_server(self.operation, result)
+            });
+        }
+    }
+
+    fn fail(&self, status: StatusCode, error: String) -> Answer {
+        let name = self.operation.name();
+        log::warn!("The command {name} of {} failed: {error}", self.caller());
+        self.audit(AuditResult::Failure);
+        json(status, &commands::refusal(name, error))
+    }
+
+    fn too_soon(&self, wait: Duration, key: &str) -> Answer {
+        let (name, seconds) = (self.operation.name(), wait.as_millis().div_ceil(1000).max(1) as u64);
+        let error = format!("there was a {name} just now. Try again in {seconds} s; the interval is {key}");
+        let mut answer = self.fail(StatusCode::TOO_MANY_REQUESTS, error);
+        answer.headers_mut().insert(RETRY_AFTER, seconds.into());
+        answer
+    }
+}
+
+/// Runs a command to its end, whether or not its client waits.
+async fn detach(name: &str, command: impl Future<Output = Answer> + Send + 'static) -> Answer {
+    let ended = tokio::spawn(command).await;
+    ended.unwrap_or_else(|error| {
+        json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(name, error.to_string()))
+    })
 }
 
 impl Service {
     /// Writes a snapshot now, and sends it unless `streaming` is false.
-    pub(super) async fn snapshot(&self, headers: &HeaderMap, caller: &HttpCaller, streaming: bool) -> Answer {
+    pub(super) async fn snapshot(
+        self: &Arc<Self>,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+        streaming: bool,
+    ) -> Answer {
         const NAME: &str = "snapshot";
-        if let Err(denial) = self.authorise(headers, caller).await {
-            return denied(NAME, denial);
-        }
-        if !self.keys.may_snapshot {
-            let error = "admin.snapshot.enabled is false".to_owned();
-            return failed(NAME, StatusCode::SERVICE_UNAVAILABLE, error);
-        }
-        let counters = self.sources.board.backup();
-        if !self.paces.snapshot.allows(Instant::now()) {
-            counters.snapshots_limited.increment();
-            return failed(NAME, StatusCode::TOO_MANY_REQUESTS, "there was one just now".to_owned());
-        }
-        let broken = |error: String| {
-            counters.snapshot_errors.increment();
-            failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error)
+        let job = match Job::admit(self, Audited::Snapshot, headers, caller).await {
+            Ok(job) => job,
+            Err(answer) => return *answer,
         };
-        let image = match self.eyes(EyesWanted::Image).await {
-            Ok(Eyes::Image(image)) => image,
-            Ok(Eyes::Reader(_)) => unreachable!("an image was asked for"),
-            Err(error) => return broken(error),
+        if !self.keys.may_snapshot {
+            return job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled is false".to_owned());
+        }
+        let now = Instant::now();
+        if !self.paces.snapshot.allows(now) {
+            self.sources.board.backup().snapshots_limited.increment();
+            return job
+                .too_soon(self.paces.snapshot.wait(now), "a thousandth of admin.rateLimiterIntervalInMS");
+        }
+        // A client that hangs up here leaves nothing, so abandoned snapshots cannot pile up.
+        let turn = Arc::clone(&self.paces.snapshotting).lock_owned().await;
+        detach(NAME, async move {
+            let written = job.service.write_snapshot().await;
+            drop(turn);
+            let (zxid, export) = match written {
+                Ok(written) => written,
+                Err(error) => {
+                    job.service.sources.board.backup().snapshot_errors.increment();
+                    return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
+                }
+            };
+            let (bytes, sending) = (export.bytes, if streaming { ", who downloads it" } else { "" });
+            log::info!("Wrote snapshot {zxid} ({bytes} bytes) for {}{sending}.", job.caller());
+            job.audit(AuditResult::Success);
+            let mut answer = if streaming {
+                stream(read_ahead(export))
+            } else {
+                json(StatusCode::OK, &commands::success(NAME))
+            };
+            let headers = answer.headers_mut();
+            headers.insert("last_zxid", HeaderValue::from_str(&zxid.to_string()).expect("hexadecimal"));
+            headers.insert("snapshot_size", bytes.into());
+            answer
+        })
+        .await
+    }
+
+    async fn write_snapshot(&self) -> Result<(Zxid, Export), String> {
+        let Eyes::Image(image) = self.eyes(EyesWanted::Image).await? else {
+            unreachable!("an image was asked for")
         };
         let (dirs, options) = (self.sources.dirs.clone(), self.sources.backup.snapshot);
         let writing = tokio::task::spawn_blocking(move || {
@@ -104,29 +219,16 @@ impl Service {
             let export = Export::open(&written).map_err(|error| error.to_string())?;
             Ok((written.zxid, export))
         });
-        let (zxid, export) = match writing.await {
-            Ok(Ok(written)) => written,
-            Ok(Err(error)) => return broken(error),
-            Err(error) => return broken(error.to_string()),
-        };
-        let bytes = export.bytes;
-        let mut answer = if streaming {
-            stream(read_ahead(export))
-        } else {
-            json(StatusCode::OK, &commands::success(NAME))
-        };
-        let headers = answer.headers_mut();
-        headers.insert("last_zxid", HeaderValue::from_str(&zxid.to_string()).expect("hexadecimal"));
-        headers.insert("snapshot_size", bytes.into());
-        answer
+        writing.await.map_err(|error| error.to_string())?
     }
 
     /// Takes a snapshot in, and has the process begin anew with it.
-    pub(super) async fn restore(&self, request: Request<Incoming>, caller: &HttpCaller) -> Answer {
+    pub(super) async fn restore(self: &Arc<Self>, request: Request<Incoming>, caller: &HttpCaller) -> Answer {
         const NAME: &str = "restore";
-        if let Err(denial) = self.authorise(request.headers(), caller).await {
-            return denied(NAME, denial);
-        }
+        let job = match Job::admit(self, Audited::Restore, request.headers(), caller).await {
+            Ok(job) => job,
+            Err(answer) => return *answer,
+        };
         let refusal = if !self.keys.may_restore {
             Some((StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"))
         } else if self.sources.backup.is_member {
@@ -135,63 +237,88 @@ impl Service {
             Some((StatusCode::SERVICE_UNAVAILABLE, words))
         } else if request.body().is_end_stream() {
             Some((StatusCode::BAD_REQUEST, "there is no snapshot in the request"))
-        } else if !self.paces.restore.allows(Instant::now()) {
-            self.sources.board.backup().restores_limited.increment();
-            Some((StatusCode::TOO_MANY_REQUESTS, "there was one just now"))
         } else {
             None
         };
         if let Some((status, words)) = refusal {
-            return failed(NAME, status, words.to_owned());
+            return job.fail(status, words.to_owned());
         }
-        let begun = Instant::now();
-        match self.take_over(request.into_body()).await {
-            Ok(restored) => {
-                log::info!(
-                    "restored the state of {} with {} znodes in {} ms, as the command restore asks. It is {} here, and no \
-                     session goes on",
-                    restored.zxid,
-                    restored.znodes,
-                    begun.elapsed().as_millis(),
-                    restored.last
-                );
-                let mut fields = commands::success(NAME);
-                fields.insert("last_zxid".to_owned(), restored.zxid.0.into());
-                let mut answer = json(StatusCode::OK, &fields);
-                // Whoever waits for the end of the connections need not wait for long.
-                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                answer
-            }
-            Err(error) => {
-                self.sources.board.backup().restore_errors.increment();
-                failed(NAME, StatusCode::INTERNAL_SERVER_ERROR, error)
-            }
+        let (counters, wait) = (self.sources.board.backup(), self.paces.restore.wait(Instant::now()));
+        if !wait.is_zero() {
+            counters.restores_limited.increment();
+            return job.too_soon(wait, "admin.rateLimiterIntervalInMS");
         }
+        let Ok(turn) = Arc::clone(&self.paces.restoring).try_lock_owned() else {
+            counters.restores_limited.increment();
+            let error = "another restore is in progress. Try again if it fails, or admin.rateLimiterIntervalInMS after it";
+            return job.fail(StatusCode::TOO_MANY_REQUESTS, error.to_owned());
+        };
+        detach(NAME, async move {
+            let (service, begun) = (&job.service, Instant::now());
+            let restored = match service.install(request.into_body()).await {
+                Ok(restored) => restored,
+                Err(error) => {
+                    service.sources.board.backup().restore_errors.increment();
+                    return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
+                }
+            };
+            // This process restores nothing more.
+            std::mem::forget(turn);
+            // Before the restart, which closes both logs.
+            log::info!(
+                "Restored snapshot {} with {} znodes in {} ms for {}. The server restarts at zxid {}; all sessions end.",
+                restored.zxid,
+                restored.znodes,
+                begun.elapsed().as_millis(),
+                job.caller(),
+                restored.last
+            );
+            job.audit(AuditResult::Success);
+            if let Err(why) = service.stop_serving().await {
+                let error = format!("{why}; it has the restored state when it starts again");
+                log::warn!("After the command restore {error}.");
+                return json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(NAME, error));
+            }
+            let mut fields = commands::success(NAME);
+            fields.insert("last_zxid".to_owned(), restored.zxid.0.into());
+            let mut answer = json(StatusCode::OK, &fields);
+            // Whoever waits for the end of the connections need not wait for long.
+            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            answer
+        })
+        .await
     }
 
-    async fn take_over(&self, body: Incoming) -> Result<Restored, String> {
-        let upload = Upload(self.sources.dirs.snapshots.join("uploaded"));
-        self.receive(body, &upload).await.map_err(|error| error.to_string())?;
+    /// Makes the upload the newest snapshot. After an error nothing has changed.
+    async fn install(&self, body: Incoming) -> Result<Restored, String> {
+        let upload = Upload(self.sources.dirs.snapshots.join(UPLOAD));
+        self.receive(body, &upload)
+            .await
+            .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
         let last = self.picture(Word::Srvr).await?.last_zxid;
         let (dirs, backup) = (self.sources.dirs.clone(), &self.sources.backup);
         let (tree, options) = (backup.tree.clone(), backup.snapshot);
         let options = SnapshotOptions { is_paced: false, ..options };
-        let restoring = move || restore(&upload.0, &dirs, tree, options, last);
-        let restored = tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())??;
-        // What clients write until the server has stopped is of the old state, and goes with it. So nobody is told that the new one
-        // is there before.
+        let restoring = move || {
+            // All of it, so that the file goes when this ends.
+            let upload = upload;
+            restore(&upload.0, &dirs, tree, options, last)
+        };
+        tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())?
+    }
+
+    /// What clients write until the server has stopped is of the old state, and goes with it. So nobody is told that the new one is
+    /// there before.
+    async fn stop_serving(&self) -> Result<(), String> {
         let (tell, told) = oneshot::channel();
-        (backup.begin_anew)(Box::new(move || {
+        (self.sources.backup.begin_anew)(Box::new(move || {
             let _ = tell.send(());
         }));
-        let stopped = tokio::time::timeout(STOP_PATIENCE, told).await;
-        stopped.map_err(|_| format!("the server has not stopped within {STOP_PATIENCE:?}"))?.map_err(
-            |_| {
-                "the server stops for another reason; the restored state is there when it starts again"
-                    .to_owned()
-            },
-        )?;
-        Ok(restored)
+        match tokio::time::timeout(STOP_PATIENCE, told).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err("the server stops for another reason".to_owned()),
+            Err(_) => Err(format!("the server has not stopped within {} s", STOP_PATIENCE.as_secs())),
+        }
     }
 
     /// Writes what comes into a file.
@@ -206,21 +333,23 @@ impl Service {
             io::Result::Ok(())
         });
         let idle = Duration::from_millis(self.keys.idle_timeout_ms.into());
-        loop {
-            let next = tokio::time::timeout(idle, body.frame()).await;
-            let frame = match next.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {
-                Some(frame) => frame.map_err(io::Error::other)?,
-                None => break,
+        let received = loop {
+            let frame = match tokio::time::timeout(idle, body.frame()).await {
+                Ok(Some(Ok(frame))) => frame,
+                Ok(None) => break Ok(()),
+                Ok(Some(Err(error))) => break Err(io::Error::other(error)),
+                Err(_) => break Err(io::ErrorKind::TimedOut.into()),
             };
             if let Ok(piece) = frame.into_data()
                 && pieces.send(piece).await.is_err()
             {
                 // The disk took no more: its error comes below.
-                break;
+                break Ok(());
             }
-        }
+        };
         drop(pieces);
-        writing.await.map_err(io::Error::other)?
+        // After an error too: the file must not appear after it was removed.
+        writing.await.map_err(io::Error::other)?.and(received)
     }
 }
 

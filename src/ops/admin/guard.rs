@@ -1,11 +1,14 @@
 //! Who asks, and whether he may: Apache's `Authorization: SCHEME DATA` against the ACL of a node (O102, O103), and how often.
 
 use super::{Service, commands::NOT_SERVING};
-use crate::cores::loan::{Eyes, EyesWanted};
+use crate::{
+    config::admin::Https,
+    cores::loan::{Eyes, EyesWanted},
+};
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
     net::SocketAddr,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use zkfast_tree::acl;
@@ -92,9 +95,8 @@ impl Service {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
-        // Where clients must log in, "anyone" means those who have, and nobody can over HTTP. The list must name this caller then.
-        let is_stranger = self.sources.enforced_schemes.iter().any(|scheme| scheme == "sasl")
-            && self.as_client(headers, caller).is_err();
+        // Where clients must authenticate, "anyone" means those who have. The list must name any other caller.
+        let is_stranger = self.as_client(headers, caller).is_err();
         let is_named = |perm| {
             root.acl()
                 .chunks(1)
@@ -109,6 +111,63 @@ impl Service {
         };
         if EACH.into_iter().all(may) { Ok(()) } else { Err((StatusCode::FORBIDDEN, "Not authorized")) }
     }
+
+    /// Warns once if anybody on another host can take a snapshot or restore one. A member knows the ACL of `/` when it has a leader.
+    pub(super) async fn warn_if_open(self: Arc<Self>, address: SocketAddr) {
+        let (keys, enforced) = (&self.keys, &self.sources.enforced_schemes);
+        let needs_certificate = keys.https == Https::Forced && keys.needs_certificate;
+        // Everybody has an address, and any password makes a digest.
+        let needs_proof =
+            !enforced.is_empty() && !enforced.iter().any(|scheme| scheme == "ip" || scheme == "digest");
+        let deeds = match (keys.may_snapshot, keys.may_restore && !self.sources.backup.is_member) {
+            (true, true) => "download all data and replace them",
+            (true, false) => "download all data",
+            (false, true) => "replace all data",
+            (false, false) => return,
+        };
+        if address.ip().to_canonical().is_loopback() || needs_certificate || needs_proof {
+            return;
+        }
+        let is_open = loop {
+            if self.sources.board.is_serving()
+                && let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await
+            {
+                let root = reader.node("/").expect("there is always a root");
+                break EACH.into_iter().all(|perm| acl::allowed(root.acl(), perm, &[]));
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        };
+        if is_open || self.sources.skip_acl {
+            let why = if self.sources.skip_acl {
+                "skipACL is yes"
+            } else {
+                "the ACL of / allows everything to everybody"
+            };
+            log::warn!(
+                "Anybody who reaches the AdminServer on {address} can {deeds}, whatever the ACLs of other znodes say: {why}. \
+                 Restrict the ACL of /, or set admin.snapshot.enabled=false and admin.restore.enabled=false, or remove \
+                 admin.serverAddress and let Prometheus scrape metricsProvider.httpPort."
+            );
+        }
+    }
+}
+
+impl HttpCaller {
+    /// The caller on whose behalf a proxy asks (`IPAuthenticationProvider.usexforwardedfor`): the last address of `X-Forwarded-For`,
+    /// which the nearest proxy added. The client may have written the others.
+    ///
+    /// # Errors
+    /// If that is no address. The proxy's own must not count instead.
+    pub(super) fn forwarded(&self, headers: &HeaderMap) -> Result<Self, Denial> {
+        let mut peer = self.peer;
+        if let Some(list) = headers.get_all("x-forwarded-for").iter().next_back() {
+            let last = list.to_str().unwrap_or_default().rsplit(',').next().unwrap_or_default().trim();
+            let address = last.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, 0));
+            let wrong = (StatusCode::BAD_REQUEST, "X-Forwarded-For does not end with an IP address");
+            peer = address.or_else(|_| last.parse()).map_err(|_| wrong)?;
+        }
+        Ok(Self { peer, is_secure: self.is_secure, subject: self.subject.clone() })
+    }
 }
 
 /// One in so long.
@@ -122,6 +181,12 @@ impl RateLimit {
     /// None has been yet.
     pub fn new(interval: Duration) -> Self {
         Self { interval, last: Mutex::default() }
+    }
+
+    /// How long until there may be one; zero if there may be one now.
+    pub fn wait(&self, now: Instant) -> Duration {
+        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.map_or(Duration::ZERO, |last| self.interval.saturating_sub(now.duration_since(last)))
     }
 
     /// Whether there may be one now; if so, it counts.

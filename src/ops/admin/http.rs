@@ -1,18 +1,20 @@
 //! HTTP/1.1, with or without TLS, for the [`Service`]: what is asked by a path, and how long a client may take.
 
 use super::{
-    Offer, Service, console,
+    Offer, Service,
+    commands::{Command, NOT_SERVING, refusal},
+    console,
     content::{Answer, json, text},
     guard::HttpCaller,
-    page,
+    origin, page,
     query::Query,
     seats::{Merit, Seats},
 };
-use crate::{config::admin::Https, identity::x509::Certificate};
+use crate::{config::admin::Https, identity::x509::Certificate, status::four_letter::Act};
 use hyper::{
     Method, Request, StatusCode,
     body::Incoming,
-    header::{ACCEPT_LANGUAGE, ALLOW, HOST, HeaderValue},
+    header::{ALLOW, HeaderValue},
     server::conn::http1,
     service::service_fn,
 };
@@ -20,7 +22,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     convert::Infallible,
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -71,9 +73,10 @@ async fn serve(
     }
     // An answer may be several records of TLS; the last must not wait for the acknowledgement of the others.
     let _ = stream.set_nodelay(true);
+    let Ok(local) = stream.local_addr().map(|address| address.ip()) else { return };
     let plain = HttpCaller { peer, is_secure: false, subject: None };
     let (Offer::Everything, Some(credentials)) = (offer, &service.sources.credentials) else {
-        return converse(stream, &plain, offer, &service, idle, &merit).await;
+        return converse(stream, &plain, local, offer, &service, idle, &merit).await;
     };
     let mut first = [0];
     let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
@@ -81,17 +84,25 @@ async fn serve(
         ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(credentials.current()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
-        (_, Https::Offered) => return converse(stream, &plain, offer, &service, idle, &merit).await,
+        (_, Https::Offered) => return converse(stream, &plain, local, offer, &service, idle, &merit).await,
         _ => Err(io::Error::other("it speaks no TLS, and admin.forceHttps is true")),
     };
     match shaken {
         Ok(stream) => {
             let chain = stream.get_ref().1.peer_certificates();
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
-            converse(stream, &HttpCaller { peer, is_secure: true, subject }, offer, &service, idle, &merit)
-                .await;
+            converse(
+                stream,
+                &HttpCaller { peer, is_secure: true, subject },
+                local,
+                offer,
+                &service,
+                idle,
+                &merit,
+            )
+            .await;
         }
-        Err(error) if service.handshake_lines.allows(Instant::now()) => {
+        Err(error) if service.stranger_lines.allows(Instant::now()) => {
             log::warn!("Unsuccessful handshake of {peer} with the AdminServer: {error}.");
         }
         Err(_) => {}
@@ -101,13 +112,19 @@ async fn serve(
 async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     caller: &HttpCaller,
+    local: IpAddr,
     offer: Offer,
-    service: &Service,
+    service: &Arc<Service>,
     idle: Duration,
     merit: &Merit,
 ) {
     let answer = service_fn(|request: Request<Incoming>| async move {
         merit.note(request.headers());
+        if offer == Offer::Everything
+            && let Some(words) = misuse_of_browser(&request, caller, local, service)
+        {
+            return Ok(text(StatusCode::FORBIDDEN, "text/plain", words.to_owned()));
+        }
         Ok::<_, Infallible>(answer_sparingly(request, caller, offer, service).await)
     });
     let connection = http1::Builder::new()
@@ -120,12 +137,38 @@ async fn converse(
     }
 }
 
+/// Why a request may be that of another site's page, if it may.
+fn misuse_of_browser(
+    request: &Request<Incoming>,
+    caller: &HttpCaller,
+    local: IpAddr,
+    service: &Service,
+) -> Option<&'static str> {
+    let (path, headers) = (request.uri().path(), request.headers());
+    let is_browser = origin::is_browser(headers);
+    let is_checked = path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
+    // With TLS the certificate tells a browser that the name is wrong.
+    if is_checked && !caller.is_secure && service.hosts.is_rebound(headers, caller.peer.ip(), local) {
+        return Some(
+            "This server does not know the host name in this URL. Use localhost or an IP address, or add the name to \
+             admin.allowedHosts in zoo.cfg.\n",
+        );
+    }
+    // Backups and edits need a header that another site's page cannot send.
+    let command = command_of(path, &service.commands).and_then(Command::find);
+    let changes = command.is_some_and(|command| command.act() != Act::Tell);
+    (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
+        "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
+         use curl.\n",
+    )
+}
+
 /// Pages of numbers are the same for all who ask, so a recent one may do.
 async fn answer_sparingly(
     request: Request<Incoming>,
     caller: &HttpCaller,
     offer: Offer,
-    service: &Service,
+    service: &Arc<Service>,
 ) -> Answer {
     let (uri, now) = (request.uri().clone(), Instant::now());
     let command = command_of(uri.path(), &service.commands).filter(|_| offer == Offer::Everything);
@@ -142,23 +185,29 @@ async fn answer_sparingly(
     page
 }
 
-async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, service: &Service) -> Answer {
+async fn answer(
+    request: Request<Incoming>,
+    caller: &HttpCaller,
+    offer: Offer,
+    service: &Arc<Service>,
+) -> Answer {
     let command = match offer {
         Offer::Everything => command_of(request.uri().path(), &service.commands),
         Offer::Metrics => None,
     };
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
-    // Scripts may call this machine by any name. Browsers, and no tool for backups, always tell their language.
     let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
-    let is_of_page = request.uri().path().starts_with("/console/")
-        || is_backup && request.headers().contains_key(ACCEPT_LANGUAGE);
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    // With TLS the certificate tells a browser that the name is wrong.
-    if is_of_page && !caller.is_secure && caller.peer.ip().is_loopback() && console::is_rebound(host) {
-        let words = "the console answers to the address of this machine, or to localhost\n".to_owned();
-        return text(StatusCode::FORBIDDEN, "text/plain", words);
-    }
+    let needs_identity = is_backup || request.uri().path() == "/console/tree";
+    let forwarded =
+        (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(request.headers()));
+    let caller = match &forwarded {
+        None => caller,
+        Some(Ok(caller)) => caller,
+        Some(Err((status, words))) => {
+            return json(*status, &refusal(command.unwrap_or("tree"), (*words).to_owned()));
+        }
+    };
     if is_restore && (request.method() == Method::POST || is_read) {
         return service.restore(request, caller).await;
     }
@@ -188,7 +237,7 @@ async fn answer(request: Request<Incoming>, caller: &HttpCaller, offer: Offer, s
             return text(StatusCode::OK, "text/plain", "ok\n".to_owned());
         }
         "/readyz" => {
-            let reason = super::commands::NOT_SERVING.to_owned() + "\n";
+            let reason = NOT_SERVING.to_owned() + "\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", reason);
         }
         "/console/tree" if is_edit => return service.edit(request, caller, &query).await,

@@ -10,6 +10,7 @@ mod content;
 mod edit;
 mod guard;
 mod http;
+mod origin;
 mod page;
 mod query;
 mod recent;
@@ -19,6 +20,7 @@ mod tree;
 use crate::{
     config::AdminKeys,
     cores::{
+        audit::AuditSender,
         clock,
         gather::{Gather, Inquirer},
         inquiry::Inquiry,
@@ -84,6 +86,17 @@ pub struct Sources {
     pub backup: BackupOptions,
 }
 
+/// What a whole server gives its AdminServer beside the [`Sources`].
+#[derive(Default)]
+pub(crate) struct Context {
+    /// Where snapshots and restores are audited.
+    pub audit: Option<AuditSender>,
+    /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
+    pub own_hosts: Vec<String>,
+    /// Whether this start follows a restore.
+    pub is_restored: bool,
+}
+
 /// What a port is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Offer {
@@ -109,6 +122,16 @@ pub struct Admin {
 /// # Errors
 /// No thread or no descriptor can be had.
 pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Sources) -> io::Result<Admin> {
+    start_in(ports, keys, sources, Context::default())
+}
+
+/// [`start`], as a part of a whole server.
+pub(crate) fn start_in(
+    ports: Vec<(TcpListener, Offer)>,
+    keys: &AdminKeys,
+    sources: Sources,
+    context: Context,
+) -> io::Result<Admin> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(READERS_MAX)
@@ -118,10 +141,12 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
         sources,
         commands: keys.commands.clone(),
         keys: keys.clone(),
-        paces: Paces::of(keys),
+        paces: Paces::of(keys, context.is_restored),
+        hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &context.own_hosts),
+        context,
         history: Recording::default(),
         recent: Mutex::default(),
-        handshake_lines: RateLimit::new(Duration::from_secs(1)),
+        stranger_lines: RateLimit::new(Duration::from_secs(1)),
     });
     let idle = Duration::from_millis(keys.idle_timeout_ms.into());
     for (listener, _) in &ports {
@@ -132,6 +157,9 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Source
         runtime.block_on(async {
             let room = Arc::new(seats::Seats::default());
             for (listener, offer) in ports {
+                if let (Offer::Everything, Ok(address)) = (offer, listener.local_addr()) {
+                    drop(tokio::spawn(Arc::clone(&service).warn_if_open(address)));
+                }
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
                         let (service, room) = (Arc::clone(&service), Arc::clone(&room));
@@ -189,11 +217,13 @@ struct Service {
     /// In front of the names of commands.
     commands: String,
     keys: AdminKeys,
+    context: Context,
+    hosts: origin::AllowedHosts,
     paces: Paces,
     history: Recording,
     recent: Mutex<recent::RecentPages>,
-    /// How often a failed handshake is logged.
-    handshake_lines: RateLimit,
+    /// How often a failed handshake or a refused caller is logged.
+    stranger_lines: RateLimit,
 }
 
 impl Service {
@@ -252,7 +282,7 @@ impl Service {
                 return Err("the server is too busy to answer this".to_owned());
             }
             if tokio::time::timeout(PATIENCE, answered.notified()).await.is_err() {
-                return Err(format!("a core of the server has not answered within {PATIENCE:?}"));
+                return Err(format!("a core of the server has not answered within {} s", PATIENCE.as_secs()));
             }
             gathered = Some(gather);
         }
@@ -272,7 +302,7 @@ impl Service {
             return Err("the server is too busy to answer this".to_owned());
         }
         if tokio::time::timeout(PATIENCE, answered.notified()).await.is_err() {
-            return Err(format!("the server has not answered within {PATIENCE:?}"));
+            return Err(format!("the server has not answered within {} s", PATIENCE.as_secs()));
         }
         loan.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
     }
@@ -287,7 +317,7 @@ impl Service {
         });
         match tokio::time::timeout(PATIENCE, reading).await {
             Ok(Ok(files)) => Ok(files),
-            _ => Err(format!("the disk has not answered within {PATIENCE:?}")),
+            _ => Err(format!("the disk has not answered within {} s", PATIENCE.as_secs())),
         }
     }
 }

@@ -89,7 +89,6 @@ impl Visitor {
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
         put("path", node.path().into());
-        put("stat", stat(node));
         let may_read = self.may(node, Perms::READ);
         put("may_read", may_read.into());
         if may_read {
@@ -112,6 +111,8 @@ impl Visitor {
                 let entry = if is_admin { entry.clone() } else { acl::masked(entry) };
                 value!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": entry.perms.0 })
             });
+            // What `exists` or `getACL` would answer.
+            put("stat", stat(node));
             put("acl", entries.collect());
         }
         fields.extend(success("tree"));
@@ -132,8 +133,9 @@ impl Visitor {
         names.sort_unstable();
         let base = if node.is_root() { "" } else { node.path() };
         let child = |name: &&str| {
-            let stat = self.reader.node(&format!("{base}/{name}")).map(|child| child.stat());
-            let stat = stat.unwrap_or_default();
+            let child =
+                self.reader.node(&format!("{base}/{name}")).filter(|child| self.may(*child, Perms::READ));
+            let Some(stat) = child.map(|child| child.stat()) else { return value!({ "name": name }) };
             value!({
                 "name": name,
                 "children": stat.num_children,

@@ -21,7 +21,6 @@ use hyper::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS},
 };
 use serde_json::{Value, json as value};
-use std::net::IpAddr;
 use zkfast_wire::Ensemble;
 
 const PAGE: &str = include_str!("page.html");
@@ -46,17 +45,6 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
         [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff"), (CACHE_CONTROL, "no-cache")];
     answer.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
     Some(answer)
-}
-
-/// Whether a page of somebody else may have asked: its name was made to mean this machine. A server that only this machine can
-/// ask is called by an address or as `localhost`.
-pub fn is_rebound(host: Option<&str>) -> bool {
-    let Some(host) = host else { return false };
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
-    };
-    !name.eq_ignore_ascii_case("localhost") && name.parse::<IpAddr>().is_err()
 }
 
 impl Service {
@@ -141,20 +129,6 @@ fn servers(picture: &Picture, quorum: &QuorumPicture) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Danger: a page of somebody else reads the tree through the browser of whoever works on this machine.
-    #[test]
-    fn names_that_were_made_to_mean_this_machine_are_told() {
-        let check = |host, expected| assert_eq!(is_rebound(host), expected, "{host:?}");
-        check(None, false);
-        check(Some("localhost:8080"), false);
-        check(Some("127.0.0.1:8080"), false);
-        check(Some("[::1]:8080"), false);
-        check(Some("10.1.2.3"), false);
-        check(Some("evil.example:8080"), true);
-        check(Some("evil.example"), true);
-        check(Some("127.0.0.1.evil.example:80"), true);
-    }
 
     #[test]
     fn the_page_has_nothing_from_outside() {

@@ -216,7 +216,7 @@ const PERMS = [[1, "read"], [2, "write"], [4, "create"], [8, "delete"], [16, "ad
 
 function showNode(told) {
   const { stat } = told;
-  tree.length = stat.data_length;
+  tree.length = stat?.data_length;
   tree.data = told.may_read ? (told.data === null ? null : Uint8Array.from(atob(told.data), (char) => char.charCodeAt(0))) : undefined;
   showData();
   tree.shown = told;
@@ -224,7 +224,7 @@ function showNode(told) {
   $("do-set").disabled = editable() === null;
   $("do-set").title = $("do-set").disabled ? "Only text that is shown whole can be edited here." : "";
   if (!told.may_read) $("data").textContent = "(The ACL does not let you read this. Log in, perhaps.)";
-  const pairs = {
+  const pairs = !stat ? {} : {
     "created": `${date(stat.ctime)}, ${stat.czxid}`, "changed": `${date(stat.mtime)}, ${stat.mzxid}`,
     "children changed": stat.pzxid, "version": `${stat.version} of data, ${stat.cversion} of children, ${stat.aversion} of ACL`,
     "data": `${number(stat.data_length)} bytes`, "children": number(stat.num_children),
@@ -266,7 +266,7 @@ async function showTree(isMore) {
     $("count").textContent = `Found below: ${number(rows.length)}${told.is_cut ? " or more" : ""}`;
   } else if (told.children) {
     rows = told.children.map((child) => {
-      const more = [child.is_ephemeral ? "ephemeral" : "", child.children ? `${number(child.children)} below` : "", bytes(child.bytes)];
+      const more = [child.is_ephemeral ? "ephemeral" : "", child.children ? `${number(child.children)} below` : "", child.bytes === undefined ? "not readable" : bytes(child.bytes)];
       return childRow(`${base}/${child.name}`, child.name, more.filter(Boolean).join(", "));
     });
     const all = number(told.stat.num_children);
@@ -294,7 +294,7 @@ const EDITS = { set: ["Data of", "Save"], create: ["New child of", "Create"], de
 let edit = null;
 
 function openEditor(deed) {
-  edit = { do: deed, path: tree.shown.path, version: tree.shown.stat.version };
+  edit = { do: deed, path: tree.shown.path, version: tree.shown.stat?.version ?? -1 };
   $("editor-title").textContent = `${EDITS[deed][0]} ${edit.path}`;
   $("edit-do").textContent = EDITS[deed][1];
   $("new-name").parentElement.hidden = deed !== "create";

@@ -1,0 +1,114 @@
+//! Keeps web pages from using an operator's browser against the AdminServer. Pure.
+//!
+//! A page has two ways. With DNS rebinding its own host name resolves to this server, and it reads the answers: the `Host` header
+//! gives it away. Or it loads a URL of this server as an image, which is enough for a command that changes something.
+//!
+//! Probes, scrapers and scripts may call the server by any name, so the checks go by headers that a page can neither remove nor
+//! forge: `Accept-Language`, `Sec-Fetch-*`, `Origin` and `Referer` (Fetch Standard, forbidden request headers).
+
+use hyper::{
+    HeaderMap,
+    header::{ACCEPT_LANGUAGE, AsHeaderName, HOST, ORIGIN, REFERER},
+};
+use std::net::IpAddr;
+
+const SITE: &str = "sec-fetch-site";
+
+/// The names by which a browser may call this server.
+pub struct AllowedHosts {
+    /// In lower case. `*.example.org` stands for all below it, `*` for all.
+    names: Vec<String>,
+    /// Whether `admin.allowedHosts` is set.
+    is_configured: bool,
+}
+
+impl AllowedHosts {
+    /// `localhost`, IP addresses, and both lists.
+    pub fn new(configured: &[String], own: &[String]) -> Self {
+        let names = configured.iter().chain(own).map(String::as_str).chain(["localhost", "*.localhost"]);
+        Self { names: names.map(name_of).collect(), is_configured: !configured.is_empty() }
+    }
+
+    /// Whether the request may come from a page whose name was rebound to this server. Without `admin.allowedHosts` only the names
+    /// that this machine has for itself are known, so other machines are not checked.
+    pub fn is_rebound(&self, headers: &HeaderMap, peer: IpAddr, local: IpAddr) -> bool {
+        let is_local = peer.to_canonical().is_loopback() || peer == local;
+        // Browsers send it to HTTPS and to localhost alone. With another name a proxy has shown a certificate for that name.
+        let is_vouched = headers.contains_key(SITE);
+        (is_local || self.is_configured)
+            && !is_vouched
+            && header(headers, HOST)
+                .map(name_of)
+                .is_some_and(|name| name.parse::<IpAddr>().is_err() && !self.has(&name))
+    }
+
+    /// Whether a browser's request was made by the operator, or by a page of this server. Without `Sec-Fetch-Site` a typed URL
+    /// looks like that of a page which hides its referrer.
+    pub fn is_same_origin(&self, headers: &HeaderMap) -> bool {
+        if let Some(site) = header(headers, SITE) {
+            return site == "same-origin" || site == "none";
+        }
+        let source = header(headers, ORIGIN).or(header(headers, REFERER));
+        let Some(source) = source.and_then(|url| url.split('/').nth(2)) else { return false };
+        // A proxy may have replaced the Host header.
+        header(headers, HOST) == Some(source) || self.is_configured && self.has(&name_of(source))
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.names
+            .iter()
+            .any(|own| own.strip_prefix('*').map_or(own == name, |domain| name.ends_with(domain)))
+    }
+}
+
+/// Whether a browser asks. Node.js sends a language too, with `Sec-Fetch-Mode` alone, as no browser does.
+pub fn is_browser(headers: &HeaderMap) -> bool {
+    let is_node = headers.contains_key("sec-fetch-mode") && !headers.contains_key(SITE);
+    !is_node
+        && (headers.contains_key(ACCEPT_LANGUAGE)
+            || headers.contains_key(ORIGIN)
+            || headers.contains_key(SITE))
+}
+
+fn header(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// A host without port, brackets and the root's dot, in lower case.
+fn name_of(host: &str) -> String {
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
+    };
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a page of somebody else reads the tree through the browser of an operator.
+    #[test]
+    fn rebound_names_are_recognised() {
+        let check = |configured: &[&str], peer: &str, host: &str, expected| {
+            let configured: Vec<String> = configured.iter().map(|name| (*name).to_owned()).collect();
+            let hosts = AllowedHosts::new(&configured, &["Zk1.corp".to_owned()]);
+            let headers = HeaderMap::from_iter([(HOST, host.parse().expect("a header"))]);
+            let [peer, local] = [peer, "10.0.0.1"].map(|ip| ip.parse().expect("an address"));
+            assert_eq!(hosts.is_rebound(&headers, peer, local), expected, "{configured:?} {peer} {host}");
+        };
+        for host in ["localhost:8080", "127.0.0.1:8080", "[::1]:8080", "10.1.2.3", "zk1.CORP.:80"] {
+            check(&[], "127.0.0.1", host, false);
+        }
+        for host in
+            ["other.example:8080", "127.0.0.1.other.example:80", "zk1.corp.other.example", "notlocalhost"]
+        {
+            for peer in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "10.0.0.1"] {
+                check(&[], peer, host, true);
+            }
+            check(&[], "10.0.0.2", host, false);
+            check(&["*.corp"], "10.0.0.2", host, true);
+            check(&["*"], "127.0.0.1", host, false);
+        }
+    }
+}
