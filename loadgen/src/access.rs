@@ -3,7 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use rustls::{
-    ClientConfig, ClientConnection, InconsistentKeys, RootCertStore,
+    ClientConfig, ClientConnection, InconsistentKeys, NamedGroup, RootCertStore,
     client::Resumption,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -84,8 +84,10 @@ impl AccessArgs {
             deprecated,
             reason = "of the providers the one that a C compiler alone builds, as the server's"
         )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
+        let mut provider = rustls::crypto::ring::default_provider();
+        // The first is the one that is used. Java and OpenSSL offer X25519; P-384 would cost the server far more.
+        provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+        let builder = ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);
         let mut config = match &self.tls_cert {
@@ -120,8 +122,11 @@ impl AccessArgs {
     }
 
     fn initiator(&self, file: &Path) -> anyhow::Result<Initiator> {
-        let jaas = Jaas::parse(&fs::read_to_string(file)?)?;
+        let jaas = Jaas::parse_by_section(&fs::read_to_string(file)?, &zkfast_sasl::java_property)?;
         let name = self.jaas_section.as_deref().unwrap_or("Client");
+        if let Some(error) = jaas.unusable(name) {
+            bail!("{error}");
+        }
         let section = jaas
             .section(name)
             .with_context(|| format!("there is no section {name}; name another with --jaas-section"))?;

@@ -1,7 +1,11 @@
 //! Who gets in at the client ports: the logins that the configuration asks for, and the line that says what is open.
 
 use crate::{
-    config::{ConfigError, ZooCfg, sasl::SASL_PROVIDER, tls::ClientAuth},
+    config::{
+        ConfigError, ZooCfg,
+        sasl::{JAAS_KEY, SASL_PROVIDER},
+        tls::ClientAuth,
+    },
     edge::{Entrance, Logins},
     transport::Opening,
 };
@@ -16,9 +20,21 @@ pub(super) fn logins(cfg: &ZooCfg) -> Result<Option<Logins>, ConfigError> {
     if cfg.protection.enforces("sasl") {
         return prepare(cfg).map(Some);
     }
+    let section = &cfg.sasl.server_section;
     Ok(match &cfg.sasl.jaas {
+        None if cfg.sasl.has_scheme => {
+            log::warn!(
+                "No client can log in by SASL: authProvider names {SASL_PROVIDER}, but no JAAS file is named. Add -D{JAAS_KEY}=FILE \
+                 to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg."
+            );
+            None
+        }
         None => None,
-        Some((_, Ok(jaas))) if jaas.section(&cfg.sasl.server_section).is_none() && !cfg.sasl.has_scheme => {
+        Some((_, Ok(jaas)))
+            if jaas.section(section).is_none()
+                && jaas.unusable(section).is_none()
+                && !cfg.sasl.has_scheme =>
+        {
             None
         }
         Some(_) => {
@@ -39,6 +55,18 @@ fn prepare(cfg: &ZooCfg) -> Result<Logins, ConfigError> {
     }
     let mut naming = keys.naming.clone()?;
     naming.default_realm = acceptor.is_kerberos().then(zkfast_sasl::default_realm).flatten();
+    if acceptor.is_kerberos() && naming.default_realm.is_none() {
+        let cure = "Set default_realm in krb5.conf, and name that file with -Djava.security.krb5.conf.";
+        if keys.requires_realm {
+            return Err(ConfigError::new(
+                "requireKerberosConfig is true, and Kerberos has no default realm",
+                cure,
+            ));
+        }
+        log::warn!(
+            "Kerberos has no default realm, so principals are not shortened by the rule DEFAULT and may match no ACL. {cure}"
+        );
+    }
     Ok(Logins { acceptor, naming, super_users: keys.super_users.clone(), allows_failed: keys.allows_failed })
 }
 

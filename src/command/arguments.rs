@@ -83,7 +83,7 @@ pub struct SecureArguments {
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 
-    /// A further name or address by which clients call the servers. May be repeated.
+    /// A further name or address by which clients call the servers. May be repeated. Certificates that lack it are renewed.
     #[arg(long, value_name = "HOST")]
     pub name: Vec<String>,
 

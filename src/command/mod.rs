@@ -7,6 +7,7 @@ pub mod arguments;
 pub mod checks;
 mod cleanup;
 mod daemon;
+mod kerberos;
 mod lines;
 mod local_time;
 pub mod logger;
@@ -26,7 +27,7 @@ pub use arguments::{Arguments, CommandLine};
 pub use options::ServeOptions;
 pub use start_error::StartError;
 
-use crate::config::{Environment, JavaFlags, sasl::SaslKeys};
+use crate::config::{Environment, JavaFlags};
 use serve::Ended;
 use std::{
     os::unix::process::CommandExt,
@@ -50,7 +51,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     let environment = file.map_or_else(Environment::of_process, scripts::environment);
     let flags = JavaFlags::of(&environment);
     let mut options = ServeOptions::resolve(arguments, &flags)?;
-    point_kerberos(&options.cfg.sasl)?;
+    kerberos::prepare_environment(&options.cfg)?;
     if arguments.detached {
         daemon::detach();
     }
@@ -67,25 +68,11 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     if let Some(notice) = &options.notice {
         log::warn!("{notice}");
     }
+    kerberos::check(&options.cfg);
     match serve::serve(&options)? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
         Ended::BeginsAnew => Err(begin_anew()),
     }
-}
-
-/// Kerberos' library learns of `-Djava.security.krb5.conf` through the environment alone, which a running program cannot safely
-/// change. So this one starts again with it, in the same process.
-fn point_kerberos(keys: &SaslKeys) -> Result<(), StartError> {
-    const VARIABLE: &str = "KRB5_CONFIG";
-    let (Some(file), Some((_, Ok(jaas)))) = (&keys.kerberos_config, &keys.jaas) else { return Ok(()) };
-    if !jaas.has_kerberos() || std::env::var_os(VARIABLE).is_some_and(|set| set == file.as_os_str()) {
-        return Ok(());
-    }
-    let error = this_program().args(std::env::args_os().skip(1)).env(VARIABLE, file).exec();
-    Err(StartError::new(
-        format!("cannot start again for Kerberos: {error}"),
-        format!("Set {VARIABLE}={} yourself.", file.display()),
-    ))
 }
 
 /// The program that runs: by its path, so that `ps` keeps its name, unless the file was replaced meanwhile.

@@ -1,15 +1,18 @@
 //! `zkfast status`: finds the client port as `zkServer.sh` finds it, asks `srvr`, prints the mode.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::arguments::Arguments;
 use super::lines::Lines;
-use crate::config::{ConfigError, ZooCfg, my_id, tls::TlsKeys};
-use crate::transport;
+use crate::config::{
+    ConfigError, JavaFlags, ZooCfg, my_id,
+    tls::{ClientAuth, TlsKeys},
+};
+use crate::transport::{self, Credentials, SharedStream};
 
 /// How long the server may take to accept, and to answer (`FourLetterWordMain`: 5 s each).
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -25,11 +28,68 @@ struct ClientPort {
     is_secure: bool,
 }
 
+/// With which certificate a server is asked that speaks TLS alone.
+enum Identity {
+    /// Its own; it is recognised by that, too.
+    AsServer(TlsKeys),
+    /// That of `CLIENT_JVMFLAGS`.
+    AsClient(Credentials),
+}
+
+impl Identity {
+    fn of(
+        client: &JavaFlags,
+        load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
+    ) -> Result<Self, ConfigError> {
+        let mut keys = ZooCfg::standalone(Path::new("/"), 0, client)?.tls.keys;
+        if keys.key_store.is_none() {
+            return Ok(Self::AsServer(load()?.tls.keys));
+        }
+        if keys.trust_store.is_none() {
+            keys.trust_store = load()?.tls.keys.trust_store;
+        }
+        Credentials::load(&TlsKeys { client_auth: ClientAuth::Need, speaks_1_2: true, ..keys })
+            .map(Self::AsClient)
+    }
+
+    fn ask(&self, mut socket: TcpStream) -> io::Result<String> {
+        let credentials = match self {
+            Self::AsServer(keys) => return transport::ask(&mut socket, keys, "srvr", ANSWER_BYTES_MAX),
+            Self::AsClient(credentials) => credentials,
+        };
+        socket.set_nonblocking(true)?;
+        let (stream, deadline) = (SharedStream::new(socket), Instant::now() + PATIENCE);
+        let mut answer = stream.call_tls(credentials, &[], deadline)?;
+        stream.write_by(b"srvr", deadline)?;
+        let mut buffer = vec![0; SharedStream::READ_BYTES_MIN];
+        while (answer.len() as u64) < ANSWER_BYTES_MAX {
+            match stream.read_by(&mut buffer, deadline)? {
+                0 => break,
+                count => answer.extend(&buffer[..count]),
+            }
+        }
+        Ok(String::from_utf8_lossy(&answer).into_owned())
+    }
+
+    fn advice(&self) -> &'static str {
+        match self {
+            Self::AsServer(_) => {
+                "It was shown its own certificate. If it trusts only those of clients, name one in CLIENT_JVMFLAGS: \
+                 -Dzookeeper.ssl.keyStore.location=FILE -Dzookeeper.ssl.trustStore.location=FILE."
+            }
+            Self::AsClient(_) => {
+                "It must trust the key store of CLIENT_JVMFLAGS, and the trust store there must trust it. Its log has its reason."
+            }
+        }
+    }
+}
+
 /// Prints where clients connect and what the server says that it is. Exit code 0 if it says so, else 1.
 /// `load` reads the whole configuration, which only a server needs that speaks TLS alone.
 pub fn status(
     lines: &Lines,
     arguments: &Arguments,
+    client: &JavaFlags,
     load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
 ) -> ExitCode {
     let (notes, found) = find(lines, arguments);
@@ -41,9 +101,13 @@ pub fn status(
         return ExitCode::FAILURE;
     };
     println!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}.");
-    let tls = is_secure.then(load).transpose().inspect_err(|error| eprintln!("{error}"));
-    let keys = tls.as_ref().map(|cfg| cfg.as_ref().map(|cfg| &cfg.tls.keys));
-    let answer = port.parse().ok().zip(keys.ok()).and_then(|(port, keys)| ask(&host, port, keys));
+    let asked = match is_secure.then(|| Identity::of(client, load)).transpose() {
+        Ok(identity) => port.parse().map_or(Ok(None), |port| ask(&host, port, identity.as_ref())),
+        Err(error) => Err(format!("No certificate to ask it with: {error}")),
+    };
+    let Ok(answer) = asked.inspect_err(|why| println!("Error contacting service. {why}")) else {
+        return ExitCode::FAILURE;
+    };
     match answer.as_deref().and_then(|text| text.lines().find(|line| line.contains("Mode"))) {
         Some(mode) => {
             println!("{}", mode.trim());
@@ -111,23 +175,33 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The answer to `srvr`; `None` if nobody gives one. `tls` is how the server speaks TLS, if it does.
-fn ask(host: &str, port: u16, tls: Option<&TlsKeys>) -> Option<String> {
+/// The answer to `srvr`; `None` if nobody gives one. `identity` is there if the server speaks TLS.
+///
+/// # Errors
+/// Somebody listens, and TLS fails: why, and what to do.
+fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<String>, String> {
+    let mut failure = None;
     // A name may stand for several addresses, of which the server listens on one.
-    (host, port).to_socket_addrs().ok()?.find_map(|address| {
+    let answer = (host, port).to_socket_addrs().into_iter().flatten().find_map(|address| {
         let mut stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
         stream.set_read_timeout(Some(PATIENCE)).ok()?;
         stream.set_write_timeout(Some(PATIENCE)).ok()?;
-        if let Some(keys) = tls {
-            let answer = transport::ask(&mut stream, keys, "srvr", ANSWER_BYTES_MAX);
-            return answer.inspect_err(|error| eprintln!("TLS with {address}: {error}")).ok();
+        if let Some(identity) = identity {
+            let explain = |error| {
+                format!(
+                    "A server listens on {address}, but TLS with it failed: {error}. {}",
+                    identity.advice()
+                )
+            };
+            return identity.ask(stream).map_err(|error| failure = Some(explain(error))).ok();
         }
         stream.write_all(b"srvr").ok()?;
         stream.shutdown(Shutdown::Write).ok()?;
         let mut text = String::new();
         stream.take(ANSWER_BYTES_MAX).read_to_string(&mut text).ok()?;
         Some(text)
-    })
+    });
+    failure.filter(|_| answer.is_none()).map_or(Ok(answer), Err)
 }
 
 #[cfg(test)]

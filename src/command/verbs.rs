@@ -41,12 +41,18 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
         }
         Verb::Status(arguments) => {
             let config = find_config(arguments)?;
+            let environment = scripts::environment(&config);
             let load = || {
-                let flags = JavaFlags::of(&scripts::environment(&config));
+                let flags = JavaFlags::of(&environment);
                 // Its server may have this flag in an environment of its own.
                 ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
             };
-            Ok(probe::status(&Lines::read(&config)?, arguments, load))
+            Ok(probe::status(
+                &Lines::read(&config)?,
+                arguments,
+                &JavaFlags::of_client_variable(&environment),
+                load,
+            ))
         }
         Verb::Secure(arguments) => {
             let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());

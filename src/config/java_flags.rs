@@ -46,6 +46,14 @@ impl JavaFlags {
         flags
     }
 
+    /// Those of `CLIENT_JVMFLAGS` alone. The other variables may hold a server's stores under the same keys.
+    pub(crate) fn of_client_variable(environment: &Environment) -> Self {
+        let (mut flags, name) = (Self::default(), "CLIENT_JVMFLAGS");
+        let text = environment.get(name).unwrap_or_default().to_string_lossy();
+        flags.take(&environment.origin(name), &plain_words(&text));
+        flags
+    }
+
     /// The flags of two texts, as `SERVER_JVMFLAGS` and `JVMFLAGS` have them.
     pub fn parse(server: &str, jvm: &str) -> Self {
         let mut flags = Self::default();

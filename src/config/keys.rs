@@ -218,9 +218,10 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("SASLAuthenticationProvider.superPassword", Obeyed),
     ("kerberos.removeHostFromPrincipal", Obeyed),
     ("kerberos.removeRealmFromPrincipal", Obeyed),
+    ("kerberos.canonicalizeHostNames", Obeyed),
     ("kerberos.*", Moot),
     ("security.auth_to_local", Obeyed),
-    ("requireKerberosConfig", Moot),
+    ("requireKerberosConfig", Obeyed),
     ("kinit", Moot),
     ("ssl.protocol", Obeyed),
     ("ssl.enabledProtocols", Obeyed),
@@ -321,6 +322,22 @@ const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
     ("java.security.krb5.conf", Obeyed),
     ("java.security.krb5.*", absent("", "settings of Kerberos outside krb5.conf")),
     ("com.sun.net.ssl.checkRevocation", absent("false", "such switch; see ssl.crl")),
+    ("com.sun.security.enableCRLDP", absent("false", "such switch; see ssl.crl")),
+    (
+        "javax.net.ssl.*",
+        absent("", "default stores of Java's; see ssl.keyStore.location and ssl.trustStore.location"),
+    ),
+    ("jdk.tls.server.*", absent("", "such setting; see ssl.enabledProtocols and ssl.ciphersuites")),
+    ("jdk.tls.namedGroups", absent("", "choice of groups for the key exchange")),
+    (
+        "java.security.properties",
+        absent("", "security properties of Java's; see ssl.enabledProtocols and ssl.ciphersuites"),
+    ),
+    (
+        "sun.security.krb5.rcache",
+        absent("", "such setting; the replay cache is that of MIT Kerberos, see KRB5RCACHENAME"),
+    ),
+    ("jdk.net.hosts.file", absent("", "resolver but the system's")),
     ("java.net.preferIPv4Stack", Obeyed),
     ("java.net.preferIPv6Addresses", Obeyed),
 ];
@@ -344,6 +361,7 @@ pub const PROTECTING: &[&str] = &[
     "ssl.quorum.clientHostnameVerification",
     "admin.forceHttps",
     "admin.needClientAuth",
+    "kerberos.canonicalizeHostNames",
     "IPAuthenticationProvider.usexforwardedfor",
 ];
 

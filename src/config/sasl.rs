@@ -30,6 +30,10 @@ pub struct SaslKeys {
     pub server_section: String,
     /// `-Djava.security.krb5.conf`.
     pub kerberos_config: Option<PathBuf>,
+    /// `requireKerberosConfig`: nobody logs in by Kerberos without a default realm.
+    pub(crate) requires_realm: bool,
+    /// `kerberos.canonicalizeHostNames`: a member's principal has the name of its address, not the host of its server line.
+    pub(crate) canonicalizes_hosts: bool,
     /// Whether `authProvider.*` lets access lists name the scheme `sasl`.
     pub has_scheme: bool,
     /// `allowSaslFailedClients`: a client whose login fails stays, as one that has tried none.
@@ -53,6 +57,8 @@ impl SaslKeys {
             jaas: jaas.map(|path| (path.to_owned(), read_jaas(path, set, flags))),
             server_section: text("sasl.serverconfig").unwrap_or("Server").to_owned(),
             kerberos_config: text("java.security.krb5.conf").map(PathBuf::from),
+            requires_realm: text("requireKerberosConfig") == Some("true"),
+            canonicalizes_hosts: set.property_switch("kerberos.canonicalizeHostNames", false),
             has_scheme: set
                 .all()
                 .any(|one| one.key.starts_with("authProvider.") && one.value == SASL_PROVIDER),
@@ -83,7 +89,13 @@ impl SaslKeys {
                 jaas_cure(),
             ));
         };
-        jaas.as_ref().map_err(Clone::clone)?.section(name).ok_or_else(|| {
+        let jaas = jaas.as_ref().map_err(Clone::clone)?;
+        if let Some(error) = jaas.unusable(name) {
+            let cure = "Set it with -DNAME=VALUE in JVMFLAGS, or write its value.";
+            return Err(ConfigError::new(format!("expected {}", error.expected), cure)
+                .at(Some(path), Some(error.line)));
+        }
+        jaas.section(name).ok_or_else(|| {
             ConfigError::new(format!("there is no section {name}"), "Add it; capital letters count.")
                 .at(Some(path), None)
         })
@@ -118,14 +130,9 @@ fn read_jaas(path: &Path, set: &Settings, flags: &JavaFlags) -> Result<Jaas, Con
     }
     let property = |name: &str| {
         let set = name.strip_prefix("zookeeper.").and_then(|key| set.text(key)).or(flags.get(name));
-        set.map(str::to_owned).or_else(|| match name {
-            "file.separator" => Some("/".to_owned()),
-            "user.home" => Some(std::env::home_dir()?.display().to_string()),
-            "user.dir" => Some(std::env::current_dir().ok()?.display().to_string()),
-            _ => None,
-        })
+        set.map(str::to_owned).or_else(|| zkfast_sasl::java_property(name))
     };
-    Jaas::parse_with(&encoding::text(&bytes), &property).map_err(|cause| {
+    Jaas::parse_by_section(&encoding::text(&bytes), &property).map_err(|cause| {
         let cure = "A section reads: Server { CLASS required KEY=\"VALUE\" KEY=\"VALUE\"; };";
         error(format!("expected {}", cause.expected), cure, Some(cause.line))
     })
@@ -134,7 +141,7 @@ fn read_jaas(path: &Path, set: &Settings, flags: &JavaFlags) -> Result<Jaas, Con
 fn naming(set: &Settings) -> Result<Naming, ConfigError> {
     let mut naming =
         Naming::new(set.text("security.auth_to_local").unwrap_or("DEFAULT")).map_err(|rest| {
-            let cure = "Write DEFAULT, or rules such as RULE:[2:$1@$0](.*@EXAMPLE.ORG)s/@.*//";
+            let cure = "Write DEFAULT, or rules such as RULE:[2:$1@$0](.*@EXAMPLE.ORG)s/@.*//. In zoo.cfg write each backslash twice.";
             ConfigError::new(format!("security.auth_to_local: '{rest}' is no rule"), cure)
         })?;
     // Apache compares the text, so TRUE removes nothing, and access lists have the long names.

@@ -7,7 +7,7 @@ use crate::config::{
     sasl::SaslKeys,
 };
 use std::io::{self, ErrorKind};
-use zkfast_sasl::{Acceptor, Audience, Initiator, LoginStep, UnfitSection};
+use zkfast_sasl::{Acceptor, Audience, Initiator, LoginStep, UnfitSection, canonical_host};
 use zkfast_wire::login::{LoginPacket, LoginStatus};
 
 /// Tokens that a caller may send, as with Apache. Kerberos needs three.
@@ -22,6 +22,8 @@ pub(super) struct PeerLogins {
     initiator: Option<Initiator>,
     /// `quorum.auth.kerberos.servicePrincipal`.
     service_principal: String,
+    /// `kerberos.canonicalizeHostNames`.
+    canonicalizes: bool,
 }
 
 impl PeerLogins {
@@ -34,7 +36,14 @@ impl PeerLogins {
         let initiator =
             || Initiator::new(files.section(&keys.learner_section)?, Audience::QUORUM).map_err(unfit);
         let initiator = (keys.stage >= SaslStage::Used).then(initiator).transpose()?;
-        Ok(Self { acceptor, stage: keys.stage, initiator, service_principal: keys.service_principal.clone() })
+        let canonicalizes = files.canonicalizes_hosts && acceptor.is_kerberos();
+        let service_principal = keys.service_principal.clone();
+        Ok(Self { acceptor, stage: keys.stage, initiator, service_principal, canonicalizes })
+    }
+
+    /// The host of a server line as principals spell it. Looked up each time, as its address is.
+    fn principal_host(&self, host: &str) -> String {
+        self.canonicalizes.then(|| canonical_host(host)).flatten().unwrap_or_else(|| host.to_owned())
     }
 
     /// Has a caller log in, if it must or wants to. One that tries and fails is refused either way. Apache lets it pass where no
@@ -67,7 +76,9 @@ impl PeerLogins {
             match accepting.step(&token).map_err(io::Error::other)? {
                 LoginStep::Challenge(token) => say(exchange, LoginStatus::InProgress, &token)?,
                 LoginStep::Proven { name, .. }
-                    if self.acceptor.is_kerberos() && !is_of_member(&name, members) =>
+                    if self.acceptor.is_kerberos()
+                        && !is_of_member(&name, members)
+                        && !members.iter().any(|host| is_of_member(&name, &[self.principal_host(host)])) =>
                 {
                     return Err(io::Error::other(format!(
                         "{name} is not NAME/HOST@REALM with the host of a server line"
@@ -87,7 +98,7 @@ impl PeerLogins {
     /// Logs in with the server on `host`, if this one does so.
     pub(super) fn log_in(&self, exchange: &mut Exchange<'_>, host: &str) -> io::Result<()> {
         let Some(initiator) = &self.initiator else { return Ok(()) };
-        prove(initiator, &principal_on(host, &self.service_principal), exchange)
+        prove(initiator, &principal_on(&self.principal_host(host), &self.service_principal), exchange)
             .map_err(|error| io::Error::other(format!("the login there failed: {error}")))
     }
 }

@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, fmt, iter::Peekable, str::Chars};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Jaas {
     sections: BTreeMap<String, Section>,
+    /// Sections that name a property which is not set.
+    unusable: BTreeMap<String, JaasError>,
 }
 
 /// The login modules under one name.
@@ -35,12 +37,12 @@ pub struct JaasError {
 }
 
 impl Jaas {
-    /// Reads a file whose values name no Java property.
+    /// Reads a file whose values name no properties but [Java's own](crate::java_property).
     ///
     /// # Errors
     /// As [`Self::parse_with`].
     pub fn parse(text: &str) -> Result<Self, JaasError> {
-        Self::parse_with(text, &|_| None)
+        Self::parse_with(text, &crate::java_property)
     }
 
     /// Reads a file. `${name}` in a value stands for `property(name)`.
@@ -48,9 +50,23 @@ impl Jaas {
     /// # Errors
     /// For broken syntax, a section that stands twice, and a property that is not set.
     pub fn parse_with(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<Self, JaasError> {
+        let jaas = Self::parse_by_section(text, property)?;
+        let first = jaas.unusable.values().min_by_key(|error| error.line).cloned();
+        first.map_or(Ok(jaas), Err)
+    }
+
+    /// The same for a file that is shared with Java programs, which have properties of their own: one that is not set only makes its
+    /// section [unusable](Self::unusable).
+    ///
+    /// # Errors
+    /// For broken syntax, and a section that stands twice.
+    pub fn parse_by_section(
+        text: &str,
+        property: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self, JaasError> {
         let letters = text.trim_start_matches('\u{feff}').chars().peekable();
-        let mut scanner = Scanner { letters, line: 1, property };
-        let mut sections = BTreeMap::new();
+        let mut scanner = Scanner { letters, line: 1, property, unset: None };
+        let (mut sections, mut unusable) = (BTreeMap::new(), BTreeMap::new());
         while scanner.peek()?.is_some() {
             let name = scanner.word("the name of a section, such as Server")?;
             if sections.contains_key(&name) {
@@ -62,9 +78,18 @@ impl Jaas {
                 modules.push(scanner.module()?);
             }
             scanner.expect(';', "';' behind '}'")?;
+            if let Some(error) = scanner.unset.take() {
+                modules.clear();
+                unusable.insert(name.clone(), error);
+            }
             sections.insert(name.clone(), Section { name, modules });
         }
-        Ok(Self { sections })
+        Ok(Self { sections, unusable })
+    }
+
+    /// Why the file has this section and [`Self::section`] does not.
+    pub fn unusable(&self, name: &str) -> Option<&JaasError> {
+        self.unusable.get(name)
     }
 
     /// The section of this name; capitals count. An empty one is none, as for Java.
@@ -125,6 +150,8 @@ struct Scanner<'a> {
     letters: Peekable<Chars<'a>>,
     line: usize,
     property: &'a dyn Fn(&str) -> Option<String>,
+    /// The first property of this section that is not set.
+    unset: Option<JaasError>,
 }
 
 impl Scanner<'_> {
@@ -140,7 +167,10 @@ impl Scanner<'_> {
             let key = self.word("an option, or ';' behind the last one")?;
             self.expect('=', "'=' behind the name of an option")?;
             let value = self.word("a value in straight quotes")?;
-            options.insert(key, self.expand(&value)?);
+            match self.expand(&value) {
+                Ok(value) => drop(options.insert(key, value)),
+                Err(error) => self.unset = self.unset.take().or(Some(error)),
+            }
         }
         Ok(LoginModule { class, options })
     }

@@ -13,15 +13,20 @@ mod digest;
 mod directives;
 #[allow(unsafe_code)]
 mod gss;
+mod hosts;
 mod initiator;
 mod jaas;
+mod java_regex;
 mod kerberos;
 mod naming;
+mod properties;
 mod terms;
 
 pub use acceptor::{Accepting, Acceptor};
+pub use hosts::canonical_host;
 pub use initiator::{Initiating, Initiator};
 pub use jaas::{Jaas, JaasError, Section};
 pub use kerberos::default_realm;
 pub use naming::{Naming, Principal};
+pub use properties::java_property;
 pub use terms::{Audience, LoginStep, Refusal, TOKEN_BYTES_MAX, UnfitSection};

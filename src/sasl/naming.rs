@@ -1,6 +1,7 @@
 //! From a principal to the name that access lists know it by (A22, O63: `KerberosName`, `SaslServerCallbackHandler`).
 
-use regex_lite::Regex;
+use crate::java_regex;
+use fancy_regex::{Captures, Regex};
 
 /// `primary[/host]@REALM`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +44,7 @@ pub struct Naming {
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
-    Rewrite { parts: usize, format: String, only: Option<Regex>, replace: Option<Replacement> },
+    Rewrite { parts: usize, format: String, only: Option<Box<Regex>>, replace: Option<Box<Replacement>> },
 }
 
 #[derive(Clone, Debug)]
@@ -96,15 +97,15 @@ impl Rule {
         if let Some(inside) = rest.strip_prefix('(') {
             let pattern;
             (pattern, rest) = inside.split_once(')')?;
-            only = Some(Regex::new(&format!("^(?:{pattern})$")).ok()?);
+            only = Some(java_regex::compile_whole(pattern)?.into());
         }
         if let Some(inside) = rest.strip_prefix("s/") {
             let (old, behind) = inside.split_once('/')?;
             let (new, behind) = behind.split_once('/')?;
-            let old = Regex::new(old).ok()?;
-            fill(new, |index| (index < old.captures_len()).then_some(""))?;
+            let old = java_regex::compile(old)?;
+            java_regex::replacement(new, &old, None)?;
             rest = behind.strip_prefix('g').unwrap_or(behind);
-            replace = Some(Replacement { old, new: new.to_owned(), is_everywhere: rest != behind });
+            replace = Some(Replacement { old, new: new.to_owned(), is_everywhere: rest != behind }.into());
         }
         Some((Self::Rewrite { parts, format: format.to_owned(), only, replace }, rest))
     }
@@ -115,14 +116,16 @@ impl Rule {
         };
         let values: Vec<_> = [principal.realm, principal.primary].into_iter().chain(principal.host).collect();
         let name = fill(format, |index| values.get(index).copied())?;
-        if values.len() - 1 != *parts || only.as_ref().is_some_and(|only| !only.is_match(&name)) {
+        if values.len() - 1 != *parts
+            || only.as_ref().is_some_and(|only| !only.is_match(&name).unwrap_or(false))
+        {
             return None;
         }
-        let Some(Replacement { old, new, is_everywhere }) = replace else { return Some(name) };
-        let new = |groups: &regex_lite::Captures<'_>| {
-            fill(new, |index| Some(groups.get(index).map_or("", |group| group.as_str()))).unwrap_or_default()
-        };
-        Some(old.replacen(&name, usize::from(!is_everywhere), new).into_owned())
+        let Some(Replacement { old, new, is_everywhere }) = replace.as_deref() else { return Some(name) };
+        let new =
+            |groups: &Captures<'_, str>| java_regex::replacement(new, old, Some(groups)).unwrap_or_default();
+        // A pattern that backtracks without end fits nothing.
+        Some(old.try_replacen(&name, usize::from(!is_everywhere), new).ok()?.into_owned())
     }
 }
 

@@ -3,6 +3,7 @@
 #[path = "../peers/mod.rs"]
 mod peers;
 
+mod kerberos;
 mod libraries;
 mod passwords;
 mod secure;

@@ -95,3 +95,83 @@ fn a_second_run_adds_what_is_missing_and_keeps_the_rest() {
     fs::rename(file("ca-clients.key"), file("ca.key")).expect("a key");
     assert!(refusal(&[]).contains("no pair"));
 }
+
+fn certificate_text(file: &Path) -> String {
+    script::transcript(Command::new("openssl").args(["x509", "-noout", "-text", "-in"]).arg(file))
+}
+
+/// Danger: a member is refused, since its peers know it by its address and that address's name, not by its server line. A name that
+/// was forgotten cannot be added. Handshakes cost three times what they should.
+#[test]
+fn certificates_name_what_peers_check_and_get_more_names_later() {
+    let home = peers::directory();
+    let file = |name: &str| home.path().join("tls").join(name);
+    let members = "server.1=127.0.0.1:1:2\nserver.2=alias.test:3:4\ninitLimit=5\nsyncLimit=2";
+    fs::write(home.path().join("zoo.cfg"), format!("dataDir=data\nclientPort=2181\n{members}"))
+        .expect("a file");
+    fs::write(home.path().join("hosts"), "127.0.0.1 localhost\n10.0.0.2 machine.test alias.test\n")
+        .expect("a file");
+    if !script::run(Command::new("unshare").args(["-rmn", "true"])).status.success() {
+        return peers::skip::because("no namespace with a resolver of its own can be made");
+    }
+    let run = |words: &[&str]| {
+        let script = "mount --bind hosts /etc/hosts && exec \"$0\" secure ./zoo.cfg \"$@\"";
+        let mut command = Command::new("unshare");
+        command.args(["-rmn", "sh", "-c", script, env!("CARGO_BIN_EXE_zkfast")]).args(words);
+        script::text(&script::run(command.current_dir(home.path())).stderr)
+    };
+    let (said, text) = (run(&[]), certificate_text(&file("server-2.pem")));
+    assert!(text.contains("DNS:alias.test, DNS:machine.test, IP Address:10.0.0.2"), "{said}{text}");
+    for name in ["ca.pem", "ca-clients.pem", "server-1.pem", "client.pem"] {
+        assert!(certificate_text(&file(name)).contains("NIST CURVE: P-256"), "{name}");
+    }
+    assert!(run(&["--name", "10.1.2.3"]).contains("server-1.pem: added 10.1.2.3"));
+    run(&["--name", "zk.example.org", "--name", "fd00::0001"]);
+    let text = certificate_text(&file("server-1.pem"));
+    assert!(
+        ["IP Address:10.1.2.3", "DNS:zk.example.org", "FD00:0"].iter().all(|name| text.contains(name)),
+        "{text}"
+    );
+    assert_eq!(fs::metadata(file("server-1.pem")).expect("a file").permissions().mode() & 0o077, 0);
+    assert!(!run(&["--name", "fd00::1", "--name", "ZK.example.org."]).contains("added"));
+    // That of another authority is not this command's to replace.
+    fs::copy(file("client.pem"), file("server-1.pem")).expect("a file");
+    assert!(run(&["--name", "10.1.2.4"]).contains("another authority"));
+    assert_eq!(fs::read(file("server-1.pem")).ok(), fs::read(file("client.pem")).ok());
+}
+
+/// Danger: a health check that worked with zkServer.sh says that a running server is down, and not why.
+#[test]
+fn status_takes_its_certificate_from_client_jvmflags() {
+    let home = peers::directory();
+    let (config, tls) = (home.path().join("zoo.cfg"), home.path().join("tls").display().to_string());
+    let plain =
+        format!("dataDir=data\nsecureClientPortAddress=127.0.0.1\nsecureClientPort={}\n", free_port());
+    Advice::of(home.path(), &plain);
+    let stores =
+        format!("ssl.keyStore.location={tls}/server.pem\nssl.trustStore.location={tls}/ca-clients.pem\n");
+    fs::write(&config, plain.clone() + &stores).expect("a file");
+    let lines = (plain + &stores).lines().skip(1).map(str::to_owned).collect();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    let status = |flags: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zkfast"));
+        let output = script::run(command.arg("status").arg(&config).env("CLIENT_JVMFLAGS", flags));
+        (output.status.success(), script::text(&[output.stdout, output.stderr].concat()))
+    };
+    let flags = format!(
+        "-Dzookeeper.ssl.keyStore.location={tls}/client.pem -Dzookeeper.ssl.trustStore.location={tls}/ca.pem"
+    );
+    let (is_up, text) = status(&flags);
+    assert!(is_up && text.contains("Mode: standalone"), "{text}");
+    for flags in
+        [String::new(), flags.replace("client.pem", "server.pem"), flags.replace("ca.pem", "ca-clients.pem")]
+    {
+        let (is_up, text) = status(&flags);
+        assert!(
+            !is_up && text.contains("CLIENT_JVMFLAGS") && !text.contains("not running"),
+            "{flags}: {text}"
+        );
+    }
+    server.stop();
+    assert!(status(&flags).1.contains("probably not running"));
+}

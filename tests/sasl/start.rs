@@ -75,3 +75,42 @@ fn requests_wait_behind_a_ticket_and_what_is_none_is_refused() {
         assert_eq!(server.monitor("zk_auth_failed_count").as_deref(), Some("8"));
     }
 }
+
+/// Danger: a file that is shared with clients and Kafka turns logins off by a property in a section that the server never reads.
+#[test]
+fn java_s_own_properties_are_known_and_unused_sections_do_not_count() {
+    let home = peers::directory();
+    let user = peers::script::transcript(std::process::Command::new("id").arg("-un"));
+    let jaas = USERS.replace("bob-secret", "${user.name}${path.separator}${os.name}${java.io.tmpdir}")
+        + "Client { a.B required cache=\"${java.vm.name}\" keyTab=\"${kafka.logs.dir}\"; };";
+    let server = Server::start(Kind::Zkfast, home.path(), &settings(home.path(), &jaas, &[REQUIRED]));
+    assert_eq!(log_in(&mut server.client(30_000), "bob", &format!("{}:Linux/tmp", user.trim())), Ok(true));
+    server.stop();
+    // Neither an empty password nor the text itself may count.
+    let jaas = USERS.replace("bob-secret", "${unset}");
+    let server = Server::start(
+        Kind::Zkfast,
+        home.path(),
+        &Settings { lines: Vec::new(), ..settings(home.path(), jaas, &[]) },
+    );
+    server.await_log(&["No client can log in by SASL", "jaas.conf:4: expected a property"]);
+}
+
+/// Danger: a setting that decides who gets in does nothing, and nobody is told.
+#[test]
+fn settings_that_change_who_gets_in_are_never_silent() {
+    let home = peers::directory();
+    let flags = [
+        "javax.net.ssl.trustStore=/etc/trusted.jks",
+        "jdk.tls.server.protocols=TLSv1.3",
+        "java.security.properties=/etc/strict.security",
+        "com.sun.security.enableCRLDP=true",
+        "sun.security.krb5.rcache=none",
+        "jdk.net.hosts.file=/etc/own-hosts",
+    ];
+    let java_flags = flags.map(|flag| format!("-D{flag}")).into();
+    let server =
+        Server::start(Kind::Zkfast, home.path(), &Settings { java_flags, ..settings(home.path(), "", &[]) });
+    server.await_log(&["WARN", "SASLAuthenticationProvider", "-Djava.security.auth.login.config"]);
+    flags.iter().for_each(|flag| server.await_log(&[flag, "has no effect"]));
+}

@@ -20,6 +20,7 @@ const IN_TESTS: &[(&str, &str, &str)] = &[
     ("libc", "extra_traits", "comparisons of structures"),
     ("memchr", "default", "a name for what it has anyway"),
     ("once_cell", "default", "a name for what it has anyway"),
+    ("regex-syntax", "default", "a name for what it has anyway"),
     ("rustix", "param", "functions that the load generator calls"),
     ("serde_core", "result", "a type that it does not write"),
     ("serde_json", "float_roundtrip", "how numbers are read: it reads none"),

@@ -4,18 +4,20 @@
 use crate::command::start_error::StartError;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use sha2::{Digest, Sha256};
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
+    net::IpAddr,
+    os::unix::fs::{MetadataExt, OpenOptionsExt, chown},
     path::{Path, PathBuf},
     time::SystemTime,
 };
 use time::{Duration, OffsetDateTime};
+use yasna::models::TaggedDerValue;
 
 /// Twenty years: a new authority must reach every client, a new certificate one host.
 const AUTHORITY_DAYS: u16 = 7305;
@@ -48,20 +50,39 @@ impl Folder {
             return fs::read_to_string(&path).map_err(|error| unusable(&path, &error));
         }
         let text = make()?;
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(if is_secret { 0o600 } else { 0o644 })
-            .open(&path);
-        let mut file = file.map_err(|error| unusable(&path, &error))?;
-        if let Err(error) = file.write_all(text.as_bytes()).and_then(|()| file.sync_all()) {
-            // The next run would keep half a file.
-            let _ = fs::remove_file(&path);
-            return Err(unusable(&path, &error));
-        }
+        create(&path, is_secret, &text)?;
         eprintln!("made {}", path.display());
         Ok(text)
     }
+
+    /// Replaces a secret file at once, since a running server may read it. Its owner stays.
+    fn replace(&self, name: &str, text: &str) -> Result<(), StartError> {
+        let (path, new) = (self.0.join(name), self.0.join(format!("{name}.new")));
+        // What an interrupted run has left.
+        let _ = fs::remove_file(&new);
+        create(&new, true, text)?;
+        let replace = || {
+            let old = fs::metadata(&path)?;
+            chown(&new, Some(old.uid()), Some(old.gid()))?;
+            fs::set_permissions(&new, old.permissions())?;
+            fs::rename(&new, &path)
+        };
+        replace().map_err(|error| unusable(&path, &error))
+    }
+}
+
+fn create(path: &Path, is_secret: bool, text: &str) -> Result<(), StartError> {
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(if is_secret { 0o600 } else { 0o644 })
+        .open(path);
+    let mut file = file.map_err(|error| unusable(path, &error))?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|error| {
+        // The next run would keep half a file.
+        let _ = fs::remove_file(path);
+        unusable(path, &error)
+    })
 }
 
 fn unusable(path: &Path, error: &io::Error) -> StartError {
@@ -72,9 +93,15 @@ fn unmade(error: rcgen::Error) -> StartError {
     StartError::new(format!("cannot make a certificate: {error}"), "What was made so far stays.")
 }
 
+/// rcgen's default is P-384, which costs a handshake three times as much.
+fn new_key() -> Result<KeyPair, StartError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)
+}
+
 /// Who signs.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    subject: String,
     certificate: String,
 }
 
@@ -95,7 +122,7 @@ impl Authority {
         let is_in_use = [&own_file, "trusted.pem"].iter().any(|file| folder.0.join(file).exists());
         let key = folder.provide(&key_file, true, || match is_in_use {
             true => Err(foreign()),
-            false => Ok(KeyPair::generate().map_err(unmade)?.serialize_pem()),
+            false => Ok(new_key()?.serialize_pem()),
         })?;
         let key = KeyPair::from_pem(&key).map_err(|_| foreign())?;
         // The name follows from the key: a later run finds it again, and two ensembles have different ones.
@@ -109,12 +136,40 @@ impl Authority {
         if !bytes.windows(subject.len()).any(|window| window == subject.as_bytes()) {
             return Err(foreign());
         }
-        Ok(Self { issuer: Issuer::new(own, key), certificate })
+        Ok(Self { issuer: Issuer::new(own, key), subject, certificate })
     }
 
     /// Its own, in PEM.
     pub(super) fn certificate(&self) -> &str {
         &self.certificate
+    }
+
+    /// Gives the server `name` a file whose certificate names all `hosts`. One that lacks some is replaced, and keeps its other names.
+    pub(super) fn certify(
+        &self,
+        folder: &Folder,
+        name: &str,
+        hosts: &[String],
+        days: u16,
+    ) -> Result<(), StartError> {
+        let file = format!("{name}.pem");
+        let old =
+            fs::read(folder.0.join(&file)).ok().and_then(|text| CertificateDer::from_pem_slice(&text).ok());
+        let named = old.as_deref().and_then(alternative_names).unwrap_or_default();
+        let added: Vec<String> = hosts.iter().filter(|host| !named.contains(host)).cloned().collect();
+        let Some(old) = old.filter(|_| !added.is_empty()) else {
+            return folder.provide(&file, true, || self.issue(name, hosts, days)).map(drop);
+        };
+        let (path, list) = (folder.path(&file), added.join(", "));
+        if !old.windows(self.subject.len()).any(|window| window == self.subject.as_bytes()) {
+            eprintln!(
+                "kept {path}, which does not name {list}: it is of another authority. Remove it to get a new one"
+            );
+            return Ok(());
+        }
+        folder.replace(&file, &self.issue(name, &[named, added].concat(), days)?)?;
+        eprintln!("renewed {path}: added {list}. Copy it to its server, which needs no restart");
+        Ok(())
     }
 
     /// A key store in PEM for `CN=name`. With `hosts` it is a server's, which connects to others too.
@@ -125,9 +180,35 @@ impl Authority {
         holder.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         holder.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         holder.extended_key_usages.extend(hosts.first().map(|_| ExtendedKeyUsagePurpose::ServerAuth));
-        let key = KeyPair::generate().map_err(unmade)?;
+        let key = new_key()?;
         Ok(key.serialize_pem() + &holder.signed_by(&key, &self.issuer).map_err(unmade)?.pem())
     }
+}
+
+/// The host names and addresses of a certificate (RFC 5280, 4.2.1.6).
+fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
+    const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+    let whole =
+        |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_der())).ok();
+    let parts = |der: &[u8]| {
+        yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_tagged_der())).ok()
+    };
+    let fields = parts(whole(certificate)?.first()?)?;
+    let extensions = whole(fields.last()?.value())?;
+    let mut extensions = extensions.iter().filter_map(|extension| parts(extension));
+    let names = extensions
+        .find(|extension| extension.first().is_some_and(|name| name.value() == SUBJECT_ALT_NAME))?;
+    let text = |name: &TaggedDerValue| match (name.tag().tag_number, name.value()) {
+        (2, host) => String::from_utf8(host.to_vec()).ok(),
+        (7, bytes) => {
+            let address = <[u8; 4]>::try_from(bytes)
+                .map(IpAddr::from)
+                .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    };
+    Some(parts(names.last()?.value())?.iter().filter_map(text).collect())
 }
 
 fn described(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, StartError> {

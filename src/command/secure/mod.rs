@@ -1,6 +1,7 @@
 //! `zkfast secure`: certificates for the servers of a `zoo.cfg` and for a client, and the lines that put them to use.
 //!
-//! Changes no configuration and replaces no file: a second run adds what is missing. Servers and clients have an authority each,
+//! Changes no configuration. A second run adds what is missing: files, and names in the certificates of servers.
+//! Servers and clients have an authority each,
 //! for whoever has a certificate that the ports of the ensemble trust can take part in it.
 
 mod authority;
@@ -8,7 +9,13 @@ mod authority;
 use super::{arguments::SecureArguments, start_error::StartError};
 use crate::config::{Environment, JavaFlags, ZooCfg, sasl::JAAS_KEY, zoo_cfg::is_any};
 use authority::{Authority, Folder};
-use std::{collections::BTreeSet, io::Write, path::Path};
+use rustls::pki_types::ServerName;
+use std::{
+    collections::BTreeSet,
+    io::Write,
+    net::{IpAddr, ToSocketAddrs},
+    path::Path,
+};
 
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
 const PORT_DISTANCE: u16 = 100;
@@ -42,7 +49,7 @@ pub(super) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), Star
     folder.provide("trusted.pem", false, || Ok([servers.certificate(), clients.certificate()].concat()))?;
     let holders = holders(cfg, &arguments.name);
     for Holder { name, hosts, .. } in &holders {
-        folder.provide(&format!("{name}.pem"), true, || servers.issue(name, hosts, arguments.days))?;
+        servers.certify(&folder, name, hosts, arguments.days)?;
     }
     let client = format!("{}.pem", arguments.client);
     folder.provide(&client, true, || clients.issue(&arguments.client, &[], arguments.days))?;
@@ -82,14 +89,35 @@ fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
             cfg.client_host.as_ref().filter(|host| ["localhost", "127.0.0.1", "::1"].contains(&&*bare(host)));
         let (address, port) =
             (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.client_port));
-        holder(format!("server-{}", member.id), own.collect(), address, port)
+        let own: Vec<String> = own.collect();
+        let as_caller = own.iter().flat_map(|host| names_as_caller(host)).collect();
+        holder(format!("server-{}", member.id), [own, as_caller].concat(), address, port)
     });
     members.collect()
 }
 
-/// A host without brackets, zone and the root's dot.
+/// A server that is called knows only the caller's address. It looks for that, or for its reverse DNS name, in the certificate.
+fn names_as_caller(host: &str) -> Vec<String> {
+    let Ok(addresses) = (bare(host), 0).to_socket_addrs() else {
+        eprintln!(
+            "{host} does not resolve here. Its peers refuse it unless its certificate names its address, or the reverse DNS name of \
+             that: run this again when it resolves, or add them with --name"
+        );
+        return Vec::new();
+    };
+    let addresses = addresses.map(|address| address.ip().to_canonical().to_string());
+    let with_name = |address: String| [zkfast_sasl::canonical_host(&address), Some(address)];
+    addresses
+        .flat_map(with_name)
+        .flatten()
+        .filter(|name| ServerName::try_from(name.as_str()).is_ok())
+        .collect()
+}
+
+/// A host without brackets, zone and the root's dot; an address in its shortest form.
 fn bare(host: &str) -> String {
-    host.split('%').next().unwrap_or_default().trim_matches(['[', ']', '.']).to_ascii_lowercase()
+    let host = host.split('%').next().unwrap_or_default().trim_matches(['[', ']', '.']);
+    host.parse::<IpAddr>().map_or_else(|_| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
 fn server_lines(holder: &Holder, cfg: &ZooCfg, folder: &Folder) -> String {
