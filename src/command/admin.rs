@@ -65,8 +65,12 @@ pub fn serve_http(
         skip_acl: cfg.skip_acl,
         backup,
     };
-    let context =
-        Context { audit, own_hosts: own_hosts(cfg), is_restored: std::env::var_os(RESTORED).is_some() };
+    let context = Context {
+        ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
+        audit,
+        own_hosts: own_hosts(cfg),
+        is_restored: std::env::var_os(RESTORED).is_some(),
+    };
     start_in(ports, &cfg.admin, sources, context)
         .inspect_err(|error| log::error!("cannot answer over HTTP: {error}"))
         .ok()
@@ -81,7 +85,8 @@ fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
     members.chain(admin).chain(&cfg.client_host).chain(&cfg.tls.host).cloned().chain([machine]).collect()
 }
 
-/// With what the AdminServer speaks TLS, if it does.
+/// With what the AdminServer speaks TLS, if it does. A certificate's subject is an identity in ACLs, so callers are verified as clients
+/// are, where clients have a trust store.
 fn credentials(cfg: &ZooCfg) -> Result<Option<Credentials>, ConfigError> {
     let asker = match (&cfg.admin.server, cfg.admin.https) {
         (None, _) | (_, Https::Off) => return Ok(None),
@@ -89,7 +94,16 @@ fn credentials(cfg: &ZooCfg) -> Result<Option<Credentials>, ConfigError> {
         (_, Https::Forced) => "admin.forceHttps",
     };
     let client_auth = if cfg.admin.needs_certificate { ClientAuth::Need } else { ClientAuth::None };
-    let keys = cfg.member.tls.keys_for(asker, client_auth)?;
+    let clients = &cfg.tls.keys;
+    let keys = if clients.trust_store.is_some() && cfg.admin.accepts_clients {
+        let (trust_store, revocations) = (clients.trust_store.clone(), clients.revocations.clone());
+        TlsKeys { client_auth, trust_store, revocations, ..cfg.member.tls.keys_for(asker, ClientAuth::None)? }
+    } else {
+        cfg.member.tls.keys_for(asker, client_auth)?
+    };
+    if let Some(store) = keys.trust_store.as_ref().filter(|_| cfg.admin.needs_certificate) {
+        log::info!("Callers of the AdminServer need a certificate that {}.location trusts.", store.name);
+    }
     // Jetty is given the stores alone: what servers speak with each other does not bind browsers and probes.
     Credentials::load(&TlsKeys { speaks_1_2: true, speaks_1_3: true, cipher_suites: None, ..keys }).map(Some)
 }

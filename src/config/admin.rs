@@ -48,6 +48,8 @@ pub struct AdminKeys {
     pub https: Https,
     /// `admin.needClientAuth`: who speaks TLS must show a certificate. Without it none is asked for.
     pub needs_certificate: bool,
+    /// `admin.acceptClientCertificates`: that certificate is verified by `ssl.trustStore.*`, where that is set.
+    pub(crate) accepts_clients: bool,
     /// `admin.console.writable`: nodes can be changed in the console.
     pub is_writable: bool,
     /// `admin.allowedHosts`: further names by which browsers may call it.
@@ -100,6 +102,7 @@ impl AdminKeys {
             uses_forwarded_for: set.property_switch("IPAuthenticationProvider.usexforwardedfor", false),
             https,
             needs_certificate,
+            accepts_clients: set.property_switch("admin.acceptClientCertificates", true),
             is_writable: set.property_switch("admin.console.writable", false),
             server: (!is_off).then_some(HttpAddress { host, port, is_asked_for }),
             commands,

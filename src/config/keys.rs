@@ -278,6 +278,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("admin.portUnification", Obeyed),
     ("admin.forceHttps", Obeyed),
     ("admin.needClientAuth", Obeyed),
+    ("admin.acceptClientCertificates", Obeyed),
     ("admin.console.writable", Obeyed),
     ("admin.snapshot.enabled", Obeyed),
     ("admin.restore.enabled", Obeyed),

@@ -102,3 +102,41 @@ fn without_a_store_only_the_admin_server_is_missing() {
         server.client(10_000).create("/a", b"", 0).expect("a node");
     }
 }
+
+/// Danger: a certificate that the client port refuses is the super user here; one that it accepts cannot connect.
+#[test]
+fn identities_come_from_the_trust_store_of_clients() {
+    let home = peers::directory();
+    let clients = Authority::named(home.path(), "clients");
+    for name in ["root", "revoked"] {
+        clients.issue_as("clients", name, "/CN=root", authority::CLIENT);
+    }
+    clients.revoke("clients", &["revoked"], "-crldays 1");
+    let stores = format!(
+        "ssl.trustStore.location={0}/clients.pem\nssl.crl=true\nssl.crl.location={0}/clients.crl",
+        home.path().display()
+    );
+    let lines = [
+        "admin.forceHttps=true",
+        "admin.needClientAuth=true",
+        "admin.rateLimiterIntervalInMS=0",
+        "X509AuthenticationProvider.superUser=CN=root",
+        &stores,
+    ];
+    let by_key = [("", [200, 200], [0, 0]), ("admin.acceptClientCertificates=false", [0, 0], [200, 401])];
+    for (more, of_client, of_member) in by_key {
+        let (_server, address, servers) = start(home.path(), &[&lines[..], &[more]].concat());
+        servers.issue("member", "/CN=root", authority::CLIENT);
+        for (file, expected) in [("root.pem", of_client), ("member.pem", of_member), ("revoked.pem", [0, 0])]
+        {
+            let found = ["/readyz", "/commands/snapshot"].map(|path| {
+                curl(
+                    home.path(),
+                    &format!("https://{address}{path}"),
+                    &["-E", file, "-H", "Authorization: x509"],
+                )
+            });
+            assert_eq!(found, expected, "{file} {more}");
+        }
+    }
+}

@@ -48,8 +48,10 @@ fn its_lines_secure_every_port_of_an_ensemble() {
         let own = directory.path().join(id.to_string());
         fs::create_dir_all(own.join("data")).expect("a directory");
         fs::write(own.join("data/myid"), id.to_string()).expect("a file");
-        let here =
-            vec![format!("secureClientPortAddress=127.0.0.{id}"), format!("admin.enableServer={}", id == 1)];
+        let here = vec![
+            format!("secureClientPortAddress=127.0.0.{id}"),
+            format!("admin.enableServer={}\nadmin.needClientAuth=true", id == 1),
+        ];
         let lines = [plain.clone(), here, advice.lines(&format!("server-{id}"))].concat();
         Server::launch(Kind::Zkfast, &own, free_port(), &Settings { lines, ..Settings::default() })
     });

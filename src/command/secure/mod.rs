@@ -162,8 +162,8 @@ fn client_lines(holders: &[Holder], cfg: &ZooCfg, ca: &str, own: &str) -> String
          # Java, for {hosts}:\n\
          -Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
          -Dzookeeper.ssl.keyStore.location={own_word} -Dzookeeper.ssl.trustStore.location={ca_word}\n\n\
-         # curl, on a server:\n\
-         curl --cacert {ca_word} https://localhost:{admin_port}/readyz\n"
+         # curl, on a server. With admin.needClientAuth=true in zoo.cfg the AdminServer asks for this certificate:\n\
+         curl --cacert {ca_word} --cert {own_word} https://localhost:{admin_port}/readyz\n"
     )
 }
 

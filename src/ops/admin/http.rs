@@ -89,7 +89,7 @@ async fn serve(
     };
     match shaken {
         Ok(stream) => {
-            let chain = stream.get_ref().1.peer_certificates();
+            let chain = stream.get_ref().1.peer_certificates().filter(|_| !service.context.ignores_subjects);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
             converse(
                 stream,

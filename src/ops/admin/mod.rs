@@ -93,6 +93,8 @@ pub(crate) struct Context {
     pub audit: Option<AuditSender>,
     /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
     pub own_hosts: Vec<String>,
+    /// Whether callers are verified by another trust store than clients are: their certificates prove no identity then.
+    pub ignores_subjects: bool,
     /// Whether this start follows a restore.
     pub is_restored: bool,
 }
