@@ -185,6 +185,14 @@ fn an_operator_finds_his_way_in_a_browser() {
     browser.click("edit-do");
     browser.see("Children: 100,000");
 
+    let own = [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("ip", "10.0.0.1") }];
+    let mut client = cluster.server(leader).client(10_000);
+    client.call(OpCode::Create, &client::create("/own", None, &own, 0)).expect("a node");
+    browser.run("location.hash = '#/tree?path=/'");
+    browser.see("not readable");
+    browser.run("location.hash = '#/tree?path=/own'");
+    browser.see("The ACL does not let you read this");
+
     assert_eq!(edit(admin_address(&cluster.log_text(follower)), "do=create&path=/forwarded", CONSOLE), 200);
     cluster.kill(follower);
     browser.run("location.hash = '#/'");

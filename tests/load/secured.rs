@@ -127,3 +127,21 @@ fn every_connection_shows_a_ticket() {
     let told = peers::script::transcript(&mut half);
     assert!(told.contains("ok. 1 passed"), "{told}");
 }
+
+/// Danger: handshakes are measured with P-384, which no client library offers first and which costs several times as much.
+#[test]
+fn the_first_key_share_is_x25519() {
+    let home = peers::directory();
+    Authority::new(home.path());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("its number").port();
+    let reader = std::thread::spawn(move || {
+        let (mut stream, mut hello) = (listener.accept().expect("a client").0, vec![0; 4096]);
+        let count = std::io::Read::read(&mut stream, &mut hello).expect("a ClientHello");
+        hello[..count].to_vec()
+    });
+    assert!(load(home.path(), port, "--tls --tls-ca HERE/ca.pem").is_err(), "nobody answers");
+    // The extension key_share with one entry: group 29, 32 bytes (RFC 8446, 4.2.8).
+    let share = [0, 51, 0, 38, 0, 36, 0, 29, 0, 32];
+    assert!(reader.join().expect("a thread").windows(share.len()).any(|bytes| bytes == share));
+}
