@@ -115,9 +115,13 @@ fn apaches_directories_open_as_its_clients_saw_them() {
 /// Danger: after an upgrade a server refuses what the one before left when it was killed, or cuts something off.
 #[test]
 fn directories_of_earlier_releases_open_as_their_clients_saw_them() {
-    for (release, name) in
-        [("e51b252", "standalone-killed"), ("e51b252", "member-killed"), ("fe1448e", "standalone-killed")]
-    {
+    for (release, name) in [
+        ("e51b252", "standalone-killed"),
+        ("e51b252", "member-killed"),
+        ("fe1448e", "standalone-killed"),
+        ("0da30ee", "standalone-killed"),
+        ("0da30ee", "member-killed"),
+    ] {
         let root = tempfile::tempdir().unwrap();
         let archive = golden(&format!("zkfast-{release}/{name}.tar.gz"));
         let mut tar = std::process::Command::new("tar");
