@@ -49,6 +49,9 @@ pub enum Verb {
     Secure(SecureArguments),
     /// Remove old snapshots and logs, as zkCleanup.sh does.
     Cleanup(CleanupArguments),
+    /// The verbs that work on logs, snapshots and backups.
+    #[command(flatten)]
+    Files(super::files::FileVerb),
 }
 
 /// The words of `zkfast cleanup`.

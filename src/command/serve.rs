@@ -31,7 +31,7 @@ use crate::{
     storage::{
         DataDirs, LogConfig, LogFailure, LogGauges, TxnLog,
         lock::{DirectoryLock, LockError, await_last_writes},
-        proven,
+        misnamed, proven,
         purge::PurgeMark,
         recovery::{self, Recovered, RecoveryOptions},
         replay::GapCause,
@@ -84,6 +84,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     dirs.prepare(cfg.create_data_dir)
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
     let _locks = lock(&dirs)?;
+    misnamed::check(&dirs).map_err(|words| StartError::data_directory(words, NOT_STARTED))?;
     await_last_writes(&dirs.logs);
     let mut audit = open_audit(options)?;
     let audit_sender = audit.as_ref().map(AuditLog::sender);
@@ -485,7 +486,11 @@ fn part_of_disk(logs: &Path) -> u64 {
 }
 
 fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
-    SnapshotOptions { has_digest: cfg.digest_enabled, ..SnapshotOptions::default() }
+    SnapshotOptions {
+        compression: cfg.snapshot_method.into(),
+        is_paced: false,
+        has_digest: cfg.digest_enabled,
+    }
 }
 
 /// The file that vouches for one start has done so (P4), whatever the disk held.

@@ -116,10 +116,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("flushDelay", Moot),
     ("maxWriteQueuePollTime", Moot),
     ("maxBatchSize", Moot),
-    (
-        "snapshot.compression.method",
-        absent("", "compressed snapshot writer; it reads gz and snappy, and writes plain"),
-    ),
+    ("snapshot.compression.method", Obeyed),
     ("snapshot.trust.empty", Obeyed),
     (
         "serializeLastProcessedZxid.enabled",

@@ -1,4 +1,4 @@
-//! The keys of how the transaction log is written. They are zkfast's own; Apache passes them over.
+//! The keys of how the transaction log is written, which are zkfast's own, and of how snapshots are.
 
 use super::settings::Settings;
 
@@ -40,6 +40,34 @@ impl LogWriteKeys {
         let in_flight =
             set.property_number("txnLogWritesInFlight", 0, 0, WRITES_IN_FLIGHT_MAX as i64) as usize;
         Self { way, in_flight: (in_flight > 0).then_some(in_flight) }
+    }
+}
+
+/// `snapshot.compression.method`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum SnapshotMethod {
+    /// Not compressed.
+    #[default]
+    Plain,
+    /// `gz`
+    Gzip,
+    /// `snappy`
+    Snappy,
+}
+
+impl SnapshotMethod {
+    pub(super) fn read(set: &mut Settings) -> Self {
+        match set.text("snapshot.compression.method").map(str::to_ascii_lowercase).as_deref() {
+            None | Some("") => Self::Plain,
+            Some("gz") => Self::Gzip,
+            Some("snappy") => Self::Snappy,
+            Some(other) => {
+                set.warnings.push(format!(
+                    "snapshot.compression.method={other} is neither gz nor snappy; snapshots are not compressed."
+                ));
+                Self::Plain
+            }
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use super::error::ConfigError;
 use super::java_flags::JavaFlags;
 use super::keys::{self, Treatment, Way};
 use super::limits;
-use super::log_writes::LogWriteKeys;
+use super::log_writes::{LogWriteKeys, SnapshotMethod};
 use super::my_id;
 use super::properties;
 use super::protection::Protection;
@@ -89,6 +89,8 @@ pub struct ZooCfg {
     pub flush_warning_ms: u32,
     /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
     pub trust_empty_snapshot: bool,
+    /// `snapshot.compression.method`.
+    pub snapshot_method: SnapshotMethod,
     /// `digest.enabled`.
     pub digest_enabled: bool,
     /// `datadir.autocreate`.
@@ -372,6 +374,7 @@ impl ZooCfg {
             log_writes: LogWriteKeys::read(&mut set),
             flush_warning_ms: set.property_number("fsync.warningthresholdms", 1000, 0, most) as u32,
             trust_empty_snapshot: set.property_switch("snapshot.trust.empty", false),
+            snapshot_method: SnapshotMethod::read(&mut set),
             digest_enabled: set.property_switch("digest.enabled", true),
             create_data_dir: set.property_switch("datadir.autocreate", true),
             create_database: set.property_switch("db.autocreate", true),

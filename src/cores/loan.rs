@@ -8,6 +8,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 use zkfast_tree::{ImageWriter, Reader};
+use zkfast_wire::Zxid;
 
 /// What somebody wants to look at the tree with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,6 +17,10 @@ pub enum EyesWanted {
     Reader,
     /// For all of them, as a snapshot has them.
     Image,
+    /// The same, but only of a committed state: a member that serves reads without a leader has none.
+    CommittedImage,
+    /// Which part of the log is committed.
+    CommittedLog,
 }
 
 /// What he gets.
@@ -24,6 +29,13 @@ pub enum Eyes {
     Reader(Reader),
     /// For all of them.
     Image(ImageWriter),
+    /// The part of the log that is committed and durable.
+    CommittedLog {
+        /// The log of a member is known to be its history only after this zxid.
+        floor: Option<Zxid>,
+        /// The last transaction.
+        through: Zxid,
+    },
 }
 
 /// The order, and the place of its answer.

@@ -7,17 +7,15 @@
 //! The state is written as a snapshot beside the others. From then on it is the newest, with every older log below it, so that a
 //! crash at any moment leaves the old state or the new one. Then the process begins anew (`command`).
 
-use crate::{
-    cores::clock,
-    storage::{
-        DataDirs,
-        snapshot::{self, SnapshotFile, SnapshotOptions},
-    },
+use crate::storage::{
+    DataDirs,
+    misnamed::FileKind,
+    restore::end_sessions,
+    snapshot::{self, SnapshotFile, SnapshotOptions},
 };
-use bytes::Bytes;
 use std::{fmt, path::Path};
-use zkfast_tree::{Ask, TreeConfig};
-use zkfast_wire::{Epoch, OpCode, Request, SessionId, Zxid};
+use zkfast_tree::TreeConfig;
+use zkfast_wire::{Epoch, Zxid};
 
 /// What became of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +40,10 @@ pub fn restore(
     last: Zxid,
 ) -> Result<Restored, String> {
     let words = |error: &dyn fmt::Display| error.to_string();
-    let file = SnapshotFile::open(upload).map_err(|error| words(&error))?;
+    if let Ok(Some(FileKind::Backup)) = FileKind::of(upload) {
+        return Err("this is a file of zkfast backup, not a snapshot: give it to zkfast restore".to_owned());
+    }
+    let file = SnapshotFile::open_nameless(upload).map_err(|error| words(&error))?;
     let mut tree = file.load_nameless(config).map_err(|error| words(&error))?;
     drop(file);
     let zxid = tree.last_applied();
@@ -50,40 +51,23 @@ pub fn restore(
     if highest >= Epoch::LAST {
         return Err("there is no epoch above the last one".to_owned());
     }
-    let mut now = Zxid::new(Epoch(highest.0 + 1), 1);
-    tree.set_last_applied(now);
-    let sessions: Vec<SessionId> = tree.sessions().iter().map(|(session, _)| session).collect();
-    let mut record = Vec::new();
-    for session in sessions {
-        now = now.next().ok_or("too many sessions")?;
-        let ask = Ask {
-            session,
-            cxid: 0,
-            zxid: now,
-            time_ms: clock::wall_ms(),
-            op: OpCode::CloseSession,
-            request: &Request::CloseSession,
-            identities: &[],
-        };
-        record.clear();
-        tree.prepare(&ask, &mut record);
-        tree.apply(&Bytes::copy_from_slice(&record)).map_err(|error| words(&error))?;
-    }
+    end_sessions(&mut tree, Zxid::new(Epoch(highest.0 + 1), 1))?;
     let znodes = tree.node_count();
     snapshot::write(tree.image(), dirs, options).map_err(|error| {
         // If only the sync of the directory failed, the file has its name. The next start would prefer it to all later writes.
         let _ = std::fs::remove_file(&error.path);
         format!("cannot {} {}: {}", error.action, error.path.display(), error.source)
     })?;
-    Ok(Restored { zxid, last: now, znodes })
+    Ok(Restored { zxid, last: tree.last_applied(), znodes })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::recovery::{self, RecoveryOptions};
-    use zkfast_tree::Tree;
-    use zkfast_wire::{Acl, request::CreateRequest};
+    use bytes::Bytes;
+    use zkfast_tree::{Ask, Tree};
+    use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest};
 
     fn write(tree: &mut Tree, session: i64, op: OpCode, request: &Request<'_>) {
         let zxid = tree.last_applied().next().expect("room");

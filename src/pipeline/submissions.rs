@@ -235,9 +235,15 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// What a member without a role has may be taken back: that is shown to nobody.
     fn lend(&mut self, loan: &Loan) {
-        let eyes = (self.duty != Duty::Idle).then(|| match loan.wanted() {
+        let may_be_uncommitted = matches!(loan.wanted(), EyesWanted::Reader | EyesWanted::Image);
+        let may_lend = self.duty.has_role() || may_be_uncommitted && self.duty != Duty::Idle;
+        let eyes = may_lend.then(|| match loan.wanted() {
             EyesWanted::Reader => Eyes::Reader(self.tree.reader()),
-            EyesWanted::Image => Eyes::Image(self.tree.image()),
+            EyesWanted::Image | EyesWanted::CommittedImage => Eyes::Image(self.tree.image()),
+            EyesWanted::CommittedLog => {
+                let through = self.tree.last_applied().min(self.log.durable());
+                Eyes::CommittedLog { floor: self.node.history_floor(), through }
+            }
         });
         loan.lend(eyes);
     }

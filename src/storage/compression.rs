@@ -5,9 +5,10 @@
 //! Xerial framing (Java's `SnappyOutputStream`): 8 bytes 82 'SNAPPY' 00, int version 1, int compatible 1, then blocks of
 //! int length and that many bytes of raw snappy, 32 KiB plain each. The header may come again between blocks.
 
+use crate::config::log_writes::SnapshotMethod;
 use flate2::{Compression as Level, read::MultiGzDecoder, write::GzEncoder};
 use std::{
-    io::{self, Read, Write},
+    io::{self, Cursor, Read, Write},
     path::Path,
 };
 
@@ -64,44 +65,98 @@ impl Compression {
     /// `InvalidData` or `UnexpectedEof` if the file is damaged or cut.
     pub fn unpack(self, file: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
-        match self {
-            Self::Plain => plain.extend_from_slice(file),
-            Self::Gzip => {
-                MultiGzDecoder::new(file).read_to_end(&mut plain)?;
-            }
-            Self::Snappy => unpack_xerial(file, &mut plain)?,
-        }
+        self.unpacker(file).read_to_end(&mut plain)?;
         Ok(plain)
+    }
+
+    /// By the first bytes of a file, whatever its name is.
+    pub(crate) fn of_content(head: &[u8]) -> Self {
+        [Self::Gzip, Self::Snappy].into_iter().find(|method| method.looks_valid(head)).unwrap_or_default()
+    }
+
+    /// The plain bytes of `file`, one block at a time.
+    pub(crate) fn unpacker<R: Read>(self, file: R) -> Unpacker<R> {
+        match self {
+            Self::Plain => Unpacker::Plain(file),
+            Self::Gzip => Unpacker::Gzip(Box::new(MultiGzDecoder::new(file))),
+            Self::Snappy => {
+                Unpacker::Snappy(XerialReader { file, has_header: false, block: Cursor::default() })
+            }
+        }
     }
 }
 
-fn unpack_xerial(file: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
-    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
-    let mut decoder = snap::raw::Decoder::new();
-    let mut rest = file;
-    if !rest.starts_with(&XERIAL_MAGIC) {
-        return Err(invalid("no snappy header"));
-    }
-    while !rest.is_empty() {
-        if rest.starts_with(&XERIAL_MAGIC) {
-            rest = rest.get(XERIAL_HEADER.len()..).ok_or(io::ErrorKind::UnexpectedEof)?;
-            continue;
+impl From<SnapshotMethod> for Compression {
+    fn from(method: SnapshotMethod) -> Self {
+        match method {
+            SnapshotMethod::Plain => Self::Plain,
+            SnapshotMethod::Gzip => Self::Gzip,
+            SnapshotMethod::Snappy => Self::Snappy,
         }
-        let (length, behind) = rest.split_first_chunk::<4>().ok_or(io::ErrorKind::UnexpectedEof)?;
-        let length =
-            usize::try_from(i32::from_be_bytes(*length)).map_err(|_| invalid("a negative block length"))?;
-        let block = behind.get(..length).ok_or(io::ErrorKind::UnexpectedEof)?;
-        let plain_bytes = snap::raw::decompress_len(block).map_err(io::Error::other)?;
+    }
+}
+
+/// Unpacks what is read from it.
+pub(crate) enum Unpacker<R> {
+    Plain(R),
+    Gzip(Box<MultiGzDecoder<R>>),
+    Snappy(XerialReader<R>),
+}
+
+impl<R: Read> Read for Unpacker<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(file) => file.read(out),
+            Self::Gzip(file) => file.read(out),
+            Self::Snappy(file) => {
+                while file.block.position() == file.block.get_ref().len() as u64 && file.next_block()? {}
+                file.block.read(out)
+            }
+        }
+    }
+}
+
+/// Reads snappy in xerial framing.
+pub(crate) struct XerialReader<R> {
+    file: R,
+    has_header: bool,
+    block: Cursor<Vec<u8>>,
+}
+
+impl<R: Read> XerialReader<R> {
+    /// Reads a header or a block; false at the end of the file.
+    fn next_block(&mut self) -> io::Result<bool> {
+        let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let mut header = [0; XERIAL_HEADER.len()];
+        if self.has_header && self.file.read(&mut header[..1])? == 0 {
+            return Ok(false);
+        }
+        self.file.read_exact(&mut header[usize::from(self.has_header)..4])?;
+        let Ok(length) = usize::try_from(i32::from_be_bytes(*header.first_chunk().expect("16 bytes"))) else {
+            // The magic begins like a negative length.
+            self.file.read_exact(&mut header[4..])?;
+            self.has_header = header.starts_with(&XERIAL_MAGIC);
+            return if self.has_header { Ok(true) } else { Err(invalid("a negative block length")) };
+        };
+        if !self.has_header {
+            return Err(invalid("no snappy header"));
+        }
+        if length > snap::raw::max_compress_len(XERIAL_BLOCK_BYTES_MAX) {
+            return Err(invalid("an impossible block length"));
+        }
+        let mut packed = Vec::with_capacity(length.min(2 * XERIAL_BLOCK_BYTES));
+        if self.file.by_ref().take(length as u64).read_to_end(&mut packed)? < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let plain_bytes = snap::raw::decompress_len(&packed).map_err(io::Error::other)?;
         // Snappy makes nothing smaller than a twenty-first part; a claim beyond that is no block.
         if plain_bytes > XERIAL_BLOCK_BYTES_MAX || plain_bytes > length.saturating_mul(24) + 64 {
             return Err(invalid("an impossible block length"));
         }
-        let start = plain.len();
-        plain.resize(start + plain_bytes, 0);
-        decoder.decompress(block, &mut plain[start..]).map_err(io::Error::other)?;
-        rest = &behind[length..];
+        self.block =
+            Cursor::new(snap::raw::Decoder::new().decompress_vec(&packed).map_err(io::Error::other)?);
+        Ok(true)
     }
-    Ok(())
 }
 
 /// Packs what is written to it into `out`.

@@ -1,7 +1,7 @@
 //! Where things lie in a data directory, and what its files are called (rows P1-P4).
 //!
 //! Only exact names count: `log.<hex>`, `snapshot.<hex>` with `.gz` or `.snappy`. Anything else in the directory (a
-//! copy made by an operator, a half-written snapshot, a prepared segment) is left alone.
+//! copy made by an operator, a half-written snapshot, a prepared segment) is left alone; `misnamed` says when it stops the start.
 
 use std::{
     fs, io,
@@ -139,17 +139,17 @@ pub fn first_log_for(logs: &[NamedFile], wanted: Zxid) -> usize {
     logs.partition_point(|log| log.zxid <= wanted).saturating_sub(1)
 }
 
-fn hex(text: &str) -> Option<Zxid> {
+pub(super) fn hex(text: &str) -> Option<Zxid> {
     let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     // Parsed as unsigned, as Java prints negative longs.
     is_plain.then(|| u64::from_str_radix(text, 16).ok().map(|number| Zxid(number as i64)))?
 }
 
-fn log_zxid(name: &str) -> Option<Zxid> {
+pub(crate) fn log_zxid(name: &str) -> Option<Zxid> {
     hex(name.strip_prefix("log.")?)
 }
 
-fn snapshot_zxid(name: &str) -> Option<Zxid> {
+pub(crate) fn snapshot_zxid(name: &str) -> Option<Zxid> {
     let rest = name.strip_prefix("snapshot.")?;
     hex(rest.strip_suffix(".gz").or_else(|| rest.strip_suffix(".snappy")).unwrap_or(rest))
 }
@@ -164,6 +164,26 @@ pub(super) fn list(directory: &Path, zxid: fn(&str) -> Option<Zxid>) -> io::Resu
     }
     files.sort();
     Ok(files)
+}
+
+/// Makes `directory/NAME-N` for the lowest N that is free: a folder for files that a tool replaces. No server reads it.
+pub(super) fn create_aside(directory: &Path, name: &str) -> io::Result<PathBuf> {
+    for number in 1..=u32::MAX {
+        let folder = directory.join(format!("{name}-{number}"));
+        match fs::create_dir(&folder) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            outcome => return outcome.map(|()| folder),
+        }
+    }
+    Err(io::ErrorKind::AlreadyExists.into())
+}
+
+/// Gives a file that a tool has made to the owner of `model`: the server must be able to use what root restored or repaired.
+pub(super) fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() || fs::symlink_metadata(path)?.uid() == model.uid() {
+        return Ok(());
+    }
+    std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()))
 }
 
 /// Makes an empty file in place of whatever has that name: another user's, root's for example, could not be written over.

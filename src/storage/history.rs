@@ -8,8 +8,8 @@
 use super::{
     data_dirs::{DataDirs, NamedFile, first_log_for},
     records::{self, Ending},
-    segment::{BLOCK_BYTES, LOG_HEADER, RECORD_OVERHEAD_BYTES, is_own},
-    snapshot::SnapshotFile,
+    segment::{BLOCK_BYTES, LOG_HEADER, RECORD_OVERHEAD_BYTES, checksum, is_own},
+    snapshot_scan::is_whole,
     tail,
 };
 use rustix::fs::Advice;
@@ -55,6 +55,7 @@ pub struct LogReader {
     buffer: Vec<u8>,
     at: usize,
     last: Zxid,
+    last_offset: u64,
     through: Zxid,
     is_first: bool,
     /// The record that comes next is the first one of its file, which is this.
@@ -77,10 +78,48 @@ impl LogReader {
             buffer: Vec::new(),
             at: 0,
             last: after,
+            last_offset: 0,
             through,
             is_first: true,
             opened: None,
         })
+    }
+
+    /// A reader that goes on after the record `after`, with the checksum of that record; `None` if the logs do not hold it.
+    ///
+    /// `hint` is what [`last_offset`](Self::last_offset) gave for it, and spares reading its file from the start.
+    pub(crate) fn resume(
+        dirs: &DataDirs,
+        after: Zxid,
+        through: Zxid,
+        hint: Option<u64>,
+    ) -> Result<Option<(Self, u32)>, HistoryError> {
+        let before = Zxid(after.0.saturating_sub(1));
+        for hint in hint.map(Some).into_iter().chain([None]) {
+            let mut reader = Self::new(dirs, before, after)?;
+            if let Some(offset) = hint {
+                if reader.open_next().is_err() || offset > i64::MAX as u64 / 2 {
+                    continue;
+                }
+                reader.buffer.clear();
+                reader.offset = offset;
+            }
+            match reader.next_record() {
+                Ok(Some((_, transaction))) => {
+                    let sum = checksum(transaction);
+                    reader.through = through;
+                    return Ok(Some((reader, sum)));
+                }
+                Ok(None) | Err(HistoryError::Gone { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Where in its file the record begins that was handed out last.
+    pub(crate) fn last_offset(&self) -> u64 {
+        self.last_offset
     }
 
     /// The next record: header, body and perhaps a digest. `None` behind the last one.
@@ -112,6 +151,7 @@ impl LogReader {
                     }
                     self.last = zxid;
                     let begin = self.at;
+                    self.last_offset = self.offset - (self.buffer.len() - begin) as u64;
                     self.at = end;
                     return Ok(Some((zxid, &self.buffer[begin + PREFIX_BYTES..end - 1])));
                 }
@@ -162,7 +202,7 @@ impl LogReader {
 }
 
 /// [`tail::previous`] of a file, which is read from its end until a mark is found: it may have any size.
-fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
+pub(super) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
     let file = File::open(path)?;
     let _ = rustix::fs::fadvise(&file, 0, None, Advice::Random);
     let mut buffer = vec![0; READ_BYTES];
@@ -218,7 +258,7 @@ pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Optio
         let mut later = snapshots.iter().filter(|later| later.zxid > snapshot.zxid && later.zxid <= newest);
         if let Some(runs) = tell(dirs, snapshot.zxid, newest)?
             && later.all(|later| holds(&runs, later.zxid))
-            && is_valid(&snapshot.path)
+            && is_whole(&snapshot.path)
         {
             return Ok(Some((snapshot.zxid, runs)));
         }
@@ -228,10 +268,6 @@ pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Optio
 
 fn holds(runs: &[Run], zxid: Zxid) -> bool {
     runs.iter().any(|(first, last)| *first <= zxid && zxid <= *last)
-}
-
-fn is_valid(path: &Path) -> bool {
-    SnapshotFile::open(path).is_ok()
 }
 
 /// The zxids above `after` through `through`; `None` if the logs have a hole there.

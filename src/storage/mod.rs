@@ -18,12 +18,16 @@
 //! | `snapshot`, `compression` | writes, finds and verifies snapshots | a helper thread |
 //! | `recovery` | newest valid snapshot and the log behind it | before serving |
 //! | `purge`, `cut_off`, `epochs`, `proven`, `member_lines`, `origin`, `lock`, `data_dirs` | the rest of a data directory | helpers |
+//! | `misnamed` | files that hold data under a name which no server reads | before serving |
+//! | `log_scan`, `snapshot_scan` | read one file after the other in bounded memory, and change nothing | tools, purge |
+//! | `log_repair`, `backup_file`, `restore` | a repaired log; the format of backups; new data directories | tools |
 //! | `map` | files mapped for reading | whoever reads |
 //!
 //! Promises: nothing is reported durable before its bytes *and the name of its file* are; a write that fails is never
 //! retried, unless there was no room for it; what Apache ZooKeeper wrote is read, and what is written here Apache reads. This room knows nothing
 //! of sockets, clients or peers, and nothing of what a znode means.
 
+pub(crate) mod backup_file;
 pub mod compression;
 pub mod cut_off;
 pub mod data_dirs;
@@ -36,9 +40,12 @@ pub mod gauges;
 pub mod history;
 pub mod lock;
 mod log_config;
+pub(crate) mod log_repair;
+pub(crate) mod log_scan;
 #[allow(unsafe_code)]
 pub mod map;
 pub mod member_lines;
+pub(crate) mod misnamed;
 pub mod origin;
 pub mod preparer;
 pub mod proven;
@@ -46,10 +53,12 @@ pub mod purge;
 pub mod records;
 pub mod recovery;
 pub mod replay;
+pub(crate) mod restore;
 #[allow(unsafe_code)]
 mod ring;
 pub mod segment;
 pub mod snapshot;
+pub(crate) mod snapshot_scan;
 pub mod tail;
 pub mod txnlog;
 pub mod window;

@@ -27,13 +27,18 @@ pub fn note(dirs: &DataDirs) -> io::Result<()> {
     for directory in [&dirs.snapshots, &dirs.logs] {
         let mut names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
         if names.all(|name: io::Result<_>| name.is_ok_and(|name| name == LOCK_NAME)) {
-            let mut file = File::create(directory.join(NAME))?;
-            file.write_all(WORDS.as_bytes())?;
-            file.sync_all()?;
-            sync_names(directory)?;
+            write(directory)?;
         }
     }
     Ok(())
+}
+
+/// Leaves the file in one directory, durably.
+pub(super) fn write(directory: &Path) -> io::Result<()> {
+    let mut file = File::create(directory.join(NAME))?;
+    file.write_all(WORDS.as_bytes())?;
+    file.sync_all()?;
+    sync_names(directory)
 }
 
 /// Whether zkfast made both directories, and nobody else has written a log there since.

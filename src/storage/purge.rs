@@ -6,7 +6,8 @@
 
 use super::{
     data_dirs::{DataDirs, NamedFile, first_log_for, list, sync_names},
-    snapshot::{SUPERSEDED_PREFIX, SnapshotFile},
+    snapshot::SUPERSEDED_PREFIX,
+    snapshot_scan::is_whole,
 };
 use std::{
     collections::BTreeSet,
@@ -92,10 +93,6 @@ impl Purger {
         self.whole.retain(|path| !purged.removed.contains(path));
         Ok(purged)
     }
-}
-
-fn is_whole(snapshot: &Path) -> bool {
-    SnapshotFile::open(snapshot).is_ok()
 }
 
 /// Keeps the `kept` newest verified snapshots (at least three) and the logs that continue them; removes what is older.

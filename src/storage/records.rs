@@ -4,6 +4,7 @@
 //! on what lies behind it and is decided in `tail`.
 
 use super::segment::{LOG_HEADER, RECORD_END, RECORD_OVERHEAD_BYTES, checksum};
+use std::fmt;
 use zkfast_wire::{TxnHeader, Zxid};
 
 /// One whole record with a matching checksum.
@@ -32,6 +33,18 @@ pub enum Ending {
     Checksum,
     /// A length that no transaction has: negative, shorter than its header, or beyond 2 GiB.
     Length(i32),
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ZeroLength => f.write_str("zeros where a record should begin"),
+            Self::EndOfFile => f.write_str("the file ends inside a record"),
+            Self::NoEndByte => f.write_str("a record lacks its end byte"),
+            Self::Checksum => f.write_str("a record has a wrong checksum"),
+            Self::Length(length) => write!(f, "a record has the impossible length {length}"),
+        }
+    }
 }
 
 /// Iterates over the records of a log file.

@@ -33,9 +33,9 @@ use zkfast_wire::Zxid;
 pub enum ReplayError {
     /// Acknowledged records may be lost.
     #[error(
-        "{} is damaged at byte {offset}, behind zxid {after} ({ending:?}): acknowledged transactions may be gone, so it is not cut. \
+        "{} is damaged at byte {offset}, behind zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
          Restore the file from a backup; or, in an ensemble, move this server's version-2 directory away and let it \
-         copy the state of the others; or cut the log there by hand and lose what follows",
+         copy the state of the others; or let zkfast log repair cut the log there, and lose what follows",
         path.display()
     )]
     Damaged {
@@ -308,7 +308,7 @@ pub fn replay<E: From<ReplayError>>(
 }
 
 /// Whether a server was killed with several writes to this file in flight, and Apache went on in `next`: it leaves a torn tail as it is.
-fn was_taken_over(bytes: &[u8], next: &NamedFile) -> Result<bool, ReplayError> {
+pub(super) fn was_taken_over(bytes: &[u8], next: &NamedFile) -> Result<bool, ReplayError> {
     // A finished file ends with a flush mark, or with a record.
     let is_unfinished = tail::progress(bytes).is_some() || bytes.ends_with(&[0; BLOCK_BYTES]);
     Ok(is_own(bytes)

@@ -77,6 +77,13 @@ pub fn put_record(out: &mut [u8], transaction: &[u8]) -> usize {
     bytes
 }
 
+/// Appends one record to `out`.
+pub(crate) fn push_record(out: &mut Vec<u8>, transaction: &[u8]) {
+    let start = out.len();
+    out.resize(start + transaction.len() + RECORD_OVERHEAD_BYTES, 0);
+    put_record(&mut out[start..], transaction);
+}
+
 /// Rounds up to whole blocks.
 pub const fn block_ceiling(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES as u64)

@@ -13,7 +13,7 @@
 //! ```
 
 use super::{
-    compression::{Compression, Packer},
+    compression::{Compression, Packer, Unpacker},
     data_dirs::{DataDirs, sync_names},
     map::FileMap,
 };
@@ -178,7 +178,7 @@ impl Output {
 }
 
 /// The seal of everything so far (P24).
-fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
+pub(super) fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
     let mut seal = [0; SEAL_BYTES];
     seal[..8].copy_from_slice(&u64::from(sum.finish()).to_be_bytes());
     seal[8..].copy_from_slice(b"\x00\x00\x00\x01/");
@@ -268,6 +268,12 @@ impl StoredImage {
     pub fn adopt(self, dirs: &DataDirs) -> io::Result<PathBuf> {
         let path = dirs.snapshots.join(format!("snapshot.{:x}", self.writing.zxid.0));
         fs::rename(&self.writing.path, &path)?;
+        // A compressed one of the same zxid may be of another history, and recovery would take it first.
+        for other in
+            dirs.snapshots()?.iter().filter(|other| other.zxid == self.writing.zxid && other.path != path)
+        {
+            fs::remove_file(&other.path)?;
+        }
         sync_names(&dirs.snapshots)?;
         Ok(path)
     }
@@ -352,10 +358,10 @@ pub fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     Ok(())
 }
 
-/// A snapshot on its way to whoever asked for it: the file, and behind it the last zxid (P26), which tells Apache's server and this
+/// A snapshot on its way to whoever asked for it: its plain bytes, and behind it the last zxid (P26), which tells Apache's server and this
 /// one what it is when its name is lost.
 pub struct Export {
-    file: File,
+    file: Unpacker<File>,
     sum: Adler32,
     zxid: Option<Zxid>,
     /// All that will come, bytes.
@@ -368,8 +374,8 @@ impl Export {
     /// # Errors
     /// What the system says.
     pub fn open(written: &Written) -> io::Result<Self> {
-        let file = File::open(&written.path)?;
-        let bytes = file.metadata()?.len() + (size_of::<Zxid>() + SEAL_BYTES) as u64;
+        let file = Compression::of(&written.path).unpacker(File::open(&written.path)?);
+        let bytes = written.bytes + (size_of::<Zxid>() + SEAL_BYTES) as u64;
         Ok(Self { file, sum: Adler32::new(), zxid: Some(written.zxid), bytes })
     }
 
@@ -388,6 +394,32 @@ impl Export {
             chunk.extend_from_slice(&seal_of(&self.sum));
         }
         Ok(chunk)
+    }
+}
+
+/// The bytes of a snapshot file, made from an image without touching the disk.
+pub(crate) struct SnapshotStream {
+    image: Option<ImageWriter>,
+    sum: Option<Adler32>,
+}
+
+impl SnapshotStream {
+    pub(crate) fn new(image: ImageWriter) -> Self {
+        Self { image: Some(image), sum: None }
+    }
+
+    /// The next bytes, which may be none; `None` at the end.
+    pub(crate) fn next_chunk(&mut self) -> Option<Vec<u8>> {
+        let image = self.image.as_mut()?;
+        let mut chunk = if self.sum.is_none() { SNAPSHOT_HEADER.to_vec() } else { Vec::new() };
+        let has_more = image.next_chunk(&mut chunk);
+        let sum = self.sum.get_or_insert_with(Adler32::new);
+        sum.write(&chunk);
+        if !has_more {
+            chunk.extend_from_slice(&seal_of(sum));
+            self.image = None;
+        }
+        Some(chunk)
     }
 }
 
@@ -444,6 +476,11 @@ impl SnapshotFile {
         Self::open_as(path, Compression::of(path))
     }
 
+    /// The same for a file whose name does not say how it is compressed.
+    pub(crate) fn open_nameless(path: &Path) -> Result<Self, InvalidSnapshot> {
+        Self::open_as(path, Compression::of_content(&FileMap::open(path)?))
+    }
+
     fn open_as(path: &Path, compression: Compression) -> Result<Self, InvalidSnapshot> {
         let file = FileMap::open(path)?;
         if !compression.looks_valid(&file) {
@@ -453,6 +490,15 @@ impl SnapshotFile {
             Compression::Plain => Plain::Mapped(file),
             packed => Plain::Unpacked(packed.unpack(&file)?),
         };
+        Self::verified(plain)
+    }
+
+    /// Verifies plain bytes that are in memory.
+    pub(crate) fn of_bytes(bytes: Vec<u8>) -> Result<Self, InvalidSnapshot> {
+        Self::verified(Plain::Unpacked(bytes))
+    }
+
+    fn verified(plain: Plain) -> Result<Self, InvalidSnapshot> {
         let snapshot = Self { plain };
         let bytes = snapshot.bytes();
         // P5: version and dbid are not verified.
@@ -507,9 +553,7 @@ impl SnapshotFile {
             check_seal(bytes, seal_at)?;
         }
         let trailers = &bytes[seal_at + SEAL_BYTES..];
-        let digest = digest_trailer(trailers);
-        let behind = trailers.get(digest.map_or(0, |_| DIGEST_BYTES + SEAL_BYTES)..).unwrap_or_default();
-        let last = behind.first_chunk().map(|zxid| Zxid(i64::from_be_bytes(*zxid)));
+        let (digest, last) = (digest_trailer(trailers), last_zxid_trailer(trailers));
         let zxid = zxid.or(last).or(digest.map(|(zxid, ..)| zxid)).ok_or(InvalidSnapshot::Nameless)?;
         tree.set_last_applied(zxid);
         if let Some((zxid, version, digest)) = digest {
@@ -524,13 +568,19 @@ const DIGEST_BYTES: usize = 8 + 4 + 8;
 
 /// The digest behind the nodes' seal, if there is one (P25): zxid, version, digest. Behind it comes a seal of its own,
 /// which tells it from the last zxid that may stand there instead (P26). Version 1 had a string, and is not compared.
-fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
+pub(super) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
     if !bytes.get(DIGEST_BYTES..DIGEST_BYTES + SEAL_BYTES)?.ends_with(b"\x00\x00\x00\x01/") {
         return None;
     }
     let zxid = i64::from_be_bytes(*bytes.first_chunk()?);
     let version = i32::from_be_bytes(*bytes[8..].first_chunk()?);
     Some((Zxid(zxid), version, i64::from_be_bytes(*bytes[12..].first_chunk()?)))
+}
+
+/// The last zxid (P26) among what follows the nodes' seal, if it is there.
+pub(super) fn last_zxid_trailer(bytes: &[u8]) -> Option<Zxid> {
+    let rest = bytes.get(digest_trailer(bytes).map_or(0, |_| DIGEST_BYTES + SEAL_BYTES)..)?;
+    rest.first_chunk().map(|zxid| Zxid(i64::from_be_bytes(*zxid)))
 }
 
 fn check_seal(bytes: &[u8], at: usize) -> Result<(), InvalidSnapshot> {

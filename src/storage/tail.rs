@@ -218,7 +218,7 @@ fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
 }
 
 /// Offset and end of the first good record that begins at or behind `from` and is newer than `last`.
-fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<(usize, usize)> {
+pub(super) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<(usize, usize)> {
     let shortest = RECORD_OVERHEAD_BYTES + TxnHeader::ENCODED_BYTES;
     let mut at = from;
     while at + shortest <= bytes.len() {

@@ -180,6 +180,14 @@ impl Node {
         }
     }
 
+    /// The state after which a member's log is known to hold its history. `None` on a server alone, whose whole log does.
+    pub fn history_floor(&self) -> Option<Zxid> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => Some(member.tail.floor()),
+        }
+    }
+
     /// The last transaction handed to the log.
     pub fn appended(&self) -> Zxid {
         match &self.state {

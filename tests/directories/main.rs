@@ -1,8 +1,27 @@
 //! A data directory changes hands between Apache ZooKeeper 3.8.0 and zkfast, after an orderly stop and after a kill:
-//! the tree is equal in every field, and the sessions go on.
+//! the tree is equal in every field, and the sessions go on. The modules test the tools that read, repair, back up and restore
+//! such directories.
 
 #[path = "../peers/mod.rs"]
 mod peers;
+
+#[allow(dead_code, reason = "the tests of TLS need more kinds of certificates")]
+#[path = "../tls/authority.rs"]
+mod authority;
+mod backups;
+#[allow(dead_code, reason = "the tests of ensembles disturb them in more ways")]
+#[path = "../ensemble/cluster.rs"]
+mod cluster;
+mod point_in_time;
+#[allow(dead_code, reason = "as for the cluster")]
+#[path = "../ensemble/proxy.rs"]
+mod proxy;
+mod starts;
+mod tool;
+mod tools;
+#[allow(dead_code, reason = "no server is traced here")]
+#[path = "../durability/trace.rs"]
+mod trace;
 
 use peers::{Client, Kind, Server, Settings, client, tree};
 use zkfast_wire::{Acl, Id, OpCode, Perms};

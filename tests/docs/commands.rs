@@ -26,7 +26,8 @@ const FOLDERS: &[&str] = &["benches", "docs", "examples", "loadgen", "src", "tes
 /// What is wrong with a line or a piece of code; `None` also if it is no command that is known here.
 pub fn wrong(text: &str) -> Option<String> {
     let words = words(text);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let is_operator = |word: &&str| ["|", "||", "&", "&&", ">"].contains(word);
+    let words: Vec<&str> = words.iter().map(String::as_str).take_while(|word| !is_operator(word)).collect();
     let settings = words.iter().take_while(|word| is_setting(word)).count();
     let (settings, command) = words.split_at(settings);
     match command {
@@ -142,12 +143,13 @@ fn options(words: &[&str], source: &str) -> Option<String> {
 /// Whether any program of ours takes this option.
 fn is_known(option: &str) -> bool {
     let option = option.split(['=', ' ']).next().unwrap_or_default();
-    let has = |command: &clap::Command| {
+    fn has(command: &clap::Command, option: &str) -> bool {
         command.get_arguments().any(|argument| argument.get_long() == option.strip_prefix("--"))
-    };
+            || command.get_subcommands().any(|verb| has(verb, option))
+    }
     let programs = [zkfast::command::CommandLine::command(), loadgen::args::CommandLine::command()];
     CARGO.contains(&option)
-        || programs.iter().any(|program| has(program) || program.get_subcommands().any(has))
+        || programs.iter().any(|program| has(program, option))
         || [VERSUS, SIMULATOR, TESTS].iter().any(|source| options(&[option], source).is_none())
 }
 

@@ -76,7 +76,8 @@ pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
     ("src/command/serve.rs", "a seed"),
     ("src/command/logger.rs", "dates of lines"),
     ("src/ops/audit.rs", "dates of lines"),
-    ("src/ops/restore.rs", "dates of transactions"),
+    ("src/ops/admin/feed.rs", "until when a backup is current"),
+    ("src/command/files/backup.rs", "when a backup was taken"),
     ("src/ops/admin/mod.rs", "since when an observer is linked, as a date"),
 ];
 

@@ -84,13 +84,13 @@ impl Paces {
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Pieces of a body on their way between the socket and the disk.
-const PIECES: usize = 4;
+pub(super) const PIECES: usize = 4;
 
 /// Where an upload waits. A start removes files of such names.
 const UPLOAD: &str = "writing-snapshot.upload";
 
 /// One command of one caller, for its answer, the log and the audit log.
-struct Job {
+pub(super) struct Job {
     service: Arc<Service>,
     operation: Audited,
     client: AuditedClient,
@@ -99,7 +99,7 @@ struct Job {
 impl Job {
     /// # Errors
     /// The answer to a caller who may not.
-    async fn admit(
+    pub(super) async fn admit(
         service: &Arc<Service>,
         operation: Audited,
         headers: &HeaderMap,
@@ -117,7 +117,7 @@ impl Job {
     }
 
     /// Name and address, without the hash of a password.
-    fn caller(&self) -> String {
+    pub(super) fn caller(&self) -> String {
         let name = self.client.identities.iter().find_map(|id| match &*id.scheme {
             "digest" => id.id.split(':').next(),
             "x509" => Some(&id.id),
@@ -126,7 +126,7 @@ impl Job {
         format!("{} from {}", name.unwrap_or("an unnamed caller").escape_debug(), self.client.address)
     }
 
-    fn audit(&self, result: AuditResult) {
+    pub(super) fn audit(&self, result: AuditResult) {
         if let Some(audit) = &self.service.context.audit {
             audit.tell(AuditEvent {
                 client: Some(self.client.clone()),
@@ -135,7 +135,7 @@ impl Job {
         }
     }
 
-    fn fail(&self, status: StatusCode, error: String) -> Answer {
+    pub(super) fn fail(&self, status: StatusCode, error: String) -> Answer {
         let name = self.operation.name();
         log::warn!("The command {name} of {} failed: {error}", self.caller());
         self.audit(AuditResult::Failure);
@@ -233,7 +233,7 @@ impl Service {
             Some((StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"))
         } else if self.sources.backup.is_member {
             let words = "this server is a member of an ensemble, whose others would have another history; \
-                         docs/operations.md says how an ensemble is restored";
+                         zkfast restore makes the data directories of an ensemble";
             Some((StatusCode::SERVICE_UNAVAILABLE, words))
         } else if request.body().is_end_stream() {
             Some((StatusCode::BAD_REQUEST, "there is no snapshot in the request"))

@@ -28,6 +28,8 @@ pub enum Content {
         /// How much of it, bytes.
         left: u64,
     },
+    /// As it is made, of a length that is not known.
+    Chunks(Receiver<Bytes>),
 }
 
 impl Body for Content {
@@ -39,6 +41,9 @@ impl Body for Content {
             Self::Whole(whole) => Pin::new(whole)
                 .poll_frame(cx)
                 .map(|frame| frame.map(|frame| frame.map_err(|never| match never {}))),
+            Self::Chunks(waiting) => {
+                waiting.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
+            }
             Self::Pieces { waiting, left } => waiting.poll_recv(cx).map(|piece| {
                 piece.map(|piece| {
                     let piece = piece?;
@@ -53,6 +58,7 @@ impl Body for Content {
         match self {
             Self::Whole(whole) => whole.is_end_stream(),
             Self::Pieces { left, .. } => *left == 0,
+            Self::Chunks(_) => false,
         }
     }
 
@@ -60,6 +66,7 @@ impl Body for Content {
         match self {
             Self::Whole(whole) => whole.size_hint(),
             Self::Pieces { left, .. } => SizeHint::with_exact(*left),
+            Self::Chunks(_) => SizeHint::new(),
         }
     }
 }

@@ -5,6 +5,7 @@ use super::{
     commands::{Command, NOT_SERVING, refusal},
     console,
     content::{Answer, json, text},
+    feed,
     guard::HttpCaller,
     origin, page,
     query::Query,
@@ -198,7 +199,8 @@ async fn answer(
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
-    let needs_identity = is_backup || request.uri().path() == "/console/tree";
+    let needs_identity =
+        is_backup || ["/console/tree", feed::SNAPSHOT_PATH, feed::LOG_PATH].contains(&request.uri().path());
     let forwarded =
         (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(request.headers()));
     let caller = match &forwarded {
@@ -242,6 +244,9 @@ async fn answer(
         }
         "/console/tree" if is_edit => return service.edit(request, caller, &query).await,
         "/console/tree" => return service.tree(request.headers(), caller, &query).await,
+        feed::SNAPSHOT_PATH | feed::LOG_PATH => {
+            return service.feed(path, request.headers(), caller, &query).await;
+        }
         "/console/busiest" => return service.busiest(),
         "/console/status" => return service.status().await,
         _ => {}

@@ -8,6 +8,7 @@ mod commands;
 mod console;
 mod content;
 mod edit;
+pub(crate) mod feed;
 mod guard;
 mod http;
 mod origin;
@@ -146,6 +147,7 @@ pub(crate) fn start_in(
         paces: Paces::of(keys, context.is_restored),
         hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &context.own_hosts),
         context,
+        feed_limits: feed::FeedLimits::default(),
         history: Recording::default(),
         recent: Mutex::default(),
         stranger_lines: RateLimit::new(Duration::from_secs(1)),
@@ -222,6 +224,7 @@ struct Service {
     context: Context,
     hosts: origin::AllowedHosts,
     paces: Paces,
+    feed_limits: feed::FeedLimits,
     history: Recording,
     recent: Mutex<recent::RecentPages>,
     /// How often a failed handshake or a refused caller is logged.

@@ -55,7 +55,7 @@ impl Service {
         };
         let reader = match self.eyes(EyesWanted::Reader).await {
             Ok(Eyes::Reader(reader)) => reader,
-            Ok(Eyes::Image(_)) => unreachable!("a reader was asked for"),
+            Ok(_) => unreachable!("a reader was asked for"),
             Err(error) => return json(StatusCode::SERVICE_UNAVAILABLE, &refusal(NAME, error)),
         };
         let text = |name| query.get(name).unwrap_or_default().to_owned();

@@ -1,0 +1,307 @@
+//! The AdminServers that a backup is taken from: HTTP with or without TLS, behind blocking calls. `ops/admin/feed` answers.
+
+use super::{ToolError, admin_url::AdminUrl, arguments::BackupArguments, output::escaped, point};
+use crate::ops::admin::feed;
+use bytes::{Buf, Bytes};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{
+    Request, Response, StatusCode,
+    body::Incoming,
+    client::conn::http1::{self, SendRequest},
+    header::{AUTHORIZATION, HOST, HeaderValue},
+};
+use hyper_util::rt::TokioIo;
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+};
+use std::{
+    fmt,
+    io::{self, Read},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    runtime::Runtime,
+    time::timeout,
+};
+use tokio_rustls::TlsConnector;
+use zkfast_wire::Zxid;
+
+/// How long a server may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long it may be silent. It may have to read a whole log before it answers.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Has USER:PASSWORD where `--digest-file` is not given.
+const DIGEST_VARIABLE: &str = "ZKFAST_DIGEST";
+
+/// Why a server gave nothing. Each text names the server.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemoteError {
+    /// It cannot be reached, or broke off.
+    #[error("{0}")]
+    Failed(String),
+    /// It may do so in a moment.
+    #[error("{0}")]
+    NotReady(String),
+    /// It never will, as it is configured.
+    #[error("{0}")]
+    Refused(String),
+    /// Its logs do not continue the backup.
+    #[error("{0}")]
+    Gone(String),
+    /// It has another transaction under the backup's last zxid.
+    #[error("{0}")]
+    OtherHistory(String),
+}
+
+/// The servers, and a connection to the current one.
+pub(super) struct Remote {
+    runtime: Runtime,
+    urls: Vec<AdminUrl>,
+    current: usize,
+    connection: Option<SendRequest<Empty<Bytes>>>,
+    authorization: HeaderValue,
+    tls: Option<TlsConnector>,
+}
+
+/// An answer whose body is still to be read.
+pub(super) struct Download<'a> {
+    runtime: &'a Runtime,
+    body: Incoming,
+    chunk: Bytes,
+    /// The server's last committed transaction.
+    pub(super) zxid: Zxid,
+    /// Its clock.
+    pub(super) time_ms: i64,
+    /// Where its log has the last record of the body.
+    pub(super) offset: Option<u64>,
+}
+
+impl Remote {
+    pub(super) fn new(arguments: &BackupArguments) -> Result<Self, ToolError> {
+        let tls = arguments.ca.as_deref().map(|ca| connector(ca, arguments.cert.as_deref())).transpose()?;
+        if let Some(url) = arguments.server.iter().find(|url| url.is_secure != tls.is_some()) {
+            let cure = if url.is_secure {
+                "needs --ca, the authority that has signed its certificate"
+            } else {
+                "is not https, which --ca is for"
+            };
+            return Err(ToolError::Usage(format!("{url} {cure}")));
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        Ok(Self {
+            runtime: runtime.map_err(|error| ToolError::Failed(format!("cannot open sockets: {error}")))?,
+            urls: arguments.server.clone(),
+            current: 0,
+            connection: None,
+            authorization: authorization(arguments)?,
+            tls,
+        })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.urls.len()
+    }
+
+    pub(super) fn url(&self) -> &AdminUrl {
+        &self.urls[self.current]
+    }
+
+    pub(super) fn next_server(&mut self) {
+        (self.current, self.connection) = ((self.current + 1) % self.urls.len(), None);
+    }
+
+    /// A snapshot of a committed state.
+    pub(super) fn snapshot(&mut self) -> Result<Download<'_>, RemoteError> {
+        self.get(feed::SNAPSHOT_PATH)
+    }
+
+    /// The committed log records after `last`.
+    pub(super) fn log(
+        &mut self,
+        last: Zxid,
+        checksum: Option<u32>,
+        offset: Option<u64>,
+    ) -> Result<Download<'_>, RemoteError> {
+        let known = [("checksum", checksum.map(u64::from)), ("offset", offset)];
+        let known: String =
+            known.iter().filter_map(|(name, value)| Some(format!("&{name}={}", (*value)?))).collect();
+        self.get(&format!("{}?after={}{known}", feed::LOG_PATH, last.0))
+    }
+
+    fn get(&mut self, target: &str) -> Result<Download<'_>, RemoteError> {
+        let url = self.url().clone();
+        let kept = self.connection.take();
+        let (connection, response) = self.runtime.block_on(self.exchange(kept, target)).map_err(|error| {
+            RemoteError::Failed(format!(
+                "{url}: {error} (this must be the port of the AdminServer, admin.serverPort)"
+            ))
+        })?;
+        self.connection = Some(connection);
+        let (head, body) = response.into_parts();
+        let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let zxid = header(feed::ZXID_HEADER).and_then(|text| point::zxid(text).ok());
+        let time_ms = header(feed::TIME_HEADER).and_then(|text| text.parse().ok());
+        if let (StatusCode::OK, Some(zxid), Some(time_ms)) = (head.status, zxid, time_ms) {
+            let offset = header(feed::OFFSET_HEADER).and_then(|text| text.parse().ok());
+            return Ok(Download { runtime: &self.runtime, body, chunk: Bytes::new(), zxid, time_ms, offset });
+        }
+        let body =
+            self.runtime.block_on(async { timeout(READ_TIMEOUT, Limited::new(body, 4096).collect()).await });
+        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
+        let fields: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let said =
+            fields["error"].as_str().map_or(head.status.to_string(), |error| escaped(error).into_owned());
+        let said = format!("{url}: {}", said.trim_end_matches('.'));
+        Err(match head.status {
+            StatusCode::GONE => RemoteError::Gone(said),
+            StatusCode::CONFLICT => RemoteError::OtherHistory(said),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(said),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RemoteError::Refused(format!(
+                "{said} (a backup needs all permissions on /: see --digest-file and --cert)"
+            )),
+            StatusCode::NOT_IMPLEMENTED => RemoteError::Refused(said),
+            StatusCode::OK | StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
+                RemoteError::Refused(format!(
+                    "{url} sends no backups: it is not the port of an AdminServer (admin.serverPort), or that of Apache or of an \
+                 older zkfast. Their files can be read with --from"
+                ))
+            }
+            _ => RemoteError::Failed(said),
+        })
+    }
+
+    async fn exchange(
+        &self,
+        kept: Option<SendRequest<Empty<Bytes>>>,
+        target: &str,
+    ) -> io::Result<(SendRequest<Empty<Bytes>>, Response<Incoming>)> {
+        let ask = async |mut connection: SendRequest<Empty<Bytes>>| {
+            let request =
+                Request::get(target).header(HOST, format!("{}:{}", self.url().host, self.url().port));
+            let request = request
+                .header(AUTHORIZATION, &self.authorization)
+                .body(Empty::new())
+                .map_err(io::Error::other)?;
+            let answered = timeout(READ_TIMEOUT, async {
+                connection.ready().await?;
+                connection.send_request(request).await
+            });
+            let response = answered.await?.map_err(explain)?;
+            io::Result::Ok((connection, response))
+        };
+        if let Some(kept) = kept {
+            match ask(kept).await {
+                // The server may have closed it as idle.
+                Err(error) if error.kind() != io::ErrorKind::TimedOut => {}
+                outcome => return outcome,
+            }
+        }
+        ask(timeout(CONNECT_TIMEOUT, self.connect()).await??).await
+    }
+
+    async fn connect(&self) -> io::Result<SendRequest<Empty<Bytes>>> {
+        let host = self.url().host.trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, self.url().port)).await?;
+        stream.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => {
+                speak_http(
+                    tls.connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream)
+                        .await?,
+                )
+                .await
+            }
+            None => speak_http(stream).await,
+        }
+    }
+}
+
+async fn speak_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<SendRequest<Empty<Bytes>>> {
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(explain)?;
+    // Its errors reach the request too.
+    drop(tokio::spawn(connection));
+    Ok(sender)
+}
+
+/// hyper's own text leaves the cause out.
+fn explain(error: hyper::Error) -> io::Error {
+    io::Error::other(
+        std::error::Error::source(&error)
+            .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")),
+    )
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.is_empty() {
+            match self.runtime.block_on(async { timeout(READ_TIMEOUT, self.body.frame()).await })? {
+                Some(frame) => self.chunk = frame.map_err(explain)?.into_data().unwrap_or_default(),
+                None => break,
+            }
+        }
+        let bytes = out.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut out[..bytes]);
+        Ok(bytes)
+    }
+}
+
+/// The password is never on the command line, where other users would see it.
+fn authorization(arguments: &BackupArguments) -> Result<HeaderValue, ToolError> {
+    let digest = match &arguments.digest_file {
+        Some(file) => Some(
+            std::fs::read(file)
+                .map(|bytes| crate::config::encoding::text(&bytes).to_string())
+                .map_err(unusable(file))?,
+        ),
+        None => std::env::var(DIGEST_VARIABLE).ok().filter(|digest| !digest.is_empty()),
+    };
+    let Some(digest) = digest.as_deref().map(str::trim) else {
+        return Ok(HeaderValue::from_static(if arguments.cert.is_some() { "x509" } else { "ip" }));
+    };
+    let is_usable = digest.contains(':') && digest.bytes().all(|byte| byte.is_ascii_graphic());
+    HeaderValue::from_str(&format!("digest {digest}")).ok().filter(|_| is_usable).ok_or_else(|| {
+        ToolError::Usage(format!(
+            "--digest-file or {DIGEST_VARIABLE} must hold USER:PASSWORD, in ASCII and without blanks"
+        ))
+    })
+}
+
+fn unusable<E: fmt::Display>(file: &Path) -> impl FnOnce(E) -> ToolError {
+    move |error| ToolError::Usage(format!("cannot use {}: {error}", file.display()))
+}
+
+fn connector(ca: &Path, own: Option<&Path>) -> Result<TlsConnector, ToolError> {
+    let certificates = |file: &Path| {
+        let all = CertificateDer::pem_file_iter(file)
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+            .map_err(unusable(file))?;
+        if all.is_empty() { Err(unusable(file)("it has no certificate in PEM")) } else { Ok(all) }
+    };
+    let mut roots = RootCertStore::empty();
+    certificates(ca)?.into_iter().try_for_each(|certificate| roots.add(certificate)).map_err(unusable(ca))?;
+    #[expect(deprecated, reason = "the provider that the server has")]
+    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config
+        .with_safe_default_protocol_versions()
+        .expect("ring has both versions")
+        .with_root_certificates(roots);
+    let config = match own {
+        Some(file) => {
+            let chain = certificates(file)?;
+            let key = PrivateKeyDer::from_pem_file(file)
+                .map_err(|_| unusable(file)("it has no unencrypted private key in PEM"))?;
+            config.with_client_auth_cert(chain, key).map_err(unusable(file))?
+        }
+        None => config.with_no_client_auth(),
+    };
+    Ok(TlsConnector::from(Arc::new(config)))
+}
