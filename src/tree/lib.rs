@@ -10,11 +10,13 @@
 //!
 //! Rooms: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` who takes nodes away;
 //! `overlay` what is prepared; `prepare`, `apply`, `read`; `watch` which core to wake; `image` snapshots; `digest`;
+//! `continuity` whether one tree can be a later state of another;
 //! `quota` what subtrees hold; `growth` who is told of new memory; `znodes` the version store, the only room with `unsafe`.
 #![deny(unsafe_code)]
 
 pub mod acl;
 pub mod apply;
+mod continuity;
 mod digest;
 mod growth;
 pub mod image;
@@ -31,6 +33,7 @@ mod x500;
 mod znodes;
 
 pub use apply::{Answer, Applied, ApplyError, Change, ChangeKind, Changes, MultiAnswer};
+pub use continuity::Contradiction;
 pub use digest::{DIGEST_VERSION, LoggedDigest};
 pub use growth::GrowthListener;
 pub use image::{EphemeralParent, ImageError, ImageWriter};
@@ -253,8 +256,13 @@ impl Tree {
         self.znodes.reader_count()
     }
 
-    /// Frees at once every old version that no reader needs. Takes as long as it takes: for measurements and tests;
-    /// a running server frees a few with each transaction.
+    /// For an idle writer: frees old versions and deleted nodes that no reader needs, in at most `steps_max` short steps.
+    /// Returns how many it took; after 0, nothing more can be freed until a reader moves on.
+    pub fn reclaim(&mut self, steps_max: usize) -> usize {
+        self.znodes.reclaim(steps_max)
+    }
+
+    /// Frees at once every old version that no reader needs. Takes as long as it takes: for measurements and tests.
     pub fn settle(&mut self) {
         self.znodes.settle();
     }

@@ -217,6 +217,11 @@ impl Znodes {
         self.retirement.step(zxid.0, &self.shared, &mut self.fill);
     }
 
+    /// See [`Tree::reclaim`](crate::Tree::reclaim).
+    pub(crate) fn reclaim(&mut self, limit: usize) -> usize {
+        self.retirement.reclaim(limit, self.newest.0, &self.shared, &mut self.fill)
+    }
+
     /// Frees every record that nobody needs. Takes as long as it takes.
     pub(crate) fn settle(&mut self) {
         self.retirement.settle(self.newest.0, &self.shared, &mut self.fill);

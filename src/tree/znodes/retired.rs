@@ -22,7 +22,8 @@
 //! The worked failure: 1. A thread hangs in a write of its image. 2. A node is set a million times. 3. Each version is
 //! unlinked, and waits for the next quiescent point of a thread that has none: 15 MB a second.
 //!
-//! Freeing is paced: a few records per transaction, so that no transaction pays for a million others.
+//! Each transaction pays for freeing at least as much as it retires, and for little more, so that none waits for a million
+//! others. An idle writer frees the rest ([`Retirement::reclaim`]).
 
 use super::{
     Shared,
@@ -38,10 +39,14 @@ use std::{
     },
 };
 
-/// Transactions between two looks at the readers: each look fetches one cache line per core.
-const LOOK_INTERVAL: u32 = 64;
-/// Records freed per transaction. A transaction retires at most two or three; a multi's surplus drains over the next.
-const FREED_PER_STEP: usize = 8;
+/// Retired records, or transactions that retire none, between two looks at the readers: each look fetches one cache line per core.
+const LOOK_INTERVAL: usize = 64;
+/// Queues that a record passes at most before it is freed: retired, kept, unlinked.
+const QUEUES: usize = 3;
+/// Moves between those queues that each transaction makes on top of those for its own records. They work off a backlog.
+const EXTRA_MOVES: usize = 5;
+/// Entries that an empty queue keeps memory for.
+const QUEUE_CAPACITY_KEPT: usize = 1 << 14;
 
 /// The record this far behind the next one to be freed is fetched into the caches: it was last touched when it was
 /// superseded, thousands of records ago.
@@ -167,7 +172,9 @@ pub(super) struct Retirement {
     pins: Vec<i64>,
     /// Every reader has seen at least this epoch.
     epoch_floor: u64,
-    steps_until_look: u32,
+    /// Records that waited at the end of the last step.
+    waited: usize,
+    until_look: usize,
 }
 
 impl Retirement {
@@ -180,7 +187,8 @@ impl Retirement {
             moving_floor: i64::MIN,
             pins: Vec::new(),
             epoch_floor: 0,
-            steps_until_look: LOOK_INTERVAL,
+            waited: 0,
+            until_look: LOOK_INTERVAL,
         }
     }
 
@@ -245,14 +253,28 @@ impl Retirement {
         self.unlinked.push_back((shared.epoch.load(Ordering::Relaxed), Unlinked::Run(run)));
     }
 
-    /// Looks at the readers now and then, and frees a bounded number of records. `newest` is the last applied zxid.
+    /// After each transaction: looks at the readers now and then, and frees in proportion to what the transaction retired.
+    /// `newest` is the last applied zxid.
     pub(super) fn step(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
-        self.steps_until_look -= 1;
-        if self.steps_until_look == 0 {
-            self.steps_until_look = LOOK_INTERVAL;
+        let retired = (self.waiting() - self.waited).max(1);
+        self.until_look = self.until_look.saturating_sub(retired);
+        if self.until_look == 0 {
+            self.until_look = LOOK_INTERVAL;
             self.look(newest, shared);
         }
-        self.free_some(FREED_PER_STEP, shared, fill);
+        self.free_some(QUEUES * retired + EXTRA_MOVES, shared, fill);
+    }
+
+    /// Between transactions: makes at most `limit` moves towards freeing what waits. Returns how many it made.
+    pub(super) fn reclaim(&mut self, limit: usize, newest: i64, shared: &Shared, fill: &mut [Fill]) -> usize {
+        self.look(newest, shared);
+        let moves = self.free_some(limit, shared, fill);
+        if self.waiting() == 0 {
+            self.retired.shrink_to(QUEUE_CAPACITY_KEPT);
+            self.kept.shrink_to(QUEUE_CAPACITY_KEPT);
+            self.unlinked.shrink_to(QUEUE_CAPACITY_KEPT);
+        }
+        moves
     }
 
     /// Frees everything that can go now: for tests, and before memory is measured.
@@ -289,7 +311,8 @@ impl Retirement {
         }
     }
 
-    fn free_some(&mut self, limit: usize, shared: &Shared, fill: &mut [Fill]) {
+    /// Returns how many moves it made, `limit` at most.
+    fn free_some(&mut self, limit: usize, shared: &Shared, fill: &mut [Fill]) -> usize {
         if let Some(next) = self.retired.get(PREFETCHED_AHEAD) {
             super::ahead::prefetch(next.record.address());
         }
@@ -325,6 +348,8 @@ impl Retirement {
             // SAFETY: it was unlinked in an epoch that every reader has left at a quiescent point.
             unsafe { unlinked.free() };
         }
+        self.waited = self.waiting();
+        limit - left
     }
 
     /// Disposes of a record that no view sees any more.

@@ -1,0 +1,267 @@
+//! Whether one tree can be a later state of another. A member asks that before a leader's snapshot replaces its own state.
+//!
+//! Every znode records which transaction created it and last changed it, and every parent counts its children's creations. So a
+//! later state must show each earlier write, or account for its absence by a later deletion or a later write. A
+//! [`Contradiction`] is certain. Its absence is no proof: another history may have deleted or overwritten the same znodes.
+//!
+//! Ephemeral znodes and the subtree `/zookeeper` are left out: they are not data that an operator would want back.
+
+use crate::{NodeRef, Tree, owned::Owner, path};
+use zkfast_wire::Zxid;
+
+/// A write that a supposedly later state neither shows nor accounts for. Each holds the path of a znode.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Contradiction {
+    /// The later state lacks the znode, and its parent has not seen enough deletions.
+    #[error("it lacks {0:?}, and does not show its deletion")]
+    Missing(String),
+    /// The later state has an older or another version of the znode.
+    #[error("it has an older or different version of {0:?}")]
+    Different(String),
+    /// The later state has an old znode that the earlier one had deleted, or never had.
+    #[error("it has {0:?}, which was deleted or never existed here")]
+    Unknown(String),
+}
+
+impl Tree {
+    /// Whether clients have stored anything that outlives their sessions.
+    pub fn holds_data(&self) -> bool {
+        let root = self.root();
+        let has_quotas = self.node(path::QUOTA).is_some_and(|quotas| quotas.num_children() > 0);
+        root.version() != 0 || root.aversion() != 0 || has_quotas || lasting_children(root).next().is_some()
+    }
+
+    /// The first write of this tree, among the transactions through `through`, that `later` contradicts.
+    ///
+    /// Takes one look-up for each znode of either tree. `later` may be a fuzzy snapshot, partly ahead of its zxid.
+    pub fn contradiction_in(&self, later: &Self, through: Zxid) -> Option<Contradiction> {
+        let comparison = Comparison { own: self, later, through };
+        let mut parents = vec![(self.root(), later.root())];
+        let mut outcome = comparison.check_version(self.root(), later.root());
+        while outcome.is_ok()
+            && let Some((own, theirs)) = parents.pop()
+        {
+            outcome = comparison.check_children(own, theirs, &mut parents);
+        }
+        outcome.err()
+    }
+
+    /// Whether `later` shows the newest create or set that this tree shows, by its zxid and timestamp. A history that has
+    /// that transaction has all before it.
+    pub fn newest_write_is_in(&self, later: &Self) -> bool {
+        let root = self.root();
+        let nodes = std::iter::successors(Some(root), |node| node.next_in_walk(root));
+        let own = nodes.filter(is_lasting).max_by_key(|node| node.persisted().mzxid).unwrap_or(root);
+        later.node(own.path()).is_some_and(|theirs| {
+            let (own, theirs) = (own.persisted(), theirs.persisted());
+            let is_same_node = (own.czxid, own.ctime_ms) == (theirs.czxid, theirs.ctime_ms);
+            is_same_node
+                && (own.mzxid == own.czxid || (own.mzxid, own.mtime_ms) == (theirs.mzxid, theirs.mtime_ms))
+        })
+    }
+
+    fn root(&self) -> NodeRef<'_> {
+        self.node(path::ROOT).expect("there is always a root")
+    }
+}
+
+struct Comparison<'a> {
+    own: &'a Tree,
+    later: &'a Tree,
+    through: Zxid,
+}
+
+impl<'a> Comparison<'a> {
+    /// Compares two states of the same znode.
+    fn check_version(&self, own: NodeRef<'_>, theirs: NodeRef<'_>) -> Result<(), Contradiction> {
+        let (before, after) = (own.persisted(), theirs.persisted());
+        let is_data_lost = match (before.mzxid <= self.through, after.mzxid <= self.through) {
+            (false, _) => false,
+            (true, true) => (before.mzxid, before.mtime_ms) != (after.mzxid, after.mtime_ms),
+            // A negative version has wrapped.
+            (true, false) => (0..=before.version).contains(&after.version),
+        };
+        // A znode does not record which transaction set its ACL.
+        let is_acl_lost =
+            self.own.last_applied() <= self.through && (0..before.aversion).contains(&after.aversion);
+        if is_data_lost || is_acl_lost {
+            Err(Contradiction::Different(own.path().to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Compares the children of two states of the same znode, and adds those with children of their own to `parents`.
+    fn check_children(
+        &self,
+        own: NodeRef<'a>,
+        theirs: NodeRef<'a>,
+        parents: &mut Vec<(NodeRef<'a>, NodeRef<'a>)>,
+    ) -> Result<(), Contradiction> {
+        let is_old = |node: &NodeRef<'_>| node.persisted().czxid <= self.through;
+        let birth = |node: NodeRef<'_>| (node.persisted().czxid, node.persisted().ctime_ms);
+        let (mut missing, mut example) = (0, None);
+        for child in lasting_children(own).filter(is_old) {
+            match self.later.node(child.path()) {
+                Some(same) if birth(same) == birth(child) => {
+                    self.check_version(child, same)?;
+                    if child.num_children() > 0 || same.num_children() > 0 {
+                        parents.push((child, same));
+                    }
+                }
+                Some(other) if is_old(&other) => {
+                    return Err(Contradiction::Different(child.path().to_owned()));
+                }
+                // Replaced while a fuzzy snapshot was written, after its parent's counters were.
+                Some(other) if other.persisted().czxid > self.later.last_applied() => {}
+                Some(_) | None => (missing, example) = (missing + 1, Some(child)),
+            }
+        }
+        // Otherwise the own list of children shows transactions that may never have been committed.
+        let is_list_old = own.persisted().pzxid <= self.through;
+        // The root starts with a child that no transaction created.
+        let deleted_before = if is_list_old { deletions(own) } else { Some(-i64::from(own.is_root())) };
+        if let (Some(child), Some(before), Some(after)) = (example, deleted_before, deletions(theirs))
+            && after - before < missing
+        {
+            return Err(Contradiction::Missing(child.path().to_owned()));
+        }
+        let is_unknown = |child: &NodeRef<'_>| is_old(child) && self.own.node(child.path()).is_none();
+        match is_list_old.then(|| lasting_children(theirs).find(is_unknown)).flatten() {
+            Some(child) => Err(Contradiction::Unknown(child.path().to_owned())),
+            None => Ok(()),
+        }
+    }
+}
+
+/// How many children of this znode were deleted; `None` once its counter of creations has overflowed.
+fn deletions(parent: NodeRef<'_>) -> Option<i64> {
+    let created = parent.persisted().cversion;
+    (0..i32::MAX).contains(&created).then(|| i64::from(created) - i64::from(parent.num_children()))
+}
+
+fn is_lasting(node: &NodeRef<'_>) -> bool {
+    let below_zookeeper = node.path().strip_prefix(path::ZOOKEEPER);
+    let is_system = below_zookeeper.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    !is_system && !matches!(node.owner(), Owner::Session(_))
+}
+
+fn lasting_children(parent: NodeRef<'_>) -> impl Iterator<Item = NodeRef<'_>> {
+    parent.child_nodes().filter(is_lasting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Contradiction::*, *};
+    use crate::{Ask, TreeConfig};
+    use proptest::prelude::*;
+    use zkfast_wire::{
+        Acl, OpCode, Request, SessionId,
+        request::{CreateRequest, PathVersion, SetDataRequest},
+    };
+
+    /// Applies writes to a new tree, one transaction each: `+path` creates, `-path` deletes, `=path` sets, anything else is a
+    /// refused write. After `|` the clock is another one, as in a history that has parted.
+    fn tree(writes: &str) -> Tree {
+        let mut tree = Tree::new(TreeConfig { local_sessions: true, ..TreeConfig::default() });
+        for (part, time_ms) in writes.split('|').zip(1..) {
+            for write in part.split_whitespace() {
+                let path = write[1..].into();
+                let request = match &write[..1] {
+                    "+" => {
+                        let acl = Some(vec![Acl::OPEN]);
+                        let create = CreateRequest { path, data: None, acl, flags: 0, ttl_ms: None };
+                        Request::Create(OpCode::Create, create)
+                    }
+                    "=" => Request::SetData(SetDataRequest { path, data: None, version: -1 }),
+                    _ => Request::Delete(PathVersion { path, version: -1 }),
+                };
+                let (zxid, op) = (Zxid(tree.last_applied().0 + 1), request.op());
+                let ask = Ask {
+                    session: SessionId(1),
+                    cxid: 1,
+                    zxid,
+                    time_ms,
+                    op,
+                    request: &request,
+                    identities: &[],
+                };
+                let mut record = Vec::new();
+                tree.prepare(&ask, &mut record);
+                tree.apply(&record.into()).expect("what was prepared");
+            }
+        }
+        tree
+    }
+
+    /// Danger: a snapshot of another history replaces the last copy of acknowledged writes.
+    #[test]
+    fn a_write_that_is_neither_shown_nor_accounted_for_is_found() {
+        for (own, later, expected) in [
+            ("+/a +/a/new", "+/a | . . +/a/other", Some(Missing("/a/new".into()))),
+            ("+/a +/a/new", "+/a | . . +/a/new", Some(Missing("/a/new".into()))),
+            ("+/a +/a/x -/a/x +/a/new", "+/a +/a/x -/a/x | . .", Some(Missing("/a/new".into()))),
+            ("+/a", "| +/a", Some(Different("/a".into()))),
+            ("+/a =/a", "+/a | . .", Some(Different("/a".into()))),
+            ("+/a =/a =/a", "+/a | . . =/a", Some(Different("/a".into()))),
+            ("=/", "| . .", Some(Different("/".into()))),
+            ("+/a +/a/x -/a/x", "+/a +/a/x | . .", Some(Unknown("/a/x".into()))),
+            // These could have come of the own history.
+            ("+/a +/a/new", "+/a | . +/a/x -/a/x", None),
+            ("+/a =/a", "+/a | . =/a =/a", None),
+        ] {
+            let own_tree = tree(own);
+            assert_eq!(
+                own_tree.contradiction_in(&tree(later), own_tree.last_applied()),
+                expected,
+                "{own} / {later}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_newest_write_proves_a_history() {
+        for (own, later, expected) in [
+            ("+/a +/b", "+/a +/b | =/b -/a", true),
+            ("+/a +/b =/a", "+/a +/b =/a | =/b", true),
+            ("", "+/a", true),
+            ("+/a +/b", "+/a | +/b", false),
+            ("+/a =/a", "+/a | =/a", false),
+            ("+/a =/a", "+/a =/a | =/a", false),
+        ] {
+            assert_eq!(tree(own).newest_write_is_in(&tree(later)), expected, "{own} / {later}");
+        }
+    }
+
+    #[test]
+    fn only_what_outlives_sessions_is_data() {
+        for (writes, expected) in
+            [("", false), ("+/a -/a .", false), ("+/a", true), ("=/", true), ("+/zookeepers", true)]
+        {
+            assert_eq!(tree(writes).holds_data(), expected, "{writes}");
+        }
+    }
+
+    fn writes() -> impl Strategy<Value = Vec<String>> {
+        let kinds = prop::sample::select(&["+", "+", "-", "="][..]);
+        let paths = prop::sample::select(&["/", "/a", "/b", "/a/a", "/a/b", "/a/a/a"][..]);
+        prop::collection::vec((kinds, paths).prop_map(|(kind, path)| format!("{kind}{path}")), 0..25)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 2000,
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        /// Danger: a member refuses the snapshot of its own ensemble, because of writes of its own that were never committed.
+        #[test]
+        fn a_true_continuation_is_never_contradicted(committed in writes(), stray in writes(), later in writes()) {
+            let (through, committed) = (Zxid(committed.len() as i64), committed.join(" "));
+            let own = tree(&format!("{committed} {}", stray.join(" ")));
+            let later = tree(&format!("{committed} | {}", later.join(" ")));
+            prop_assert_eq!(own.contradiction_in(&later, through), None);
+        }
+    }
+}
