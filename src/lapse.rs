@@ -47,11 +47,17 @@ pub enum Lapse {
     UnknownToldEnded,
     /// Sessions expire while a client core has heard of more than its lane took.
     TouchesUnawaited,
+    /// A leader renews its lease with every turn, whether a quorum answers or not.
+    LeaseWithoutQuorum,
+    /// A learner renews its lease when it queues its touches, whether they arrive or not.
+    LeaseWithoutReceipt,
+    /// Heartbeats follow the tick, however short sessions are.
+    HeartbeatsByTick,
 }
 
 impl Lapse {
     /// All of them.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 23] = [
         Self::LeftConnectionObeyed,
         Self::DiskAwaited,
         Self::ForeignImageTaken,
@@ -72,6 +78,9 @@ impl Lapse {
         Self::BehindUnnoticed,
         Self::UnknownToldEnded,
         Self::TouchesUnawaited,
+        Self::LeaseWithoutQuorum,
+        Self::LeaseWithoutReceipt,
+        Self::HeartbeatsByTick,
     ];
 
     /// Whether this precaution is left out by the servers of this thread.

@@ -38,14 +38,17 @@ pub(super) fn history(
     let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
     let tail = Tail::with_records(recovered.floor, zxids);
     assert!(tail.appended() == recovered.last, "{} recovered, {} told", recovered.last, tail.appended());
-    // For directories that do not say what is committed. No client makes a znode before it was told of its session, so something is.
-    let has_znodes = recovered.tree.node("/").is_some_and(|root| root.stat().num_children > 1);
-    let least = Zxid((has_znodes && !has_local_sessions).into());
+    let committed = match (recovered.tree.holds_data(), committed(recovered.last, dirs)) {
+        // Sessions alone are not worth staying out of an ensemble for. Packages start a standalone server, which may have seen some.
+        (false, _) => Zxid::ZERO,
+        // For directories that do not say what is committed: no client creates a znode before its session is.
+        (true, stored) => stored.max(Zxid((!has_local_sessions).into())),
+    };
     Ok(RecoveredHistory {
         tail,
         accepted_epoch: epochs::read(&dirs.snapshots, EpochFile::Accepted)?,
         current_epoch: epochs::read(&dirs.snapshots, EpochFile::Current)?,
-        committed: committed(recovered.last, dirs).max(least),
+        committed,
         members: members(&recovered.tree, dirs, own),
     })
 }

@@ -15,9 +15,9 @@ use crate::{
     cores::{
         clock::{self, Clock},
         lanes::{BellEnd, doorbell, lane},
+        lease::Lease,
         memory,
         placement::{self, Placement},
-        pulse::Pulse,
         trail::Trail,
     },
     edge::{Arrivals, ClientCore, Door, EdgeCore, EdgeOptions, EdgeShared, Entrance, Reception},
@@ -158,7 +158,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let client_port = client_port.and_then(|entrance| entrance.listener.local_addr().ok());
     let board = Arc::new(Board::new(client_cores, cfg, client_port.map_or(0, |address| address.port())));
     board.set_start(start);
-    let pulse = Arc::new(Pulse::default());
+    let pulse = Arc::new(Lease::new(cfg.session_timeout_ms_min));
     let throttle = cfg.protection.connection_throttle.clone();
     let shared = Arc::new(EdgeShared::new(Arc::clone(&board), throttle, Arc::clone(&pulse)));
     let looks_out = !options.overprovisioned && options.has_own_pipeline_thread();

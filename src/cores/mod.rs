@@ -8,10 +8,15 @@ pub mod expectation;
 pub mod gather;
 pub mod inquiry;
 pub mod lanes;
+pub mod lease;
 pub mod loan;
 #[allow(unsafe_code)]
 pub mod memory;
 pub mod messages;
 pub mod placement;
-pub mod pulse;
+#[doc(hidden)]
+pub mod pulse {
+    #[deprecated = "use `cores::lease::Lease`"]
+    pub type Pulse = super::lease::Lease;
+}
 pub mod trail;

@@ -1,7 +1,7 @@
 //! Who is connected from where, across all client cores (rows R3, R4): the only state that they share.
 
 use super::{EdgeOptions, admission::Admission};
-use crate::{config::protection::ConnectionThrottle, cores::pulse::Pulse, status::Board};
+use crate::{config::protection::ConnectionThrottle, cores::lease::Lease, status::Board};
 use std::{
     collections::HashMap,
     net::IpAddr,
@@ -19,7 +19,7 @@ pub struct EdgeShared {
     /// Who may become a session now (R7).
     pub admission: Admission,
     /// Until when clients may be told that all is well.
-    pub pulse: Arc<Pulse>,
+    pub pulse: Arc<Lease>,
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
     census: Mutex<Census>,
@@ -51,7 +51,7 @@ pub enum Refused {
 
 impl EdgeShared {
     /// Before the first connection.
-    pub fn new(board: Arc<Board>, throttle: ConnectionThrottle, pulse: Arc<Pulse>) -> Self {
+    pub fn new(board: Arc<Board>, throttle: ConnectionThrottle, pulse: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
         Self { board, admission, pulse, large_bytes: AtomicUsize::new(0), census: Mutex::default() }
     }

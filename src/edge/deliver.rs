@@ -12,6 +12,7 @@ use super::{
     connection::Phase,
     core::{Core, TreeInterests},
     lists::Lists,
+    sweep::{NO_LEASE, has_lease},
 };
 use crate::{
     config::limits,
@@ -192,6 +193,16 @@ impl Core {
     }
 
     fn resumed(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
+        // A deposed leader resumes sessions by its own table. This one may have expired, and its client would trust its locks.
+        if !has_lease(&self.shared.pulse, self.now_ms(), timeout_ms)
+            && let Some(connection) = self.connections.get(id)
+        {
+            log::info!("Closing {}: {NO_LEASE}.", connection.name());
+            connection.kill();
+            self.counters.connections_dropped.increment();
+            self.mark_dirty(id);
+            return self.uplink.send(Submission::Gone { connection: id, session, heard: None });
+        }
         self.session_made(id, session, timeout_ms);
     }
 

@@ -1,12 +1,20 @@
 //! What a client core does a few times a tick: it reports the sessions that it heard of, and closes the connections that are
-//! idle for too long, or for which nobody vouches.
+//! idle for too long, or whose lease is over.
 
 use super::{
     connection::{Connection, Phase},
     core::Core,
 };
-use crate::{config::limits, lapse::Lapse};
+use crate::{config::limits, cores::lease::Lease, lapse::Lapse};
 use zkfast_wire::SessionId;
+
+/// Why a client is disconnected when the lease is over.
+pub(super) const NO_LEASE: &str = "the ensemble has not confirmed this server for half of the session's timeout, so the client must find another server";
+
+/// Whether nobody else may expire a session with this timeout before its client has been disconnected.
+pub(super) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
+    !lease.is_over(now_ms, timeout_ms) || Lapse::PulseUnheard.is_on() || Lapse::DiskAwaited.is_on()
+}
 
 impl Core {
     /// Notes that the session has been heard of (S5).
@@ -21,6 +29,11 @@ impl Core {
             let silent_ms = connection.last_packet_ms.saturating_sub(before_ms);
             self.has_late_touch |= silent_ms > u64::from(connection.timeout_ms.unsigned_abs()) * 3 / 8;
         }
+    }
+
+    /// Milliseconds between two sweeps.
+    pub fn sweep_interval_ms(&self) -> u64 {
+        self.shared.pulse.sweep_interval_ms(self.options.tick_ms)
     }
 
     /// Whether much memory was freed since this was last asked.
@@ -76,9 +89,8 @@ impl Core {
         if self.has_late_touch { self.touches.owe() } else { self.touches.pay() }
     }
 
-    /// S13, S14, R9: closes the connections of which [`Connection::idle_until_ms`] says so, and those for which nobody vouches
-    /// ([`Pulse`](crate::cores::pulse::Pulse)). A sweep over all
-    /// connections, a few times a tick: cheaper than a timer for each.
+    /// S13, S14, R9: closes the connections of which [`Connection::idle_until_ms`] says so, and those whose [`Lease`] is over.
+    /// A sweep over all connections, a few times a tick: cheaper than a timer for each.
     fn close_idle(&mut self) {
         let now_ms = self.now_ms();
         // This process did not run for a while: what came meanwhile may not have been read yet.
@@ -86,22 +98,20 @@ impl Core {
             self.idle_from_ms = now_ms;
         }
         self.swept_at_ms = now_ms;
-        let sessionless_ms = self.options.sessionless_timeout_ms;
+        let (sessionless_ms, lease) = (self.options.sessionless_timeout_ms, &self.shared.pulse);
         let mut idle = Vec::new();
         for connection in self.connections.iter() {
             connection.last_io_ms = connection.last_io_ms.max(self.idle_from_ms);
-            let is_vouched_for = connection.phase != Phase::Serving
-                || !self.shared.pulse.is_over(now_ms, connection.timeout_ms)
-                || Lapse::PulseUnheard.is_on()
-                || Lapse::DiskAwaited.is_on();
-            if now_ms >= connection.idle_until_ms(sessionless_ms) || !is_vouched_for {
-                idle.push((connection.id, connection.phase, is_vouched_for, connection.name()));
+            let has_lease =
+                connection.phase != Phase::Serving || has_lease(lease, now_ms, connection.timeout_ms);
+            if now_ms >= connection.idle_until_ms(sessionless_ms) || !has_lease {
+                idle.push((connection.id, connection.phase, has_lease, connection.name()));
                 connection.kill();
             }
         }
-        for (id, phase, is_vouched_for, name) in idle {
+        for (id, phase, has_lease, name) in idle {
             let why = match phase {
-                _ if !is_vouched_for => "the ensemble does not hear of this server, and may end its session",
+                _ if !has_lease => NO_LEASE,
                 Phase::Finishing => "it does not take its last answers",
                 Phase::Serving => "nothing came or went for longer than its session's timeout",
                 _ => {

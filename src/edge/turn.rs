@@ -89,7 +89,7 @@ impl ClientCore {
         } = parts;
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
-        let next_sweep_ms = options.clock.now_ms() + sweep_interval_ms(&options);
+        let next_sweep_ms = options.clock.now_ms() + shared.pulse.sweep_interval_ms(options.tick_ms);
         let mut core = Core::new(
             index,
             Arc::clone(&options),
@@ -167,7 +167,7 @@ impl ClientCore {
             if self.core.has_freed_much() {
                 memory::give_back();
             }
-            self.next_sweep_ms = now_ms + sweep_interval_ms(&self.options);
+            self.next_sweep_ms = now_ms + self.core.sweep_interval_ms();
         }
         self.end_turn();
     }
@@ -365,9 +365,4 @@ impl ClientCore {
 fn socket(sockets: &mut [Option<Socket>], id: ConnectionId) -> Option<&mut Socket> {
     let socket = sockets.get_mut(id.slot as usize)?.as_mut()?;
     (socket.id == id).then_some(socket)
-}
-
-/// Milliseconds between two sweeps.
-fn sweep_interval_ms(options: &EdgeOptions) -> u64 {
-    u64::from(options.tick_ms / limits::SWEEPS_PER_TICK).clamp(10, 500)
 }

@@ -2,7 +2,7 @@
 //! reference, the output of a reading thread, and marks that tell when everything before them has left.
 //!
 //! Bounded in bytes; what a thread produces is bounded by its channel instead, and holds back all that was queued behind
-//! it.
+//! it. Heartbeats overtake what waits ([`Outbox::put_heartbeat`]).
 
 use super::stream::{Produced, StreamEnd};
 use crate::{config::limits, transport::SharedStream};
@@ -24,8 +24,8 @@ const RUN_BYTES: usize = 64 << 10;
 const SLICES_MAX: usize = 256;
 
 enum Part {
-    /// Small packets, of which the first `sent` bytes have left.
-    Run { bytes: Vec<u8>, sent: usize, packets: u64 },
+    /// Small packets, of which the first `sent` bytes have left. A heartbeat may be inserted at `gap`, between two packets.
+    Run { bytes: Vec<u8>, sent: usize, packets: u64, gap: Option<usize> },
     /// A record, or a piece of what a thread read.
     Shared(Bytes),
     /// More pieces to come; nothing behind it leaves before its end.
@@ -86,7 +86,7 @@ impl Outbox {
     /// Appends a number of small packets.
     pub(super) fn put(&mut self, count: u64, encode: impl FnOnce(&mut Vec<u8>)) {
         if !matches!(self.parts.back(), Some(Part::Run { bytes, .. }) if bytes.len() < RUN_BYTES) {
-            self.parts.push_back(Part::Run { bytes: std::mem::take(&mut self.spare), sent: 0, packets: 0 });
+            self.begin_run(0);
         }
         let Some(Part::Run { bytes, packets, .. }) = self.parts.back_mut() else {
             unreachable!("pushed above")
@@ -96,6 +96,38 @@ impl Outbox {
         *packets += count;
         self.waiting_packets += count;
         self.waiting_bytes += bytes.len() - before;
+    }
+
+    fn begin_run(&mut self, gap: usize) {
+        let bytes = std::mem::take(&mut self.spare);
+        self.parts.push_back(Part::Run { bytes, sent: 0, packets: 0, gap: Some(gap) });
+    }
+
+    /// Inserts a heartbeat as far ahead as it can go: after the packet or run that is being sent, after earlier heartbeats, and
+    /// after the last [`fence`](Self::fence).
+    pub(super) fn put_heartbeat(&mut self, packet: &[u8]) {
+        let is_open = |part: &Part| matches!(part, Part::Run { sent, gap: Some(gap), .. } if sent <= gap);
+        let at = self.parts.iter().position(is_open).unwrap_or_else(|| {
+            self.begin_run(0);
+            self.parts.len() - 1
+        });
+        let Part::Run { bytes, packets, gap: Some(gap), .. } = &mut self.parts[at] else {
+            unreachable!("found or pushed above")
+        };
+        bytes.splice(*gap..*gap, packet.iter().copied());
+        *gap += packet.len();
+        *packets += 1;
+        self.waiting_packets += 1;
+        self.waiting_bytes += packet.len();
+    }
+
+    /// No heartbeat overtakes what is queued now.
+    pub(super) fn fence(&mut self) {
+        for part in &mut self.parts {
+            if let Part::Run { gap, .. } = part {
+                *gap = None;
+            }
+        }
     }
 
     /// Appends a packet whose data is a record.
@@ -111,10 +143,12 @@ impl Outbox {
         self.put(1, |out| out.extend_from_slice(&head));
         self.waiting_bytes += record.len();
         self.parts.push_back(Part::Shared(record.clone()));
+        self.begin_run(quorum::TAIL.len());
         self.put(0, |out| out.extend_from_slice(&quorum::TAIL));
     }
 
     pub(super) fn put_stream(&mut self, stream: StreamEnd) {
+        self.fence();
         self.parts.push_back(Part::Stream(stream));
     }
 
@@ -223,7 +257,7 @@ impl Outbox {
         while sent > 0 {
             let part = self.parts.front_mut().expect("only what was queued was sent");
             match part {
-                Part::Run { bytes, sent: before, packets } => {
+                Part::Run { bytes, sent: before, packets, .. } => {
                     let step = sent.min(bytes.len() - *before);
                     *before += step;
                     sent -= step;
@@ -265,6 +299,69 @@ impl Outbox {
     pub(super) fn shrink(&mut self) {
         if self.parts.is_empty() && self.spare.capacity() > limits::LINK_IDLE_BYTES {
             self.spare = Vec::new();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::links::quorum::put_packet;
+    use zkfast_wire::{Packet, quorum::Direction};
+
+    /// Lets at most `count` bytes leave, as a socket would.
+    fn drain(outbox: &mut Outbox, count: usize, wire: &mut Vec<u8>) {
+        let waiting = outbox.parts.iter().flat_map(|part| match part {
+            Part::Run { bytes, sent, .. } => &bytes[*sent..],
+            Part::Shared(bytes) => &bytes[..],
+            _ => &[],
+        });
+        let before = wire.len();
+        wire.extend(waiting.take(count));
+        outbox.take_sent(wire.len() - before, &mut Vec::new());
+    }
+
+    /// Danger: a heartbeat waits behind bulk data, lands inside a packet, or overtakes UPTODATE or another heartbeat.
+    #[test]
+    fn heartbeats_overtake_bulk_data_between_packets() {
+        const RECORD_BYTES_MAX: usize = 90_000;
+        for seed in 0..40 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (mut outbox, mut wire) = (Outbox::default(), Vec::new());
+            let (mut queued, mut sent_by_then) = (vec![Packet::UpToDate], Vec::new());
+            put_packet(&Packet::UpToDate, &mut outbox);
+            for zxid in (1..100).map(Zxid) {
+                let record_bytes = [10, 2000, RECORD_BYTES_MAX][random.usize(..3)];
+                let packet = match random.usize(..3) {
+                    0 => Packet::Ping { zxid, touched: None },
+                    _ => Packet::Proposal { zxid, record: vec![7; record_bytes].into() },
+                };
+                put_packet(&packet, &mut outbox);
+                queued.push(packet);
+                sent_by_then.push(wire.len());
+                drain(&mut outbox, [0, 1, 21, 9000][random.usize(..4)], &mut wire);
+            }
+            drain(&mut outbox, usize::MAX, &mut wire);
+            assert_eq!((outbox.waiting_bytes(), outbox.waiting_packets()), (0, 0), "seed {seed}");
+            let (wire, mut offset, mut arrived) = (Bytes::from(wire), 0, Vec::new());
+            while let Some((packet, taken)) =
+                Packet::decode(&wire.slice(offset..), Direction::ToLearner, 1 << 20).expect("whole packets")
+            {
+                if let Packet::Ping { zxid, .. } = packet {
+                    let waited = offset - sent_by_then[zxid.0 as usize - 1];
+                    assert!(
+                        waited <= RUN_BYTES + RECORD_BYTES_MAX + 5000,
+                        "seed {seed}: after {waited} bytes"
+                    );
+                }
+                arrived.push(packet);
+                offset += taken;
+            }
+            assert_eq!(arrived[0], Packet::UpToDate, "seed {seed}");
+            // A stable sort keeps the order within each class.
+            queued.sort_by_key(Packet::is_heartbeat);
+            arrived.sort_by_key(Packet::is_heartbeat);
+            assert!(arrived == queued, "seed {seed}");
         }
     }
 }

@@ -92,6 +92,9 @@ impl Link {
     }
 }
 
+/// Bytes that the kernel takes beyond what it can send at once. Left to itself it takes 4 MiB, which no heartbeat can overtake.
+const UNSENT_BYTES_MAX: u32 = 512 << 10;
+
 /// Of so many packets to a learner one is timed, as Apache's leader does (`LearnerHandler`, markerPacketInterval).
 const TIMED_ONE_IN: u64 = 1000;
 
@@ -610,6 +613,7 @@ fn tune(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     socket.set_keepalive(true)?;
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     socket.set_tcp_user_timeout(Some(context.options.unacknowledged_limit))
 }
 
@@ -626,6 +630,16 @@ pub(super) fn put_packet(packet: &Packet, outbox: &mut Outbox) {
         }
         Packet::Inform { zxid, record } => {
             outbox.put_record(quorum::inform_head(*zxid, record.len()), record)
+        }
+        heartbeat if heartbeat.is_heartbeat() => {
+            let mut bytes = Vec::new();
+            heartbeat.encode(&mut bytes);
+            outbox.put_heartbeat(&bytes);
+        }
+        Packet::UpToDate => {
+            outbox.put(1, |out| packet.encode(out));
+            // A learner answers no heartbeat before it.
+            outbox.fence();
         }
         other => outbox.put(1, |out| other.encode(out)),
     }

@@ -7,12 +7,9 @@ use super::{
     roles::latency::SyncKind,
 };
 use crate::{lapse::Lapse, links::PeerLinks, storage::epochs};
-use bytes::{Bytes, BytesMut};
-use zkfast_wire::{OpCode, Packet, Txn, TxnHeader, Zxid, quorum::put_touch};
+use bytes::Bytes;
+use zkfast_wire::{OpCode, Packet, Txn, TxnHeader, Zxid};
 use zkfast_zab::{Effect, EpochFile, Event, LinkId, Trouble};
-
-/// Sessions told in one PING: 12 bytes each, and Apache's leader takes packets of less than 1 MiB.
-const TOUCHES_PER_PING: usize = 65_536;
 
 /// The type in the header of a transaction that changes the members.
 const RECONFIG: [u8; 4] = OpCode::Reconfig.to_i32().to_be_bytes();
@@ -164,17 +161,8 @@ impl<F: LogDisk> Pipeline<F> {
             Effect::Look { because } => {
                 self.note_look(because);
             }
-            Effect::Refused { leader, theirs, proven } => self.tell_refusal(leader, theirs, proven),
-            Effect::AnswerPing { link, zxid } => {
-                self.options.pulse.beat(self.clock.now_ms());
-                let touched = self.forwarded.take_touched(TOUCHES_PER_PING);
-                let mut data = BytesMut::with_capacity(12 * touched.len());
-                for (session, timeout_ms) in touched {
-                    put_touch(session, timeout_ms, &mut data);
-                }
-                let touched = Some(data.freeze());
-                self.links().send(link, &Packet::Ping { zxid, touched });
-            }
+            Effect::Refused { leader, theirs, proven } => self.record_divergence(leader, theirs, proven),
+            Effect::AnswerPing { link, zxid } => self.report_touches(link, zxid),
             Effect::Touched { link, data } => self.touch_forwarded(link, &data),
             Effect::Request { link, request } => self.take_request(link, request),
             Effect::RevalidateAsked { link, session, timeout_ms } => {

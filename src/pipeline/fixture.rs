@@ -31,8 +31,7 @@ use std::{
 use zkfast_tree::{Ask, Tree, TreeConfig};
 use zkfast_wire::{
     Acl, Ensemble, Epoch, OpCode, Packet, Request, ServerId, SessionId, Xid, Zxid, jute,
-    quorum::SNAPSHOT_SIGNATURE,
-    request::{CreateRequest, PathVersion},
+    quorum::SNAPSHOT_SIGNATURE, request::CreateRequest,
 };
 use zkfast_zab::{Config, Effect, Event, LinkId, Node, ProtocolKeys, RecoveredHistory, Tail};
 
@@ -77,12 +76,6 @@ pub(super) fn write_record(author: &mut Tree, zxid: Zxid, name: &str) -> Bytes {
     let acl = Some(vec![Acl::OPEN]);
     let create = CreateRequest { path: path.into(), data: None, acl, flags: 0, ttl_ms: None };
     record(author, zxid, SessionId(9), &Request::Create(OpCode::Create, create))
-}
-
-/// Deletes the node at `path` in `author`.
-pub(super) fn delete(author: &mut Tree, zxid: Zxid, path: &str) {
-    let delete = Request::Delete(PathVersion { path: path.into(), version: -1 });
-    record(author, zxid, SessionId(9), &delete);
 }
 
 /// A tree that takes writes of sessions that it does not know.

@@ -35,6 +35,7 @@ mod ports;
 mod questions;
 mod readers;
 mod reaper;
+mod reclaim;
 mod relay;
 mod roles;
 mod sessions;
@@ -49,8 +50,8 @@ use crate::{
         clock::Clock,
         expectation::Expectation,
         lanes::{Doorbell, LaneReceiver, LaneSender},
+        lease::Lease,
         messages::{Asker, CommitBatch, Delivery, Step, Submission, Touched},
-        pulse::Pulse,
         trail::Trail,
     },
     links::{Links, PeerLinks},
@@ -113,7 +114,7 @@ pub struct PipelineOptions {
     /// Where snapshots go.
     pub dirs: DataDirs,
     /// Tells the client cores how long they may speak for the ensemble.
-    pub pulse: Arc<Pulse>,
+    pub pulse: Arc<Lease>,
     /// Where it is told which ephemeral nodes are gone, if anywhere.
     pub audit: Option<AuditSender>,
     /// Where it is noted how far transactions are, if anybody asks.
@@ -210,6 +211,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     cores: Vec<CorePort>,
     sessions: SessionTable,
     reaper: Reaper,
+    reclaimer: reclaim::Reclaimer,
     snapshots: Snapshots,
     counters: Arc<PipelineCounters>,
 
@@ -317,6 +319,7 @@ impl<F: LogDisk> Pipeline<F> {
             cores,
             sessions,
             reaper,
+            reclaimer: reclaim::Reclaimer::default(),
             snapshots,
             counters,
             pending: VecDeque::new(),

@@ -8,6 +8,7 @@ use super::{
     fatal::or_end,
     history::{
         History,
+        divergence::Divergence,
         images::{Image, Installing},
         proof::Proof,
     },
@@ -93,6 +94,9 @@ pub(super) struct Peers<L> {
     pub(super) viewed: Zxid,
     pub(super) purged: Zxid,
     node_tick_ms: u64,
+    /// When the next heartbeat is due, milliseconds of the server's clock.
+    pub(super) heartbeat_ms: u64,
+    pub(super) divergence: Divergence,
     pub(super) gathering: Gathering,
     pub(super) withheld: Withheld,
     pub(super) figures: RoleFigures,
@@ -128,6 +132,8 @@ impl<L> Peers<L> {
             viewed: appended,
             purged: Zxid(i64::MIN),
             node_tick_ms: 0,
+            heartbeat_ms: 0,
+            divergence: Divergence::default(),
             gathering: Gathering::new(),
             withheld: Withheld::new(),
             figures: RoleFigures::new(now_ms),
@@ -173,10 +179,8 @@ impl<F: LogDisk> Pipeline<F> {
         if self.peers.is_none() {
             return false;
         }
-        if self.duty == Duty::Orders {
-            self.options.pulse.beat(self.now_ms);
-        }
         self.tick_node();
+        self.send_heartbeat();
         let has_heard = self.hear_links();
         self.release_votes();
         self.take_image() || has_heard
@@ -236,8 +240,12 @@ impl<F: LogDisk> Pipeline<F> {
         while let Some(event) = events.next() {
             self.note_heard(&event);
             let event = self.without_garbage(event);
+            let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
             if !events.peek().is_some_and(|next| is_said_again(&event, next)) {
                 self.step_of_many(event);
+            }
+            if is_heartbeat {
+                self.publish_lease();
             }
         }
         drop(events);
@@ -296,7 +304,11 @@ impl<F: LogDisk> Pipeline<F> {
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
         let Some(peers) = &self.peers else { return SLEEP_MAX };
-        let next_ms = self.next_tick_ms.min(peers.node_tick_ms).min(peers.gathering.flush_at_ms);
+        let next_ms = self
+            .next_tick_ms
+            .min(peers.node_tick_ms)
+            .min(peers.heartbeat_ms)
+            .min(peers.gathering.flush_at_ms);
         Duration::from_millis(next_ms.saturating_sub(self.clock.now_ms())).min(SLEEP_MAX)
     }
 

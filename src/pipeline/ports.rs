@@ -8,7 +8,7 @@
 //!
 //! If it was stopped in the middle of a turn it may be reading the tree, and old versions are kept for it. That goes well
 //! for [`KEPT_BYTES`]. Then the pipeline waits for it, and says nothing to anybody: the other servers of an
-//! ensemble go on without this one, and its clients find them ([`Pulse`](crate::cores::pulse::Pulse)).
+//! ensemble go on without this one, and its clients find them ([`Lease`](crate::cores::lease::Lease)).
 
 use super::{CoreLanes, Duty, LogDisk, Pipeline};
 use crate::{

@@ -288,7 +288,7 @@ mod tests {
         see(!pipeline.waiting.is_empty(), "in turn");
         see(!pipeline.forwarded.is_empty(), "to the leader");
         see(!pipeline.forwarded.awaited_revalidations().is_empty(), "the leader is asked");
-        see(!pipeline.forwarded.take_touched(1).is_empty(), "the leader is told");
+        see(pipeline.forwarded.take_touched().count() > 0, "the leader is told");
         see(!pipeline.sessions_dump(0).expiring.is_empty(), "lives on");
         see(!pipeline.sessions.is_connected(SESSION), "forgotten");
         for delivery in fixture.take_deliveries() {

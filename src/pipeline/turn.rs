@@ -57,6 +57,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(peers) = &mut self.peers else { return };
         let mut first_effects = std::mem::take(&mut peers.first_effects);
         self.carry_out(&mut first_effects);
+        self.recall_divergence();
         self.follow_up();
     }
 
@@ -77,7 +78,7 @@ impl<F: LogDisk> Pipeline<F> {
         if stops && self.is_over(now_ms) {
             return Ok(Work::Over);
         }
-        if is_busy && !self.is_deaf() {
+        if is_busy && !self.is_deaf() || self.reclaimer.work(&mut self.tree, self.applied_bytes, now_ms) {
             return Ok(Work::Done);
         }
         self.log.arm_wake()?;

@@ -47,7 +47,7 @@ impl EpochFile {
 #[derive(Debug, thiserror::Error)]
 pub enum EpochError {
     /// Not a decimal number, or one that no zxid has room for.
-    #[error("{} does not hold an epoch but {found:?}: {}, or remove the server's version-2 directory and let it copy the state of the others", path.display(), file.cure())]
+    #[error("{} does not hold an epoch but {found:?}: {}; or check with `zkfast status` that the other servers have a leader and that your data is there, then move this server's version-2 directory aside and let it copy their state", path.display(), file.cure())]
     NotANumber {
         /// Which number.
         file: EpochFile,

@@ -33,6 +33,7 @@ pub mod cut_off;
 pub mod data_dirs;
 pub mod device;
 pub mod disk;
+pub(crate) mod diverged;
 pub mod epochs;
 pub mod failure;
 mod flights;

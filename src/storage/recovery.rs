@@ -34,7 +34,8 @@ pub enum RecoveryError {
     /// There are snapshots, but none is valid.
     #[error(
         "none of {tried} snapshots in {} is valid; the newest, {newest}: {reason}. Restore one from a backup; or, in an \
-         ensemble, move this server's version-2 directory away and let it copy the state of the others",
+         ensemble, check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state",
         path.display()
     )]
     NoValidSnapshot {
@@ -51,7 +52,8 @@ pub enum RecoveryError {
     #[error(
         "{} is damaged ({reason}), and the logs behind the next older snapshot do not lead to its state: they have \
          nothing between {before} and {zxid}, so acknowledged transactions would be gone. Restore the file from a backup; or, in an \
-         ensemble, move this server's version-2 directory away and let it copy the state of the others; or move only \
+         ensemble, check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state; or move only \
          the snapshot away, and lose what it held",
         path.display()
     )]

@@ -34,8 +34,9 @@ pub enum ReplayError {
     /// Acknowledged records may be lost.
     #[error(
         "{} is damaged at byte {offset}, behind zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
-         Restore the file from a backup; or, in an ensemble, move this server's version-2 directory away and let it \
-         copy the state of the others; or let zkfast log repair cut the log there, and lose what follows",
+         Restore the file from a backup; or, in an ensemble, \
+         check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state; or let zkfast log repair cut the log there, and lose what follows",
         path.display()
     )]
     Damaged {
@@ -59,8 +60,9 @@ pub enum ReplayError {
     /// Transactions are missing between two files, or between the snapshot and the first one.
     #[error(
         "transactions are missing: {found} in {} (byte {offset}) was logged behind {previous}, but what is there ends with \
-         {after}; a log file is gone, or the end of the one before. Restore it from a backup; or, in an ensemble, move \
-         this server's version-2 directory away and let it copy the state of the others",
+         {after}; a log file is gone, or the end of the one before. Restore it from a backup; or, in an ensemble, \
+         check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state",
         path.display()
     )]
     Missing {

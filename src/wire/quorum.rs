@@ -14,6 +14,13 @@ use bytes::{Buf, BufMut, Bytes};
 /// The learner protocol that has LEADERINFO and ACKEPOCH (Q75); unchanged since ZooKeeper 3.4.
 pub const PROTOCOL_VERSION: i32 = 0x10000;
 
+/// The version with which a zkfast learner introduces itself. Other servers only ask whether a version is below
+/// [`PROTOCOL_VERSION`]; a zkfast leader tells such a learner where their histories part before it sends a snapshot.
+pub const ZKFAST_PROTOCOL_VERSION: i32 = PROTOCOL_VERSION | 0x7a66;
+
+/// The session that a learner revalidates in order to renew its lease. No client has it, and every leader answers.
+pub const LEASE_SESSION: SessionId = SessionId(0);
+
 /// The string after a snapshot stream (Q54, `LearnerHandler`).
 pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
 
@@ -80,7 +87,7 @@ pub enum Packet {
     },
     /// PING (5), both ways.
     Ping {
-        /// The leader's last proposal, echoed by the learner.
+        /// The leader's last proposal, or a negative token of a zkfast leader; echoed by the learner.
         zxid: Zxid,
         /// From a learner: its touched sessions, see [`touches`].
         touched: Option<Bytes>,
@@ -260,6 +267,17 @@ const fn epoch_zxid(epoch: Epoch) -> Zxid {
 }
 
 impl Packet {
+    /// Whether sessions depend on it arriving soon. Such packets keep their order among themselves, and may overtake all
+    /// others that were sent after UPTODATE.
+    pub const fn is_heartbeat(&self) -> bool {
+        matches!(
+            self,
+            Self::Ping { .. }
+                | Self::RevalidateAsk { session: LEASE_SESSION, .. }
+                | Self::RevalidateAnswer { session: LEASE_SESSION, .. }
+        )
+    }
+
     /// Writes the packet.
     ///
     /// # Panics

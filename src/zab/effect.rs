@@ -114,6 +114,9 @@ pub enum Trouble {
     /// More links, or more pending syncs, than the bound.
     #[error("too many")]
     TooMany,
+    /// Zxids cannot show that the leader continues this server's history, so the next attempt asks for a snapshot.
+    #[error("asking for a snapshot, to check the leader's data against this server's")]
+    NeedsSnapshot,
 }
 
 /// Something that must be done now.
@@ -265,7 +268,8 @@ pub enum Effect {
     /// it was not the end of the epoch after all, ends it too.
     Suspend,
     /// This server stays out: to follow this leader it would have to give up committed history, which happens only after
-    /// others have lost theirs. Nothing on its disk changes, and an operator must hear of it. It tries again now and then.
+    /// others have lost theirs. Its data stays as it is, and an operator must hear of it. It tries again now and then.
+    /// The driver records the divergence durably, for as long as [`Node::has_diverged`](crate::Node::has_diverged).
     Refused {
         /// Whom it refuses.
         leader: ServerId,
@@ -281,7 +285,7 @@ pub enum Effect {
     },
 
     // Plumbing between clients and the leader.
-    /// On a learner: answer the leader's PING with the sessions touched since the last one.
+    /// On a learner: send a PING with all sessions touched since the last one, in answer to the leader's or unasked.
     AnswerPing {
         /// The leader's link.
         link: LinkId,

@@ -10,8 +10,8 @@
 use crate::{
     config::Config,
     effect::Effect,
-    estranged::Estranged,
     quorum::{Quorum, Voters},
+    refused::RefusedLeaders,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,7 +103,7 @@ pub(crate) struct Ground<'a> {
     /// Peers with a live election link.
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
     /// Whom this server would not follow: it does not vote for them.
-    pub(crate) estranged: &'a Estranged,
+    pub(crate) refused: &'a RefusedLeaders,
 }
 
 /// One election, from LOOKING to a leader.
@@ -283,7 +283,7 @@ impl Election {
         if heard.vote.zxid == Zxid(-1) || self.own.zxid == Zxid(-1) {
             return None;
         }
-        let is_followed = !ground.estranged.has(heard.vote.leader, now_ms);
+        let is_followed = !ground.refused.has(heard.vote.leader, now_ms);
         let is_first_word = self.heard.get(&from).is_none_or(|last| last.state != ServerState::Looking);
         if heard.election_epoch > self.clock {
             self.clock = heard.election_epoch;
@@ -343,7 +343,7 @@ impl Election {
         now_ms: u64,
         ground: &Ground<'_>,
     ) -> Option<Elected> {
-        if ground.estranged.has(heard.vote.leader, now_ms) {
+        if ground.refused.has(heard.vote.leader, now_ms) {
             return None;
         }
         let is_held = now_ms < self.hold_until_ms;
@@ -399,7 +399,7 @@ mod tests {
         quorum: Quorum,
         text: Bytes,
         peers_up: BTreeSet<ServerId>,
-        estranged: Estranged,
+        refused: RefusedLeaders,
         effects: Vec<Effect>,
     }
 
@@ -412,7 +412,7 @@ mod tests {
                 config: Config::new(ServerId(server), ensemble),
                 text: Bytes::from_static(b"version=0"),
                 peers_up: (1..=voters as i64).map(ServerId).filter(|id| id.0 != server).collect(),
-                estranged: Estranged::default(),
+                refused: RefusedLeaders::default(),
                 effects: Vec::new(),
             }
         }
@@ -423,7 +423,7 @@ mod tests {
                 quorum: &self.quorum,
                 config_text: &self.text,
                 peers_up: &self.peers_up,
-                estranged: &self.estranged,
+                refused: &self.refused,
             };
             act(&ground, &mut self.effects)
         }

@@ -11,6 +11,11 @@ use zkfast_wire::{Epoch, Notification, Packet, ServerId, SessionId, Zxid, quorum
 pub enum Event {
     /// Time has passed. Delivered at least every [`Node::tick_every_ms`](crate::Node::tick_every_ms).
     Tick,
+    /// It is time to renew the [lease](crate::Node::lease_ms).
+    Heartbeat {
+        /// The driver knows of all session touches up to this time, which is not after now.
+        at_ms: u64,
+    },
 
     // The server's own clients and disk.
     /// A transaction that this server, as leader or alone, has prepared under
@@ -48,7 +53,10 @@ pub enum Event {
         /// Its zxid.
         zxid: Zxid,
     },
-    /// The image that followed SNAP is not of the history that this server knows to be committed. It was dropped.
+    /// At the start: the disk records a divergence ([`Effect::Refused`](crate::Effect::Refused)).
+    Diverged,
+    /// The snapshot that followed SNAP contradicts what this server knows to be committed or, after a divergence, does not
+    /// prove that it has it. It was dropped.
     Foreign {
         /// Its zxid.
         zxid: Zxid,

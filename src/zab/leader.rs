@@ -14,10 +14,15 @@ use crate::{
     tally::Tally,
 };
 use std::collections::{BTreeMap, VecDeque};
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
+use zkfast_wire::{
+    Epoch, Notification, Packet, ServerId, Zxid,
+    quorum::{LEASE_SESSION, LearnerInfo},
+    vote::ServerState,
+};
 
 mod broadcast;
 mod learners;
+mod lease;
 mod reign;
 mod watch;
 
@@ -64,6 +69,8 @@ pub(crate) struct Leading {
     /// The syncs of learners, each with the proposal that it waits for.
     pending_syncs: VecDeque<(Zxid, LinkId)>,
     looked_ms: u64,
+    /// When the voters were last asked to confirm this leader.
+    pinged_ms: Option<u64>,
 }
 
 impl Leading {
@@ -85,6 +92,7 @@ impl Leading {
             tally: Tally::new(&member.quorum),
             pending_syncs: VecDeque::new(),
             looked_ms: now_ms,
+            pinged_ms: None,
         };
         let outcome = leading.introduced(member, Some(own_place), member.accepted_epoch, now_ms, effects);
         if outcome.is_err() {
@@ -233,10 +241,14 @@ impl Leading {
             // The learner's answer to UPTODATE says nothing new.
             (Stage::Active, Packet::Ack { zxid }) if zxid.counter() == 0 => {}
             (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, now_ms, effects),
-            (Stage::Active | Stage::Synced, Packet::Ping { touched, .. }) => {
+            (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
                 if let Some(data) = touched {
                     effects.push(Effect::Touched { link, data });
                 }
+                self.ping_answered(member, link, zxid, now_ms, effects);
+            }
+            (Stage::Active, Packet::RevalidateAsk { session: LEASE_SESSION, .. }) => {
+                self.lease_requested(member, link, now_ms, effects);
             }
             (Stage::Active, Packet::Request(request)) => effects.push(Effect::Request { link, request }),
             (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {

@@ -11,11 +11,15 @@ use crate::{
     member::{Outcome, Replica},
     precautions::{cuts_below_snapshot, gives_up_committed},
 };
+use std::collections::VecDeque;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, SessionId, Zxid,
-    quorum::{ForwardedRequest, LearnerInfo, PROTOCOL_VERSION},
+    quorum::{ForwardedRequest, LEASE_SESSION, LearnerInfo, ZKFAST_PROTOCOL_VERSION},
     vote::ServerState,
 };
+
+/// Unanswered lease requests at most. With more the lease is over for all but very long sessions anyway.
+const LEASE_REQUESTS_MAX: usize = 64;
 
 /// Where the conversation with the leader stands.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +57,8 @@ pub(crate) struct Learner {
     epoch: Epoch,
     started_ms: u64,
     heard_ms: u64,
+    /// From when each unanswered lease request would count, oldest first.
+    lease_requests: VecDeque<u64>,
 }
 
 impl Learner {
@@ -65,6 +71,7 @@ impl Learner {
             epoch: Epoch(0),
             started_ms: now_ms,
             heard_ms: now_ms,
+            lease_requests: VecDeque::new(),
         }
     }
 
@@ -104,7 +111,7 @@ impl Learner {
         self.stage = Stage::AwaitLeaderInfo;
         let packet = Packet::LearnerInfo(LearnerInfo {
             server: Some(member.config.server),
-            protocol_version: PROTOCOL_VERSION,
+            protocol_version: ZKFAST_PROTOCOL_VERSION,
             // Of the own file: a leader of Apache's refuses who says more than it goes by itself. What else this server has
             // seen may be a change, or a reign, that came to nothing.
             config_version: member.config.ensemble.version,
@@ -220,7 +227,7 @@ impl Learner {
         }
         if epoch < member.current_epoch && member.proven > Zxid::ZERO {
             // A quorum promised a later epoch. If this leader has one, too, then they have forgotten.
-            return Err(member.refuse(self.leader, Zxid::new(epoch, 0), now_ms, effects));
+            return Err(member.refuse((self.leader, epoch), Zxid::new(epoch, 0), now_ms, effects));
         }
         if epoch < member.accepted_epoch {
             if member.place.is_some() || epoch < member.current_epoch {
@@ -274,10 +281,15 @@ impl Learner {
     ) -> Outcome {
         match packet {
             // Whoever leads has all that is committed, unless disks were lost. Then this may be the last one that has it.
-            Packet::Trunc { zxid } | Packet::Snap { zxid }
+            Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
                 if member.is_at_stake(zxid) && !gives_up_committed(member) =>
             {
-                return Err(member.refuse(self.leader, zxid, now_ms, effects));
+                return Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects));
+            }
+            // A zkfast leader says where the histories part; SNAP follows.
+            Packet::Ping { .. } => {}
+            Packet::Diff { .. } | Packet::Trunc { .. } if member.distrusts_zxids() => {
+                return self.ask_for_snapshot(member, now_ms, effects);
             }
             // Not an image after all: next time it says that it has nothing.
             Packet::Diff { .. } if member.needs_snapshot || member.is_blank => {
@@ -315,6 +327,17 @@ impl Learner {
         Ok(())
     }
 
+    /// Connects again and claims to have nothing. Without an election in between, which a leader that waits for this very
+    /// server could not take part in.
+    fn ask_for_snapshot(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+        if std::mem::replace(&mut member.needs_snapshot, true) {
+            return Err(Trouble::NeedsSnapshot);
+        }
+        effects.push(Effect::Close { link: self.expect_link(), because: Trouble::NeedsSnapshot });
+        *self = Self::start(self.leader, now_ms, effects);
+        Ok(())
+    }
+
     pub(crate) fn truncated(&mut self, member: &mut Replica, done: Zxid, now_ms: u64) {
         if let Stage::Truncating { zxid } = self.stage
             && zxid == done
@@ -335,7 +358,7 @@ impl Learner {
         }
     }
 
-    /// The image has nothing of what this server knows to be committed.
+    /// The snapshot failed the driver's check against what this server knows to be committed.
     pub(crate) fn foreign(
         &self,
         member: &mut Replica,
@@ -345,7 +368,7 @@ impl Learner {
     ) -> Outcome {
         match self.stage {
             Stage::Installing { zxid: expected } if expected == zxid => {
-                Err(member.refuse(self.leader, zxid, now_ms, effects))
+                Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects))
             }
             _ => Ok(()),
         }
@@ -461,6 +484,7 @@ impl Learner {
         member.commit(committed, effects);
         // Who asks from now on hears of this reign, not of the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
+        member.followed = Some((self.leader, self.epoch));
         let service = if member.place.is_some() { Service::Following } else { Service::Observing };
         // The link broke and the epoch goes on: its leader may have ordered, or may yet order, what it was asked over the
         // old link, so nothing of it may be asked again.
@@ -530,6 +554,10 @@ impl Learner {
                 effects.push(Effect::SyncDone);
                 Ok(())
             }
+            Packet::RevalidateAnswer { session: LEASE_SESSION, .. } => {
+                member.lease_ms = member.lease_ms.max(self.lease_requests.pop_front());
+                Ok(())
+            }
             Packet::RevalidateAnswer { session, valid } => {
                 effects.push(Effect::Revalidated { session, valid });
                 Ok(())
@@ -566,6 +594,17 @@ impl Learner {
         if self.is_active() {
             self.send(Packet::RevalidateAsk { session, timeout_ms }, effects);
         }
+    }
+
+    /// Reports the sessions that were touched by `at_ms`, then asks something that every leader answers at once. That answer
+    /// proves that the report has arrived.
+    pub(crate) fn heartbeat(&mut self, at_ms: u64, effects: &mut Vec<Effect>) {
+        if !self.is_active() || self.lease_requests.len() >= LEASE_REQUESTS_MAX {
+            return;
+        }
+        effects.push(Effect::AnswerPing { link: self.expect_link(), zxid: Zxid::ZERO });
+        self.lease_requests.push_back(at_ms);
+        self.send(Packet::RevalidateAsk { session: LEASE_SESSION, timeout_ms: 0 }, effects);
     }
 
     // Time

@@ -7,9 +7,9 @@ use crate::{
     deadlines::Deadlines,
     effect::{Effect, EpochFile, Trouble},
     election::{Ground, Pauses, Vote},
-    estranged::Estranged,
     members::Members,
     quorum::{Quorum, QuorumError},
+    refused::RefusedLeaders,
     tail::Tail,
 };
 use bytes::Bytes;
@@ -26,6 +26,13 @@ const ROLE_PAUSE_MS_MAX: u64 = 1000;
 
 /// How long a server keeps out of elections after it has given its leadership up: several times what one takes.
 const SILENCE_MS: u64 = 2000;
+
+/// Refusals of one leader that do not count as a divergence yet: it may have been deposed a moment ago, and not know.
+const EXCUSED: u32 = 1;
+
+/// The same for the leader that this server has just been following, half a minute in all. An Apache leader plans with what it
+/// has applied, which lags behind the commits that it has sent.
+const EXCUSED_OF_OWN_LEADER: u32 = 6;
 
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -53,7 +60,13 @@ pub(crate) struct Replica {
     /// The epoch whose end clients wait over, if they do.
     pub(crate) suspended_in: Option<Epoch>,
     /// Leaders that would have this server give up what is committed.
-    pub(crate) estranged: Estranged,
+    pub(crate) refused: RefusedLeaders,
+    /// A leader's history was found to lack what this server knows to be committed, and none has proved since that it has it.
+    pub(crate) has_diverged: bool,
+    /// The leader under which this process last served as a learner, and its epoch.
+    pub(crate) followed: Option<(ServerId, Epoch)>,
+    /// See [`Node::lease_ms`](crate::Node::lease_ms).
+    pub(crate) lease_ms: Option<u64>,
     /// The currentEpoch with which each voter stood for itself last.
     pub(crate) stood_for: BTreeMap<ServerId, Epoch>,
     /// Whom this server follows, or is, when it is not looking.
@@ -96,7 +109,10 @@ impl Replica {
             needs_snapshot: false,
             cheap_from: Zxid(i64::MAX),
             suspended_in: None,
-            estranged: Estranged::default(),
+            refused: RefusedLeaders::default(),
+            has_diverged: false,
+            followed: None,
+            lease_ms: None,
             stood_for: BTreeMap::new(),
             vote: Vote::NONE,
             election_epoch: 0,
@@ -114,29 +130,36 @@ impl Replica {
     /// The role that ends served clients.
     pub(crate) fn was_fruitful(&mut self) {
         self.fruitless.0 = 0;
-        self.estranged.forget();
+        self.refused.forget();
     }
 
-    /// This leader cannot be followed: of its history, which is `theirs`, this server would have to give up what it knows to
-    /// be committed. The first time is kept quiet: a leader of Apache's plans with what it has applied, a moment behind what
-    /// it has committed, and one that does not know yet that its reign is over has less, too.
+    /// The leader of this epoch cannot be followed: for its history, which is `theirs`, this server would have to give up what it
+    /// knows to be committed. If that happens again, the histories have diverged.
     pub(crate) fn refuse(
         &mut self,
-        leader: ServerId,
+        (leader, epoch): (ServerId, Epoch),
         theirs: Zxid,
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Trouble {
-        if self.estranged.refuse(leader, now_ms) > 1 {
+        let excused = if self.followed == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
+        if self.refused.refuse(leader, now_ms) > excused {
+            self.has_diverged = true;
             effects.push(Effect::Refused { leader, theirs, proven: self.proven });
         }
         Trouble::CommittedAtStake
     }
 
+    /// Whether equal zxids may stand for different transactions here and at the leader, so that only a snapshot can be checked:
+    /// after a divergence, and where this server's whole history is from its time as a standalone server.
+    pub(crate) fn distrusts_zxids(&self) -> bool {
+        self.has_diverged || self.current_epoch == Epoch(0) && self.tail.appended() > Zxid::ZERO
+    }
+
     /// Whether a history that ends at `zxid` lacks what this server knows to be committed.
     ///
     /// A snapshot "at the start of an epoch" (counter 0: the image of a leader of Apache's that had ordered nothing yet) shows
-    /// what that epoch began with, whose last zxid is an older one. So a zxid of before that epoch says nothing; the image does
+    /// what that epoch began with, whose last zxid is an older one. So a zxid of before that epoch says nothing; the snapshot does
     /// (`Event::Foreign`), and a cut below a snapshot comes to one.
     pub(crate) fn is_at_stake(&self, zxid: Zxid) -> bool {
         let is_epoch_start = self.proven.counter() == 0 && self.proven <= self.tail.floor();
@@ -176,7 +199,7 @@ impl Replica {
             quorum: &self.quorum,
             config_text: self.members.text(),
             peers_up: &self.peers_up,
-            estranged: &self.estranged,
+            refused: &self.refused,
         }
     }
 
@@ -304,6 +327,7 @@ impl Replica {
     pub(crate) fn install(&mut self, zxid: Zxid) {
         self.tail.replace(zxid);
         self.needs_snapshot = false;
+        self.has_diverged = false;
         self.replayed = zxid;
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);

@@ -188,6 +188,23 @@ impl Node {
         }
     }
 
+    /// The start of a member's lease, on the clock of [`step`](Self::step); `None` before the first one, and on a server alone.
+    ///
+    /// It is proven that at this time a quorum followed this server's leader, and that the leader has received all session
+    /// touches reported by then. (An Apache leader proves the second part only.) It never goes back.
+    pub fn lease_ms(&self) -> Option<u64> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => member.lease_ms,
+        }
+    }
+
+    /// Whether a leader's history was found to lack what this server knows to be committed. Until this server leads, or its
+    /// driver has installed a snapshot that proves to have all of it, it takes no DIFF and no TRUNC.
+    pub fn has_diverged(&self) -> bool {
+        matches!(&self.state, State::Member(member, _) if member.has_diverged)
+    }
+
     /// The last transaction handed to the log.
     pub fn appended(&self) -> Zxid {
         match &self.state {
@@ -381,6 +398,10 @@ fn step_member(
             member.see_members(&text, effects);
             Ok(())
         }
+        Event::Diverged => {
+            member.has_diverged = true;
+            Ok(())
+        }
         Event::Cheaper { floor } => {
             member.cheap_from = floor;
             Ok(())
@@ -426,6 +447,7 @@ fn step_leading(
         Event::Submit { zxid, record } => leading.submit(member, zxid, record, now_ms, effects),
         Event::EpochSaved { file, epoch } => leading.epoch_saved(member, file, epoch, now_ms, effects),
         Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
+        Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
         Event::Sync { link } => leading.sync(member, link, effects),
         Event::RevalidateAnswer { link, session, valid } => {
             leading.answer_revalidation(link, Packet::RevalidateAnswer { session, valid }, effects);
@@ -448,6 +470,7 @@ fn step_learning(
         Event::Installed { zxid } => learner.installed(member, zxid, now_ms),
         Event::Foreign { zxid } => return learner.foreign(member, zxid, now_ms, effects),
         Event::DialFailed { leader } => return learner.unreachable(member, leader, now_ms),
+        Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, effects),
         Event::Forward { request } => learner.forward(request, effects),
         Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, effects),
         // Asked for in a former role.

@@ -4,6 +4,7 @@ use crate::{
     deadlines::{Deadlines, overdue},
     effect::Trouble,
 };
+use std::collections::VecDeque;
 use zkfast_wire::{ServerId, Zxid};
 
 /// Where the conversation stands.
@@ -52,7 +53,15 @@ pub(crate) struct Progress {
     pub(crate) observer: bool,
     /// Its place among the voters; `None` for observers and for followers that are not in the configuration.
     pub(crate) place: Option<usize>,
+    /// Whether it introduced itself as a zkfast server.
+    pub(crate) is_zkfast: bool,
     pub(crate) acked: Zxid,
+    /// When NEWLEADER was queued for it.
+    pub(crate) new_leader_ms: u64,
+    /// When the newest packet that it has answered was sent: it followed this leader then.
+    pub(crate) followed_ms: Option<u64>,
+    /// When its unanswered requests for a lease arrived, oldest first.
+    pub(crate) lease_requests: VecDeque<u64>,
     heard_ms: u64,
     watched: Option<Watched>,
 }
@@ -64,7 +73,11 @@ impl Progress {
             server: None,
             observer: false,
             place: None,
+            is_zkfast: false,
             acked: Zxid::ZERO,
+            new_leader_ms: now_ms,
+            followed_ms: None,
+            lease_requests: VecDeque::new(),
             heard_ms: now_ms,
             watched: None,
         }

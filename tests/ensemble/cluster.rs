@@ -435,6 +435,15 @@ impl Cluster {
         }
     }
 
+    /// Cuts these servers off from the others, whose connections to them are reset. These servers notice nothing.
+    pub fn cut_off_silently(&self, group: &[usize]) {
+        for pair in self.pairs.iter().filter(|pair| !group.contains(&pair.from) && group.contains(&pair.to)) {
+            self.set_way(pair.from, pair.to, Way::Hold);
+            self.set_way(pair.to, pair.from, Way::Hold);
+            pair.quorum.reset_diallers();
+        }
+    }
+
     /// Ends all connections of this server with others; what was held is lost.
     pub fn break_links(&self, index: usize) {
         for pair in self.pairs.iter().filter(|pair| pair.from == index || pair.to == index) {

@@ -44,7 +44,7 @@ fn count(cluster: &Cluster, index: usize, prefix: &str) -> usize {
 /// The third server came last, and stays out.
 fn await_refusal(cluster: &Cluster) {
     if cluster.kind(2) == Kind::Zkfast {
-        cluster.server(2).await_log(&["not following server", "remove their version-2 directories"]);
+        cluster.server(2).await_log(&["not following server", "which side is right"]);
     } else {
         cluster.server(2).await_log(&["is less than accepted epoch"]);
     }

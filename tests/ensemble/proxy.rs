@@ -1,5 +1,5 @@
 //! The network between two servers: a TCP proxy for each of the ports on which one server dials another, and the
-//! switches that a test turns: pass, delay, hold (a partition), break.
+//! switches that a test turns: pass, delay, throttle, hold (a partition), break.
 //!
 //! A partition in the field loses packets; TCP sends them again once it heals, if neither side has given up by then. So a
 //! held direction keeps its bytes, and its end of file, and delivers them after healing. `break_all` is the other fault: connections end.
@@ -23,6 +23,8 @@ pub enum Way {
     Pass,
     /// Every chunk later by this long.
     Delay(Duration),
+    /// So many bytes a second, with little buffering on the way.
+    Rate(u32),
     /// Nothing comes through.
     Hold,
 }
@@ -62,21 +64,23 @@ impl Direction {
         self.changed.notify_all();
     }
 
-    /// Waits until what was read at `read` may go on. False when the proxy is over.
-    fn pass(&self, read: Instant) -> bool {
+    /// Waits until so many bytes that were read at `read` may go on. False when the proxy is over.
+    fn pass(&self, read: Instant, bytes: usize) -> bool {
         let mut state = self.lock();
         loop {
             if state.is_over {
                 return false;
             }
-            let wait = match state.way {
+            let delay = match state.way {
                 Way::Pass => return true,
-                Way::Hold => Duration::from_secs(3600),
-                Way::Delay(delay) => match delay.checked_sub(read.elapsed()) {
-                    None | Some(Duration::ZERO) => return true,
-                    Some(left) => left,
-                },
+                Way::Hold => read.elapsed() + Duration::from_secs(3600),
+                Way::Delay(delay) => delay,
+                Way::Rate(rate) => Duration::from_secs_f64(bytes as f64 / f64::from(rate)),
             };
+            let wait = delay.saturating_sub(read.elapsed());
+            if wait.is_zero() {
+                return true;
+            }
             state = self.changed.wait_timeout(state, wait).expect("no holder panics").0;
         }
     }
@@ -145,6 +149,12 @@ impl Proxy {
         let streams = std::mem::take(&mut *self.shared.streams.lock().expect("no holder panics"));
         close(streams.into_values().flatten());
     }
+
+    /// Ends all connections for the side that dialled. While the way there is held, the other side does not notice.
+    pub fn reset_diallers(&self) {
+        let streams = self.shared.streams.lock().expect("no holder panics");
+        close(streams.values().filter_map(|ends| ends.first()?.try_clone().ok()));
+    }
 }
 
 impl Drop for Proxy {
@@ -184,7 +194,7 @@ fn carry(near: TcpStream, number: u64, shared: &Arc<Shared>) -> io::Result<()> {
     near.set_nodelay(true)?;
     shared.remember(number, &near)?;
     // What is held has not arrived: the far side must not even see a connection.
-    if !shared.there.pass(Instant::now()) {
+    if !shared.there.pass(Instant::now(), 0) {
         return Ok(());
     }
     let far = TcpStream::connect(shared.target)?;
@@ -197,7 +207,7 @@ fn carry(near: TcpStream, number: u64, shared: &Arc<Shared>) -> io::Result<()> {
     let mut far = far;
     if let Opening::Election { back } = shared.opening {
         let handshake = rewritten_handshake(&mut near, back)?;
-        if !shared.there.pass(Instant::now()) {
+        if !shared.there.pass(Instant::now(), 0) {
             return Ok(());
         }
         far.write_all(&handshake)?;
@@ -231,7 +241,11 @@ fn copy(mut from: TcpStream, mut to: TcpStream, direction: &Direction) {
     let mut chunk = vec![0; 64 << 10];
     loop {
         let count = from.read(&mut chunk).unwrap_or(0);
-        if !direction.pass(Instant::now()) {
+        if matches!(direction.lock().way, Way::Rate(_)) {
+            // The kernel would take megabytes ahead of the throttle, which a slow link does not.
+            let _ = socket2::SockRef::from(&from).set_recv_buffer_size(2 * chunk.len());
+        }
+        if !direction.pass(Instant::now(), count) {
             return;
         }
         if count == 0 || to.write_all(&chunk[..count]).is_err() {

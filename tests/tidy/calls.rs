@@ -6,8 +6,8 @@ use crate::bare::bare;
 const CALLERS: &[(&str, &[&str])] = &[
     ("turn", &[]),
     ("reaper", &["turn"]),
-    ("expiry", &["turn", "submissions"]),
-    ("history", &["turn", "effects", "peers"]),
+    ("expiry", &["turn", "submissions", "roles"]),
+    ("history", &["turn", "effects", "peers", "roles"]),
     ("apply", &["effects", "roles"]),
     ("order", &["submissions", "sessions", "expiry", "reaper", "roles"]),
     ("readers", &["turn"]),

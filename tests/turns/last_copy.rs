@@ -2,7 +2,7 @@
 
 use super::{
     plan::{LeftOut, Plan},
-    server::Shape,
+    server::{Shape, TICK_MS},
     world::World,
     writer::Writer,
 };
@@ -23,8 +23,10 @@ fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
 /// Whether the last copy is there in the end, to its last write.
 pub fn survives(seed: u64, left_out: Option<LeftOut>) -> bool {
     let plan = Plan::from_seed(seed);
-    let shape = Shape { servers: 3, sends_images: seed % 2 == 1, ..plan.shape };
-    let mut world = World::new(Plan { left_out, shape, lasting: None, timeout_ms: 4000, ..plan });
+    let shape = Shape { servers: 3, tick_ms: TICK_MS, sends_images: seed % 2 == 1, ..plan.shape };
+    let shape = if shape.sends_images { Shape { snapshot_every: 60, ..shape } } else { shape };
+    let mut world =
+        World::new(Plan { left_out, shape, lasting: None, timeout_ms: 4000, is_calm: false, ..plan });
     world.heal();
     go_on(&mut world, &mut [Writer::new(0, 4000)], 2 * ROUNDS);
     // What is committed is stored every few seconds.

@@ -1,11 +1,12 @@
 //! The simulator's own proof: with any one of these precautions left out, some seed goes wrong.
 //!
 //! The search begins at a seed that is known to find it, and goes round all below 10,000: a change of the servers that moves the
-//! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning.
+//! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning, and
+//! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone.
 
 use super::{
     caught, last_copy,
-    plan::{LeftOut, Plan},
+    plan::{Lasting, LeftOut, Plan},
     setting, try_run,
 };
 
@@ -13,35 +14,43 @@ const SEEDS: u64 = 10_000;
 
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
-    ("LeftConnectionObeyed", 18),
-    ("DiskAwaited", 2),
+    ("LeftConnectionObeyed", 14),
+    ("DiskAwaited", 11),
     ("ExpiryPutOff", 59),
     ("CoreAwaited", 66),
-    ("OverflowUnbounded", 2526),
-    ("SnapshotPins", 1164),
-    ("WelcomedEarly", 0),
-    ("DeadlinesForgotten", 11),
+    ("WelcomedEarly", 1),
+    ("DeadlinesForgotten", 1),
     ("MovedSessionObeyed", 1),
-    ("EventsLast", 1),
+    ("EventsLast", 0),
     ("AckBeforeFlush", 1),
-    ("DiffWithGap", 4),
-    ("OutstandingForgotten", 9),
+    ("DiffWithGap", 1),
+    ("OutstandingForgotten", 1),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 314),
+    ("ZxidNotCompared", 2),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
-    ("LeaderCountsItselfEarly", 1),
-    ("EndToldEarly", 2860),
-    ("PulseUnheard", 224),
+    ("LeaderCountsItselfEarly", 2),
     ("LaneOvertaken", 58),
-    ("BehindUnnoticed", 8152),
-    ("TouchesUnawaited", 5165),
-    ("UnknownToldEnded", 9879),
 ];
 
-/// The same where every plan is one with stalls: the ordinary ones seldom come to it.
-const OF_STALLS: &[(&str, u64)] = &[("OwnerAloneHeard", 205)];
+/// Turns an ordinary plan into one about something that ordinary plans seldom come to.
+type Focus = fn(Plan) -> Plan;
+
+/// The same for those that need such plans.
+const FOCUSED: &[(&str, Focus, u64)] = &[
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 17),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 5),
+    ("HeartbeatsByTick", Plan::calm, 1),
+    ("PulseUnheard", |plan| plan.with_resets(5), 3),
+    ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
+    ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 23),
+    ("EndToldEarly", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 40),
+    ("UnknownToldEnded", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 61),
+    ("OwnerAloneHeard", Plan::with_stalls, 847),
+    ("TouchesUnawaited", Plan::with_stalls, 357),
+];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
@@ -54,7 +63,8 @@ const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
 #[test]
 fn each_lapse_is_listed() {
     for name in zkfast::lapse::Lapse::ALL.map(|lapse| format!("{lapse:?}")) {
-        let is_known = KNOWN.iter().chain(OF_STALLS).chain(OF_LAST_COPY).any(|(known, _)| *known == name);
+        let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name)
+            || FOCUSED.iter().any(|(known, ..)| *known == name);
         assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
     }
 }
@@ -62,6 +72,9 @@ fn each_lapse_is_listed() {
 fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Option<String>) {
     for (name, known) in known {
         let left_out = Some(LeftOut::named(name).expect("a precaution"));
+        if crate::left_out().is_some_and(|chosen| Some(chosen) != left_out) {
+            continue;
+        }
         let from = setting("ZKFAST_TURNS_FROM").unwrap_or(*known).min(SEEDS);
         let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, trouble(seed, left_out)?)));
         let (seed, told) = found.unwrap_or_else(|| panic!("no seed notices {name}"));
@@ -74,9 +87,15 @@ fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Op
 #[test]
 fn each_precaution_that_is_left_out_is_noticed() {
     find_each(KNOWN, |seed, left_out| try_run(&Plan { left_out, ..Plan::from_seed(seed) }).err());
-    find_each(OF_STALLS, |seed, left_out| {
-        try_run(&Plan { left_out, ..Plan::from_seed(seed).with_stalls() }).err()
-    });
+}
+
+#[test]
+fn each_precaution_against_a_rare_fault_is_noticed() {
+    for (name, focus, known) in FOCUSED {
+        find_each(&[(name, *known)], |seed, left_out| {
+            try_run(&Plan { left_out, ..focus(Plan::from_seed(seed)) }).err()
+        });
+    }
 }
 
 /// The same where servers begin anew.

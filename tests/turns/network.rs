@@ -1,5 +1,6 @@
 //! The links between the servers: packets and votes that take their time, wait while a way is blocked, and are lost with their
-//! connection. A connection keeps the order of what is sent on it, as TCP does.
+//! connection. A connection keeps the order of what is sent on it, as TCP does, but heartbeats overtake what has not left the
+//! sender's queue yet.
 
 use super::support::simulated_disk::Random;
 use bytes::Bytes;
@@ -42,6 +43,36 @@ enum Message {
     Image(Zxid, Bytes),
     /// The other side has closed the connection.
     End,
+}
+
+impl Message {
+    fn bytes(&self) -> u64 {
+        match self {
+            Self::Packet(packet) => {
+                let mut bytes = Vec::new();
+                packet.encode(&mut bytes);
+                bytes.len() as u64
+            }
+            Self::Image(_, image) => image.len() as u64,
+            Self::End => 0,
+        }
+    }
+
+    fn is_heartbeat(&self) -> bool {
+        matches!(self, Self::Packet(packet) if packet.is_heartbeat())
+    }
+
+    fn may_be_overtaken(&self) -> bool {
+        matches!(self, Self::Packet(packet) if !packet.is_heartbeat() && *packet != Packet::UpToDate)
+    }
+}
+
+/// The limited bandwidth of one direction between two servers.
+#[derive(Clone, Copy)]
+struct Throttle {
+    bytes_per_ms: u64,
+    /// What arrives within this time is in the network's buffers, where nothing overtakes it.
+    buffered_ms: u64,
 }
 
 /// One side of a learner connection.
@@ -96,6 +127,8 @@ pub struct Network {
     links: Vec<[Side; 2]>,
     /// `blocked[from][to]`: since when, if it is.
     blocked: Vec<Vec<Option<u64>>>,
+    /// `throttles[from][to]`.
+    throttles: Vec<Vec<Option<Throttle>>>,
 }
 
 impl Network {
@@ -113,6 +146,7 @@ impl Network {
             pairs: vec![Pair::default(); servers * servers],
             links: Vec::new(),
             blocked: vec![vec![None; servers]; servers],
+            throttles: vec![vec![None; servers]; servers],
         }
     }
 
@@ -156,6 +190,43 @@ impl Network {
         self.blocked[from][to].get_or_insert(self.now_ms);
     }
 
+    /// Blocks all ways between a minority and the others, and resets their connections. The others notice that at once.
+    pub fn reset(&mut self, minority: &[usize], is_noticed_there: bool) {
+        for &inside in minority {
+            for outside in (0..self.desks.len()).filter(|server| !minority.contains(server)) {
+                self.block(inside, outside);
+                self.block(outside, inside);
+                self.disconnect(inside, outside);
+            }
+        }
+        for link in 0..self.links.len() {
+            let is_inside = [0, 1].map(|side| minority.contains(&self.links[link][side].server));
+            for side in
+                (0..2).filter(|side| is_inside[0] != is_inside[1] && (is_noticed_there || !is_inside[*side]))
+            {
+                if self.links[link][side].is_open {
+                    self.close(link, side);
+                    self.tell(
+                        self.links[link][side].server,
+                        self.now_ms,
+                        Event::Down { link: LinkId(link as u64) },
+                    );
+                }
+            }
+        }
+    }
+
+    /// Limits what this server sends, or receives, or both.
+    pub fn throttle(&mut self, server: usize) {
+        let buffered_ms = [0, 500, 60_000][self.random.below(3) as usize];
+        let throttle = Some(Throttle { bytes_per_ms: 1 + self.random.below(8), buffered_ms });
+        let directions = 1 + self.random.below(3);
+        for other in 0..self.desks.len() {
+            self.throttles[server][other] = throttle.filter(|_| directions & 1 != 0);
+            self.throttles[other][server] = throttle.filter(|_| directions & 2 != 0);
+        }
+    }
+
     fn is_blocked(&self, from: usize, to: usize) -> bool {
         let is_given_up = |since_ms: u64| self.now_ms >= since_ms + UNHEARD_MS;
         self.blocked[from][to].is_some() || self.blocked[to][from].is_some_and(is_given_up)
@@ -178,6 +249,11 @@ impl Network {
             }
         }
         self.blocked = vec![vec![None; servers]; servers];
+        self.throttles = vec![vec![None; servers]; servers];
+        let latest_ms = self.now_ms + self.latency_ms_max;
+        for (at_ms, _) in self.links.iter_mut().flatten().flat_map(|side| &mut side.coming) {
+            *at_ms = latest_ms.min(*at_ms);
+        }
         self.desks.iter_mut().for_each(|desk| desk.expect(0));
     }
 
@@ -294,11 +370,24 @@ impl Network {
         let Some(side) = self.side_of(link, from) else { return };
         let at_ms = self.arrival_ms();
         let other = &mut self.links[link.0 as usize][1 - side];
-        if other.is_open {
-            let at_ms = other.coming.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
-            other.coming.push_back((at_ms, message));
-            self.desks[other.server].expect(at_ms);
+        if !other.is_open {
+            return;
         }
+        let throttle = self.throttles[from][other.server];
+        let mut ahead = other.coming.len();
+        if message.is_heartbeat() {
+            // The first packet that arrives later than that is being sent, and stays ahead too.
+            let left_ms = at_ms + throttle.map_or(0, |throttle| throttle.buffered_ms);
+            let sending = other.coming.partition_point(|(arrival_ms, _)| *arrival_ms <= left_ms);
+            while ahead > sending + 1 && other.coming[ahead - 1].1.may_be_overtaken() {
+                ahead -= 1;
+            }
+        }
+        let at_ms = ahead.checked_sub(1).map_or(at_ms, |last| at_ms.max(other.coming[last].0));
+        let at_ms = at_ms + throttle.map_or(0, |throttle| message.bytes() / throttle.bytes_per_ms);
+        other.coming.range_mut(ahead..).for_each(|(later_ms, _)| *later_ms = at_ms.max(*later_ms));
+        other.coming.insert(ahead, (at_ms, message));
+        self.desks[other.server].expect(at_ms);
     }
 
     /// Whether something may have arrived for this server.

@@ -9,6 +9,9 @@ use super::{
 /// A pipeline that limps takes turns for so long, and none for so long.
 pub const LIMPS_MS: [u64; 2] = [200, 1500];
 
+/// A tick that is longer than the shortest sessions, and than half of all.
+const LONG_TICK_MS: u32 = 6000;
+
 /// Something that goes wrong around a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
@@ -22,6 +25,10 @@ pub enum Fault {
     OneWay,
     /// A connection between two servers breaks.
     BreakLink,
+    /// A minority is cut off, and the others' connections to it are reset. It may notice that, or not.
+    Reset,
+    /// One server's links carry a few kilobytes a second, in one direction or both.
+    Throttle,
     /// A disk completes nothing for a while.
     HangingDisk,
     /// From now on a disk takes longer, or works well again.
@@ -39,12 +46,14 @@ pub enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 14] = [
         Self::Crash,
         Self::CrashAll,
         Self::Partition,
         Self::OneWay,
         Self::BreakLink,
+        Self::Reset,
+        Self::Throttle,
         Self::HangingDisk,
         Self::SlowDisk,
         Self::FullDisk,
@@ -56,7 +65,7 @@ impl Fault {
 
     /// Whether it takes more than one server.
     const fn is_between_servers(self) -> bool {
-        matches!(self, Self::Partition | Self::OneWay | Self::BreakLink)
+        matches!(self, Self::Partition | Self::OneWay | Self::BreakLink | Self::Reset | Self::Throttle)
     }
 
     /// Whether a learner may lose its link by it, while its leader goes on.
@@ -66,7 +75,7 @@ impl Fault {
 
     /// Whether what a server tells its leader may be lost while it speaks to its clients.
     const fn silences(self) -> bool {
-        matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline)
+        matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline | Self::Reset | Self::Throttle)
     }
 }
 
@@ -133,6 +142,8 @@ pub struct Plan {
     pub holds_ms_max: u64,
     pub faults: Vec<Fault>,
     pub lasting: Option<Lasting>,
+    /// Nothing fails and no client moves, so no server may disconnect a client.
+    pub is_calm: bool,
     /// Mean time between two faults, and how long one lasts at most.
     pub fault_every_ms: u64,
     pub fault_ms_max: u64,
@@ -151,6 +162,7 @@ impl Plan {
         let servers = [1, 3, 3, 3][random.below(4) as usize];
         let shape = Shape {
             servers,
+            tick_ms: TICK_MS,
             cores: 1 + random.below(3) as usize,
             lane_slots: [4, 64][random.below(2) as usize],
             snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
@@ -168,6 +180,7 @@ impl Plan {
         };
         let shape = match lasting {
             Some(Lasting::HangingSnapshots) => Shape { snapshot_every: 100, ..shape },
+            None if random.below(6) == 0 => Shape { tick_ms: LONG_TICK_MS, ..shape },
             _ => shape,
         };
         let kinds = [0, 1, 1, 2, 2, 2, 3, 3][random.below(8) as usize];
@@ -186,6 +199,7 @@ impl Plan {
             holds_ms_max: [100, 2000, 20_000][random.below(3) as usize],
             faults,
             lasting,
+            is_calm: false,
             fault_every_ms: [1000, 4000, 10_000][random.below(3) as usize],
             fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
             active_ms: [80, 250, 500][random.below(3) as usize] * round_ms_max,
@@ -202,6 +216,10 @@ impl Plan {
             3 if lasting.is_none() => plan.with_writes_in_flight(),
             4 if lasting.is_none() => plan.with_full_lanes(),
             5 => plan.with_stalls(),
+            6 if servers > 1 => plan.with_resets(3),
+            7 if servers > 1 && lasting.is_none() => plan.with_resets(5),
+            8 if servers > 1 => plan.with_slow_links(),
+            9 => plan.calm(),
             _ => plan,
         }
     }
@@ -212,6 +230,45 @@ impl Plan {
         Self { faults, moves_one_in, fault_every_ms: 3000, fault_ms_max: 8000, ..self.with_long_locks() }
     }
 
+    /// Minorities of so many servers are cut off while locks are held.
+    pub fn with_resets(self, servers: usize) -> Self {
+        let shape = Shape { servers, ..self.shape };
+        Self { shape, faults: vec![Fault::Reset], fault_every_ms: 6000, ..self.with_long_locks() }
+    }
+
+    /// Long values fill slow links while locks are held.
+    pub fn with_slow_links(self) -> Self {
+        let (shape, faults) = (Shape { servers: 3, ..self.shape }, vec![Fault::Throttle]);
+        Self { shape, faults, writers: 3, value_bytes: 4000, acts_one_in: 8, ..self.with_long_locks() }
+    }
+
+    /// Short sessions of healthy clients on healthy servers.
+    pub fn calm(self) -> Self {
+        let shape = Shape { tick_ms: LONG_TICK_MS, ..self.shape };
+        Self {
+            shape,
+            is_calm: true,
+            faults: Vec::new(),
+            lasting: None,
+            moves_one_in: 1 << 40,
+            ..self.with_long_locks()
+        }
+    }
+
+    /// Everybody writes all the time on a standalone server of which a part stays broken.
+    pub fn busy_despite(self, lasting: Lasting) -> Self {
+        let shape = Shape { servers: 1, cores: 2, lane_slots: 4, snapshot_every: 100, ..self.shape };
+        Self {
+            shape,
+            lasting: Some(lasting),
+            faults: Vec::new(),
+            is_calm: false,
+            writers: 4,
+            acts_one_in: 2,
+            ..self
+        }
+    }
+
     /// Long values come faster than the disks take them, and power is lost.
     fn with_writes_in_flight(self) -> Self {
         let shape = Shape { in_flight_max: 8, ..self.shape };
@@ -219,7 +276,7 @@ impl Plan {
     }
 
     /// Client cores fall behind, again and again.
-    fn with_full_lanes(self) -> Self {
+    pub fn with_full_lanes(self) -> Self {
         let shape = Shape { cores: 3, lane_slots: 2, ..self.shape };
         Self {
             shape,
@@ -234,6 +291,7 @@ impl Plan {
     fn crowded(mut self, fault: Fault) -> Self {
         self.faults.push(fault);
         Self {
+            is_calm: false,
             writers: 4,
             lockers: 0,
             acts_one_in: 2,
@@ -249,6 +307,7 @@ impl Plan {
     /// Locks that are held, and faults that last, for longer than a session does: by chance alone these seldom meet.
     fn with_long_locks(self) -> Self {
         Self {
+            is_calm: false,
             writers: 1,
             lockers: 3,
             timeout_ms: 4000,

@@ -14,12 +14,12 @@ use std::{
     time::Duration,
 };
 use zkfast::{
-    config::{JavaFlags, ZooCfg, limits},
+    config::{JavaFlags, ZooCfg},
     cores::{
         clock::{Clock, ManualTime},
         lanes::{self, BellEnd},
+        lease::Lease,
         messages::ConnectionId,
-        pulse::Pulse,
     },
     edge::{EdgeOptions, EdgeShared, Phase, core::Core},
     pipeline::{
@@ -32,7 +32,11 @@ use zkfast::{
 use zkfast_wire::{Ensemble, Zxid};
 use zkfast_zab::{Config, ProtocolKeys, RecoveredHistory, Tail};
 
+/// tickTime of most runs.
 pub const TICK_MS: u32 = 1000;
+
+/// minSessionTimeout of all runs.
+const TIMEOUT_MS_MIN: u32 = 4000;
 
 /// The log's helper looks at its disk so often if it is asked nothing.
 const HELPER_SLEEP_MS: u64 = 100;
@@ -41,6 +45,7 @@ const HELPER_SLEEP_MS: u64 = 100;
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub servers: usize,
+    pub tick_ms: u32,
     /// Client cores of each.
     pub cores: usize,
     /// Few, so that a core that does not run soon has a full lane.
@@ -49,7 +54,7 @@ pub struct Shape {
     pub snapshot_every: u64,
     /// Batches of the log in flight at most.
     pub in_flight_max: usize,
-    /// `forceSnapshotSync`.
+    /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
     pub sends_images: bool,
     /// What the order leaves out.
     pub left_out: Option<zkfast_zab::Mutation>,
@@ -113,16 +118,20 @@ impl Server {
         let board = Arc::new(Board::new(shape.cores, &cfg, 0));
         board.set_serving(is_alone);
         let options = Arc::new(EdgeOptions {
-            tick_ms: TICK_MS,
-            session_timeout_ms_min: 1000,
+            tick_ms: shape.tick_ms,
+            session_timeout_ms_min: TIMEOUT_MS_MIN as i32,
             serves_from_start: is_alone,
             ..EdgeOptions::new(&cfg, shape.cores, false, clock)
         });
-        let (throttle, pulse) = (cfg.protection.connection_throttle.clone(), Arc::new(Pulse::default()));
+        let (throttle, pulse) =
+            (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
         let shared = Arc::new(EdgeShared::new(Arc::clone(&board), throttle, Arc::clone(&pulse)));
 
         let recovered = store::recovered(&dirs);
-        let history = history(&recovered, &dirs);
+        let mut history = history(&recovered, &dirs);
+        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_images) {
+            history.tail.purge(snapshot.zxid);
+        }
         let mut tree = recovered.tree;
         let log = store::open(&dirs.logs, recovered.last, shape.in_flight_max);
 
@@ -142,7 +151,7 @@ impl Server {
         }
         let options = PipelineOptions {
             server_id: id_of(index),
-            tick_ms: TICK_MS,
+            tick_ms: shape.tick_ms,
             flush_warning_ms: u32::MAX,
             looks_out: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
@@ -160,7 +169,10 @@ impl Server {
                 (1..=shape.servers).map(|id| format!("server.{id}=s{id}:2888:3888\n")).collect();
             let config = Config {
                 keys: ProtocolKeys {
-                    tick_ms: TICK_MS.into(),
+                    tick_ms: shape.tick_ms.into(),
+                    init_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
+                    connect_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
+                    sync_limit_ticks: (5000 / u64::from(shape.tick_ms)).max(2),
                     force_snapshot: shape.sends_images,
                     ..ProtocolKeys::default()
                 },
@@ -340,7 +352,7 @@ impl Server {
         core.drain();
         if now_ms >= self.sweeps_ms[index] {
             core.sweep();
-            self.sweeps_ms[index] = now_ms + u64::from(TICK_MS / limits::SWEEPS_PER_TICK);
+            self.sweeps_ms[index] = now_ms + core.sweep_interval_ms();
         }
         core.end_turn();
         // Each connection is asked whether it wants input.

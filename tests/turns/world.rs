@@ -466,6 +466,18 @@ impl World {
                 self.network.borrow_mut().block(index, other);
                 self.heals_at_ms = until_ms;
             }
+            Fault::Reset => {
+                let servers = self.machines.len();
+                let minority: Vec<usize> =
+                    (0..servers / 2).map(|offset| (index + offset) % servers).collect();
+                let is_noticed = self.chance(3);
+                self.network.borrow_mut().reset(&minority, is_noticed);
+                self.heals_at_ms = until_ms;
+            }
+            Fault::Throttle => {
+                self.network.borrow_mut().throttle(index);
+                self.heals_at_ms = until_ms;
+            }
             Fault::BreakLink => self.network.borrow_mut().break_one(),
             Fault::HangingDisk => self.machines[index].hangs_until_ms = until_ms,
             Fault::SlowDisk => self.machines[index].disk_rounds = 1 + self.random.below(60),

@@ -1,7 +1,8 @@
-//! What a server that has nothing to do holds of the machine's memory.
+//! What a server holds of the machine's memory, under load and idle.
 
-use super::peers::{self, Kind, Server, Settings, skip};
+use super::peers::{self, Kind, Server, Settings, client, skip};
 use std::time::{Duration, Instant};
+use zkfast_wire::OpCode;
 
 /// Its cores and the log's threads take 14 MiB in huge pages; the other helpers would take 12 more.
 const HUGE_KIB_MAX: u64 = 20 << 10;
@@ -35,4 +36,31 @@ fn helpers_keep_no_huge_pages() {
         // Polled: a thread does not tell that it has begun.
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Danger: a transaction that changes many znodes retires more old versions than it frees, or an idle server frees none.
+#[test]
+fn large_multis_do_not_leak() {
+    const ZNODES: usize = 100;
+    const MULTIS: usize = 2500;
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = peers::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let mut client = server.client(20_000);
+    let value = [b'x'; 1000];
+    let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{number}")).collect();
+    for path in &paths {
+        client.create(path, &value, 0).expect("a node");
+    }
+    let sets: Vec<_> =
+        paths.iter().map(|path| (OpCode::SetData, client::set(path, Some(&value), -1))).collect();
+    let (multi, before_kib) = (client::multi(&sets), server.resident_kib());
+    for _ in 0..MULTIS {
+        client.call(OpCode::Multi, &multi).expect("a multi");
+    }
+    let (grown_kib, written_kib) =
+        (server.resident_kib().saturating_sub(before_kib), (ZNODES * MULTIS) as u64);
+    assert!(grown_kib < written_kib / 2, "{grown_kib} KiB more after {written_kib} KiB were overwritten");
 }

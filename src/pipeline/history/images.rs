@@ -7,7 +7,6 @@
 
 use crate::{
     cores::messages::Delivery,
-    lapse::Lapse,
     links::{ImageEnd, ImageReader, PeerLinks},
     pipeline::{
         LogDisk, Pipeline,
@@ -18,13 +17,10 @@ use crate::{
         snapshot::{self, ForeignImage, StoredImage},
     },
 };
-use std::{collections::VecDeque, io::Read, time::Instant};
+use std::{io::Read, time::Instant};
 use zkfast_tree::{Tree, TreeConfig};
-use zkfast_wire::{SessionId, Zxid};
+use zkfast_wire::Zxid;
 use zkfast_zab::{Event, LinkId};
-
-/// Znodes that an image is compared by, those near the root first: they last.
-const COMPARED_MAX: usize = 10_000;
 
 /// Bytes of an image read at a time.
 const PIECE_BYTES: usize = 256 << 10;
@@ -150,7 +146,7 @@ impl<F: LogDisk> Pipeline<F> {
             return true;
         };
         match outcome {
-            Ok((_, tree, end)) if !continues(&self.tree, &tree, self.node.proven()) => {
+            Ok((_, tree, end)) if !self.accepts_snapshot(&tree, installing.zxid) => {
                 self.follow_up.push_front(Event::Foreign { zxid: installing.zxid });
                 self.follow_up();
                 // The link is closed by now, and the file goes.
@@ -172,10 +168,11 @@ impl<F: LogDisk> Pipeline<F> {
         let zxid = installing.zxid;
         self.shut_log();
         let dirs = self.options.dirs.clone();
-        self.save_above(zxid);
-        if may_be_last_copy(&self.tree, &tree) {
-            self.save_above(Zxid(-1));
-        }
+        // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
+        let (committed, applied) = (self.node.proven(), self.tree.last_applied());
+        let drops_writes = committed < applied && self.tree.contradiction_in(&tree, applied).is_some();
+        self.save_above(if drops_writes { committed.min(zxid) } else { zxid });
+        self.forget_divergence();
         or_end("the log cannot be cut", replay::truncate(&dirs, zxid));
         let bytes = stored.bytes;
         or_end("the leader's image cannot be taken over", stored.adopt(&dirs));
@@ -199,71 +196,6 @@ impl<F: LogDisk> Pipeline<F> {
         );
         self.follow_up.push_front(Event::Installed { zxid });
     }
-}
-
-/// Whether an image continues the history that is committed here through `proven`: zxids alone do not tell, where servers that
-/// lost their disks have come to later epochs since.
-///
-/// One znode that both know is enough: of another history none has the same transaction and time. If there is none, a znode of
-/// theirs from before `proven` tells that it is another history: whatever lives still is here, too. Otherwise all that this server
-/// knows must have been deleted since, and the root counts deletions.
-fn continues(own: &Tree, image: &Tree, proven: Zxid) -> bool {
-    let known = committed_nodes(own, proven);
-    if known.is_empty() || known.iter().any(|node| has(image, node)) || Lapse::ForeignImageTaken.is_on() {
-        return true;
-    }
-    let theirs = committed_nodes(image, proven);
-    if !theirs.is_empty() {
-        return theirs.iter().any(|node| has(own, node));
-    }
-    let at_root = known.iter().filter(|(path, ..)| is_at_root(path)).count() as i32;
-    // A creation adds 1 to both numbers.
-    let twice_deleted = |tree: &Tree| {
-        tree.node("/").map_or(0, |root| root.stat().cversion.wrapping_sub(root.stat().num_children))
-    };
-    at_root > 0 && twice_deleted(image).wrapping_sub(twice_deleted(own)) >= 2 * at_root
-}
-
-/// Whether this server may have what nobody else has, though the image passes for a continuation.
-///
-/// 1. The others begin anew, and come to this server's very epoch and counter.
-/// 2. It follows, and has their znodes on top of its own.
-/// 3. Later it is sent an image, which has some of its znodes.
-///
-/// But the image lacks what the old ones hung on, a znode at the root, or has another one of that name. Within one history those seldom go.
-fn may_be_last_copy(own: &Tree, image: &Tree) -> bool {
-    let known = committed_nodes(own, own.last_applied());
-    let shares_none = !known.is_empty() && !known.iter().any(|node| has(image, node));
-    shares_none || known.iter().any(|node| is_at_root(&node.0) && !has(image, node))
-}
-
-fn is_at_root(path: &str) -> bool {
-    path.rfind('/') == Some(0)
-}
-
-fn has(tree: &Tree, (path, czxid, ctime_ms): &(String, Zxid, i64)) -> bool {
-    let stat = tree.node(path).map(|node| node.stat());
-    stat.is_some_and(|stat| (stat.czxid, stat.ctime_ms) == (*czxid, *ctime_ms))
-}
-
-/// The znodes that last and were created through `proven`, those near the root first: path, transaction, time.
-fn committed_nodes(tree: &Tree, proven: Zxid) -> Vec<(String, Zxid, i64)> {
-    let mut paths = VecDeque::from(["/".to_owned()]);
-    let mut found = Vec::new();
-    while let Some(path) = paths.pop_front() {
-        let Some(node) = tree.node(&path) else { continue };
-        let parent = if node.is_root() { "" } else { path.as_str() };
-        let room = COMPARED_MAX.saturating_sub(paths.len());
-        paths.extend(node.children().take(room).map(|name| format!("{parent}/{name}")));
-        let stat = node.stat();
-        if stat.ephemeral_owner == SessionId(0) && stat.czxid > Zxid::ZERO && stat.czxid <= proven {
-            found.push((path, stat.czxid, stat.ctime_ms));
-            if found.len() >= COMPARED_MAX {
-                break;
-            }
-        }
-    }
-    found
 }
 
 /// Reads an image from a link into a temporary file, makes it durable and builds its tree.
@@ -290,9 +222,9 @@ fn read_image(
 
 #[cfg(test)]
 mod tests {
-    use super::{continues, may_be_last_copy, snapshot};
+    use super::snapshot;
     use crate::{
-        pipeline::fixture::{Fixture, author, delete, write_record, zxid},
+        pipeline::fixture::{Fixture, author, write_record, zxid},
         storage::{
             DataDirs,
             data_dirs::logs_in,
@@ -302,7 +234,7 @@ mod tests {
         },
     };
     use std::{fs, sync::mpsc::channel, time::Duration};
-    use zkfast_tree::{Tree, TreeConfig};
+    use zkfast_tree::TreeConfig;
     use zkfast_wire::{Epoch, Zxid};
     use zkfast_zab::Effect;
 
@@ -364,54 +296,6 @@ mod tests {
         drop(ends);
         fixture.pipeline.snapshots.join();
         check_cut(fixture, 5);
-    }
-
-    /// Danger: the image of servers that began anew takes the place of the last copy of the data, for its zxid is later; or
-    /// one that does continue this server's history is refused, and it stays outside for ever.
-    #[test]
-    fn an_image_continues_what_is_committed_or_is_refused() {
-        let history = |epoch: i64, names: &[&str]| {
-            let mut tree = author();
-            for (name, counter) in names.iter().zip(1..) {
-                write_record(&mut tree, Zxid::new(Epoch(epoch), counter), name);
-            }
-            tree
-        };
-        let own = history(1, &["a", "b", "c"]);
-        let check = |image: &Tree, proven, expected| assert_eq!(continues(&own, image, proven), expected);
-        check(&history(1, &["a", "b", "c", "d"]), zxid(3), true);
-        check(&history(4, &["a", "b", "c"]), zxid(3), false);
-        check(&history(4, &[]), zxid(3), false);
-        check(&history(4, &["t", "u", "v", "w", "x", "y", "z"]), zxid(3), false);
-        check(&history(4, &["a", "b", "c"]), Zxid::ZERO, true);
-        // Few nodes at the root: it has seen as many changes soon. What is older than `proven` there and not here tells.
-        let (own_small, theirs) = (history(9, &["a"]), history(4, &["a", "b", "c"]));
-        assert!(!continues(&own_small, &theirs, Zxid::new(Epoch(9), 1)));
-        // All that is known here was deleted, which the root remembers.
-        let mut later = history(1, &["a", "b", "c", "d"]);
-        for (name, counter) in ["/a", "/b", "/c"].into_iter().zip(5..) {
-            delete(&mut later, zxid(counter), name);
-        }
-        check(&later, zxid(3), true);
-    }
-
-    /// Danger: a server has followed others that began anew, and the znodes which it has of them pass for proof that its old ones
-    /// were deleted. Or each image leaves a copy of all files, which nothing purges.
-    #[test]
-    fn files_are_kept_where_a_znode_at_the_root_is_missing() {
-        let history = |names: &[(u32, &str)]| {
-            let mut tree = author();
-            for (counter, name) in names {
-                write_record(&mut tree, zxid(*counter), name);
-            }
-            tree
-        };
-        let own = history(&[(1, "app"), (2, "app/data"), (5, "new")]);
-        let check =
-            |theirs, expected| assert_eq!(may_be_last_copy(&own, &history(theirs)), expected, "{theirs:?}");
-        check(&[(5, "new"), (6, "newer")], true);
-        check(&[(3, "app"), (5, "new")], true);
-        check(&[(1, "app"), (5, "new"), (6, "newer")], false);
     }
 
     /// Danger: a server that refuses an image gives its history up, or part of it, before it knows.

@@ -5,6 +5,7 @@
 //! bytes, on a thread of their own; [`proof`] keeps what is known to be committed.
 
 mod depth;
+pub(super) mod divergence;
 pub(super) mod images;
 mod pace;
 pub(super) mod proof;

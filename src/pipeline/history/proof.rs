@@ -6,7 +6,7 @@ use crate::{
     pipeline::{LogDisk, Pipeline},
     storage::proven,
 };
-use zkfast_wire::{ServerId, Zxid};
+use zkfast_wire::Zxid;
 
 /// Between two writes while a role stands: what is known to be committed in between is lost with the process.
 const WRITE_EVERY_MS: u64 = 5000;
@@ -57,21 +57,6 @@ impl<F: LogDisk> Pipeline<F> {
         if !is_stored && proven > Zxid::ZERO {
             store(&self.options.dirs.snapshots, proven);
         }
-    }
-
-    /// Tells why this server stays out, and what can be done.
-    pub(in crate::pipeline) fn tell_refusal(&self, leader: ServerId, theirs: Zxid, proven: Zxid) {
-        let dirs = &self.options.dirs;
-        // Logs without the snapshot before them are none to start from.
-        let logs = if dirs.is_one() { String::new() } else { format!(" and {}", dirs.logs.display()) };
-        log::error!(
-            "not following server {leader}: this server knows its history to be committed through {proven}, and that of server \
-             {leader} lacks it (offered: {theirs}). Nothing is deleted here; this server serves nobody and tries again now and \
-             then. Most likely the other servers lost their disks and began anew. To have this server's data back: stop the \
-             servers that began anew, save and remove their version-2 directories, start this server and one of them together, \
-             then the rest. To give this server's data up: stop it, remove {}{logs}, and start it again.",
-            dirs.snapshots.display()
-        );
     }
 }
 

@@ -27,8 +27,6 @@ pub(in crate::pipeline) struct Forwarded {
     /// These two are told in the order of their keys: that of a hash table differs from run to run, and a seed would not replay.
     revalidations: BTreeMap<SessionId, VecDeque<(ConnectionId, i32)>>,
     touched: BTreeMap<SessionId, i32>,
-    /// The next PING begins with this one of them, so that each has its turn where one PING does not take all.
-    told_next: SessionId,
 }
 
 impl Forwarded {
@@ -275,15 +273,9 @@ impl Forwarded {
         }
     }
 
-    /// At most `max` of the sessions that were heard of; the others are told with the next PING.
-    pub(in crate::pipeline) fn take_touched(&mut self, max: usize) -> Vec<(SessionId, i32)> {
-        let mut later = self.touched.split_off(&self.told_next).into_iter();
-        let mut earlier = std::mem::take(&mut self.touched).into_iter();
-        let taken = later.by_ref().chain(&mut earlier).take(max).collect();
-        let mut left = later.chain(earlier).peekable();
-        self.told_next = left.peek().map_or(SessionId(i64::MIN), |(session, _)| *session);
-        self.touched.extend(left);
-        taken
+    /// The sessions that were touched since the last call, with their timeouts in milliseconds.
+    pub(in crate::pipeline) fn take_touched(&mut self) -> impl Iterator<Item = (SessionId, i32)> + use<> {
+        std::mem::take(&mut self.touched).into_iter()
     }
 }
 
@@ -453,39 +445,9 @@ mod tests {
         forwarded.touch(SessionId(2), 40_000);
         forwarded.revalidate(SessionId(1), asker(1, 0).connection, 1_000);
         forwarded.touch(SessionId(1), 40_000);
-        assert_eq!(forwarded.take_touched(9), [(SessionId(2), 40_000)]);
+        assert_eq!(Vec::from_iter(forwarded.take_touched()), [(SessionId(2), 40_000)]);
         assert_eq!(forwarded.revalidated(SessionId(1)), Some((asker(1, 0).connection, 1_000)));
         forwarded.touch(SessionId(1), 1_000);
-        assert_eq!(forwarded.take_touched(9), [(SessionId(1), 1_000)]);
-    }
-
-    /// S11. Danger: of more sessions than one PING takes the others are never told of, and expire.
-    #[test]
-    fn what_one_ping_does_not_take_the_next_one_does() {
-        let mut forwarded = Forwarded::default();
-        let all: Vec<_> = (1..=10).map(|session| (SessionId(session), 4_000)).collect();
-        for (session, timeout_ms) in &all {
-            forwarded.touch(*session, *timeout_ms);
-        }
-        let mut touched = forwarded.take_touched(4);
-        assert_eq!(touched.len(), 4);
-        touched.extend(forwarded.take_touched(4));
-        assert_eq!(touched.len(), 8);
-        touched.extend(forwarded.take_touched(4));
-        touched.sort_unstable();
-        assert_eq!(touched, all);
-    }
-
-    /// S11. Danger: those whom a PING has taken are heard of again and again, and the others never have their turn.
-    #[test]
-    fn nobody_is_told_of_twice_while_another_waits() {
-        let mut forwarded = Forwarded::default();
-        let mut told = Vec::new();
-        for _ in 0..3 {
-            (-4..5).for_each(|session| forwarded.touch(SessionId(session), 4_000));
-            told.extend(forwarded.take_touched(3).into_iter().map(|(session, _)| session.0));
-        }
-        told.sort_unstable();
-        assert_eq!(told, Vec::from_iter(-4..5));
+        assert_eq!(Vec::from_iter(forwarded.take_touched()), [(SessionId(1), 1_000)]);
     }
 }

@@ -127,7 +127,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// For how much longer the client of a session that has run out may be told that all is well, milliseconds: its learner
-    /// is silent, and closes the connection in its own time ([`Pulse`](crate::cores::pulse::Pulse)). A learner that answers
+    /// is silent, and closes the connection in its own time ([`Lease`](crate::cores::lease::Lease)). A learner that answers
     /// would have said if it had heard of the session.
     pub(in crate::pipeline) fn may_be_told_for_ms(
         &self,

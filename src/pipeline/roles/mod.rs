@@ -8,6 +8,7 @@ pub(super) mod candidacy;
 pub(super) mod disk;
 pub(super) mod forwarded;
 pub(super) mod gathering;
+mod heartbeats;
 pub(super) mod latency;
 mod leader;
 mod learner;
@@ -22,7 +23,7 @@ use crate::{cores::messages::Delivery, lapse::Lapse};
 use forwarded::Forwarded;
 use learners::LearnersClients;
 use zkfast_wire::{Ensemble, Epoch, Zxid};
-use zkfast_zab::Service;
+use zkfast_zab::{Event, Service};
 
 impl<F: LogDisk> Pipeline<F> {
     /// A role has come to stand. Everything that clients will see is committed.
@@ -40,7 +41,10 @@ impl<F: LogDisk> Pipeline<F> {
             Service::Leading => Duty::Orders,
             Service::Following | Service::Observing => Duty::Forwards,
         };
-        self.options.pulse.beat(self.clock.now_ms());
+        self.publish_lease();
+        // Ahead of all that clients ask, so that the lease is fresh before any of them is answered.
+        self.follow_up.push_back(Event::Heartbeat { at_ms: self.now_ms });
+        self.forget_divergence();
         self.tree.discard_pending();
         if !is_resumed {
             self.show_config();

@@ -67,8 +67,6 @@ impl<F: LogDisk> Pipeline<F> {
         assert!(is_told, "a leader steps down when all that it ordered is committed");
         self.duty = Duty::Idle;
         let since_ms = self.clock.now_ms();
-        // Whoever leads next gives every session its full time.
-        self.options.pulse.beat(since_ms);
         self.tree.discard_pending();
         self.sessions.forget_deadlines();
         // Learners ask again themselves what was not ordered.
@@ -230,7 +228,7 @@ mod tests {
             matches!(held, [Question::Resume { session: SessionId(5), timeout_ms: 4000, .. }]),
             "{held:?}"
         );
-        assert_eq!(fixture.pipeline.forwarded.take_touched(10), []);
+        assert_eq!(fixture.pipeline.forwarded.take_touched().count(), 0);
 
         let mut fixture = suspended();
         fixture.pipeline.duty = Duty::Forwards;

@@ -50,12 +50,25 @@ impl Leading {
             SyncPlan::Snapshot => {
                 assert!(member.replayed == end, "the tree shows {}, not {end}", member.replayed);
                 if self.transferring(member, link, end, Transfer::Image, effects) {
+                    self.tell_common_end(member, link, last, effects);
                     effects.push(Effect::SendSnapshot { link, zxid: end });
                 }
                 return;
             }
         };
         self.advance(member, link, after, now_ms, effects);
+    }
+
+    /// A SNAP hides from a learner that its last transactions are not this leader's. So a zkfast learner is first sent a PING
+    /// with the last zxid that both have, and can refuse as it would refuse a TRUNC.
+    fn tell_common_end(&self, member: &Replica, link: LinkId, last: Zxid, effects: &mut Vec<Effect>) {
+        // A zxid with counter 0 is no transaction.
+        let common = member.tail.at_or_below(last).filter(|common| *common < last && last.counter() != 0);
+        if let Some(zxid) = common
+            && self.links[&link].is_zkfast
+        {
+            effects.push(Effect::Send { link, packet: Packet::Ping { zxid, touched: None } });
+        }
     }
 
     /// Whether a transfer may begin, or go on. If not, there are so many that the observer has to come back later (Q78):
@@ -129,6 +142,7 @@ impl Leading {
         let config = Some(member.members().text().clone());
         effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
         progress.stage = Stage::AwaitAck { committed };
+        progress.new_leader_ms = now_ms;
         progress.heard(now_ms);
     }
 
@@ -143,6 +157,7 @@ impl Leading {
     ) -> Outcome {
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
         progress.stage = Stage::Synced;
+        progress.followed_ms = Some(progress.new_leader_ms);
         progress.acked = progress.acked.max(committed);
         if let Some(place) = progress.place {
             self.tally.raise(place, progress.acked);

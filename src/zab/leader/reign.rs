@@ -12,7 +12,7 @@ use crate::{
 };
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    quorum::{LearnerInfo, PROTOCOL_VERSION},
+    quorum::{LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
 };
 
 /// A server that has accepted an epoch further beyond this one's is none of this ensemble: an election takes one.
@@ -57,13 +57,14 @@ impl Leading {
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
         progress.server = info.server;
         progress.observer = info.observer;
+        progress.is_zkfast = info.protocol_version == ZKFAST_PROTOCOL_VERSION;
         progress.place = place;
         progress.stage = Stage::AwaitEpoch;
         if let Some(place) = place {
             self.elsewhere = self.elsewhere.without(place);
         }
         if decided || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
-            if place.is_some() && info.accepted_epoch > self.epoch && !self.is_estranged(member, info.server)
+            if place.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)
             {
                 // It promised a later epoch to a leader that came to nothing and may not follow this one: without a
                 // new election it would stay outside for as long as this reign lasts.
@@ -82,7 +83,7 @@ impl Leading {
     /// A quorum promised that reign's epoch before anybody held its history, so somebody of every quorum knew of it, and this
     /// epoch would be later: but for disks that were lost. No new election brings the two histories together, so this reign
     /// goes on. The voter hears which epoch it is, as from a leader of Apache's, and refuses.
-    pub(super) fn is_estranged(&self, member: &Replica, server: Option<ServerId>) -> bool {
+    pub(super) fn has_diverged(&self, member: &Replica, server: Option<ServerId>) -> bool {
         let stood_for = server.and_then(|server| member.stood_for.get(&server));
         stood_for.is_some_and(|epoch| *epoch > self.epoch)
     }
@@ -256,6 +257,9 @@ impl Leading {
         // Who asks from now on hears of this reign, not of the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
         member.suspended_in = None;
+        // Its history is the ensemble's now.
+        member.has_diverged = false;
+        self.renew_leases(member, now_ms, effects);
         effects.push(Effect::Serve { service: Service::Leading, epoch: self.epoch });
         for link in self.links_at(Stage::Synced) {
             self.up_to_date(link, effects);

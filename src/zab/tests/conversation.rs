@@ -60,7 +60,7 @@ fn leading() -> Story {
 fn info(server: ServerId, observer: bool, config_version: i64, accepted: i64) -> LearnerInfo {
     LearnerInfo {
         server: Some(server),
-        protocol_version: 0x10000,
+        protocol_version: 0x17a66,
         config_version,
         observer,
         accepted_epoch: Epoch(accepted),

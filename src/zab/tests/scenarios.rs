@@ -208,6 +208,28 @@ fn what_is_known_to_be_committed_is_given_up_for_nobody() {
     assert!(story.asks(&Effect::Truncate { zxid: known }));
 }
 
+/// Danger: after a divergence the others reach this server's zxids with other transactions, and it takes their DIFF.
+#[test]
+fn after_a_divergence_only_a_checked_snapshot_ends_it() {
+    let mut story = Story::start(&[z(1, 1)], 1);
+    story.on(Event::Diverged);
+    let mut story = story.follow(2);
+    story.packet(Packet::Diff { zxid: z(2, 5) });
+    let close = Effect::Close { link: LINK, because: Trouble::NeedsSnapshot };
+    assert_eq!(story.effects, [close, Effect::Dial { leader: OTHER }]);
+    story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
+    story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
+    story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
+    assert!(story.asks(&Effect::Send {
+        link: LINK,
+        packet: Packet::AckEpoch { last: Zxid(-1), current_epoch: None }
+    }));
+    story.packet(Packet::Snap { zxid: z(2, 5) });
+    assert!(story.node.has_diverged());
+    story.on(Event::Installed { zxid: z(2, 5) });
+    assert!(!story.node.has_diverged());
+}
+
 /// ZOOKEEPER-2872, 3642: an image that was interrupted leaves a tree that is neither the old nor the new one.
 #[test]
 fn zookeeper_2872_half_an_image_is_no_image() {

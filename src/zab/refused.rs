@@ -18,11 +18,11 @@ const PAUSE_MS_MAX: u64 = 300_000;
 
 /// How often each leader was refused since this server served last, and until when it is passed over.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Estranged {
+pub(crate) struct RefusedLeaders {
     leaders: BTreeMap<ServerId, (u32, u64)>,
 }
 
-impl Estranged {
+impl RefusedLeaders {
     /// A leader is refused; how often it was by now.
     pub(crate) fn refuse(&mut self, leader: ServerId, now_ms: u64) -> u32 {
         let (times, until_ms) = self.leaders.entry(leader).or_default();
@@ -52,17 +52,17 @@ mod tests {
     /// is asked for its whole tree each second.
     #[test]
     fn pauses_grow_from_none_to_minutes() {
-        let (mut estranged, leader, mut now_ms) = (Estranged::default(), ServerId(2), 1000);
+        let (mut refused, leader, mut now_ms) = (RefusedLeaders::default(), ServerId(2), 1000);
         let mut pauses = Vec::new();
         for times in 1..=12 {
-            assert_eq!(estranged.refuse(leader, now_ms), times);
-            let pause_ms = (0..=300_000).find(|pause_ms| !estranged.has(leader, now_ms + pause_ms));
+            assert_eq!(refused.refuse(leader, now_ms), times);
+            let pause_ms = (0..=300_000).find(|pause_ms| !refused.has(leader, now_ms + pause_ms));
             pauses.push(pause_ms.expect("it ends") / 1000);
             now_ms += 300_000;
         }
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert!(!estranged.has(ServerId(3), now_ms));
-        estranged.forget();
-        assert_eq!(estranged.refuse(leader, now_ms), 1);
+        assert!(!refused.has(ServerId(3), now_ms));
+        refused.forget();
+        assert_eq!(refused.refuse(leader, now_ms), 1);
     }
 }

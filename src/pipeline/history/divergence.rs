@@ -1,0 +1,111 @@
+//! The divergence rule. A member never follows a leader whose history contradicts what the member knows to be committed, and
+//! records on disk that it met one. From then on it joins only a leader whose snapshot proves that it has the member's newest write.
+//!
+//! `zab` applies the rule to zxids. Here it is applied to snapshots, and the record is kept.
+
+use crate::{
+    lapse::Lapse,
+    pipeline::{LogDisk, Pipeline},
+    storage::diverged,
+};
+use zkfast_tree::{Contradiction, Tree};
+use zkfast_wire::{ServerId, Zxid};
+use zkfast_zab::Event;
+
+/// Why a leader's snapshot is not installed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Objection {
+    #[error("its snapshot cannot be a later state of this server's data: {0}")]
+    Contradicts(Contradiction),
+    #[error(
+        "this server has met a diverged leader before, and this one's snapshot does not show this server's newest write"
+    )]
+    Unproven,
+}
+
+/// What the pipeline knows of a divergence.
+#[derive(Debug, Default)]
+pub(in crate::pipeline) struct Divergence {
+    is_recorded: bool,
+    /// The last snapshot that was not installed.
+    rejected: Option<(Zxid, Objection)>,
+}
+
+/// The objection to replacing `own` by `snapshot`, if there is one.
+fn objection(own: &Tree, snapshot: &Tree, committed: Zxid, has_diverged: bool) -> Option<Objection> {
+    if let Some(contradiction) = own.contradiction_in(snapshot, committed) {
+        return Some(Objection::Contradicts(contradiction));
+    }
+    (has_diverged && !own.newest_write_is_in(snapshot)).then_some(Objection::Unproven)
+}
+
+impl<F: LogDisk> Pipeline<F> {
+    /// At the start of a member.
+    pub(in crate::pipeline) fn recall_divergence(&mut self) {
+        if diverged::exists(&self.options.dirs.snapshots) {
+            log::warn!(
+                "{} records that this server's data has diverged from a leader's. It joins only a leader that has its newest write",
+                self.options.dirs.snapshots.join(diverged::NAME).display()
+            );
+            self.peers().divergence.is_recorded = true;
+            self.follow_up.push_back(Event::Diverged);
+        }
+    }
+
+    /// Whether the leader's snapshot may replace this server's state.
+    pub(super) fn accepts_snapshot(&mut self, snapshot: &Tree, zxid: Zxid) -> bool {
+        let objection = objection(&self.tree, snapshot, self.node.proven(), self.node.has_diverged());
+        let is_accepted = objection.is_none() || Lapse::ForeignImageTaken.is_on();
+        self.peers().divergence.rejected = objection.map(|objection| (zxid, objection));
+        is_accepted
+    }
+
+    /// The ensemble has this server's history: it leads, or has accepted a snapshot.
+    pub(in crate::pipeline) fn forget_divergence(&mut self) {
+        if !std::mem::take(&mut self.peers().divergence.is_recorded) {
+            return;
+        }
+        let directory = &self.options.dirs.snapshots;
+        match diverged::remove(directory) {
+            Ok(()) => log::info!("The ensemble has this server's data again; the divergence is over"),
+            Err(error) => log::warn!(
+                "Cannot remove {}: {error}. The divergence is over; remove the file before the next start, or this server may stay out",
+                directory.join(diverged::NAME).display()
+            ),
+        }
+    }
+
+    /// Records that this server stays out, and tells the operator why and what to do.
+    pub(in crate::pipeline) fn record_divergence(&mut self, leader: ServerId, theirs: Zxid, committed: Zxid) {
+        let divergence = &mut self.peers().divergence;
+        let is_new = !std::mem::replace(&mut divergence.is_recorded, true);
+        let reason = match divergence.rejected.take().filter(|(zxid, _)| *zxid == theirs) {
+            Some((_, objection)) => objection.to_string(),
+            None => format!(
+                "this server's transactions are committed through {committed}, and that server has them only through {theirs}"
+            ),
+        };
+        let dirs = &self.options.dirs;
+        // Logs without the snapshot before them are none to start from.
+        let logs = if dirs.is_one() { String::new() } else { format!(" and {}", dirs.logs.display()) };
+        let text = format!(
+            "not following server {leader}: {reason}. This server keeps its data, serves no clients and retries now and then. \
+             Either the others lost their data or were restored from a backup, or this server's data is from another \
+             installation. To tell which side is right: this server has {} znodes at zxid {}; compare that with `srvr` on server \
+             {leader}, and look there for the znodes that your applications wrote last. If that side is right: stop this server, \
+             move {}{logs} aside, and start it again. If this server is right: stop all servers, move the version-2 directories \
+             of the others aside, start this server and one of them together, then the rest. Keep what you moved until the \
+             applications work",
+            self.tree.node_count(),
+            self.tree.last_applied(),
+            dirs.snapshots.display()
+        );
+        if is_new && let Err(error) = diverged::write(&dirs.snapshots, &text) {
+            log::error!(
+                "Cannot record the divergence in {}: {error}. Back this directory up before you restart the server",
+                dirs.snapshots.display()
+            );
+        }
+        log::error!("{text}");
+    }
+}

@@ -1,0 +1,79 @@
+//! An idle pipeline frees the old versions that its transactions left behind, and returns their memory to the kernel.
+
+use crate::cores::memory;
+use zkfast_tree::Tree;
+
+/// Steps of [`Tree::reclaim`] in one turn: some 100 microseconds, which is what a request may have to wait.
+const STEPS_PER_TURN: usize = 1024;
+
+/// Between two rounds, milliseconds. Readers move on in the meantime.
+const PAUSE_MS: u64 = 50;
+
+/// Memory goes back to the kernel after this long without a transaction, milliseconds. Under load it is soon needed again.
+const QUIET_MS: u64 = 1000;
+
+/// And only if transactions of so many bytes were applied since the last time: the allocator has to visit all its pages.
+const GIVE_BACK_BYTES: u64 = 16 << 20;
+
+/// What a step of [`Tree::reclaim`] counts towards that. The end of a session is a short transaction that frees any number of znodes.
+const STEP_BYTES: u64 = 100;
+
+/// Times are milliseconds of the server's clock.
+#[derive(Debug, Default)]
+pub(super) struct Reclaimer {
+    next_round_ms: u64,
+    applied_bytes: u64,
+    active_ms: u64,
+    freed_bytes: u64,
+}
+
+impl Reclaimer {
+    /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. Returns whether there is
+    /// more to free at once.
+    pub(super) fn work(&mut self, tree: &mut Tree, applied_bytes: u64, now_ms: u64) -> bool {
+        if now_ms < self.next_round_ms {
+            return false;
+        }
+        let steps = tree.reclaim(STEPS_PER_TURN);
+        let bytes = applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes)
+            + steps as u64 * STEP_BYTES;
+        self.freed_bytes += bytes;
+        if steps == STEPS_PER_TURN {
+            self.active_ms = now_ms;
+            return true;
+        }
+        if bytes > 0 {
+            self.active_ms = now_ms;
+        } else if self.freed_bytes >= GIVE_BACK_BYTES && now_ms >= self.active_ms + QUIET_MS {
+            self.freed_bytes = 0;
+            memory::give_back();
+        }
+        self.next_round_ms = now_ms + PAUSE_MS;
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::fixture::{author, write_record, zxid};
+
+    /// Danger: what a reader held back stays in memory until more transactions come, or is freed in one long turn.
+    #[test]
+    fn an_idle_pipeline_frees_everything_in_short_turns() {
+        const WRITES: usize = 5000;
+        let (mut tree, mut reclaimer) = (author(), Reclaimer::default());
+        let reader = tree.reader();
+        for counter in 1..=WRITES as u32 {
+            write_record(&mut tree, zxid(counter), &counter.to_string());
+        }
+        assert!(
+            !reclaimer.work(&mut tree, 0, 0) && tree.waiting_count() >= WRITES - 1,
+            "the reader needs them"
+        );
+        drop(reader);
+        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, PAUSE_MS)).count();
+        assert!(turns >= WRITES / STEPS_PER_TURN - 1, "{turns} turns");
+        assert_eq!(tree.waiting_count(), 0);
+    }
+}

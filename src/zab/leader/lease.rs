@@ -1,0 +1,120 @@
+//! The leader's lease: since when a quorum is known to have followed it. And the leases of its learners, which rest on it.
+//!
+//! A voter that answers a PING had promised no later epoch when that PING was sent. If a quorum has answered PINGs that were sent
+//! at `t` or later, no other leader was established by `t`, and any later one gives every session its full timeout.
+
+use super::Leading;
+use crate::{
+    effect::{Effect, Trouble},
+    event::LinkId,
+    member::Replica,
+    progress::Stage,
+    quorum::Voters,
+};
+use zkfast_wire::{Packet, Zxid, quorum::LEASE_SESSION};
+
+/// Lease requests of one learner that wait for a quorum. A learner has far fewer outstanding.
+const LEASE_REQUESTS_MAX: usize = 1024;
+
+/// The zxid of a PING that is sent at this time. Learners of every kind echo it, and read nothing into it.
+const fn token(sent_ms: u64) -> Zxid {
+    Zxid(i64::MIN + sent_ms.cast_signed())
+}
+
+/// When the PING with this zxid was sent, if it is a [`token`] of the past.
+fn sent_ms(token: Zxid, now_ms: u64) -> Option<u64> {
+    Some(token.0.abs_diff(i64::MIN)).filter(|sent_ms| *sent_ms <= now_ms)
+}
+
+impl Leading {
+    /// Asks every learner for a sign of life and for its session touches.
+    pub(crate) fn heartbeat(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.ping(|_| true, now_ms, effects);
+        self.renew_leases(member, now_ms, effects);
+    }
+
+    fn ping(&mut self, is_asked: fn(Option<usize>) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.pinged_ms = Some(now_ms);
+        for (link, progress) in &self.links {
+            if progress.stage == Stage::Active && is_asked(progress.place) {
+                effects.push(Effect::Send {
+                    link: *link,
+                    packet: Packet::Ping { zxid: token(now_ms), touched: None },
+                });
+            }
+        }
+    }
+
+    pub(super) fn ping_answered(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        echoed: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(sent_ms) = sent_ms(echoed, now_ms) else { return };
+        let progress = self.links.get_mut(&link).expect("looked up by the caller");
+        progress.followed_ms = progress.followed_ms.max(Some(sent_ms));
+        self.renew_leases(member, now_ms, effects);
+    }
+
+    /// A learner asks for its lease. It is answered once a quorum is known to have followed this leader when it asked.
+    ///
+    /// 1. Of five servers, the leader and follower F are cut off. The others elect a new leader, which expires F's sessions.
+    /// 2. The old leader goes on for syncLimit. If it answered F at once, F would go on answering the holder of a lock.
+    pub(super) fn lease_requested(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let requests = &mut self.links.get_mut(&link).expect("looked up by the caller").lease_requests;
+        if requests.len() >= LEASE_REQUESTS_MAX {
+            return self.close(link, Trouble::TooMany, member, effects);
+        }
+        requests.push_back(now_ms);
+        self.grant_leases(member, link, now_ms, effects);
+        if !self.links[&link].lease_requests.is_empty() && self.pinged_ms != Some(now_ms) {
+            self.ping(|place| place.is_some(), now_ms, effects);
+        }
+    }
+
+    pub(super) fn renew_leases(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        if !self.is_established() {
+            return;
+        }
+        member.lease_ms = member.lease_ms.max(self.followed_by_quorum_ms(member, None, now_ms));
+        let waiting = self.links.iter().filter(|(_, progress)| !progress.lease_requests.is_empty());
+        for link in waiting.map(|(link, _)| *link).collect::<Vec<_>>() {
+            self.grant_leases(member, link, now_ms, effects);
+        }
+    }
+
+    fn grant_leases(&mut self, member: &Replica, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
+        // A voter's lease counts from when it asked, and it followed this leader then.
+        let followed_ms = self.followed_by_quorum_ms(member, self.links[&link].place, now_ms);
+        let requests = &mut self.links.get_mut(&link).expect("looked up above").lease_requests;
+        while requests.pop_front_if(|asked_ms| Some(*asked_ms) <= followed_ms).is_some() {
+            effects.push(Effect::Send {
+                link,
+                packet: Packet::RevalidateAnswer { session: LEASE_SESSION, valid: false },
+            });
+        }
+    }
+
+    /// The latest time at which a quorum is known to have followed this leader, counting this server and `also`.
+    fn followed_by_quorum_ms(&self, member: &Replica, also: Option<usize>, now_ms: u64) -> Option<u64> {
+        let voters =
+            self.links.values().filter_map(|progress| Some((progress.followed_ms?, progress.place?)));
+        let mut voters: Vec<_> =
+            voters.chain([self.own_place].into_iter().chain(also).map(|place| (now_ms, place))).collect();
+        voters.sort_unstable();
+        let mut counted = Voters::NONE;
+        voters.into_iter().rev().find_map(|(followed_ms, place)| {
+            counted = counted.with(place);
+            member.quorum.decides(counted).then_some(followed_ms)
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! A member whose history is not the leader's: it stays out if it has data to lose, and joins if it has none.
+
+use crate::{
+    catch_up::same_state,
+    cluster::{Cluster, Shape},
+    peers::{Client, Kind, Server, Settings, client},
+};
+use std::{fs, path::Path};
+use zkfast_wire::OpCode;
+
+const NEWER: usize = 20;
+const REFUSAL: &str = "not following server";
+
+fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("a directory");
+    for file in fs::read_dir(from).expect("a directory").flatten().filter(|file| file.path().is_file()) {
+        fs::copy(file.path(), to.join(file.file_name())).expect("a copy");
+    }
+}
+
+/// Servers 1 and 2 run on a backup. Server 3 is stopped, and has newer writes: `/app/newer-N`.
+fn restored_from_a_backup(shape: Shape) -> Cluster {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let mut client = cluster.server(cluster.leader()).client(8000);
+    client.create("/app", b"", 0).expect("a node");
+    same_state(&cluster);
+    let data = |cluster: &Cluster, index| cluster.data_dir(index).join("version-2");
+    for index in 0..2 {
+        copy_files(&data(&cluster, index), &cluster.home(index).join("backup"));
+    }
+    for number in 0..NEWER {
+        client.create(&format!("/app/newer-{number}"), b"acknowledged", 0).expect("a node");
+    }
+    client.close();
+    same_state(&cluster);
+    (0..3).rev().for_each(|index| cluster.stop(index));
+    for index in 0..2 {
+        fs::remove_dir_all(data(&cluster, index)).expect("a directory");
+        copy_files(&cluster.home(index).join("backup"), &data(&cluster, index));
+    }
+    (0..2).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    cluster
+}
+
+/// Writes until a member that missed it is sent a snapshot. By that snapshot, server 3's newer znodes could have been deleted.
+fn churn(cluster: &Cluster) {
+    let mut client = cluster.server(cluster.leader()).client(8000);
+    let create = client::create("/app/item", None, &[zkfast_wire::Acl::OPEN], 0);
+    let delete = client::path_version("/app/item", -1);
+    for _ in 0..12 {
+        let pair = |_| [client.submit(OpCode::Create, &create), client.submit(OpCode::Delete, &delete)];
+        let xids: Vec<i32> = (0..500).flat_map(pair).collect();
+        client.flush().expect("an open connection");
+        xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("a write")));
+    }
+    client.close();
+}
+
+/// Starts server 3, and waits until it has either refused its leader or joined it.
+fn check_stays_out(cluster: &mut Cluster) {
+    let refusals = |cluster: &Cluster| cluster.log_text(2).matches(REFUSAL).count();
+    let before = refusals(cluster);
+    cluster.launch(2);
+    cluster.await_modes("decision", |modes| modes[2].is_some() || refusals(cluster) > before);
+    assert_eq!(cluster.modes()[2], None, "it has given its newer writes up");
+    cluster.stop(2);
+}
+
+/// The documented steps for keeping server 3's data.
+fn check_recovery(mut cluster: Cluster) {
+    for index in 0..2 {
+        cluster.stop(index);
+        fs::rename(cluster.data_dir(index).join("version-2"), cluster.home(index).join("aside"))
+            .expect("a move");
+    }
+    for index in [2, 0] {
+        cluster.launch(index);
+    }
+    cluster.await_all();
+    cluster.launch(1);
+    cluster.await_all();
+    same_state(&cluster);
+    assert_eq!(cluster.server(1).client(8000).children("/app", false).expect("a list").0.len(), NEWER);
+    assert!(!cluster.data_dir(2).join("version-2/diverged").exists(), "the ensemble has its history again");
+}
+
+/// Danger: a member refuses to truncate its acknowledged writes, and later installs a snapshot that lacks them.
+#[test]
+fn a_divergence_is_remembered() {
+    let mut cluster = restored_from_a_backup(Shape::default());
+    check_stays_out(&mut cluster);
+    churn(&cluster);
+    // The leader's log no longer reaches back to where the histories part, so the snapshot is all that it offers.
+    for index in 0..2 {
+        cluster.stop(index);
+        for file in fs::read_dir(cluster.data_dir(index).join("version-2")).expect("a directory").flatten() {
+            if file.file_name().to_string_lossy().starts_with("log.") {
+                fs::remove_file(file.path()).expect("a log that the last snapshot covers");
+            }
+        }
+    }
+    (0..2).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    check_stays_out(&mut cluster);
+    check_recovery(cluster);
+}
+
+/// Danger: the member comes back so late that a snapshot is the first thing that it is offered.
+#[test]
+fn a_divergence_is_found_before_a_snapshot() {
+    let lines = vec!["forceSnapshotSync=true".to_owned()];
+    let mut cluster = restored_from_a_backup(Shape { lines, ..Shape::default() });
+    churn(&cluster);
+    check_stays_out(&mut cluster);
+    let log = cluster.log_text(2);
+    assert!(log.contains("which side is right") && log.contains(&format!("{} znodes", NEWER + 6)), "{log}");
+    // The documented steps for giving its data up.
+    fs::rename(cluster.data_dir(2).join("version-2"), cluster.home(2).join("aside")).expect("a move");
+    cluster.launch(2);
+    cluster.await_all();
+    same_state(&cluster);
+}
+
+/// Runs a standalone server in this member's directory.
+fn run_standalone(cluster: &Cluster, index: usize, is_killed: bool, work: impl FnOnce(&mut Client)) {
+    fs::create_dir_all(cluster.home(index)).expect("a directory");
+    let server = Server::start(Kind::Zkfast, cluster.home(index), &Settings::default());
+    work(&mut server.client(8000));
+    if is_killed {
+        server.kill();
+    } else {
+        server.stop();
+    }
+}
+
+/// Danger: a host that a package started standalone has seen a session and no data, and refuses its new ensemble. Or it joins,
+/// and takes its own zxids for the ensemble's first ones, which it then lacks.
+#[test]
+fn a_standalone_server_without_data_joins() {
+    for (has_grown, is_killed) in [(false, false), (true, true)] {
+        let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
+        run_standalone(&cluster, 2, is_killed, |client| {
+            drop(client.create("/probe", b"", 1).expect("a node"))
+        });
+        if has_grown {
+            run_standalone(&cluster, 0, true, |client| {
+                for path in ["/first", "/second"] {
+                    client.create(path, b"", 0).expect("a node");
+                }
+            });
+        }
+        (0..2).for_each(|index| cluster.launch(index));
+        cluster.await_all();
+        cluster.server(cluster.leader()).client(8000).create("/real", b"", 0).expect("a node");
+        cluster.launch(2);
+        cluster.await_modes("decision", |modes| modes[2].is_some() || cluster.log_text(2).contains(REFUSAL));
+        assert_eq!(cluster.modes()[2].as_deref(), Some("follower"));
+        let mut names = cluster.server(2).client(8000).children("/", false).expect("a list").0;
+        names.sort();
+        let expected = ["first", "real", "second", "zookeeper"];
+        let is_expected = |name: &&str| has_grown || !matches!(*name, "first" | "second");
+        assert_eq!(names, expected.into_iter().filter(is_expected).collect::<Vec<_>>());
+    }
+}
