@@ -277,7 +277,7 @@ impl TlsKeys {
     }
 }
 
-/// `ssl.enabledProtocols`, or else the one of `ssl.protocol`, or else TLS 1.3 alone, as Apache does on Java 11 and later.
+/// `ssl.enabledProtocols`, or else the one of `ssl.protocol`, or else both, as Apache 3.8 and the newest 3.9 do.
 /// Between servers Java's own sockets speak, for which the protocol TLSv1.3 includes 1.2. Whether 1.2 is among them, and 1.3.
 fn versions(set: &mut Settings, prefix: &str) -> Result<(bool, bool), ConfigError> {
     let named = ["enabledProtocols", "protocol"].map(|name| format!("{prefix}{name}"));
@@ -286,7 +286,7 @@ fn versions(set: &mut Settings, prefix: &str) -> Result<(bool, bool), ConfigErro
         Some((key, names))
     });
     let is_quorum = prefix == QUORUM_PREFIX;
-    let Some((key, names)) = named else { return Ok((is_quorum, true)) };
+    let Some((key, names)) = named else { return Ok((true, true)) };
     let mut versions = (false, false);
     for name in names.split(',').map(str::trim) {
         match name {
@@ -356,7 +356,7 @@ mod tests {
         assert_eq!((on.port, on.is_unified, on.has_x509), (Some(2281), false, true));
         assert_eq!(
             (on.keys.client_auth, on.keys.speaks_1_2, on.keys.speaks_1_3),
-            (ClientAuth::Need, false, true)
+            (ClientAuth::Need, true, true)
         );
         assert_eq!(on.keys.cipher_suites, None);
         let versions = |lines: &str| {
@@ -364,6 +364,7 @@ mod tests {
             (keys.speaks_1_2, keys.speaks_1_3)
         };
         assert_eq!(versions("ssl.protocol=TLSv1.2"), (true, false));
+        assert_eq!(versions("ssl.protocol=TLSv1.3"), (false, true));
         assert_eq!(versions("ssl.protocol=TLSv1.2\nssl.enabledProtocols=TLSv1.2, TLSv1.3"), (true, true));
         assert_eq!(versions("ssl.enabledProtocols=TLSv1.1,TLSv1.2"), (true, false));
     }

@@ -1,6 +1,6 @@
 //! DER (ITU-T X.690), as far as certificates and key stores need it: elements one behind the other, none copied.
 //!
-//! Lengths are definite and below 4 GiB, tags are one byte; all that Java and OpenSSL write is so. Nothing panics on bytes,
+//! Lengths are definite and below 4 GiB, tags are one byte. Nothing panics on bytes,
 //! and no length is trusted.
 
 /// Tags of the elements that are read here.
@@ -71,9 +71,19 @@ impl<'a> Elements<'a> {
         self.content(tag).map(Self)
     }
 
+    /// Whether the next one is a BOOLEAN with this tag, and true. One that is left out is false.
+    pub(crate) fn flag(&mut self, tag: u8) -> bool {
+        self.content(tag).is_some_and(|value| value != [0])
+    }
+
     /// The next one, if it is an INTEGER from 0 to 2^32 - 1.
     pub fn number(&mut self) -> Option<u32> {
-        let digits = self.content(tag::INTEGER)?;
+        self.tagged_number(tag::INTEGER)
+    }
+
+    /// The same with a tag in the place of its own.
+    pub(crate) fn tagged_number(&mut self, tag: u8) -> Option<u32> {
+        let digits = self.content(tag)?;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         (digits.len() <= 4).then(|| digits.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte)))
     }
@@ -98,6 +108,16 @@ impl<'a> Iterator for Elements<'a> {
         let whole = &self.0[..self.0.len() - rest.len()];
         self.0 = rest;
         Some(Element { tag, content, whole })
+    }
+}
+
+/// An element with this content.
+pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = content.len().to_be_bytes();
+    let digits = &length[content.len().leading_zeros() as usize / 8..];
+    match content.len() {
+        short @ ..0x80 => [&[tag, short as u8], content].concat(),
+        _ => [&[tag, 0x80 | digits.len() as u8], digits, content].concat(),
     }
 }
 

@@ -1,20 +1,22 @@
 //! Which hosts a certificate names, as Apache's `ZKHostnameVerifier` decides (A28).
 
 use super::{
-    der::{Elements, tag},
+    der::Elements,
+    names::{self, COMMON_NAME},
     x509::Certificate,
 };
 use std::net::IpAddr;
 
 /// Tags of a subjectAltName's entries (RFC 5280, 4.2.1.6).
-const NAME: u8 = 0x82;
-const ADDRESS: u8 = 0x87;
+pub(super) const NAME: u8 = 0x82;
+pub(super) const ADDRESS: u8 = 0x87;
 
 /// Whether it names `host`, which is a name or an address. Its CN counts only where its subjectAltName has neither names nor addresses.
 pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
+    let common_name = names::attributes(certificate.subject, COMMON_NAME).last();
     certificate
         .alternative_names()
-        .is_some_and(|entries| is_among(entries, common_name(certificate.subject), host))
+        .is_some_and(|entries| is_among(entries, common_name.as_deref().map(str::as_bytes), host))
 }
 
 fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {
@@ -29,18 +31,8 @@ fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bo
     })
 }
 
-/// The last CN, which Java prints first.
-fn common_name(subject: &[u8]) -> Option<&[u8]> {
-    let pairs = Elements::new(subject).flat_map(|set| Elements::new(set.content));
-    let names = pairs.filter_map(|pair| {
-        let mut pair = Elements::new(pair.content);
-        (pair.content(tag::OID)? == [0x55, 0x04, 0x03]).then_some(pair.next()?.content)
-    });
-    names.last()
-}
-
 /// One `*` stands for anything without a dot.
-fn fits(pattern: &[u8], host: &str) -> bool {
+pub(super) fn fits(pattern: &[u8], host: &str) -> bool {
     let (pattern, host) = (String::from_utf8_lossy(pattern).to_ascii_lowercase(), host.to_ascii_lowercase());
     let Some((begin, end)) = pattern.split_once('*') else { return pattern == host };
     host.strip_prefix(begin)

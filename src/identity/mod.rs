@@ -4,4 +4,6 @@
 
 pub mod der;
 pub mod hosts;
+pub(crate) mod names;
+pub(crate) mod pkix;
 pub mod x509;

@@ -2,7 +2,10 @@
 //!
 //! The subject is printed as Java's `X500Principal.getName()` prints it, letter for letter, for access lists compare text.
 
-use super::der::{Elements, dotted, tag};
+use super::{
+    der::{Elements, tag},
+    names,
+};
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 /// A certificate's fields, in its own bytes.
@@ -30,13 +33,36 @@ pub struct Certificate<'a> {
     pub key_algorithm: &'a [u8],
     /// The public key.
     pub key: &'a [u8],
+    /// The content of its serial number.
+    pub(crate) serial: &'a [u8],
     extensions: Elements<'a>,
+}
+
+/// One extension of a certificate or of a list of revoked ones.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extension<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) is_critical: bool,
+    pub(crate) value: Elements<'a>,
+}
+
+impl<'a> Extension<'a> {
+    /// All of a list; `None` if one is malformed.
+    pub(crate) fn all(mut list: Elements<'a>) -> Option<Vec<Self>> {
+        let mut all = Vec::new();
+        while !list.is_empty() {
+            let mut fields = list.open(tag::SEQUENCE)?;
+            let (name, is_critical) = (fields.content(tag::OID)?, fields.flag(tag::BOOLEAN));
+            all.push(Self { name, is_critical, value: fields.open(tag::OCTET_STRING)? });
+        }
+        Some(all)
+    }
 }
 
 /// What a certificate may be used for, by its extensions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Uses {
-    /// It may issue others (basicConstraints and keyUsage). Those of version 1 and 2 do not say, and may.
+    /// It may issue others (basicConstraints and keyUsage). Those of version 1 and 2 do not say, and may if they are self-signed.
     pub issues: bool,
     /// It says `CA:true`.
     pub is_authority: bool,
@@ -47,7 +73,7 @@ pub struct Uses {
 }
 
 /// The extension subjectAltName.
-const ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+pub(super) const ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 impl<'a> Certificate<'a> {
     /// Reads one; `None` if it is malformed.
@@ -61,7 +87,7 @@ impl<'a> Certificate<'a> {
             Some(mut version) => version.number()?.checked_add(1)?,
             None => 1,
         };
-        let _serial_number = fields.content(tag::INTEGER)?;
+        let serial = fields.content(tag::INTEGER)?;
         let _algorithm_again = fields.content(tag::SEQUENCE)?;
         let issuer = fields.content(tag::SEQUENCE)?;
         let mut validity = fields.open(tag::SEQUENCE)?;
@@ -91,85 +117,37 @@ impl<'a> Certificate<'a> {
             key_info,
             key_algorithm,
             key,
+            serial,
             extensions,
         })
     }
 
-    /// What it may be used for; `None` if an extension is malformed.
-    pub fn uses(&self) -> Option<Uses> {
-        const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
-        const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
-        const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
-        const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
-        const SERVER: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
-        const CLIENT: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02];
-        const DIGITAL_SIGNATURE: u8 = 0x80;
-        const CERTIFICATE_SIGN: u8 = 0x04;
-        let (mut is_authority, mut may_sign_others, mut identifies) = (false, true, true);
-        let (mut is_for_clients, mut is_for_servers) = (true, true);
-        let mut extensions = self.extensions;
-        while !extensions.is_empty() {
-            let mut extension = extensions.open(tag::SEQUENCE)?;
-            let name = extension.content(tag::OID)?;
-            let is_critical = extension.content(tag::BOOLEAN).is_some_and(|value| value != [0]);
-            let mut value = Elements::new(extension.content(tag::OCTET_STRING)?);
-            match name {
-                BASIC_CONSTRAINTS => {
-                    let mut constraints = value.open(tag::SEQUENCE)?;
-                    is_authority = constraints.content(tag::BOOLEAN).is_some_and(|value| value != [0]);
-                }
-                KEY_USAGE => {
-                    let uses = bits(value.content(tag::BIT_STRING)?)?.first().copied().unwrap_or(0);
-                    may_sign_others = uses & CERTIFICATE_SIGN != 0;
-                    identifies &= uses & DIGITAL_SIGNATURE != 0;
-                }
-                EXTENDED_KEY_USAGE => {
-                    let purposes = value.open(tag::SEQUENCE)?;
-                    let has =
-                        |wanted| { purposes }.any(|purpose| [wanted, ANY_PURPOSE].contains(&purpose.content));
-                    is_for_clients &= has(CLIENT);
-                    is_for_servers &= has(SERVER);
-                }
-                ALTERNATIVE_NAME => {}
-                _ => identifies &= !is_critical,
-            }
-        }
-        // Old roots cannot say what they are for. What another one has signed is no root.
-        let issues = (self.version < 3 && self.subject == self.issuer) || (is_authority && may_sign_others);
-        Some(Uses {
-            issues,
-            is_authority,
-            identifies_clients: identifies && is_for_clients,
-            identifies_servers: identifies && is_for_servers,
-        })
+    /// Its extensions; `None` if one is malformed.
+    pub(crate) fn extensions(&self) -> Option<Vec<Extension<'a>>> {
+        Extension::all(self.extensions)
     }
 
     /// The entries of its subjectAltName, of which there may be none; `None` if an extension is malformed.
     pub(super) fn alternative_names(&self) -> Option<Elements<'a>> {
-        let mut extensions = self.extensions;
-        while !extensions.is_empty() {
-            let mut extension = extensions.open(tag::SEQUENCE)?;
-            if extension.content(tag::OID)? == ALTERNATIVE_NAME {
-                let _is_critical = extension.content(tag::BOOLEAN);
-                return extension.open(tag::OCTET_STRING)?.open(tag::SEQUENCE);
-            }
+        match self.extensions()?.into_iter().find(|extension| extension.name == ALTERNATIVE_NAME) {
+            Some(mut extension) => extension.value.open(tag::SEQUENCE),
+            None => Some(Elements::new(&[])),
         }
-        Some(extensions)
     }
 
     /// The subject as Java prints it; `None` if it is malformed.
     pub fn subject_name(&self) -> Option<String> {
-        name(self.subject)
+        names::printed(self.subject)
     }
 }
 
 /// The bytes of a BIT STRING, whose first byte says how many bits of the last one do not count.
-fn bits(content: &[u8]) -> Option<&[u8]> {
+pub(crate) fn bits(content: &[u8]) -> Option<&[u8]> {
     content.split_first().map(|(_, bytes)| bytes)
 }
 
 /// The next element, as a moment: two digits of a year are those of 1950 to 2049 (RFC 5280, 4.1.2.5).
-fn moment(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
+pub(crate) fn moment(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
     let element = elements.next()?;
     let text = std::str::from_utf8(element.content).ok()?.strip_suffix('Z')?;
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -187,67 +165,4 @@ fn moment(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
     let date = Date::from_calendar_date(year, Month::try_from(two(0)?).ok()?, two(2)?).ok()?;
     let time = Time::from_hms(two(4)?, two(6)?, two(8)?).ok()?;
     Some(PrimitiveDateTime::new(date, time).assume_utc())
-}
-
-/// A name in the form of RFC 2253 as Java writes it: the last part first, few types by name, the others by number with their
-/// value in hexadecimal.
-fn name(sequence: &[u8]) -> Option<String> {
-    let mut parts = Vec::new();
-    let mut sets = Elements::new(sequence);
-    while !sets.is_empty() {
-        let mut set = sets.open(tag::SET)?;
-        let mut values = Vec::new();
-        while !set.is_empty() {
-            let mut pair = set.open(tag::SEQUENCE)?;
-            values.push(value(pair.content(tag::OID)?, pair)?);
-        }
-        parts.push(values.join("+"));
-    }
-    parts.reverse();
-    Some(parts.join(","))
-}
-
-/// `CN=...`: `AVA.toRFC2253String` of Java 17.
-fn value(kind: &[u8], mut pair: Elements<'_>) -> Option<String> {
-    /// UTF8String, PrintableString, T61String, IA5String, GeneralString, UniversalString, BMPString.
-    const TEXTS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
-    let element = pair.next()?;
-    let keyword = match kind {
-        [0x55, 0x04, 0x03] => Some("CN"),
-        [0x55, 0x04, 0x06] => Some("C"),
-        [0x55, 0x04, 0x07] => Some("L"),
-        [0x55, 0x04, 0x08] => Some("ST"),
-        [0x55, 0x04, 0x09] => Some("STREET"),
-        [0x55, 0x04, 0x0a] => Some("O"),
-        [0x55, 0x04, 0x0b] => Some("OU"),
-        [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 0x01, 0x19] => Some("DC"),
-        [0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 0x01, 0x01] => Some("UID"),
-        _ => None,
-    };
-    let Some(keyword) = keyword.filter(|_| TEXTS.contains(&element.tag)) else {
-        let kind = keyword.map_or_else(|| dotted(kind), |keyword| Some(keyword.to_owned()))?;
-        let hex: String = element.whole.iter().map(|byte| format!("{byte:02x}")).collect();
-        return Some(format!("{kind}=#{hex}"));
-    };
-    // Java takes the bytes for UTF-8 whatever the tag says.
-    let text = String::from_utf8_lossy(element.content);
-    let mut escaped = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', char]),
-            '\0' => escaped.push_str("\\00"),
-            _ => escaped.push(char),
-        }
-    }
-    let is_blank = |char: char| char == ' ' || char == '\r';
-    let inner = escaped.trim_matches(is_blank);
-    let lead = escaped.len() - escaped.trim_start_matches(is_blank).len();
-    let mut shown = format!("{keyword}=");
-    for (at, char) in escaped.char_indices() {
-        if at < lead || at >= lead + inner.len() {
-            shown.push('\\');
-        }
-        shown.push(char);
-    }
-    Some(shown)
 }

@@ -3,6 +3,7 @@
 //! rustls is given whole records only. So what one call decrypts is never longer than what it was given, and fits the caller's buffer.
 //! Handshake messages that span records are joined by rustls, in a buffer of its own of 64 KiB at most.
 
+use super::verifier::Verifier;
 use rustls::{
     ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection,
     pki_types::CertificateDer,
@@ -40,6 +41,8 @@ pub(super) enum ChannelState {
 /// A connection's keys and what is under way.
 pub(super) struct Channel {
     connection: Connection,
+    /// Knows why the peer's certificate was refused; kept until the handshake is over.
+    verifier: Option<Arc<Verifier>>,
     /// What came and makes no whole record yet; shorter than [`RECORD_BYTES_MAX`].
     partial: Vec<u8>,
     /// What the other side sent right after its handshake.
@@ -59,20 +62,24 @@ impl fmt::Debug for Channel {
 
 impl Channel {
     /// A server's side, before the first byte.
-    pub(super) fn accept(config: Arc<ServerConfig>) -> Result<Self, Error> {
-        Ok(Self::new(ServerConnection::new(config)?.into()))
+    pub(super) fn accept(config: Arc<ServerConfig>, verifier: Option<Arc<Verifier>>) -> Result<Self, Error> {
+        Ok(Self::new(ServerConnection::new(config)?.into(), verifier))
     }
 
     /// The side that has called `address`. It speaks first: shake hands with nothing.
-    pub(super) fn call(config: Arc<ClientConfig>, address: IpAddr) -> Result<Self, Error> {
-        Ok(Self::new(ClientConnection::new(config, address.into())?.into()))
+    pub(super) fn call(
+        config: Arc<ClientConfig>,
+        verifier: Arc<Verifier>,
+        address: IpAddr,
+    ) -> Result<Self, Error> {
+        Ok(Self::new(ClientConnection::new(config, address.into())?.into(), Some(verifier)))
     }
 
-    fn new(mut connection: Connection) -> Self {
+    fn new(mut connection: Connection, verifier: Option<Arc<Verifier>>) -> Self {
         // `seal` is given a bounded piece, and takes all of it out again.
         connection.set_buffer_limit(None);
         let (partial, early, unsent) = Default::default();
-        Self { connection, partial, early, unsent, state: ChannelState::Shaking, failure: None }
+        Self { connection, verifier, partial, early, unsent, state: ChannelState::Shaking, failure: None }
     }
 
     /// The other side's certificate, if it has shown one, which was accepted.
@@ -87,7 +94,14 @@ impl Channel {
         let mut early = std::mem::take(&mut self.early);
         let opened = self.open(&records, |bytes| early.extend_from_slice(bytes));
         self.early = early;
-        opened.map(|()| self.state)
+        match (opened, &self.verifier) {
+            (Err(error), Some(verifier)) => return Err(verifier.explain(error)),
+            (opened, _) => opened?,
+        }
+        if self.state != ChannelState::Shaking {
+            self.verifier = None;
+        }
+        Ok(self.state)
     }
 
     /// What the other side sent right after its handshake, once.

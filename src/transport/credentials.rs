@@ -4,40 +4,33 @@
 //! most; if they cannot be used, a log line says why, and what was good stays.
 
 use super::{
-    judge::Judge,
-    revocations,
-    stores::{self, KeyEntry, Store},
+    hosts::HostCheck,
+    own_keys::OwnKeys,
+    provider::provider,
+    revocations::Revocations,
+    stores::{self, Store},
     suites,
+    trust::Trust,
+    verifier::Verifier,
 };
 use crate::{
     config::{
         ConfigError,
         tls::{ClientAuth, StoreKeys, TlsKeys},
     },
-    identity::{
-        der::{Elements, tag},
-        x509::Certificate,
-    },
+    identity::{names, x509::Certificate},
 };
 use rustls::{
-    ClientConfig, ServerConfig,
+    ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier,
     client::Resumption,
-    crypto::{
-        CryptoProvider,
-        ring::{
-            self,
-            kx_group::{SECP256R1, SECP384R1, X25519},
-        },
-    },
     server::NoServerSessionStorage,
-    sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
 use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock, TryLockError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError},
     time::{Duration, Instant},
 };
 use time::OffsetDateTime;
@@ -52,16 +45,19 @@ const NOTICE_DAYS: i64 = 30;
 #[derive(Debug)]
 pub struct Credentials {
     keys: TlsKeys,
-    current: RwLock<Sides>,
+    current: RwLock<Arc<Loaded>>,
     files: Mutex<Files>,
 }
 
-/// What the two ends of a connection begin with.
-#[derive(Clone, Debug)]
-struct Sides {
-    called: Arc<ServerConfig>,
+/// What the files held when they were last read.
+#[derive(Debug)]
+struct Loaded {
+    own: Arc<OwnKeys>,
     /// `None` without a trust store.
-    calling: Option<Arc<ClientConfig>>,
+    trust: Option<Arc<Trust>>,
+    /// With the versions and suites.
+    called: ConfigBuilder<ServerConfig, WantsVerifier>,
+    calling: ConfigBuilder<ClientConfig, WantsVerifier>,
 }
 
 /// The files that `current` was made of.
@@ -84,7 +80,7 @@ impl Credentials {
     /// is missing or does not belong to its certificate, a certificate that is over.
     pub fn load(keys: &TlsKeys) -> Result<Self, ConfigError> {
         let marks = marks(keys);
-        let current = RwLock::new(read(keys)?);
+        let current = RwLock::new(Arc::new(read(keys)?));
         let files = Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() });
         Ok(Self { keys: keys.clone(), current, files })
     }
@@ -96,15 +92,47 @@ impl Credentials {
 
     /// With what a connection that was accepted begins now. Once a second this looks at the files, and reads them if they changed.
     pub fn current(&self) -> Arc<ServerConfig> {
-        self.sides().called
+        let loaded = self.loaded();
+        let verifier =
+            self.verifier(&loaded, None).map(|verifier| Arc::new(Verifier { refusal: None, ..verifier }));
+        self.server_config(&loaded, verifier)
+    }
+
+    /// The same for one connection, with the verifier that will know why its peer is refused.
+    pub(super) fn for_caller(&self, host: Option<HostCheck>) -> (Arc<ServerConfig>, Option<Arc<Verifier>>) {
+        let loaded = self.loaded();
+        let verifier = self.verifier(&loaded, host).map(Arc::new);
+        (self.server_config(&loaded, verifier.clone()), verifier)
     }
 
     /// The same for one that this server opens; `None` without a trust store.
-    pub(super) fn current_for_calls(&self) -> Option<Arc<ClientConfig>> {
-        self.sides().calling
+    pub(super) fn for_call(&self, host: Option<HostCheck>) -> Option<(Arc<ClientConfig>, Arc<Verifier>)> {
+        let loaded = self.loaded();
+        let verifier = Arc::new(self.verifier(&loaded, host)?);
+        let builder = loaded.calling.clone().dangerous().with_custom_certificate_verifier(verifier.clone());
+        let mut config = builder.with_client_cert_resolver(loaded.own.clone());
+        config.resumption = Resumption::disabled();
+        Some((Arc::new(config), verifier))
     }
 
-    fn sides(&self) -> Sides {
+    fn verifier(&self, loaded: &Loaded, host: Option<HostCheck>) -> Option<Verifier> {
+        let is_needed = self.keys.client_auth == ClientAuth::Need;
+        Some(Verifier { trust: loaded.trust.clone()?, is_needed, host, refusal: Some(OnceLock::new()) })
+    }
+
+    fn server_config(&self, loaded: &Loaded, verifier: Option<Arc<Verifier>>) -> Arc<ServerConfig> {
+        let builder = match verifier.filter(|_| self.keys.client_auth != ClientAuth::None) {
+            Some(verifier) => loaded.called.clone().with_client_cert_verifier(verifier),
+            None => loaded.called.clone().with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(loaded.own.clone());
+        // Nobody resumes a session of TLS: each connection proves anew who is at its ends.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Arc::new(config)
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
         match self.files.try_lock() {
             Ok(mut files) => self.look(&mut files),
             Err(TryLockError::Poisoned(files)) => self.look(&mut files.into_inner()),
@@ -125,8 +153,8 @@ impl Credentials {
             return;
         }
         match read(&self.keys) {
-            Ok(sides) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = sides;
+            Ok(loaded) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
                 files.marks = marks;
                 files.complaint.clear();
             }
@@ -152,25 +180,14 @@ fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
     files.chain(&keys.revocations).map(mark).collect()
 }
 
-/// What rustls encrypts and signs with.
-pub(super) fn provider() -> CryptoProvider {
-    #[expect(
-        deprecated,
-        reason = "of the providers the one that a C compiler alone builds; no client of ZooKeeper speaks what it lacks"
-    )]
-    let provider = ring::default_provider();
-    // The fastest first: one of P-384 takes as long as the rest of a handshake.
-    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..provider }
-}
-
-fn read(keys: &TlsKeys) -> Result<Sides, ConfigError> {
+fn read(keys: &TlsKeys) -> Result<Loaded, ConfigError> {
     let prefix = keys.prefix;
     let mut provider = provider();
     if let Some(names) = &keys.cipher_suites {
         let (known, unknown) = suites::named(names);
         if !unknown.is_empty() {
             log::warn!(
-                "{prefix}ciphersuites: {} cannot be had; suites with CBC are unsafe.",
+                "{prefix}ciphersuites: {} are left out: only suites with AES-GCM or CHACHA20, and in TLS 1.2 with ECDHE, are supported.",
                 unknown.join(", ")
             );
         }
@@ -185,106 +202,77 @@ fn read(keys: &TlsKeys) -> Result<Sides, ConfigError> {
         .filter(|(speaks, _)| *speaks)
         .collect();
     let versions: Vec<_> = versions.into_iter().map(|(_, version)| version).collect();
-    let builder =
-        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
-    let builder = builder.map_err(|_| {
+    let called = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
+    let called = called.map_err(|_| {
         ConfigError::new(
             format!("{prefix}ciphersuites names no suite that the versions of {prefix}enabledProtocols have here"),
             "Remove the line, or add TLS_AES_256_GCM_SHA384 for TLSv1.3 and TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 for TLSv1.2.",
         )
     })?;
-    let store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
-    let own = Arc::new(SingleCertAndKey::from(own_key(store, &provider)?));
-    let asks = keys.client_auth != ClientAuth::None;
-    let store = keys.trust_store.as_ref().filter(|_| asks || keys.is_quorum());
-    let judge = store.map(|store| judge(store, keys, &provider)).transpose()?;
-    let builder = match &judge {
-        Some(judge) if asks => builder.with_client_cert_verifier(judge.clone()),
-        _ => builder.with_no_client_auth(),
-    };
-    let mut called = builder.with_cert_resolver(own.clone());
-    // Nobody resumes a session of TLS: each connection proves anew who is at its ends.
-    called.send_tls13_tickets = 0;
-    called.session_storage = Arc::new(NoServerSessionStorage {});
-    let calling = judge.map(|judge| {
-        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
-        let builder = builder.expect("the other side was made of the same").dangerous();
-        let mut calling = builder.with_custom_certificate_verifier(judge).with_client_cert_resolver(own);
-        calling.resumption = Resumption::disabled();
-        Arc::new(calling)
-    });
-    Ok(Sides { called: Arc::new(called), calling })
+    let calling = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+    let calling = calling.expect("the other side was made of the same");
+    let key_store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
+    let own = Arc::new(own_keys(key_store)?);
+    let store =
+        keys.trust_store.as_ref().filter(|_| keys.client_auth != ClientAuth::None || keys.is_quorum());
+    let trust = store.map(|store| trust(store, keys)).transpose()?.map(Arc::new);
+    let loaded = Loaded { own, trust, called, calling };
+    loaded.announce(&key_store.location);
+    Ok(loaded)
 }
 
-fn judge(store: &StoreKeys, keys: &TlsKeys, provider: &CryptoProvider) -> Result<Arc<Judge>, ConfigError> {
+impl Loaded {
+    /// The certificates in use, each once: the server's own, those that it shows with them, and their authority in the trust store.
+    fn in_use(&self) -> Vec<Certificate<'_>> {
+        let mut all: Vec<Certificate<'_>> = Vec::new();
+        for key in self.own.in_use() {
+            let shown: Vec<_> = key.cert.iter().filter_map(|der| Certificate::parse(der)).collect();
+            let anchor = self.trust.as_ref().zip(shown.last()).and_then(|(trust, top)| trust.issuer_of(top));
+            for certificate in shown.into_iter().chain(anchor) {
+                if all.iter().all(|other| other.signed != certificate.signed) {
+                    all.push(certificate);
+                }
+            }
+        }
+        all
+    }
+
+    /// Logs the server's certificates, and warns of those that expire soon.
+    fn announce(&self, file: &Path) {
+        let file = file.display();
+        for leaf in self.own.in_use().into_iter().filter_map(|key| Certificate::parse(&key.cert[0])) {
+            let (subject, end) = (leaf.subject_name().unwrap_or_default(), leaf.end.date());
+            log::info!("TLS: the server's certificate is {subject}, valid until {end} ({file}).");
+        }
+        for certificate in self.in_use() {
+            let (subject, end) = (names::logged(certificate.subject), certificate.end.date());
+            let left = certificate.end - OffsetDateTime::now_utc();
+            if left.is_negative() {
+                log::warn!(
+                    "{file}: the authority {subject} expired on {end}, so peers may refuse this server. Renew it."
+                );
+            } else if left.whole_days() < NOTICE_DAYS {
+                let days = left.whole_days();
+                log::warn!(
+                    "{file}: the certificate {subject} ends in {days} days, on {end}. Renew it, or peers will refuse this server."
+                );
+            }
+        }
+    }
+}
+
+fn trust(store: &StoreKeys, keys: &TlsKeys) -> Result<Trust, ConfigError> {
     let found = open(store)?;
     if found.trusted.is_empty() {
         return Err(nobody_trusted(store, &found));
     }
-    let lists = keys.revocations.as_ref().map(|path| revocations::read(path, keys.prefix)).transpose()?;
-    let is_needed = keys.client_auth == ClientAuth::Need;
-    Ok(Arc::new(Judge::new(found.trusted, lists.unwrap_or_default(), provider, is_needed)))
+    let lists = keys.revocations.as_ref().map(|path| Revocations::read(path, keys.prefix)).transpose()?;
+    Ok(Trust::new(store, found.trusted, lists))
 }
 
-/// The server's own key and certificates.
-pub(super) fn own_key(store: &StoreKeys, provider: &CryptoProvider) -> Result<CertifiedKey, ConfigError> {
-    let refused = |what: String, cure: &str| ConfigError::new(what, cure).at(Some(&store.location), None);
-    let Store { mut keys, .. } = open(store)?;
-    if keys.is_empty() {
-        let cure = "Put the server's key and its certificate into it; a trust store has none.";
-        return Err(refused(format!("the store of {}.location has no private key", store.name), cure));
-    }
-    if keys.len() > 1 {
-        let others: Vec<&str> = keys[1..].iter().map(|entry| entry.alias.as_str()).collect();
-        log::info!(
-            "{} has several keys: '{}' is used, not '{}'.",
-            store.location.display(),
-            keys[0].alias,
-            others.join("', '")
-        );
-    }
-    let KeyEntry { alias, key, chain } = keys.swap_remove(0);
-    let Some(leaf) = chain.first() else {
-        let cure = "Import the certificate that its authority has made of it, under the same alias.";
-        return Err(refused(format!("the key '{alias}' has no certificate"), cure));
-    };
-    let key = provider.key_provider.load_private_key(key).map_err(|error| {
-        let cure = "Make a new key: RSA of 2048 to 4096 bits, EC on P-256 or P-384, or Ed25519.";
-        refused(format!("the key '{alias}' cannot be used ({error})"), cure)
-    })?;
-    let Some(certificate) = Certificate::parse(leaf) else {
-        return Err(refused(format!("the certificate of '{alias}' cannot be read"), "Import it anew."));
-    };
-    let subject = certificate.subject_name().unwrap_or_default();
-    // Only the key itself is compared: its algorithm has more than one spelling.
-    let is_own = key.public_key().is_none_or(|info| {
-        let mut fields = Elements::new(&info).open(tag::SEQUENCE);
-        let bits = fields.as_mut().and_then(|fields| fields.next().and(fields.content(tag::BIT_STRING)));
-        bits.and_then(<[u8]>::split_first).is_some_and(|(_, key)| key == certificate.key)
-    });
-    if !is_own {
-        let cure = "Put both together again: in a PEM file the server's own certificate stands before those of authorities.";
-        return Err(refused(format!("the key '{alias}' does not belong to the certificate {subject}"), cure));
-    }
-    let now = OffsetDateTime::now_utc();
-    let (begin, end) = (certificate.begin.date(), certificate.end.date());
-    if now > certificate.end {
-        let what = format!("the certificate {subject} ('{alias}') was valid until {end}");
-        return Err(refused(what, "Renew it: no client would connect."));
-    }
-    if now < certificate.begin {
-        let what = format!("the certificate {subject} ('{alias}') is valid from {begin} on");
-        return Err(refused(what, "Check the clock of this machine: no client would connect."));
-    }
-    let days = (certificate.end - now).whole_days();
-    if days < NOTICE_DAYS {
-        log::warn!("{}: the certificate {subject} ends in {days} days, on {end}.", store.location.display());
-    }
-    log::info!(
-        "TLS: the server's certificate is {subject}, valid until {end} ({}).",
-        store.location.display()
-    );
-    Ok(CertifiedKey::new(chain, key))
+/// The server's own keys and certificates.
+pub(super) fn own_keys(store: &StoreKeys) -> Result<OwnKeys, ConfigError> {
+    OwnKeys::new(store, open(store)?.keys)
 }
 
 fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
@@ -308,10 +296,7 @@ fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
                 .at(Some(path), None)
         })?,
     };
-    stores::read(&store.location, &password).map_err(|error| {
-        let what = format!("the store of {}.location {error}", store.name);
-        ConfigError::new(what, error.cure()).at(Some(&store.location), None)
-    })
+    stores::read(&store.location, &password).map_err(|error| error.of(store))
 }
 
 /// All of the file but the end of its last line (`SecretUtils.readSecret`).

@@ -8,7 +8,8 @@
 use super::{
     channel::{Channel, ChannelState},
     credentials::Credentials,
-    hosts,
+    hosts::{self, HostCheck},
+    reasons::reason,
     stream::{Stream, WATCHED},
 };
 use crate::identity::x509::Certificate;
@@ -22,13 +23,13 @@ use rustix::{
     io::Errno,
     net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown},
 };
-use rustls::{CertificateError, Error};
+use rustls::Error;
 use std::{
     collections::{HashMap, VecDeque},
     fmt, io,
     mem::MaybeUninit,
-    net::{IpAddr, SocketAddr},
-    os::fd::OwnedFd,
+    net::SocketAddr,
+    os::fd::{AsFd, OwnedFd},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
@@ -104,28 +105,8 @@ impl fmt::Display for HandshakeError {
             Self::Plain => f.write_str("it does not speak TLS"),
             Self::Slow => f.write_str("it took too long"),
             Self::Gone => f.write_str("it went away"),
-            Self::Refused(error) => match error {
-                Error::NoCertificatesPresented => {
-                    f.write_str("it shows no certificate, and clientAuth needs one")
-                }
-                Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-                    f.write_str("no authority of the trust store has signed its certificate")
-                }
-                Error::InvalidCertificate(
-                    CertificateError::Expired | CertificateError::ExpiredContext { .. },
-                ) => f.write_str("its certificate is not valid any more"),
-                Error::InvalidCertificate(CertificateError::InvalidPurpose) => f.write_str("its certificate is for another purpose (extendedKeyUsage)"),
-                Error::InvalidCertificate(CertificateError::Revoked) => f.write_str("its certificate is revoked"),
-                Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => f.write_str(
-                    "no list of crl.location speaks for its certificate: one of its authorities has none, or it has version 1 or CA:true",
-                ),
-                Error::InvalidCertificate(CertificateError::ExpiredRevocationList) => f.write_str("the list of its authority in crl.location is out of date"),
-                Error::AlertReceived(alert) => {
-                    write!(f, "it refused ({alert:?}); perhaps it does not trust the server's certificate")
-                }
-                other => write!(f, "{other}"),
-            },
-            Self::OtherHost(hosts) => write!(f, "its certificate does not name {}", hosts.join(" or ")),
+            Self::Refused(error) => f.write_str(&reason(error)),
+            Self::OtherHost(hosts) => write!(f, "its certificate {}", hosts::not_named(hosts)),
             Self::System(error) => write!(f, "{error}"),
         }
     }
@@ -372,8 +353,9 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 epoll::delete(&self.epoll, &socket).expect("it was added");
                 let certificate = channel.as_ref().and_then(|channel| channel.certificate());
                 let subject = certificate.and_then(|der| Certificate::parse(der)?.subject_name());
+                let checks = self.credentials.keys().hosts;
                 let to_check =
-                    certificate.filter(|_| self.credentials.keys().hosts.of_callers).map(|der| der.to_vec());
+                    certificate.filter(|_| checks.of_callers && checks.looks_up).map(|der| der.to_vec());
                 let stream = match channel {
                     None => Stream::plain(socket),
                     Some(channel) => Stream::secure(socket, channel),
@@ -398,27 +380,24 @@ impl<G: Send + 'static> HandshakeThread<G> {
         }
     }
 
-    /// Sends a caller on if its certificate names its host.
+    /// Sends a caller on if its certificate names its address, or the name of that address.
     fn check_host(&self, tag: G, greeted: Greeted, certificate: Vec<u8>) {
-        let address = rustix::net::getpeername(&greeted.stream).ok().flatten();
-        let Some(address) = address.and_then(|address| SocketAddr::try_from(address).ok()) else {
+        let Some(host) = host_check(&greeted.stream, &self.credentials) else {
             return self.desk.tell(&self.told, tag, Err(HandshakeError::Gone));
         };
-        match hosts::check(&certificate, address.ip(), &[], false) {
-            Err(_) if self.credentials.keys().hosts.looks_up => {
-                self.look_up(tag, greeted, certificate, address.ip())
-            }
-            checked => self.desk.tell(&self.told, tag, checked.map(|()| greeted)),
+        match host.find(&certificate) {
+            Ok(()) => self.desk.tell(&self.told, tag, Ok(greeted)),
+            Err(_) => self.look_up(tag, greeted, certificate, HostCheck { looks_up: true, ..host }),
         }
     }
 
-    /// The same by the name of its address, on another thread: a resolver may hang for half a minute.
-    fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, address: IpAddr) {
+    /// On another thread: a resolver may hang for half a minute.
+    fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, host: HostCheck) {
         let (desk, told) = (Arc::clone(&self.desk), Arc::clone(&self.told));
         // The tag follows when there is a thread: without one it must be told of here.
         let (sender, tags) = std::sync::mpsc::channel();
         let work = move || {
-            let checked = hosts::check(&certificate, address, &[], true);
+            let checked = host.find(&certificate).map_err(HandshakeError::OtherHost);
             desk.lookups.fetch_sub(1, SeqCst);
             desk.tell(&told, tags.recv().expect("it follows"), checked.map(|()| greeted));
         };
@@ -451,6 +430,12 @@ impl<G: Send + 'static> HandshakeThread<G> {
     }
 }
 
+/// A check of the caller's address, without a lookup; `None` if the caller is gone.
+fn host_check(socket: impl AsFd, credentials: &Credentials) -> Option<HostCheck> {
+    let address = SocketAddr::try_from(rustix::net::getpeername(socket).ok()??).ok()?.ip();
+    Some(HostCheck { address, called: Vec::new(), looks_up: false, prefix: credentials.keys().prefix })
+}
+
 impl<G> Caller<G> {
     /// Takes what it has said, and answers.
     fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Outcome {
@@ -471,7 +456,16 @@ impl<G> Caller<G> {
             if self.is_gone {
                 return gone();
             }
-            match Channel::accept(credentials.current()) {
+            // With a lookup the host is checked after the handshake, for this thread must not wait.
+            let checks = credentials.keys().hosts;
+            let host = match (checks.of_callers && !checks.looks_up)
+                .then(|| host_check(&self.socket, credentials))
+            {
+                Some(None) => return gone(),
+                host => host.flatten(),
+            };
+            let (config, verifier) = credentials.for_caller(host);
+            match Channel::accept(config, verifier) {
                 Ok(channel) => self.channel = Some(Box::new(channel)),
                 Err(error) => return Outcome::Over(Err(HandshakeError::Refused(error))),
             }

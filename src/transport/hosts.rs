@@ -1,26 +1,55 @@
 //! Whether a certificate is that of the host at the other end of its connection (A28; Apache's `ZKTrustManager`).
 
-use super::HandshakeError;
-use crate::identity::{hosts::is_named, x509::Certificate};
+use super::trust;
+use crate::identity::{
+    hosts::is_named,
+    pkix::{Defect, Rejection, TlsRole},
+    x509::Certificate,
+};
 use std::net::{IpAddr, ToSocketAddrs};
 
-/// It must name `address`, or a name among the hosts by which it was `called`. Where there is no such name and `looks_up` is set,
-/// the name of the address counts: the resolver is asked then, which blocks.
-pub(super) fn check(
-    certificate: &[u8],
-    address: IpAddr,
-    called: &[String],
-    looks_up: bool,
-) -> Result<(), HandshakeError> {
-    let certificate = Certificate::parse(certificate);
-    let names = |host: &String| certificate.as_ref().is_some_and(|certificate| is_named(certificate, host));
-    let address = address.to_canonical();
-    let mut hosts = vec![address.to_string()];
-    hosts.extend(called.iter().filter(|host| host.parse::<IpAddr>().is_err()).cloned());
-    if looks_up && hosts.len() == 1 && !names(&hosts[0]) {
-        hosts.extend(name_of(address));
+/// The host that a certificate must name.
+#[derive(Debug)]
+pub(super) struct HostCheck {
+    pub(super) address: IpAddr,
+    /// The hosts by which it was called, whose names count too.
+    pub(super) called: Vec<String>,
+    /// Where there is no such name, the name of the address counts: the resolver is asked then, which blocks.
+    pub(super) looks_up: bool,
+    /// With what the configuration keys begin.
+    pub(super) prefix: &'static str,
+}
+
+impl HostCheck {
+    /// The error lists the hosts of which it should have named one.
+    pub(super) fn find(&self, certificate: &[u8]) -> Result<(), Vec<String>> {
+        let certificate = Certificate::parse(certificate);
+        let names =
+            |host: &String| certificate.as_ref().is_some_and(|certificate| is_named(certificate, host));
+        let address = self.address.to_canonical();
+        let mut hosts = vec![address.to_string()];
+        hosts.extend(self.called.iter().filter(|host| host.parse::<IpAddr>().is_err()).cloned());
+        if self.looks_up && hosts.len() == 1 && !names(&hosts[0]) {
+            hosts.extend(name_of(address));
+        }
+        if hosts.iter().any(names) { Ok(()) } else { Err(hosts) }
     }
-    if hosts.iter().any(names) { Ok(()) } else { Err(HandshakeError::OtherHost(hosts)) }
+
+    /// The same with words.
+    pub(super) fn check(&self, certificate: &[u8], role: TlsRole) -> Result<(), Rejection> {
+        let Err(hosts) = self.find(certificate) else { return Ok(()) };
+        let key = if role == TlsRole::Client { "clientHostnameVerification" } else { "hostnameVerification" };
+        let rest = format!("{}, or set {}{key}=false", not_named(&hosts), self.prefix);
+        Err(Rejection::of(&trust::parse(certificate)?, Defect::Host, &rest))
+    }
+}
+
+/// What is wrong with a certificate that names none of `hosts`, and the cure.
+pub(super) fn not_named(hosts: &[String]) -> String {
+    format!(
+        "does not name {}: add that to its subjectAltName (zkfast secure --name HOST)",
+        hosts.join(" or ")
+    )
 }
 
 /// Whoever owns an address may call it anything, so the name must lead back to it.

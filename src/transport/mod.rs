@@ -5,21 +5,26 @@
 //! [`SharedStream`] carries the same records between servers, where two threads use one connection and either side may call.
 //! Absent on purpose: what the bytes mean, who may do what, and any wait on a thread that serves somebody.
 
+mod algorithms;
 mod ask;
 mod channel;
 mod credentials;
 mod handshakes;
 mod hosts;
-mod judge;
+mod own_keys;
+mod provider;
+mod reasons;
 mod revocations;
 mod shared;
-mod signatures;
 mod stores;
 mod stream;
 mod suites;
+mod trust;
+mod verifier;
 
 pub use ask::ask;
 pub use credentials::Credentials;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
+pub(crate) use reasons::io_reason;
 pub use shared::SharedStream;
 pub use stream::{Received, Sent, Stream, WATCHED};

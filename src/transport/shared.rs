@@ -8,7 +8,7 @@ use super::{
     Credentials, HandshakeError, Received, Sent,
     channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
     handshakes::HANDSHAKE,
-    hosts,
+    hosts::HostCheck,
     stream::{Descriptor, open, push, seal},
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -136,9 +136,9 @@ impl SharedStream {
     /// # Errors
     /// As [`Self::read_by`], or with a [`HandshakeError`] in it.
     pub fn accept_tls(&self, credentials: &Credentials, deadline: Instant) -> io::Result<Vec<u8>> {
-        let channel = Channel::accept(credentials.current()).map_err(refused)?;
-        let checks = credentials.keys().hosts;
-        self.shake(channel, checks.of_callers.then_some(&[]), checks.looks_up, deadline)
+        let host = self.host_check(credentials, &[])?;
+        let (config, verifier) = credentials.for_caller(credentials.keys().hosts.of_callers.then_some(host));
+        self.shake(Channel::accept(config, verifier).map_err(refused)?, deadline)
     }
 
     /// The same with a server that was called as one of `hosts`.
@@ -151,22 +151,19 @@ impl SharedStream {
         hosts: &[String],
         deadline: Instant,
     ) -> io::Result<Vec<u8>> {
-        let config =
-            credentials.current_for_calls().ok_or_else(|| io::Error::other("there is no trust store"))?;
-        let channel = Channel::call(config, self.socket.peer_addr()?.ip()).map_err(refused)?;
-        let checks = credentials.keys().hosts;
-        self.shake(channel, checks.of_called.then_some(hosts), checks.looks_up, deadline)
+        let host = self.host_check(credentials, hosts)?;
+        let address = host.address;
+        let call = credentials.for_call(credentials.keys().hosts.of_called.then_some(host));
+        let (config, verifier) = call.ok_or_else(|| io::Error::other("there is no trust store"))?;
+        self.shake(Channel::call(config, verifier, address).map_err(refused)?, deadline)
     }
 
-    /// Without `hosts` the certificate may name any.
-    fn shake(
-        &self,
-        mut channel: Channel,
-        hosts: Option<&[String]>,
-        looks_up: bool,
-        deadline: Instant,
-    ) -> io::Result<Vec<u8>> {
-        let address = self.socket.peer_addr()?.ip();
+    fn host_check(&self, credentials: &Credentials, called: &[String]) -> io::Result<HostCheck> {
+        let (address, keys) = (self.socket.peer_addr()?.ip(), credentials.keys());
+        Ok(HostCheck { address, called: called.to_vec(), looks_up: keys.hosts.looks_up, prefix: keys.prefix })
+    }
+
+    fn shake(&self, mut channel: Channel, deadline: Instant) -> io::Result<Vec<u8>> {
         let (mut buffer, mut count) = (vec![0; RECORD_BYTES_MAX], 0);
         loop {
             let state = channel.shake(&buffer[..count]);
@@ -180,9 +177,6 @@ impl SharedStream {
             if count == 0 {
                 return Err(io::Error::other("it went away during the handshake of TLS"));
             }
-        }
-        if let (Some(hosts), Some(certificate)) = (hosts, channel.certificate()) {
-            hosts::check(certificate, address, hosts, looks_up).map_err(io::Error::other)?;
         }
         let mut early = Vec::new();
         while let count @ 1.. = channel.take_early(&mut buffer) {

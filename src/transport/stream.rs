@@ -4,7 +4,10 @@
 //! it said is remembered here until a call finds otherwise. So a connection whose input is held back costs nothing, and
 //! nothing is asked of the kernel but what moves bytes.
 
-use super::channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX};
+use super::{
+    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
+    reasons::reason,
+};
 use rustix::{
     event::epoll::EventFlags,
     io::Errno,
@@ -165,7 +168,7 @@ pub(super) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
         // An alert, or an answer to new keys.
         let is_told = channel.unsent.is_empty() || push(socket, channel);
         if let Err(error) = opened {
-            log::debug!("a TLS connection ends: {error}");
+            log::debug!("a TLS connection ends: {}", reason(&error));
             channel.failure = Some(error);
             return Received::End;
         }
@@ -198,7 +201,7 @@ pub(super) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, by
             let sealed = match channel.seal(piece, records) {
                 Ok(count) => &records[..count],
                 Err(error) => {
-                    log::debug!("a TLS connection ends: {error}");
+                    log::debug!("a TLS connection ends: {}", reason(&error));
                     return Sent::Broken;
                 }
             };

@@ -190,6 +190,35 @@ fn a_caller_that_does_not_prove_itself_changes_nothing() {
     }
 }
 
+/// A28. Danger: a member whose certificate is refused logs only that its connection was closed.
+#[test]
+fn a_member_that_is_refused_learns_why() {
+    let papers = Papers::with_bad_ones();
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        for (name, alert) in
+            [("elsewhere", "bad_certificate"), ("foreign", "unknown_ca"), ("revoked", "certificate_revoked")]
+        {
+            // The smaller id only knocks; the larger one keeps its connection.
+            for (id, other) in [(1, 2), (2, 1)] {
+                let (ensemble, version) = (ensemble(2), format!("ssl.quorum.enabledProtocols={version}\n"));
+                let mut refusing = papers.open(&ensemble, other, &(tls("good") + LISTS + &version));
+                let mut refused = papers.open(&ensemble, id, &(tls(name) + &version));
+                refused.mean(refusing.id, vote(1, 1));
+                run(
+                    &mut [&mut refused, &mut refusing],
+                    &format!("{alert} at server {id}, {version}"),
+                    |hosts| {
+                        hosts[0].links.figures().peers[0]
+                            .trouble
+                            .as_ref()
+                            .is_some_and(|trouble| trouble.contains(alert))
+                    },
+                );
+            }
+        }
+    }
+}
+
 /// A28, O65. Danger: a server takes its tree from whoever answers; or refuses a certificate that Apache's take.
 #[test]
 fn certificates_are_judged_at_both_ends() {

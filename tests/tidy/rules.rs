@@ -72,6 +72,7 @@ pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
     ("src/pipeline/roles/mod.rs", "times of the node that holds the configuration"),
     ("src/edge/connection.rs", "since when a connection stands, for `cons`"),
     ("src/transport/credentials.rs", "whether a certificate is valid"),
+    ("src/transport/own_keys.rs", "whether a certificate is valid"),
     ("src/command/secure/authority.rs", "from when a certificate is valid"),
     ("src/command/serve.rs", "a seed"),
     ("src/command/logger.rs", "dates of lines"),

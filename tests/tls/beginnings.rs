@@ -35,14 +35,18 @@ fn versions_and_suites_are_those_of_the_configuration() {
         answer.contains("imok") && answer.contains("TLSv1.3") && answer.contains("Verify return code: 0"),
         "{answer}"
     );
-    let refused = s_client(&usual, usual.address, "-tls1_2");
+    assert!(s_client(&usual, usual.address, "-tls1_2").contains("imok"));
+    let newer = Secured::start(&["ssl.clientAuth=none", "ssl.protocol=TLSv1.3"]);
+    let refused = s_client(&newer, newer.address, "-tls1_2");
+    newer.server.await_log(&["Unsuccessful handshake", "no version of TLS", "enabledProtocols"]);
     assert!(refused.contains("protocol version") && !refused.contains("imok"), "{refused}");
     let suite =
         "ssl.ciphersuites=TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
-    let older = Secured::start(&["ssl.clientAuth=none", "ssl.protocol=TLSv1.2", suite]);
+    let older = Secured::start(&["ssl.clientAuth=none", suite]);
     let answer = s_client(&older, older.address, "");
     assert!(answer.contains("imok") && answer.contains("ECDHE-ECDSA-AES128-GCM-SHA256"), "{answer}");
     assert!(!s_client(&older, older.address, "-cipher ECDHE-ECDSA-AES256-GCM-SHA384").contains("imok"));
+    older.server.await_log(&["Unsuccessful handshake", "no cipher suite"]);
     older.server.await_log(&["TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA"]);
 }
 

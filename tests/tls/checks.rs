@@ -45,9 +45,7 @@ fn only_a_current_list_lets_a_certificate_in() {
 
     authority.revoke("ca", &["bob", "issuer"], "-crldays 1");
     let list = fs::read(authority.path("ca.crl")).expect("a list");
-    for (bytes, words) in
-        [(&[][..], "has no list"), (&list[..100], "damaged"), (&list.repeat(2), "two lists")]
-    {
+    for (bytes, words) in [(&[][..], "has no list"), (&list[..100], "damaged")] {
         fs::write(authority.path("lists"), bytes).expect("a file");
         let (_, said) = Server::start_or_refuse(Kind::Zkfast, home.path(), &settings).err().expect(words);
         assert!(said.contains("ssl.crl.location") && said.contains(words), "{said}");
@@ -57,9 +55,20 @@ fn only_a_current_list_lets_a_certificate_in() {
     assert_eq!([&alice, &bob, &issuer].map(|client| is_served(port, client)), [true, false, false]);
     server.await_log(&["Unsuccessful handshake", "is revoked"]);
 
+    // An older list in the same file takes nothing back.
+    authority.revoke("ca", &["alice"], "-crldays 1");
+    let newer = fs::read(authority.path("ca.crl")).expect("a list");
+    fs::write(authority.path("both"), [list, newer].concat()).expect("a file");
+    publish("both");
+    let until = Instant::now() + DEADLINE;
+    while is_served(port, &alice) {
+        assert!(Instant::now() < until, "the second list does not count");
+    }
+    assert!(!is_served(port, &bob));
+
     for (by, dates, words) in [
         ("ca", "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200102000000Z", "out of date"),
-        ("issuer", "-crldays 1", "no list of crl.location"),
+        ("issuer", "-crldays 1", "no list of ssl.crl.location"),
     ] {
         let (before, until) = (server.log_text().len(), Instant::now() + DEADLINE);
         authority.revoke(by, &[], dates);

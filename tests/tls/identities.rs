@@ -59,6 +59,32 @@ fn the_super_user_of_the_configuration_may_do_everything() {
     assert_eq!(identities.last(), Some(&("super".to_owned(), String::new())));
 }
 
+/// A7, A9. Danger: a subject in an old string type is the identity of another one, even of the super user.
+#[test]
+fn subjects_in_old_string_types_are_told_apart() {
+    let secured = Secured::start(&["X509AuthenticationProvider.superUser=CN=root"]);
+    let (home, authority) = (secured.home.path(), &secured.authority);
+    authority.issue("old", "/CN=old", CLIENT);
+    // The bytes of the last one in BMPString are those of "root".
+    for name in ["müller", "möller", "\u{726f}\u{6f74}"] {
+        fs::write(authority.path("old.cnf"), "[req]\nstring_mask=default\ndistinguished_name=dn\n[dn]\n")
+            .expect("a file");
+        run(
+            home,
+            "openssl req -new -config old.cnf -utf8 -key old.key -out old.csr -subj",
+            &[&format!("/CN={name}")],
+        );
+        run(
+            home,
+            "openssl x509 -req -in old.csr -CA ca.pem -CAkey ca.key -extfile extensions -out old.crt",
+            &[],
+        );
+        authority.join("old");
+        let identities = who_am_i(&mut secured.tunnel(Some("old")).client());
+        assert_eq!(identities[1..], [("x509".to_owned(), format!("CN={name}"))]);
+    }
+}
+
 /// A9. Danger: an access list that was made with Apache's server names a client by other letters than this one.
 #[test]
 fn subjects_are_printed_as_java_prints_them() {

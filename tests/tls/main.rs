@@ -10,6 +10,7 @@ mod beginnings;
 mod checks;
 mod identities;
 mod libraries;
+mod matrix;
 mod records;
 mod renewal;
 mod stores;

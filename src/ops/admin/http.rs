@@ -104,7 +104,10 @@ async fn serve(
             .await;
         }
         Err(error) if service.stranger_lines.allows(Instant::now()) => {
-            log::warn!("Unsuccessful handshake of {peer} with the AdminServer: {error}.");
+            log::warn!(
+                "Unsuccessful handshake of {peer} with the AdminServer: {}.",
+                crate::transport::io_reason(&error)
+            );
         }
         Err(_) => {}
     }

@@ -7,6 +7,11 @@ use cbc::{
     Decryptor,
     cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit, block_padding::Pkcs7},
 };
+use md5::Md5;
+use rc4::{
+    Rc4, StreamCipher,
+    consts::{U5, U16},
+};
 use ring::pbkdf2;
 use sha1::{
     Digest, Sha1,
@@ -16,6 +21,9 @@ use std::num::NonZeroU32;
 
 /// Rounds that a file may ask for: some seconds of work. keytool asks for 10,000 to 100,000.
 const ROUNDS_MAX: u32 = 10_000_000;
+
+/// Stands for a password of no bytes at all, where the empty one has two zeros. Tools write either; Java tries both, in this way too.
+pub(super) const NO_PASSWORD: &str = "\0";
 
 /// For what a key of PKCS12 is derived (RFC 7292, B.3).
 #[derive(Clone, Copy)]
@@ -39,23 +47,36 @@ pub(super) fn private_key(der: &[u8], password: &str) -> Result<Vec<u8>, StoreEr
 
 /// `data`, opened as `algorithm` (the fields of an AlgorithmIdentifier) says.
 pub(super) fn open(mut algorithm: Elements<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    /// `1.2.840.113549.1.5.13`.
-    const PBES2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x05, 0x0d];
+    /// `1.2.840.113549.1.5`, in front of the number of the scheme.
+    const PKCS5: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x05];
     /// `1.2.840.113549.1.12.1`, in front of the number of the cipher.
     const PKCS12: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01];
     let malformed = || StoreError::Malformed("the parameters of a cipher");
     let name = algorithm.content(tag::OID).ok_or_else(malformed)?;
     let mut parameters = algorithm.open(tag::SEQUENCE).ok_or_else(malformed)?;
-    if name == PBES2 {
-        return open_pbes2(parameters, data, password);
+    let bytes = if password == NO_PASSWORD { &[] } else { password.as_bytes() };
+    if name.strip_prefix(PKCS5) == Some(&[13]) {
+        return open_pbes2(parameters, data, bytes);
     }
     let unknown = || StoreError::UnknownCipher(dotted(name).unwrap_or_default());
-    let cipher = name.strip_prefix(PKCS12).ok_or_else(unknown)?;
+    let pbes1 = match name.strip_prefix(PKCS5) {
+        Some([3]) => Some(open_pbes1::<Md5, des::Des> as fn(_, _, _, _) -> Option<Vec<u8>>),
+        Some([6]) => Some(open_pbes1::<Md5, rc2::Rc2> as _),
+        Some([10]) => Some(open_pbes1::<Sha1, des::Des> as _),
+        Some([11]) => Some(open_pbes1::<Sha1, rc2::Rc2> as _),
+        _ if name.starts_with(PKCS12) => None,
+        _ => return Err(unknown()),
+    };
     let salt = parameters.content(tag::OCTET_STRING).ok_or_else(malformed)?;
     let rounds = rounds(&mut parameters).ok_or_else(malformed)?;
+    if let Some(open) = pbes1 {
+        return open(bytes, salt, rounds, data).ok_or(StoreError::WrongPassword);
+    }
     let key = |bytes| derive::<Sha1>(password, salt, rounds, Purpose::Cipher, bytes);
     let vector = derive::<Sha1>(password, salt, rounds, Purpose::Vector, 8);
-    let opened = match cipher {
+    let opened = match &name[PKCS12.len()..] {
+        [1] => unmask::<Rc4<U16>>(&key(16), data),
+        [2] => unmask::<Rc4<U5>>(&key(5), data),
         [3] => decrypt::<des::TdesEde3>(&key(24), &vector, data),
         [4] => decrypt::<des::TdesEde2>(&key(16), &vector, data),
         [5] => decrypt::<rc2::Rc2>(&key(16), &vector, data),
@@ -65,7 +86,25 @@ pub(super) fn open(mut algorithm: Elements<'_>, data: &[u8], password: &str) -> 
     opened.ok_or(StoreError::WrongPassword)
 }
 
-fn open_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+/// RFC 8018, 6.1: what `openssl pkcs8 -topk8` wrote until version 1.1.
+fn open_pbes1<D: Digest, C: BlockCipher + BlockDecryptMut + KeyInit>(
+    password: &[u8],
+    salt: &[u8],
+    rounds: NonZeroU32,
+    data: &[u8],
+) -> Option<Vec<u8>> {
+    let first = D::new().chain_update(password).chain_update(salt).finalize();
+    let derived = (1..rounds.get()).fold(first, |digest, _| D::digest(digest));
+    decrypt::<C>(&derived[..8], &derived[8..16], data)
+}
+
+fn unmask<C: StreamCipher + KeyInit>(key: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+    let mut data = data.to_vec();
+    C::new_from_slice(key).ok()?.apply_keystream(&mut data);
+    Some(data)
+}
+
+fn open_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &[u8]) -> Result<Vec<u8>, StoreError> {
     /// `1.2.840.113549.1.5.12`.
     const PBKDF2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x05, 0x0c];
     /// `1.2.840.113549.2`, in front of the number of the digest.
@@ -101,7 +140,7 @@ fn open_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &str) -> Resu
     };
     let key = |bytes| {
         let mut key = vec![0; bytes];
-        pbkdf2::derive(digest, rounds, salt, password.as_bytes(), &mut key);
+        pbkdf2::derive(digest, rounds, salt, password, &mut key);
         key
     };
     let mut cipher = parameters.open(tag::SEQUENCE).ok_or_else(malformed)?;
@@ -142,8 +181,10 @@ pub(super) fn derive<D: Digest + BlockSizeUser>(
     let filled = |text: &[u8]| -> Vec<u8> {
         text.iter().copied().cycle().take(text.len().next_multiple_of(v)).collect()
     };
-    // UTF-16 with a zero behind it, also where there is no password.
-    let password: Vec<u8> = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
+    let password: Vec<u8> = match password {
+        NO_PASSWORD => Vec::new(),
+        _ => password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect(),
+    };
     let mut i = [filled(salt), filled(&password)].concat();
     let mut key = Vec::with_capacity(bytes);
     loop {

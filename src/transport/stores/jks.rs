@@ -63,12 +63,13 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         match kind {
             1 => {
                 let key = private_key(rest.bytes().ok_or_else(malformed)?, &password)
-                    .ok_or_else(|| StoreError::WrongKeyPassword(alias.clone()))?;
+                    .map(|key| PrivatePkcs8KeyDer::from(key).into())
+                    .ok_or_else(|| StoreError::WrongKeyPassword(alias.clone()));
                 let length = rest.number().ok_or_else(malformed)?;
                 let chain: Option<Vec<_>> = (0..length).map(|_| rest.certificate(version)).collect();
                 let chain = chain.ok_or_else(malformed)?;
                 store.trusted.extend(chain.first().cloned());
-                store.keys.push(KeyEntry { alias, key: PrivatePkcs8KeyDer::from(key).into(), chain });
+                store.keys.push(KeyEntry { alias, key, chain });
             }
             2 => store.trusted.push(rest.certificate(version).ok_or_else(malformed)?),
             _ => return Err(malformed()),

@@ -2,11 +2,16 @@
 //!
 //! Of what kind a file is, its first bytes tell: since Java 9 keytool writes PKCS12 whatever the file is called.
 
+mod ber;
 mod decipher;
 mod jks;
 mod pem;
 mod pkcs12;
 
+use crate::{
+    config::{ConfigError, tls::StoreKeys},
+    identity::x509::Certificate,
+};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::{fmt, fs, io, path::Path};
 
@@ -18,7 +23,8 @@ pub(super) const STORE_BYTES_MAX: u64 = 64 << 20;
 pub(super) struct KeyEntry {
     /// Its name in the store; the kind of the key, in a PEM file.
     pub(super) alias: String,
-    pub(super) key: PrivateKeyDer<'static>,
+    /// A key that does not open leaves the rest of its store usable: a trust store needs none.
+    pub(super) key: Result<PrivateKeyDer<'static>, StoreError>,
     pub(super) chain: Vec<CertificateDer<'static>>,
 }
 
@@ -47,6 +53,10 @@ pub(super) enum StoreError {
     WrongKeyPassword(String),
     /// By its name or number.
     UnknownCipher(String),
+    /// A key in a PEM file is encrypted in this way.
+    UnknownPemCipher(String),
+    /// One certificate in DER, as `keytool -exportcert` writes it.
+    BareCertificate,
 }
 
 impl fmt::Display for StoreError {
@@ -61,14 +71,23 @@ impl fmt::Display for StoreError {
             Self::WrongKeyPassword(alias) => {
                 write!(f, "opens, but not the key '{alias}' in it: that has another password")
             }
-            Self::UnknownCipher(name) => write!(f, "is protected in a way that is unknown here: {name}"),
+            Self::UnknownCipher(name) | Self::UnknownPemCipher(name) => {
+                write!(f, "is protected in a way that is unknown here: {name}")
+            }
+            Self::BareCertificate => write!(f, "is a single certificate in DER, not a store"),
         }
     }
 }
 
 impl StoreError {
+    /// With the store's file and key, and the cure.
+    pub(super) fn of(&self, store: &StoreKeys) -> ConfigError {
+        ConfigError::new(format!("the store of {}.location {self}", store.name), self.cure())
+            .at(Some(&store.location), None)
+    }
+
     /// What the operator can do.
-    pub(super) fn cure(&self) -> &'static str {
+    fn cure(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "Check the path, and that the user of the server may read it.",
             Self::TooLarge | Self::UnknownKind | Self::Malformed(_) => {
@@ -77,6 +96,10 @@ impl StoreError {
             Self::Foreign(_) | Self::UnknownCipher(_) => {
                 "Make a PKCS12 store of it: keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype PKCS12"
             }
+            Self::UnknownPemCipher(_) => {
+                "Encrypt the key anew, and put it in the old one's place: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW"
+            }
+            Self::BareCertificate => "Make a PEM file of it: openssl x509 -inform DER -in OLD -out NEW.pem",
             Self::WrongPassword => "Check its password, or the file that passwordPath names.",
             Self::WrongKeyPassword(_) => {
                 "Give both the same one, as Apache's server asks too: keytool -keypasswd -alias ALIAS -keystore FILE"
@@ -98,9 +121,11 @@ fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password),
         [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Foreign("JCEKS")),
-        // A sequence, with a length of its own.
-        [0x30, ..] => pkcs12::parse(bytes, password),
+        _ if Certificate::parse(bytes).is_some() => Err(StoreError::BareCertificate),
+        // A sequence with a long or an indefinite length. Text may begin with its tag too, which is the digit 0.
+        [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password),
         _ if pem::is_one(bytes) => pem::parse(bytes, password),
+        [0x30, ..] => pkcs12::parse(bytes, password),
         _ => Err(StoreError::UnknownKind),
     }
 }
@@ -108,7 +133,7 @@ fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::{hosts, x509::Certificate};
+    use crate::identity::hosts;
     use base64::{Engine, engine::general_purpose::STANDARD};
     use fastrand::Rng;
     use sha1::{Digest, Sha1};
@@ -171,7 +196,8 @@ mod tests {
         assert_eq!((entry.alias.as_str(), entry.chain.len(), store.unmarked), ("a", 1, 0));
         let certificate = entry.chain[0].to_vec();
         let jks = jks_entries(&certificate);
-        assert!(matches!(parse(&sealed(&jks), ""), Err(StoreError::WrongKeyPassword(alias)) if alias == "a"));
+        let closed = parse(&sealed(&jks), "").expect("a good store").keys.remove(0).key;
+        assert!(matches!(closed, Err(StoreError::WrongKeyPassword(alias)) if alias == "a"));
         assert!(matches!(parse(&sealed(&jks), "x"), Err(StoreError::WrongPassword)));
         let text = STANDARD.encode(&certificate);
         let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n").into_bytes();

@@ -1,6 +1,7 @@
 //! PEM files: certificates and a key in text, in any order, with any other text between them (`PemReader`).
 
 use super::{KeyEntry, Store, StoreError, decipher};
+use crate::identity::der::Elements;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -21,9 +22,8 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         let (label, rest) = block.split_once("-----").ok_or(StoreError::Malformed("the head of a block"))?;
         let (body, _) = rest.split_once(END).ok_or(StoreError::Malformed("a block without an end"))?;
         if body.contains("Proc-Type: 4,ENCRYPTED") {
-            return Err(StoreError::UnknownCipher(format!(
-                "{label} in OpenSSL's old form (openssl pkcs8 -topk8 -in OLD -out NEW makes a new one)"
-            )));
+            keys.push((label, Err(StoreError::UnknownPemCipher(format!("{label} in OpenSSL's old form")))));
+            continue;
         }
         let der = || {
             let digits: String = body.split_whitespace().collect();
@@ -31,14 +31,23 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         };
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
-                certificates.push(CertificateDer::from(der()?));
+                let mut der = der()?;
+                // OpenSSL puts its marks of trust after the certificate. Java ignores them too.
+                der.truncate(Elements::new(&der).next().map_or(der.len(), |element| element.whole.len()));
+                certificates.push(CertificateDer::from(der));
             }
-            "PRIVATE KEY" => keys.push((label, PrivateKeyDer::Pkcs8(der()?.into()))),
-            "RSA PRIVATE KEY" => keys.push((label, PrivateKeyDer::Pkcs1(der()?.into()))),
-            "EC PRIVATE KEY" => keys.push((label, PrivateKeyDer::Sec1(der()?.into()))),
+            "PRIVATE KEY" => keys.push((label, der().map(|der| PrivateKeyDer::Pkcs8(der.into())))),
+            "RSA PRIVATE KEY" => keys.push((label, der().map(|der| PrivateKeyDer::Pkcs1(der.into())))),
+            "EC PRIVATE KEY" => keys.push((label, der().map(|der| PrivateKeyDer::Sec1(der.into())))),
             "ENCRYPTED PRIVATE KEY" => {
-                let key = decipher::private_key(&der()?, password)?;
-                keys.push((label, PrivateKeyDer::Pkcs8(key.into())));
+                let key =
+                    der().and_then(|der| decipher::private_key(&der, password)).map_err(
+                        |error| match error {
+                            StoreError::UnknownCipher(name) => StoreError::UnknownPemCipher(name),
+                            other => other,
+                        },
+                    );
+                keys.push((label, key.map(|key| PrivateKeyDer::Pkcs8(key.into()))));
             }
             // Parameters of a curve, a request, a list of what was revoked.
             _ => {}

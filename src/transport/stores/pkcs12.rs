@@ -1,17 +1,22 @@
-//! PKCS12 stores (RFC 7292), as keytool of Java 8 to 21 and OpenSSL write them.
+//! PKCS12 stores (RFC 7292), as keytool, OpenSSL, NSS and BouncyCastle write them.
 
 use super::{
-    KeyEntry, Store, StoreError,
+    KeyEntry, Store, StoreError, ber,
     decipher::{self, Purpose, derive},
 };
-use crate::identity::{
-    der::{Elements, dotted, tag},
-    x509::Certificate,
+use crate::{
+    identity::{
+        der::{Elements, dotted, tag},
+        names,
+        x509::Certificate,
+    },
+    transport::algorithms::{self, HASHES},
 };
-use ring::hmac;
-use rustls::pki_types::CertificateDer;
-use sha1::Sha1;
-use sha2::{Sha256, Sha384, Sha512};
+use hmac::{Mac, SimpleHmac};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use sha1::{Digest, Sha1, digest::core_api::BlockSizeUser};
+use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
+use std::num::NonZeroU32;
 
 /// `1.2.840.113549.1.7`, in front of the number of a kind of content.
 const CONTENTS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x07];
@@ -33,20 +38,29 @@ struct Labels {
 /// What the bags held, in their order.
 #[derive(Default)]
 struct Bags {
-    keys: Vec<(Labels, Vec<u8>)>,
+    keys: Vec<(Labels, Result<Vec<u8>, StoreError>)>,
     certificates: Vec<(Labels, CertificateDer<'static>)>,
 }
 
 pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     let malformed = || StoreError::Malformed("the frame of a PKCS12 store");
-    let mut frame = Elements::new(bytes).open(tag::SEQUENCE).ok_or_else(malformed)?;
+    let bytes = ber::to_der(bytes).ok_or_else(malformed)?;
+    let mut frame = Elements::new(&bytes).open(tag::SEQUENCE).ok_or_else(malformed)?;
     let _version = frame.number().ok_or_else(malformed)?;
     let contents = data(frame.open(tag::SEQUENCE).ok_or_else(malformed)?).ok_or_else(malformed)?;
+    let mut password = password;
     if let Some(seal) = frame.open(tag::SEQUENCE) {
-        check(seal, contents, password)?;
+        match check(seal, contents, password) {
+            Err(StoreError::WrongPassword) if password.is_empty() => {
+                password = decipher::NO_PASSWORD;
+                check(seal, contents, password)?;
+            }
+            checked => checked?,
+        }
     }
+    let contents = ber::to_der(contents).ok_or_else(malformed)?;
     let mut bags = Bags::default();
-    let mut parts = Elements::new(contents).open(tag::SEQUENCE).ok_or_else(malformed)?;
+    let mut parts = Elements::new(&contents).open(tag::SEQUENCE).ok_or_else(malformed)?;
     while !parts.is_empty() {
         let part = parts.open(tag::SEQUENCE).ok_or_else(malformed)?;
         match data(part) {
@@ -76,7 +90,9 @@ fn encrypted(mut part: Elements<'_>, password: &str) -> Result<Vec<u8>, StoreErr
     let mut content = fields.open(tag::SEQUENCE).ok_or_else(malformed)?;
     let _kind = content.content(tag::OID).ok_or_else(malformed)?;
     let algorithm = content.open(tag::SEQUENCE).ok_or_else(malformed)?;
-    decipher::open(algorithm, content.content(tag::IMPLICIT_0).ok_or_else(malformed)?, password)
+    let whole = content.content(tag::IMPLICIT_0).map(<[u8]>::to_vec);
+    let data = whole.or_else(|| ber::joined(content.open(tag::CONTEXT_0)?));
+    decipher::open(algorithm, &data.ok_or_else(malformed)?, password)
 }
 
 /// The seal over the whole store, which only the right password makes.
@@ -87,48 +103,65 @@ fn check(mut seal: Elements<'_>, contents: &[u8], password: &str) -> Result<(), 
         digest.open(tag::SEQUENCE).and_then(|mut name| name.content(tag::OID)).ok_or_else(malformed)?;
     let expected = digest.content(tag::OCTET_STRING).ok_or_else(malformed)?;
     let salt = seal.content(tag::OCTET_STRING).ok_or_else(malformed)?;
-    let rounds = if seal.is_empty() { Some(std::num::NonZeroU32::MIN) } else { decipher::rounds(&mut seal) };
+    let rounds = if seal.is_empty() { Some(NonZeroU32::MIN) } else { decipher::rounds(&mut seal) };
     let rounds = rounds.ok_or_else(malformed)?;
-    let (algorithm, key) = match name {
-        [0x2b, 0x0e, 0x03, 0x02, 0x1a] => {
-            (hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, derive::<Sha1>(password, salt, rounds, Purpose::Seal, 20))
-        }
-        [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, 0x01] => {
-            (hmac::HMAC_SHA256, derive::<Sha256>(password, salt, rounds, Purpose::Seal, 32))
-        }
-        [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, 0x02] => {
-            (hmac::HMAC_SHA384, derive::<Sha384>(password, salt, rounds, Purpose::Seal, 48))
-        }
-        [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, 0x03] => {
-            (hmac::HMAC_SHA512, derive::<Sha512>(password, salt, rounds, Purpose::Seal, 64))
-        }
+    let is_sealed = match (name.strip_prefix(HASHES), name) {
+        (_, [0x2b, 0x0e, 0x03, 0x02, 0x1a]) => is_sealed::<Sha1>,
+        (Some([1]), _) => is_sealed::<Sha256>,
+        (Some([2]), _) => is_sealed::<Sha384>,
+        (Some([3]), _) => is_sealed::<Sha512>,
+        (Some([4]), _) => is_sealed::<Sha224>,
+        (Some([5]), _) => is_sealed::<Sha512_224>,
+        (Some([6]), _) => is_sealed::<Sha512_256>,
         _ => return Err(StoreError::UnknownCipher(dotted(name).unwrap_or_default())),
     };
-    hmac::verify(&hmac::Key::new(algorithm, &key), contents, expected).map_err(|_| StoreError::WrongPassword)
+    if is_sealed(contents, expected, password, salt, rounds) {
+        Ok(())
+    } else {
+        Err(StoreError::WrongPassword)
+    }
+}
+
+fn is_sealed<D: Digest + BlockSizeUser>(
+    contents: &[u8],
+    seal: &[u8],
+    password: &str,
+    salt: &[u8],
+    rounds: NonZeroU32,
+) -> bool {
+    let key = derive::<D>(password, salt, rounds, Purpose::Seal, <D as Digest>::output_size());
+    SimpleHmac::<D>::new_from_slice(&key)
+        .is_ok_and(|mac| mac.chain_update(contents).verify_slice(seal).is_ok())
 }
 
 impl Bags {
     fn take(&mut self, contents: &[u8], password: &str) -> Result<(), StoreError> {
         let malformed = || StoreError::Malformed("the entries of a PKCS12 store");
-        let mut bags = Elements::new(contents).open(tag::SEQUENCE).ok_or_else(malformed)?;
+        let contents = ber::to_der(contents).ok_or_else(malformed)?;
+        let mut bags = Elements::new(&contents).open(tag::SEQUENCE).ok_or_else(malformed)?;
         while !bags.is_empty() {
             let mut bag = bags.open(tag::SEQUENCE).ok_or_else(malformed)?;
             let kind = bag.content(tag::OID).ok_or_else(malformed)?;
             let mut value = bag.open(tag::CONTEXT_0).ok_or_else(malformed)?;
             let labels = bag.open(tag::SET).map_or_else(Labels::default, labels);
             match kind.strip_prefix(BAGS) {
-                Some([1]) => self.keys.push((labels, value.next().ok_or_else(malformed)?.whole.to_vec())),
+                Some([1]) => self.keys.push((labels, Ok(value.next().ok_or_else(malformed)?.whole.to_vec()))),
                 Some([2]) => {
                     let key = decipher::private_key(value.next().ok_or_else(malformed)?.whole, password);
                     let key = key.map_err(|error| match error {
                         StoreError::WrongPassword => StoreError::WrongKeyPassword(labels.alias.clone()),
                         other => other,
-                    })?;
+                    });
                     self.keys.push((labels, key));
                 }
                 Some([3]) => {
                     let mut certificate = value.open(tag::SEQUENCE).ok_or_else(malformed)?;
-                    let _kind = certificate.content(tag::OID).ok_or_else(malformed)?;
+                    // Not X.509 but SDSI.
+                    if certificate.content(tag::OID).ok_or_else(malformed)?.strip_prefix(ATTRIBUTES)
+                        == Some(&[22, 2])
+                    {
+                        continue;
+                    }
                     let der = certificate
                         .open(tag::CONTEXT_0)
                         .and_then(|mut value| value.content(tag::OCTET_STRING));
@@ -148,7 +181,7 @@ impl Bags {
             .map(|(labels, key)| KeyEntry {
                 chain: chain(&labels, &certificates),
                 alias: labels.alias,
-                key: rustls::pki_types::PrivatePkcs8KeyDer::from(key).into(),
+                key: key.map(|key| PrivatePkcs8KeyDer::from(key).into()),
             })
             .collect();
         let marked =
@@ -171,12 +204,23 @@ fn chain(key: &Labels, all: &[(Labels, CertificateDer<'static>)]) -> Vec<Certifi
     let mut next = all.iter().find(|(labels, _)| is_own(labels)).map(|(_, certificate)| certificate);
     while let Some(certificate) = next.filter(|next| !chain.contains(next)) {
         chain.push(certificate.clone());
-        let issuer = Certificate::parse(certificate).map(|fields| fields.issuer);
-        next = all.iter().map(|(_, other)| other).find(|other| {
-            issuer.is_some() && Certificate::parse(other).map(|fields| fields.subject) == issuer
-        });
+        next = Certificate::parse(certificate).and_then(|fields| issuer_of(&fields, all));
     }
     chain
+}
+
+/// After a renewal several have the issuer's name: the one whose key has signed, and of those the one that lasts longest.
+fn issuer_of<'a>(
+    certificate: &Certificate<'_>,
+    all: &'a [(Labels, CertificateDer<'static>)],
+) -> Option<&'a CertificateDer<'static>> {
+    let name = names::canonical(certificate.issuer);
+    if name == names::canonical(certificate.subject) && algorithms::has_issued(certificate, certificate) {
+        return None;
+    }
+    let parsed = all.iter().filter_map(|(_, der)| Some((der, Certificate::parse(der)?)));
+    let named = parsed.filter(|(_, other)| names::canonical(other.subject) == name);
+    named.max_by_key(|(_, other)| (algorithms::has_issued(other, certificate), other.end)).map(|(der, _)| der)
 }
 
 fn labels(mut attributes: Elements<'_>) -> Labels {

@@ -1,0 +1,263 @@
+//! The rules for a chain of certificates (RFC 5280, 6.1), as Java's PKIX validator applies them for Apache's server. Signatures and
+//! revocation are checked by `transport/trust`, which also finds the chain.
+//!
+//! Of a trust anchor, the authority that stands in the trust store, Java asks only that it is an authority: its dates, path length
+//! and purposes do not count. Two rules are stricter here, and docs/differences.md lists them: a version 1 certificate is an
+//! authority only if it is self-signed, and an anchor's name constraints count.
+
+mod constraints;
+mod policies;
+
+use super::{
+    der::{Elements, dotted, tag},
+    names,
+    x509::{ALTERNATIVE_NAME, Certificate, Extension, Uses, bits},
+};
+use time::OffsetDateTime;
+
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x1e];
+const POLICIES: &[u8] = &[0x55, 0x1d, 0x20];
+const POLICY_MAPPINGS: &[u8] = &[0x55, 0x1d, 0x21];
+const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x24];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x36];
+const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 0x01, 0x01];
+
+/// The extensions that may be critical.
+const UNDERSTOOD: [&[u8]; 9] = [
+    KEY_USAGE,
+    ALTERNATIVE_NAME,
+    BASIC_CONSTRAINTS,
+    NAME_CONSTRAINTS,
+    POLICIES,
+    POLICY_MAPPINGS,
+    POLICY_CONSTRAINTS,
+    EXTENDED_KEY_USAGE,
+    INHIBIT_ANY_POLICY,
+];
+
+/// Bits of keyUsage.
+const DIGITAL_SIGNATURE: u8 = 0x80;
+const CERTIFICATE_SIGN: u8 = 0x04;
+const LIST_SIGN: u8 = 0x02;
+
+/// Purposes of extendedKeyUsage. Java takes Microsoft's and Netscape's Server Gated Crypto for serverAuth.
+const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
+const CLIENT_PURPOSES: &[&[u8]] = &[ANY_PURPOSE, &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02]];
+const SERVER_PURPOSES: &[&[u8]] = &[
+    ANY_PURPOSE,
+    &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01],
+    &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x82, 0x37, 0x0a, 0x03, 0x03],
+    &[0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 0x04, 0x01],
+];
+
+/// As what a certificate is shown.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TlsRole {
+    Client,
+    Server,
+}
+
+/// The kind of a refusal, which decides the TLS alert.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Defect {
+    Dates,
+    Issuer,
+    Purpose,
+    Revoked,
+    Host,
+    Other,
+}
+
+/// Why a certificate is refused: which one, what is wrong with it, and the cure.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub(crate) struct Rejection {
+    pub(crate) defect: Defect,
+    pub(crate) text: String,
+}
+
+impl Rejection {
+    /// `rest` continues a sentence that begins with the certificate.
+    pub(crate) fn of(certificate: &Certificate<'_>, defect: Defect, rest: &str) -> Self {
+        Self { defect, text: format!("the certificate {} {rest}", names::logged(certificate.subject)) }
+    }
+}
+
+/// A certificate with its extensions.
+#[derive(Debug)]
+pub(crate) struct Profile<'a> {
+    pub(crate) fields: Certificate<'a>,
+    extensions: Vec<Extension<'a>>,
+}
+
+impl<'a> Profile<'a> {
+    pub(crate) fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
+        let mut profile = Self { fields: *certificate, extensions: Vec::new() };
+        profile.extensions = certificate.extensions().ok_or_else(|| profile.malformed("an extension"))?;
+        profile.extensions.sort_unstable_by_key(|extension| extension.name);
+        if profile.extensions.windows(2).any(|pair| pair[0].name == pair[1].name) {
+            return Err(profile.refusal(Defect::Other, "has one extension twice: issue it anew"));
+        }
+        match certificate.subject_name() {
+            Some(_) => Ok(profile),
+            None => Err(profile.malformed("a subject")),
+        }
+    }
+
+    pub(crate) fn extension(&self, name: &[u8]) -> Option<Extension<'a>> {
+        self.extensions.iter().find(|extension| extension.name == name).copied()
+    }
+
+    pub(crate) fn refusal(&self, defect: Defect, rest: &str) -> Rejection {
+        Rejection::of(&self.fields, defect, rest)
+    }
+
+    fn malformed(&self, part: &str) -> Rejection {
+        self.refusal(Defect::Other, &format!("has {part} that cannot be read: issue it anew"))
+    }
+
+    fn is_self_issued(&self) -> bool {
+        names::canonical(self.fields.subject) == names::canonical(self.fields.issuer)
+    }
+
+    /// Whether an extension that is a BIT STRING allows something. One that is absent allows all, a malformed one nothing.
+    fn allows(&self, name: &[u8], bit: u8) -> bool {
+        self.extension(name).is_none_or(|mut extension| {
+            let flags = extension.value.content(tag::BIT_STRING).and_then(bits);
+            flags.and_then(<[u8]>::first).is_some_and(|flags| flags & bit != 0)
+        })
+    }
+
+    /// How many authorities may follow it in a chain; `None` if it is no authority.
+    fn path_length(&self) -> Option<u32> {
+        let mut constraints: Elements<'_> = self.extension(BASIC_CONSTRAINTS)?.value.open(tag::SEQUENCE)?;
+        let is_authority = constraints.flag(tag::BOOLEAN) && self.fields.version >= 3;
+        is_authority.then(|| constraints.number().unwrap_or(u32::MAX))
+    }
+
+    /// Whether it says `CA:true`.
+    pub(crate) fn is_authority(&self) -> bool {
+        self.path_length().is_some()
+    }
+
+    pub(crate) fn may_sign_lists(&self) -> bool {
+        self.allows(KEY_USAGE, LIST_SIGN)
+    }
+
+    /// May it issue certificates, as an intermediate?
+    fn check_issuer(&self) -> Result<(), Rejection> {
+        let lack = if !self.is_authority() {
+            "basicConstraints=CA:true"
+        } else if !self.allows(KEY_USAGE, CERTIFICATE_SIGN) {
+            "keyCertSign in its keyUsage"
+        } else {
+            return Ok(());
+        };
+        let rest = format!("may not issue others, for it lacks {lack}: add that, or use another authority");
+        Err(self.refusal(Defect::Issuer, &rest))
+    }
+
+    /// May it issue certificates, if it stands in the trust store? Old roots cannot say so. But a client's certificate of version 1
+    /// that is trusted must not make certificates for all others.
+    pub(crate) fn check_anchor(&self) -> Result<(), Rejection> {
+        if self.fields.version < 3 && self.is_self_issued() { Ok(()) } else { self.check_issuer() }
+    }
+
+    pub(crate) fn check_dates(&self, now: OffsetDateTime) -> Result<(), Rejection> {
+        let rest = if now > self.fields.end {
+            format!("has expired, it was valid until {}: renew it", self.fields.end.date())
+        } else if now < self.fields.begin {
+            let (hour, minute, _) = self.fields.begin.to_hms();
+            let date = self.fields.begin.date();
+            format!(
+                "is valid only from {date} {hour:02}:{minute:02} UTC on: check this machine's clock and its issuer's"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.refusal(Defect::Dates, &rest))
+    }
+
+    fn check_critical(&self) -> Result<(), Rejection> {
+        let is_unknown =
+            |extension: &&Extension<'_>| extension.is_critical && !UNDERSTOOD.contains(&extension.name);
+        let Some(extension) = self.extensions.iter().find(is_unknown) else { return Ok(()) };
+        let name = names::quoted(&dotted(extension.name).unwrap_or_default());
+        let rest =
+            format!("has the critical extension {name}, which is not supported: issue it without `critical`");
+        Err(self.refusal(Defect::Other, &rest))
+    }
+
+    /// May it prove who a client is, or a server? (`EndEntityChecker`)
+    fn check_role(&self, role: TlsRole) -> Result<(), Rejection> {
+        let (name, purposes, netscape_bit) = match role {
+            TlsRole::Client => ("client", CLIENT_PURPOSES, 0x80),
+            TlsRole::Server => ("server", SERVER_PURPOSES, 0x40),
+        };
+        let has_purpose = self.extension(EXTENDED_KEY_USAGE).is_none_or(|mut extension| {
+            extension
+                .value
+                .open(tag::SEQUENCE)
+                .into_iter()
+                .flatten()
+                .any(|purpose| purposes.contains(&purpose.content))
+        });
+        let lack = if !self.allows(KEY_USAGE, DIGITAL_SIGNATURE) {
+            "digitalSignature in its keyUsage".to_owned()
+        } else if !has_purpose {
+            format!("{name}Auth in its extendedKeyUsage")
+        } else if !self.allows(NETSCAPE_TYPE, netscape_bit) {
+            format!("{name} in its nsCertType")
+        } else {
+            return Ok(());
+        };
+        Err(self.refusal(Defect::Purpose, &format!("is not for a TLS {name}: issue it with {lack}")))
+    }
+}
+
+impl Certificate<'_> {
+    /// What it may be used for; `None` if an extension is malformed.
+    pub fn uses(&self) -> Option<Uses> {
+        let profile = Profile::of(self).ok()?;
+        let identifies = |role| profile.check_critical().is_ok() && profile.check_role(role).is_ok();
+        Some(Uses {
+            issues: profile.check_anchor().is_ok(),
+            is_authority: profile.is_authority(),
+            identifies_clients: identifies(TlsRole::Client),
+            identifies_servers: identifies(TlsRole::Server),
+        })
+    }
+}
+
+/// Checks a chain whose signatures are good. `chain` begins with the certificate that `anchor` has issued and ends with the leaf.
+pub(crate) fn check_chain(
+    anchor: &Profile<'_>,
+    chain: &[&Profile<'_>],
+    role: TlsRole,
+    now: OffsetDateTime,
+) -> Result<(), Rejection> {
+    let (leaf, intermediates) = chain.split_last().expect("a chain has a leaf");
+    anchor.check_anchor()?;
+    for profile in chain {
+        profile.check_dates(now)?;
+        profile.check_critical()?;
+    }
+    for (index, issuer) in intermediates.iter().enumerate() {
+        issuer.check_issuer()?;
+        let below = intermediates[index + 1..].iter().filter(|profile| !profile.is_self_issued()).count();
+        if let Some(limit) = issuer.path_length().filter(|limit| below > *limit as usize) {
+            let rest = format!(
+                "allows {limit} authorities below it (pathlen), and the chain has {below}: use a shorter chain"
+            );
+            return Err(issuer.refusal(Defect::Issuer, &rest));
+        }
+        constraints::check(issuer, &chain[index + 1..], true)?;
+    }
+    // Without the rule about CNs, which is Java's own: Java does not apply it to anchors either.
+    constraints::check(anchor, chain, false)?;
+    policies::check(chain)?;
+    leaf.check_role(role)
+}

@@ -1,0 +1,187 @@
+//! The keys of the key store, and which of them a handshake uses.
+//!
+//! As Java's PKIX key manager does, each handshake takes the best one that the peer can verify: valid now, and meant for the role.
+//! So a store may keep the alias from before a renewal, or have one for each role or key type.
+
+use super::{
+    algorithms::{GOOD_KEYS, PublicKey},
+    provider::signing_key,
+    stores::{KeyEntry, StoreError},
+    verifier,
+};
+use crate::{
+    config::{ConfigError, tls::StoreKeys},
+    identity::{
+        der::{encode, tag},
+        names,
+        pkix::TlsRole,
+        x509::Certificate,
+    },
+};
+use rustls::{
+    SignatureScheme,
+    client::ResolvesClientCert,
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use std::{cmp::Reverse, sync::Arc};
+use time::OffsetDateTime;
+
+/// The usable keys of a store: one at least, which was valid when it was read.
+#[derive(Debug)]
+pub(super) struct OwnKeys(Vec<OwnKey>);
+
+#[derive(Debug)]
+struct OwnKey {
+    certified: Arc<CertifiedKey>,
+    begin: OffsetDateTime,
+    end: OffsetDateTime,
+    is_for_clients: bool,
+    is_for_servers: bool,
+    /// The issuers in its chain, as a server names those that it trusts.
+    issuers: Vec<Vec<u8>>,
+}
+
+impl OwnKeys {
+    /// Keys that cannot be used are left out with a warning, if another one can.
+    pub(super) fn new(store: &StoreKeys, entries: Vec<KeyEntry>) -> Result<Self, ConfigError> {
+        let now = OffsetDateTime::now_utc();
+        let (mut keys, mut errors) = (Vec::new(), Vec::new());
+        for entry in entries {
+            match OwnKey::new(store, entry, now) {
+                // One that is not valid yet takes over when it is.
+                Ok((key, error)) => {
+                    keys.push(key);
+                    errors.extend(error);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        let mut errors = errors.into_iter().map(|error| error.at(Some(&store.location), None));
+        if !keys.iter().any(|key| key.is_valid(now)) {
+            return Err(errors.next().unwrap_or_else(|| {
+                let what = format!("the store of {}.location has no private key", store.name);
+                let cure = "Put the server's key and its certificate into it; a trust store has none.";
+                ConfigError::new(what, cure).at(Some(&store.location), None)
+            }));
+        }
+        errors.for_each(|error| log::warn!("TLS uses another key of the store than this one: {error}"));
+        Ok(Self(keys))
+    }
+
+    /// Of equally good keys, the first in the store.
+    fn best(&self, role: TlsRole, schemes: &[SignatureScheme], issuers: &[&[u8]]) -> &Arc<CertifiedKey> {
+        let now = OffsetDateTime::now_utc();
+        let merit = |key: &&OwnKey| {
+            let fits_role = if role == TlsRole::Client { key.is_for_clients } else { key.is_for_servers };
+            let is_trusted = key.issuers.iter().any(|issuer| issuers.contains(&&issuer[..]));
+            Reverse((
+                key.certified.key.choose_scheme(schemes).is_some(),
+                key.is_valid(now),
+                fits_role,
+                is_trusted,
+            ))
+        };
+        &self.0.iter().min_by_key(merit).expect("one at least").certified
+    }
+
+    /// The keys that handshakes use now: the best one for each role and signature scheme.
+    pub(super) fn in_use(&self) -> Vec<&Arc<CertifiedKey>> {
+        let mut used: Vec<&Arc<CertifiedKey>> = Vec::new();
+        for scheme in verifier::schemes() {
+            for key in [TlsRole::Server, TlsRole::Client].map(|role| self.best(role, &[scheme], &[])) {
+                if !used.iter().any(|other| Arc::ptr_eq(other, key)) {
+                    used.push(key);
+                }
+            }
+        }
+        used
+    }
+
+    /// Whether this is the certificate of one of them.
+    pub(super) fn has(&self, certificate: &[u8]) -> bool {
+        self.0.iter().any(|key| *key.certified.cert[0] == *certificate)
+    }
+}
+
+impl OwnKey {
+    /// With why it cannot be used yet, if so.
+    fn new(
+        store: &StoreKeys,
+        entry: KeyEntry,
+        now: OffsetDateTime,
+    ) -> Result<(Self, Option<ConfigError>), ConfigError> {
+        let KeyEntry { alias, key, chain } = entry;
+        let key = key.map_err(|error: StoreError| error.of(store))?;
+        let Some(leaf) = chain.first() else {
+            let cure = "Import the certificate that its authority has made of it, under the same alias.";
+            return Err(ConfigError::new(format!("the key '{alias}' has no certificate"), cure));
+        };
+        let Some(certificate) = Certificate::parse(leaf) else {
+            return Err(ConfigError::new(
+                format!("the certificate of '{alias}' cannot be read"),
+                "Import it anew.",
+            ));
+        };
+        let subject = names::logged(certificate.subject);
+        let public = PublicKey::of(&certificate).and_then(|public| match public {
+            // What ring signs with.
+            PublicKey::Rsa { modulus, .. } if ![256, 384, 512].contains(&modulus.len()) => {
+                Err(format!("an RSA key of {} bits", modulus.len() * 8))
+            }
+            _ => Ok(public),
+        });
+        let public = public.map_err(|kind| {
+            let what = format!("the certificate {subject} ('{alias}') has {kind}, which is not supported");
+            ConfigError::new(what, format!("Make a new key: {GOOD_KEYS}."))
+        })?;
+        let Some(key) = signing_key(&key, public) else {
+            let cure = "Put both together again: in a PEM file the server's own certificate stands before those of authorities.";
+            return Err(ConfigError::new(
+                format!("the key '{alias}' does not belong to the certificate {subject}"),
+                cure,
+            ));
+        };
+        let Certificate { begin, end, .. } = certificate;
+        if now > end {
+            let what = format!("the certificate {subject} ('{alias}') was valid until {}", end.date());
+            return Err(ConfigError::new(
+                what,
+                "Renew it, or remove it if it is renewed: no client accepts it.",
+            ));
+        }
+        let early = (now < begin).then(|| {
+            let what = format!("the certificate {subject} ('{alias}') is valid from {} on", begin.date());
+            ConfigError::new(what, "Check the clock of this machine: until then no client accepts it.")
+        });
+        let uses = certificate.uses();
+        let (is_for_clients, is_for_servers) =
+            uses.map_or((false, false), |uses| (uses.identifies_clients, uses.identifies_servers));
+        let issuers = chain
+            .iter()
+            .filter_map(|der| Some(encode(tag::SEQUENCE, Certificate::parse(der)?.issuer)))
+            .collect();
+        let certified = Arc::new(CertifiedKey::new(chain, key));
+        Ok((Self { certified, begin, end, is_for_clients, is_for_servers, issuers }, early))
+    }
+
+    fn is_valid(&self, now: OffsetDateTime) -> bool {
+        (self.begin..=self.end).contains(&now)
+    }
+}
+
+impl ResolvesServerCert for OwnKeys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(self.best(TlsRole::Server, hello.signature_schemes(), &[])))
+    }
+}
+
+impl ResolvesClientCert for OwnKeys {
+    fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(self.best(TlsRole::Client, schemes, issuers)))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}

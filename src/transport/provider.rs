@@ -1,0 +1,167 @@
+//! What rustls encrypts, signs and exchanges keys with: ring, and P-521 and RSASSA-PSS keys, which Java has and ring has not.
+
+use super::algorithms::{Curve, PSS_SCHEMES, PublicKey, SCHEMES, unsigned};
+use crate::identity::der::{Elements, encode, tag};
+use p521::ecdsa::signature::Signer as _;
+use ring::rand::{SecureRandom, SystemRandom};
+use rustls::{
+    Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme,
+    crypto::{
+        ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup,
+        ring::{
+            kx_group::{SECP256R1, SECP384R1, X25519},
+            sign::any_supported_type,
+        },
+    },
+    pki_types::PrivateKeyDer,
+    sign::{Signer, SigningKey},
+};
+use std::sync::Arc;
+
+/// Bytes of a secret on P-521.
+const P521_BYTES: usize = 66;
+
+pub(super) fn provider() -> CryptoProvider {
+    #[expect(
+        deprecated,
+        reason = "it compiles fastest, and no client of ZooKeeper needs a post-quantum key exchange"
+    )]
+    let provider = rustls::crypto::ring::default_provider();
+    // The fastest first: one of P-384 takes as long as the rest of a handshake. With TLS 1.2, Java shows a certificate on P-521 only
+    // to a peer that offers that group.
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1, &P521Group], ..provider }
+}
+
+/// What signs with `key`; `None` unless that is the private half of `public`.
+pub(super) fn signing_key(key: &PrivateKeyDer<'_>, public: PublicKey<'_>) -> Option<Arc<dyn SigningKey>> {
+    let bare = match key {
+        PrivateKeyDer::Pkcs8(_) => {
+            let mut fields = Elements::new(key.secret_der()).open(tag::SEQUENCE)?;
+            let (_version, _algorithm) = (fields.next(), fields.next());
+            fields.content(tag::OCTET_STRING)?
+        }
+        _ => key.secret_der(),
+    };
+    let key = match public {
+        PublicKey::Rsa { is_for_pss, .. } => {
+            let key = any_supported_type(&PrivateKeyDer::Pkcs1(bare.into())).ok()?;
+            if is_for_pss { Arc::new(PssKey(key)) } else { key }
+        }
+        PublicKey::Ec(curve, point) => ec_key(bare, curve, point)?,
+        PublicKey::Ed25519(_) => any_supported_type(key).ok()?,
+    };
+    let signer = key.choose_scheme(&SCHEMES.map(|(scheme, _)| scheme))?;
+    public.has_signed_handshake(signer.scheme(), true, b"", &signer.sign(b"").ok()?).then_some(key)
+}
+
+/// Of an ECPrivateKey (RFC 5915). Java leaves its public half out, which ring needs: that is the certificate's `point`.
+fn ec_key(der: &[u8], curve: Curve, point: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    let mut fields = Elements::new(der).open(tag::SEQUENCE)?;
+    let (_version, digits) = (fields.number()?, unsigned(fields.content(tag::OCTET_STRING)?));
+    let length: usize = match curve {
+        Curve::P256 => 32,
+        Curve::P384 => 48,
+        Curve::P521 => P521_BYTES,
+    };
+    let secret = [&vec![0; length.checked_sub(digits.len())?], digits].concat();
+    if curve == Curve::P521 {
+        return Some(Arc::new(P521Key(p521::ecdsa::SigningKey::from_slice(&secret).ok()?)));
+    }
+    let public = encode(tag::CONTEXT_0 + 1, &encode(tag::BIT_STRING, &[&[0], point].concat()));
+    let whole = [encode(tag::INTEGER, &[1]), encode(tag::OCTET_STRING, &secret), public].concat();
+    any_supported_type(&PrivateKeyDer::Sec1(encode(tag::SEQUENCE, &whole).into())).ok()
+}
+
+#[derive(Clone, Debug)]
+struct P521Key(p521::ecdsa::SigningKey);
+
+impl SigningKey for P521Key {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        offered.contains(&self.scheme()).then(|| Box::new(self.clone()) as _)
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::ECDSA
+    }
+}
+
+impl Signer for P521Key {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        let signature: p521::ecdsa::Signature = self.0.try_sign(message).map_err(|_| Error::EncryptError)?;
+        Ok(signature.to_der().as_bytes().to_vec())
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        SignatureScheme::ECDSA_NISTP521_SHA512
+    }
+}
+
+/// An RSA key that is for PSS alone. It signs as any other does, under other numbers.
+#[derive(Debug)]
+struct PssKey(Arc<dyn SigningKey>);
+
+#[derive(Debug)]
+struct PssSigner(SignatureScheme, Box<dyn Signer>);
+
+impl SigningKey for PssKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        let (scheme, usual) = PSS_SCHEMES.into_iter().find(|(scheme, _)| offered.contains(scheme))?;
+        Some(Box::new(PssSigner(scheme, self.0.choose_scheme(&[usual])?)))
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+impl Signer for PssSigner {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        self.1.sign(message)
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.0
+    }
+}
+
+#[derive(Debug)]
+struct P521Group;
+
+struct P521Exchange {
+    secret: p521::SecretKey,
+    public: Box<[u8]>,
+}
+
+impl SupportedKxGroup for P521Group {
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
+        let mut bytes = [0; P521_BYTES];
+        SystemRandom::new().fill(&mut bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
+        // 521 bits. One such number in 2^262 is no secret on the curve.
+        bytes[0] &= 1;
+        let secret = p521::SecretKey::from_slice(&bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
+        let public =
+            p521::ecdsa::VerifyingKey::from(secret.public_key()).to_sec1_point(false).as_bytes().into();
+        Ok(Box::new(P521Exchange { secret, public }))
+    }
+
+    fn name(&self) -> NamedGroup {
+        NamedGroup::secp521r1
+    }
+}
+
+impl ActiveKeyExchange for P521Exchange {
+    fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
+        // TLS has uncompressed points only.
+        let peer = p521::PublicKey::from_sec1_bytes(peer).ok().filter(|_| peer.first() == Some(&4));
+        let shared = self.secret.diffie_hellman(&peer.ok_or(PeerMisbehaved::InvalidKeyShare)?);
+        Ok(shared.raw_secret_bytes()[..].into())
+    }
+
+    fn pub_key(&self) -> &[u8] {
+        &self.public
+    }
+
+    fn group(&self) -> NamedGroup {
+        NamedGroup::secp521r1
+    }
+}

@@ -1,0 +1,64 @@
+//! BER as NSS and BouncyCastle write their PKCS12 stores, made DER: lengths become definite, and strings in pieces become whole.
+
+use crate::identity::der::{Elements, encode, tag};
+
+/// The bit of a tag that says that there are elements in it.
+const CONSTRUCTED: u8 = 0x20;
+
+/// Elements within each other; a store has a dozen.
+const DEPTH_MAX: usize = 32;
+
+/// The first element of `bytes`; `None` if it is malformed.
+pub(super) fn to_der(mut bytes: &[u8]) -> Option<Vec<u8>> {
+    take(&mut bytes, 0)
+}
+
+/// The strings in `pieces`, as one.
+pub(super) fn joined(mut pieces: Elements<'_>) -> Option<Vec<u8>> {
+    let mut whole = Vec::new();
+    while !pieces.is_empty() {
+        whole.extend(pieces.content(tag::OCTET_STRING)?);
+    }
+    Some(whole)
+}
+
+fn take(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
+    if depth > DEPTH_MAX {
+        return None;
+    }
+    let (kind, mut content) = (*bytes.first()?, Vec::new());
+    if let [_, 0x80, rest @ ..] = *bytes {
+        *bytes = (kind & CONSTRUCTED != 0).then_some(rest)?;
+        while !bytes.starts_with(&[0, 0]) {
+            content.extend(take(bytes, depth + 1)?);
+        }
+        *bytes = &bytes[2..];
+    } else {
+        let mut element = Elements::new(bytes).next()?;
+        *bytes = &bytes[element.whole.len()..];
+        if kind & CONSTRUCTED == 0 {
+            return Some(element.whole.to_vec());
+        }
+        while !element.content.is_empty() {
+            content.extend(take(&mut element.content, depth + 1)?);
+        }
+    }
+    Some(match kind == tag::OCTET_STRING | CONSTRUCTED {
+        true => encode(tag::OCTET_STRING, &joined(Elements::new(&content))?),
+        false => encode(kind, &content),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a store is called damaged, or a damaged one overflows the stack.
+    #[test]
+    fn lengths_become_definite_and_strings_whole() {
+        let ber = [0x30, 0x80, 0x24, 0x80, 4, 1, 7, 0x24, 3, 4, 1, 8, 0, 0, 2, 1, 5, 0, 0];
+        assert_eq!(to_der(&ber), Some(vec![0x30, 7, 4, 2, 7, 8, 2, 1, 5]));
+        assert!((0..ber.len()).all(|cut| to_der(&ber[..cut]).is_none()));
+        assert_eq!(to_der(&[0x30, 0x80].repeat(1_000_000)), None);
+    }
+}

@@ -1,0 +1,251 @@
+//! The trust store, and the search for a chain from a certificate to it. `identity/pkix` has the rules for that chain.
+//!
+//! As in Java, a certificate that stands in the store itself is accepted without any check, and the others that a peer shows may come
+//! in any order. Signatures are verified from the store downwards, so a stranger's own keys are never computed with.
+
+use super::{
+    algorithms::{self, Algorithm, GOOD_KEYS, PublicKey},
+    revocations::Revocations,
+};
+use crate::{
+    config::tls::StoreKeys,
+    identity::{
+        names::{self, Canonical},
+        pkix::{self, Defect, Profile, Rejection, TlsRole},
+        x509::Certificate,
+    },
+};
+use rustls::{DistinguishedName, pki_types::CertificateDer};
+use std::collections::HashMap;
+use time::OffsetDateTime;
+
+/// Certificates of a chain, without its anchor (Java's `jdk.tls.maxCertificateChainLength`).
+const CHAIN_MAX: usize = 10;
+
+/// Certificates that one search tries as an issuer. Those of one name would otherwise be tried in every order.
+const STEPS_MAX: usize = 100;
+
+/// Signatures that one search verifies.
+const SIGNATURES_MAX: usize = 32;
+
+/// Bytes of the names of authorities that a client is sent. Java takes no handshake message above 32 KiB. Without any names, a client
+/// shows what it has.
+const HINT_BYTES_MAX: usize = 30_000;
+
+/// Whose certificates are accepted.
+#[derive(Debug)]
+pub(super) struct Trust {
+    /// The configuration key that names the store.
+    key: String,
+    by_subject: HashMap<Canonical, Vec<CertificateDer<'static>>>,
+    /// `None` where revocation is not checked.
+    revocations: Option<Revocations>,
+    /// The subjects, by which a client chooses its certificate.
+    pub(super) hints: Vec<DistinguishedName>,
+}
+
+impl Trust {
+    /// Warns of the authorities in it that cannot be used.
+    pub(super) fn new(
+        store: &StoreKeys,
+        trusted: Vec<CertificateDer<'static>>,
+        revocations: Option<Revocations>,
+    ) -> Self {
+        let (mut by_subject, mut hints) = (HashMap::<_, Vec<_>>::new(), Vec::new());
+        for der in &trusted {
+            let file = store.location.display();
+            let Some(certificate) = Certificate::parse(der) else {
+                log::warn!("{file}: a trusted certificate cannot be read and is left out. Import it anew.");
+                continue;
+            };
+            let usable = Profile::of(&certificate).and_then(|profile| {
+                key_of(&certificate)?;
+                if profile.is_authority() { profile.check_anchor() } else { Ok(()) }
+            });
+            if let Err(refusal) = usable {
+                log::warn!("{file}: peers that rely on one of its entries will be refused: {refusal}.");
+            }
+            let same_name = by_subject.entry(names::canonical(certificate.subject)).or_default();
+            if !same_name.contains(der) {
+                same_name.push(der.clone());
+                hints.push(DistinguishedName::in_sequence(certificate.subject));
+            }
+        }
+        if hints.iter().map(|name| name.as_ref().len() + 2).sum::<usize>() > HINT_BYTES_MAX {
+            hints.clear();
+        }
+        Self { key: format!("{}.location", store.name), by_subject, revocations, hints }
+    }
+
+    fn named(&self, subject: &Canonical) -> &[CertificateDer<'static>] {
+        self.by_subject.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    /// The certificate of the store that has issued this one; of several, the one that lasts longest.
+    pub(super) fn issuer_of(&self, certificate: &Certificate<'_>) -> Option<Certificate<'_>> {
+        let named = self
+            .named(&names::canonical(certificate.issuer))
+            .iter()
+            .filter_map(|der| Certificate::parse(der));
+        named.filter(|issuer| algorithms::has_issued(issuer, certificate)).max_by_key(|issuer| issuer.end)
+    }
+
+    /// Whether `leaf` is accepted in this role, with the `others` that came with it.
+    pub(super) fn verify(
+        &self,
+        leaf: &[u8],
+        others: &[CertificateDer<'_>],
+        role: TlsRole,
+        now: OffsetDateTime,
+    ) -> Result<(), Rejection> {
+        let is_trusted =
+            |der: &[u8], subject: &Canonical| self.named(subject).iter().any(|trusted| **trusted == *der);
+        let certificate = parse(leaf)?;
+        key_of(&certificate)?;
+        if is_trusted(leaf, &names::canonical(certificate.subject)) {
+            return Ok(());
+        }
+        let mut shown = vec![Shown::of(&certificate)?];
+        for der in others {
+            // One that cannot be read may not be needed.
+            let other = parse(der).and_then(|other| Shown::of(&other));
+            shown.extend(other.ok().filter(|other| !is_trusted(der, &other.subject)));
+        }
+        let mut search = Search { trust: self, role, now, steps: 0, signatures: 0, failure: None };
+        if search.extend(&shown, &mut vec![0]) {
+            return Ok(());
+        }
+        Err(search.failure.expect("every dead end is noted").1)
+    }
+}
+
+/// A certificate that a peer shows.
+pub(super) fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
+    let text = "its certificate cannot be read as X.509: issue it anew";
+    Certificate::parse(der).ok_or_else(|| Rejection { defect: Defect::Other, text: text.to_owned() })
+}
+
+/// Its key, if that is supported.
+pub(super) fn key_of<'a>(certificate: &Certificate<'a>) -> Result<PublicKey<'a>, Rejection> {
+    PublicKey::of(certificate).map_err(|kind| {
+        Rejection::of(
+            certificate,
+            Defect::Other,
+            &format!("has {kind}, which is not accepted: use {GOOD_KEYS}"),
+        )
+    })
+}
+
+/// A certificate that came with the handshake.
+struct Shown<'a> {
+    profile: Profile<'a>,
+    subject: Canonical,
+    issuer: Canonical,
+}
+
+impl<'a> Shown<'a> {
+    fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
+        let [subject, issuer] = [certificate.subject, certificate.issuer].map(names::canonical);
+        Ok(Self { profile: Profile::of(certificate)?, subject, issuer })
+    }
+}
+
+/// How far a chain came before it failed. The failure that came furthest is reported.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Names,
+    Signatures,
+    Rules,
+}
+
+/// A depth-first search by names.
+struct Search<'a> {
+    trust: &'a Trust,
+    role: TlsRole,
+    now: OffsetDateTime,
+    steps: usize,
+    signatures: usize,
+    failure: Option<(Stage, Rejection)>,
+}
+
+impl Search<'_> {
+    /// Whether a good chain begins with `path`: indexes into `shown`, the leaf first.
+    fn extend(&mut self, shown: &[Shown<'_>], path: &mut Vec<usize>) -> bool {
+        let top = &shown[*path.last().expect("the leaf at least")];
+        let chain: Vec<_> = path.iter().rev().map(|index| &shown[*index].profile).collect();
+        for anchor in self.trust.named(&top.issuer) {
+            match self.check(anchor, &chain) {
+                Ok(()) => return true,
+                Err((stage, refusal)) => self.note(stage, refusal),
+            }
+        }
+        for (index, other) in shown.iter().enumerate() {
+            if other.subject == top.issuer
+                && !path.contains(&index)
+                && path.len() < CHAIN_MAX
+                && self.steps < STEPS_MAX
+            {
+                self.steps += 1;
+                path.push(index);
+                if self.extend(shown, path) {
+                    return true;
+                }
+                path.pop();
+            }
+        }
+        let rest = format!(
+            "is signed by no authority of {}: its chain ends at {}. Trust that one, or have the peer show its intermediates too",
+            self.trust.key,
+            names::logged(top.profile.fields.issuer)
+        );
+        self.note(Stage::Names, shown[0].profile.refusal(Defect::Issuer, &rest));
+        false
+    }
+
+    fn note(&mut self, stage: Stage, refusal: Rejection) {
+        if self.failure.as_ref().is_none_or(|(furthest, _)| stage > *furthest) {
+            self.failure = Some((stage, refusal));
+        }
+    }
+
+    /// `chain` ends with the leaf.
+    fn check(&mut self, anchor: &[u8], chain: &[&Profile<'_>]) -> Result<(), (Stage, Rejection)> {
+        let at_signatures = |refusal| (Stage::Signatures, refusal);
+        let anchor = parse(anchor).and_then(|anchor| Profile::of(&anchor)).map_err(at_signatures)?;
+        let links = || std::iter::once(&anchor).chain(chain.iter().copied()).zip(chain);
+        links()
+            .try_for_each(|(issuer, profile)| self.check_signature(issuer, profile))
+            .map_err(at_signatures)?;
+        let checked = pkix::check_chain(&anchor, chain, self.role, self.now).and_then(|()| {
+            match &self.trust.revocations {
+                Some(lists) => {
+                    links().try_for_each(|(issuer, profile)| lists.check(issuer, profile, self.now))
+                }
+                None => Ok(()),
+            }
+        });
+        checked.map_err(|refusal| (Stage::Rules, refusal))
+    }
+
+    fn check_signature(&mut self, issuer: &Profile<'_>, profile: &Profile<'_>) -> Result<(), Rejection> {
+        let (key, certificate) = (key_of(&issuer.fields)?, &profile.fields);
+        let algorithm = Algorithm::parse(certificate.signature_algorithm).map_err(|name| {
+            let rest = format!(
+                "is signed with {name}, which is not accepted: have it signed with SHA-256 (openssl: -sha256)"
+            );
+            profile.refusal(Defect::Other, &rest)
+        })?;
+        self.signatures += 1;
+        if self.signatures <= SIGNATURES_MAX
+            && key.has_signed(algorithm, certificate.signed, certificate.signature)
+        {
+            return Ok(());
+        }
+        let rest = format!(
+            "is signed by no authority of {}: the one called {} has another key. If it was renewed, trust both the old and the new one",
+            self.trust.key,
+            names::logged(certificate.issuer)
+        );
+        Err(profile.refusal(Defect::Issuer, &rest))
+    }
+}

@@ -1,0 +1,150 @@
+//! The certificate verifier that rustls calls during a handshake: the chain (`trust`), the host (`hosts`), and that the peer has the
+//! certificate's key. A peer that fails any of them is sent an alert.
+//!
+//! rustls derives the alert from an error that has no room for words. So each connection has a verifier of its own, which keeps them.
+
+use super::{
+    algorithms::SCHEMES,
+    hosts::HostCheck,
+    trust::{self, Trust},
+};
+use crate::identity::pkix::{Defect, Rejection, TlsRole};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use std::sync::{Arc, OnceLock};
+use time::OffsetDateTime;
+
+#[derive(Debug)]
+pub(super) struct Verifier {
+    pub(super) trust: Arc<Trust>,
+    /// A client without a certificate is refused.
+    pub(super) is_needed: bool,
+    /// `None` where a certificate may name any host.
+    pub(super) host: Option<HostCheck>,
+    /// Why the peer was refused. `None` in a verifier that connections share: its errors carry the words, and its one alert is
+    /// certificate_unknown, as Java's.
+    pub(super) refusal: Option<OnceLock<Rejection>>,
+}
+
+/// An error that carries the words.
+fn worded(refusal: Rejection) -> Error {
+    CertificateError::Other(OtherError(Arc::new(refusal))).into()
+}
+
+impl Verifier {
+    /// The error of a handshake, with the reason if it was this verifier's.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        self.refusal.as_ref().and_then(OnceLock::get).cloned().map_or(error, worded)
+    }
+
+    fn verify(
+        &self,
+        leaf: &[u8],
+        others: &[CertificateDer<'_>],
+        role: TlsRole,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let now =
+            i64::try_from(now.as_secs()).ok().and_then(|now| OffsetDateTime::from_unix_timestamp(now).ok());
+        let verified = self.trust.verify(leaf, others, role, now.ok_or(Error::FailedToGetCurrentTime)?);
+        let verified =
+            verified.and_then(|()| self.host.as_ref().map_or(Ok(()), |host| host.check(leaf, role)));
+        let Err(refusal) = verified else { return Ok(()) };
+        let Some(kept) = &self.refusal else { return Err(worded(refusal)) };
+        Err(match kept.get_or_init(|| refusal.clone()).defect {
+            Defect::Dates => CertificateError::Expired.into(),
+            Defect::Issuer => CertificateError::UnknownIssuer.into(),
+            Defect::Purpose => CertificateError::InvalidPurpose.into(),
+            Defect::Revoked => CertificateError::Revoked.into(),
+            Defect::Host => CertificateError::NotValidForName.into(),
+            Defect::Other => worded(refusal),
+        })
+    }
+}
+
+/// Whether the peer has the key of its certificate.
+pub(super) fn verify_handshake(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key =
+        trust::parse(certificate).and_then(|certificate| trust::key_of(&certificate)).map_err(worded)?;
+    match key.has_signed_handshake(signed.scheme, is_tls13, message, signed.signature()) {
+        true => Ok(HandshakeSignatureValid::assertion()),
+        false => Err(CertificateError::BadSignature.into()),
+    }
+}
+
+/// The three methods that rustls' traits for both ends have in common.
+macro_rules! handshake_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
+            $crate::transport::verifier::verify_handshake(message, certificate, signed, false)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, Error> {
+            $crate::transport::verifier::verify_handshake(message, certificate, signed, true)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::transport::verifier::schemes()
+        }
+    };
+}
+pub(super) use handshake_signatures;
+
+pub(super) fn schemes() -> Vec<SignatureScheme> {
+    SCHEMES.map(|(scheme, _)| scheme).to_vec()
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_needed
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.trust.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify(certificate, others, TlsRole::Client, now).map(|()| ClientCertVerified::assertion())
+    }
+
+    handshake_signatures!();
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.verify(certificate, others, TlsRole::Server, now).map(|()| ServerCertVerified::assertion())
+    }
+
+    handshake_signatures!();
+}
