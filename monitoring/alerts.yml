@@ -69,3 +69,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} can soon take no more connections: raise its limit on open files"
+
+      - alert: ZooKeeperCertificateExpires
+        # Lower the number for certificates that last only days and are renewed automatically.
+        expr: certificate_expiry_days{job="zookeeper"} < 14
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.key }} of {{ $labels.instance }} expires within two weeks: renew it, or new connections will fail"

@@ -41,6 +41,7 @@ pub fn serve_http(
             (&None, None)
         }
     };
+    super::expiry::report(&board, "admin", credentials.as_ref());
     let wanted = [
         (server, "AdminServer", "admin.serverPort", Offer::Everything),
         (&cfg.admin.metrics, "metrics for Prometheus", "metricsProvider.httpPort", Offer::Metrics),

@@ -7,6 +7,7 @@ pub mod arguments;
 pub mod checks;
 mod cleanup;
 mod daemon;
+mod expiry;
 mod files;
 mod kerberos;
 mod lines;

@@ -4,7 +4,7 @@
 //! tree, open the log behind it, bind the port, start the cores, say "serving".
 
 use super::{
-    access, address, admin, checks, daemon, member,
+    access, address, admin, checks, daemon, expiry, member,
     options::ServeOptions,
     signals::{SignalWatch, StopCause},
     start_error::StartError,
@@ -158,6 +158,8 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let client_port = client_port.and_then(|entrance| entrance.listener.local_addr().ok());
     let board = Arc::new(Board::new(client_cores, cfg, client_port.map_or(0, |address| address.port())));
     board.set_start(start);
+    expiry::report(&board, "client", credentials.as_ref());
+    expiry::report(&board, "quorum", security.credentials());
     let pulse = Arc::new(Lease::new(cfg.session_timeout_ms_min));
     let throttle = cfg.protection.connection_throttle.clone();
     let shared = Arc::new(EdgeShared::new(Arc::clone(&board), throttle, Arc::clone(&pulse)));

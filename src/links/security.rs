@@ -73,6 +73,11 @@ impl LinkSecurity {
         Ok(security)
     }
 
+    /// With what TLS is spoken, if it is.
+    pub(crate) fn credentials(&self) -> Option<&Credentials> {
+        self.tls.as_ref().map(|tls| &tls.credentials)
+    }
+
     /// Whether callers have anything to prove, or may.
     pub(super) fn concerns_callers(&self) -> bool {
         self.tls.is_some() || self.logins.is_some()

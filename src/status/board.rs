@@ -29,6 +29,8 @@ pub struct Board {
     pipeline: Arc<PipelineCounters>,
     backup: BackupCounters,
     core_cpu_ms: Mutex<BTreeMap<String, u64>>,
+    /// By kind of port, then by certificate.
+    certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
     settings: ConfPicture,
     started: Instant,
     serving: AtomicBool,
@@ -50,6 +52,7 @@ impl Board {
             pipeline: Arc::default(),
             backup: BackupCounters::default(),
             core_cpu_ms: Mutex::default(),
+            certificate_days: Mutex::default(),
             settings: ConfPicture {
                 client_port: if client_port == 0 { -1 } else { client_port.into() },
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
@@ -112,6 +115,11 @@ impl Board {
         *self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner) = by_core;
     }
 
+    /// Sets the days until each certificate of one kind of port expires.
+    pub(crate) fn set_certificate_days(&self, port: &'static str, days: BTreeMap<String, f64>) {
+        self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).insert(port, days);
+    }
+
     /// Who has asked most of late, and for what.
     pub fn busiest(&self) -> Busiest {
         Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
@@ -165,6 +173,7 @@ impl Board {
         };
         let quorum = self.quorum.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let core_cpu_ms = self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let certificate_days = self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CorePicture {
             connections: core.connections.get(),
             outstanding: core.outstanding.get(),
@@ -193,6 +202,7 @@ impl Board {
             resident_bytes: if word == Word::Mntr { environment::resident_bytes() } else { 0 },
             cores: cores.collect(),
             core_cpu_ms,
+            certificate_days: certificate_days.into_values().flatten().collect(),
             totals: self.totals().since(&marks),
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),

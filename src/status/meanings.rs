@@ -7,6 +7,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("auth_failed_count", "authentications that failed"),
     ("avg_latency", "mean time from a request read to its answer written, milliseconds"),
     ("bytes_received_count", "bytes of clients' requests"),
+    ("certificate_expiry_days", "days until this certificate expires; negative if it has"),
     ("commit_count", "transactions committed"),
     (
         "commit_propagation_latency",

@@ -291,6 +291,9 @@ fn details(picture: &Picture, metrics: &mut Metrics) {
         metrics.gauge("core_outstanding_requests", Some(key()), Value::Integer(core.outstanding as i64));
         metrics.count_of("core_packets_received", key(), core.received);
     }
+    for (key, days) in &picture.certificate_days {
+        metrics.gauge("certificate_expiry_days", Some(key.clone()), Value::Double(*days));
+    }
     for (core, cpu_ms) in &picture.core_cpu_ms {
         metrics.count_of("core_cpu_time", core.clone(), *cpu_ms);
     }

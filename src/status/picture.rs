@@ -83,6 +83,8 @@ pub struct Picture {
     pub cores: Vec<CorePicture>,
     /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.
     pub core_cpu_ms: BTreeMap<String, u64>,
+    /// Days until each certificate in use expires, by port and subject; negative after that.
+    pub certificate_days: BTreeMap<String, f64>,
     /// What was counted since the start or the last `srst`.
     pub totals: Totals,
     /// Last, least and greatest reply in bytes, -1 if there was none.

@@ -145,6 +145,7 @@ mod tests {
         };
         picture.totals.quota_refusals = [("a".to_owned(), 4)].into();
         picture.cores.push(Default::default());
+        picture.certificate_days.insert("client_CN_a".to_owned(), 1.5);
         picture.core_cpu_ms.insert("pipeline".to_owned(), 10);
         let gets = crate::status::Histogram::default();
         [2047, 2048].into_iter().for_each(|ns| gets.record(ns));

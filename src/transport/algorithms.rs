@@ -288,3 +288,25 @@ fn verify_pss(
     });
     verified.is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a stranger chooses salt, signature and key, and one of them makes a library panic.
+    #[test]
+    fn impossible_numbers_are_no_signature() {
+        let numbers: [&[u8]; 7] = [&[], &[0], &[3], &[1, 0, 1], &[1; 256], &[0xfe; 256], &[0xff; 257]];
+        for (signed, other) in numbers.iter().flat_map(|signed| numbers.map(|other| (signed, other))) {
+            for (modulus, salt) in
+                numbers[4..].iter().flat_map(|modulus| [0, 222, 223, u16::MAX].map(|salt| (modulus, salt)))
+            {
+                let key = PublicKey::Rsa { modulus, exponent: other, is_for_pss: false };
+                assert!(!key.has_signed(Algorithm::Pss(Hash::Sha256, salt), b"", signed));
+            }
+            for curve in [Curve::P256, Curve::P384, Curve::P521] {
+                assert!(!PublicKey::Ec(curve, other).has_signed(Algorithm::Ecdsa(Hash::Sha512), b"", signed));
+            }
+        }
+    }
+}

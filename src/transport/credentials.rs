@@ -1,6 +1,6 @@
 //! With which key and certificates TLS is spoken: read at the start, and again when a file has changed.
 //!
-//! A connection keeps what it began with, so nobody is disconnected. Files are looked at when a client comes, once a second at
+//! A connection keeps what it began with, so nobody is disconnected. Files are looked at when somebody asks, once a second at
 //! most; if they cannot be used, a log line says why, and what was good stays.
 
 use super::{
@@ -41,12 +41,12 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Days before its end from which on a certificate is warned of.
 const NOTICE_DAYS: i64 = 30;
 
-/// What TLS is spoken with, always up to date. Any thread may ask.
-#[derive(Debug)]
+/// What TLS is spoken with, always up to date. Any thread may ask, and clones share what is read.
+#[derive(Clone, Debug)]
 pub struct Credentials {
     keys: TlsKeys,
-    current: RwLock<Arc<Loaded>>,
-    files: Mutex<Files>,
+    current: Arc<RwLock<Arc<Loaded>>>,
+    files: Arc<Mutex<Files>>,
 }
 
 /// What the files held when they were last read.
@@ -80,14 +80,23 @@ impl Credentials {
     /// is missing or does not belong to its certificate, a certificate that is over.
     pub fn load(keys: &TlsKeys) -> Result<Self, ConfigError> {
         let marks = marks(keys);
-        let current = RwLock::new(Arc::new(read(keys)?));
-        let files = Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() });
+        let current = Arc::new(RwLock::new(Arc::new(read(keys)?)));
+        let files = Arc::new(Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() }));
         Ok(Self { keys: keys.clone(), current, files })
     }
 
     /// What they were loaded by.
     pub fn keys(&self) -> &TlsKeys {
         &self.keys
+    }
+
+    /// The subject of each certificate in use, and the days until it expires: negative if it has. Renewed files are read first.
+    pub(crate) fn days_left(&self) -> Vec<(String, f64)> {
+        let (loaded, now) = (self.loaded(), OffsetDateTime::now_utc());
+        let days = |certificate: Certificate<'_>| {
+            (certificate.subject_name().unwrap_or_default(), (certificate.end - now) / time::Duration::DAY)
+        };
+        loaded.in_use().into_iter().map(days).collect()
     }
 
     /// With what a connection that was accepted begins now. Once a second this looks at the files, and reads them if they changed.

@@ -4,7 +4,9 @@
 //! rules keep their real `for` durations and no test waits for them. A new rule needs a row in [`SCENARIOS`].
 
 use crate::{
-    LINES, admin_address, ask, await_that,
+    LINES, admin_address, ask,
+    authority::{self, Authority},
+    await_that,
     cluster::{Cluster, Shape},
     details::repeat,
     get,
@@ -36,6 +38,8 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperSnapshotsFail"], snapshots_fail),
     (&["ZooKeeperDataDiffer"], data_differ),
     (&["ZooKeeperFewFilesLeft"], few_files_left),
+    (&[], || certificate_lasts(30)),
+    (&["ZooKeeperCertificateExpires"], || certificate_lasts(13)),
 ];
 
 /// A busy test machine is no fault of the server.
@@ -205,6 +209,26 @@ fn data_differ() -> Option<Vec<Step>> {
 }
 
 /// The server keeps files for itself, so it refuses clients well before it reaches its limit.
+fn certificate_lasts(days: u32) -> Option<Vec<Step>> {
+    let home = peers::directory();
+    let authority = Authority::new(home.path());
+    authority.issue("server", "/CN=localhost", "");
+    authority::run(
+        home.path(),
+        &format!("openssl x509 -in server.crt -key server.key -days {days} -out server.crt"),
+        &[],
+    );
+    authority.join("server");
+    let tls = format!(
+        "client.portUnification=true\nssl.clientAuth=none\nssl.keyStore.location={}",
+        authority.path("server.pem").display()
+    );
+    let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).chain([tls]).collect();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    server.await_log(&["AdminServer: http"]);
+    around(&[admin_address(&server.log_text())], || ())
+}
+
 fn few_files_left() -> Option<Vec<Step>> {
     let home = peers::directory();
     let (server, address) =

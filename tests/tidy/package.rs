@@ -19,6 +19,8 @@ const IN_TESTS: &[(&str, &str, &str)] = &[
     ("getrandom", "wasm-bindgen", "random numbers in a browser"),
     ("libc", "extra_traits", "comparisons of structures"),
     ("memchr", "default", "a name for what it has anyway"),
+    ("num-traits", "default", "a name for the next one"),
+    ("num-traits", "std", "functions of floats, which the big integers of TLS do not call"),
     ("once_cell", "default", "a name for what it has anyway"),
     ("regex-syntax", "default", "a name for what it has anyway"),
     ("rustix", "param", "functions that the load generator calls"),

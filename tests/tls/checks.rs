@@ -79,6 +79,46 @@ fn only_a_current_list_lets_a_certificate_in() {
     }
 }
 
+/// Danger: the log blames clients, one by one, for an authority that could never work.
+#[test]
+fn an_authority_that_cannot_be_used_is_named_at_the_start() {
+    let secured = Secured::start_with(&["ssl.trustStore.location=HERE/weak.pem"], |home| {
+        run(
+            home,
+            "openssl req -x509 -newkey rsa:1024 -nodes -subj /CN=weak -keyout weak.key -out weak.pem",
+            &[],
+        );
+    });
+    secured.server.await_log(&["WARN", "weak.pem", "'CN=weak'", "RSA key of 1024 bits", "2048"]);
+}
+
+/// Danger: the names of many authorities overflow the handshake; or many certificates of one name are tried in every order.
+#[test]
+fn many_authorities_and_long_chains_are_bounded() {
+    let authority_named = |name: &str| {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let key = rcgen::KeyPair::generate().expect("a key");
+        (parameters.self_signed(&key).expect("a certificate").pem(), key.serialize_pem())
+    };
+    let many: String = (0..1_500).map(|index| authority_named(&format!("{index:060}")).0).collect();
+    let (trusted, key) = authority_named("trusted");
+    let (same_name, _) = authority_named("stranger");
+    let secured = Secured::start_with(&["ssl.trustStore.location=HERE/many.pem"], |home| {
+        fs::write(home.join("many.pem"), many + &trusted).expect("a file");
+    });
+    let (stranger, its_key) = authority_named("stranger");
+    for (text, expected) in [(its_key + &stranger + &same_name.repeat(100), false), (key + &trusted, true)] {
+        fs::write(secured.authority.path("client.pem"), text).expect("a file");
+        assert_eq!(
+            is_served(secured.address.port(), &tunnel::config(&secured.authority, Some("client"))),
+            expected
+        );
+    }
+    secured.server.await_log(&["'CN=stranger' is signed by no authority of ssl.trustStore.location"]);
+}
+
 /// A24, O64. Danger: a certificate that was copied to another machine works there.
 #[test]
 fn a_client_must_be_on_the_host_of_its_certificate() {

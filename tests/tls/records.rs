@@ -12,8 +12,12 @@ use ring::{aead, hkdf};
 use rustls::{
     ClientConfig, ClientConnection, ConnectionTrafficSecrets, KeyLog, ProtocolVersion,
     SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring::cipher_suite},
+    crypto::{
+        CryptoProvider,
+        ring::{cipher_suite, sign::any_supported_type},
+    },
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
 use std::{
@@ -57,11 +61,13 @@ impl KeyLog for TrafficSecret {
     }
 }
 
-/// A client with the certificate `server.pem`, AES-128-GCM, and records of `fragment` bytes at most.
+/// A client with the certificate `server.pem`, AES-128-GCM, and records of `fragment` bytes at most. `change` may damage the
+/// certificate.
 fn connection(
     authority: &Authority,
     version: &'static SupportedProtocolVersion,
     fragment: Option<usize>,
+    change: impl FnOnce(&mut [u8]),
 ) -> (ClientConnection, Arc<TrafficSecret>) {
     let cipher_suites =
         vec![cipher_suite::TLS13_AES_128_GCM_SHA256, cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256];
@@ -69,11 +75,13 @@ fn connection(
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]);
     let builder = builder.expect("a version").dangerous();
     let path = authority.path("server.pem");
-    let chain = vec![CertificateDer::from_pem_file(&path).expect("a certificate")];
+    let mut certificate = CertificateDer::from_pem_file(&path).expect("a certificate").to_vec();
+    change(&mut certificate);
+    let key = any_supported_type(&PrivateKeyDer::from_pem_file(&path).expect("a key")).expect("a usual key");
+    let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], key));
     let mut config = builder
         .with_custom_certificate_verifier(Arc::new(tunnel::Anybody))
-        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(&path).expect("a key"))
-        .expect("a key of that certificate");
+        .with_client_cert_resolver(Arc::new(own));
     let secret = Arc::new(TrafficSecret::default());
     config.key_log = secret.clone();
     config.enable_secret_extraction = true;
@@ -157,7 +165,7 @@ fn an_alert_inside_a_handshake_message_ends_only_its_connection() {
 fn a_key_update_may_be_split_over_two_records() {
     let secured = Secured::start(&[]);
     let mut stream = client::dial(secured.address);
-    let (mut connection, secret) = connection(&secured.authority, &TLS13, None);
+    let (mut connection, secret) = connection(&secured.authority, &TLS13, None, |_| ());
     connection.complete_io(&mut stream).expect("a handshake");
     let mut sealer = Sealer::of_tls13(secret.0.lock().expect("no panic").clone());
     let mut ask = |records: &[Vec<u8>]| {
@@ -267,10 +275,15 @@ impl Fuzzer<'_> {
     fn connect(&mut self) {
         let version = [&TLS12, &TLS13, &TLS13][self.dice.below(3)];
         let fragment = self.dice.one_in(2).then(|| 32 + self.dice.below(200));
-        let (mut connection, secret) = connection(self.authority, version, fragment);
+        let (stage, dice) = (self.dice.below(4), &mut self.dice);
+        let (mut connection, secret) = connection(self.authority, version, fragment, |certificate| {
+            if stage == 1 && dice.one_in(2) {
+                certificate[dice.below(certificate.len())] ^= 1 << dice.below(8);
+            }
+        });
         let mut stream = client::dial(self.address);
         let mut records = Vec::new();
-        match self.dice.below(4) {
+        match stage {
             0 => {
                 let hello = flight(&mut connection)
                     .iter()

@@ -2,8 +2,8 @@
 
 use crate::{
     Secured,
-    authority::{Authority, CLIENT, SERVER},
-    peers::client,
+    authority::{Authority, CLIENT, SERVER, run},
+    peers::{DEADLINE, client},
     tunnel,
 };
 use rustls::{ClientConnection, StreamOwned, pki_types::CertificateDer};
@@ -82,4 +82,27 @@ fn a_new_certificate_counts_at_once_and_disconnects_nobody() {
     drop(goes_on);
     let mut writer = load.join().expect("no write has failed");
     assert!(writer.exists("/before", false).expect("its session lives").version > 0);
+}
+
+/// Danger: a certificate expires unnoticed; or its alert goes on after the renewal, because no new connection has read the file.
+#[test]
+fn a_gauge_has_the_days_of_each_certificate_in_use() {
+    let secured = Secured::start(&[]);
+    let days = |subject: &str| {
+        let days = secured.server.monitor(&format!("zk_client_{subject}_certificate_expiry_days"))?;
+        Some(days.parse::<f64>().expect("a number").round())
+    };
+    assert_eq!([days("CN_localhost"), days("CN_Authority")], [Some(30.0); 2]);
+    secured.authority.issue("next", "/CN=zoo 1", SERVER);
+    run(secured.home.path(), "openssl x509 -in next.crt -key next.key -days 90 -out next.crt", &[]);
+    secured.authority.join("next");
+    fs::rename(secured.authority.path("next.pem"), secured.authority.path("server.pem"))
+        .expect("the new one");
+    let until = Instant::now() + DEADLINE;
+    while days("CN_zoo_1").is_none() {
+        assert!(Instant::now() < until, "the gauge keeps the old certificate");
+        // Polled: the server updates it every two seconds.
+        thread::sleep(Duration::from_millis(50));
+    }
+    assert_eq!([days("CN_zoo_1"), days("CN_localhost"), days("CN_Authority")], [Some(90.0), None, None]);
 }

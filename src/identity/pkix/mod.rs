@@ -261,3 +261,40 @@ pub(crate) fn check_chain(
     policies::check(chain)?;
     leaf.check_role(role)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base64::{Engine, engine::general_purpose::STANDARD};
+
+    /// A self-signed authority with every extension that is read here, which it satisfies itself.
+    const EVERYTHING: &str = "\
+    MIIByzCCAX2gAwIBAgIUbh4OF4gLh+xpG8JC5MjsJyU5GyEwBQYDK2VwMA4xDDAKBgNVBAMMA2EuYjAeFw0yNjEyMjYwODA0MjVa\
+    Fw0yNzAxMjUwODA0MjVaMA4xDDAKBgNVBAMMA2EuYjAqMAUGAytlcAMhAIyGo5UGkyVCozcoktHAEm6zXOq6vfjJLzRUjcYDW+8Z\
+    o4HsMIHpMA8GA1UdEwEB/wQFMAMBAf8wCwYDVR0PBAQDAgGGMBMGA1UdJQQMMAoGCCsGAQUFBwMCMBEGCWCGSAGG+EIBAQQEAwIH\
+    gDAiBgNVHREEGzAZggNhLmKHBAoAAAGBA2FAYoYHczovL2IvYzAPBgNVHSAECDAGMAQGAioDMBMGA1UdIQQMMAowCAYCKgMGAioD\
+    MAwGA1UdJAQFMAOAAQAwDQYDVR02AQH/BAMCAQAwOgYDVR0eBDMwMaAbMAOCAWIwCocICgAAAP8AAAAwA4EBYjADhgFioRIwEKQO\
+    MAwxCjAIBgNVBAoMAXgwBQYDK2VwA0EAN5p9WA5YoPL6DKnRhXFrZWp2KwRGznHREdXqNV5R5EW6IjbeJIizZHaenwvT3jQxd7E1\
+    eoSN2cqEw0pqRdRIBQ==";
+
+    /// Danger: a malformed extension, which an intermediate authority may sign, ends the server.
+    #[test]
+    fn damaged_extensions_are_refused_without_a_panic() {
+        let good = STANDARD.decode(EVERYTHING).expect("base64");
+        let now = Certificate::parse(&good).expect("a certificate").begin;
+        let is_accepted = |der: &[u8]| {
+            let profile = Certificate::parse(der).and_then(|certificate| Profile::of(&certificate).ok());
+            profile.is_some_and(|profile| {
+                check_chain(&profile, &[&profile, &profile], TlsRole::Client, now).is_ok()
+            })
+        };
+        assert!(is_accepted(&good));
+        let mut rng = fastrand::Rng::with_seed(7);
+        let refused = (0..20_000).filter(|_| {
+            let mut der = good.clone();
+            (0..rng.usize(1..4)).for_each(|_| der[rng.usize(..good.len())] ^= 1 << rng.u8(..8));
+            !is_accepted(&der)
+        });
+        assert!(refused.count() > 5_000);
+    }
+}
