@@ -244,3 +244,29 @@ fn files_of_a_member_give_what_is_known_to_be_committed() {
     zkfast(home, "restore backup --data-dir data --force").expect(1, &["epoch 2500", "--epoch 4000"]);
     assert_eq!(restore("data/version-2/snapshot.10000010d --data-dir data --force --epoch 4000") >> 32, 4000);
 }
+
+/// Danger: the files of an Apache server that was killed during a snapshot cannot be backed up; or a backup lacks the newest
+/// transactions, and nothing says so.
+#[test]
+fn incomplete_files_are_passed_over_or_named() {
+    let (apache, member) = (peers::directory(), peers::directory());
+    let home = apache.path();
+    golden("apache-3.9.5-plain", home);
+    let newest = fs::File::options().write(true).open(home.join("data/version-2/snapshot.242"));
+    newest.and_then(|file| file.set_len(9000)).expect("half a snapshot");
+    zkfast(home, "backup backup --from data").expect(0, &["snapshot.242 is passed over", "through 0x268"]);
+    fs::remove_file(home.join("data/version-2/log.16f")).expect("a file");
+    zkfast(home, "backup none --from data").expect(1, &["snapshot.242 is a damaged snapshot"]);
+    for log in names(home, "log.") {
+        fs::remove_file(home.join("data/version-2").join(log)).expect("a file");
+    }
+    zkfast(home, "backup none --from data").expect(2, &["--data-log-dir"]);
+
+    let home = member.path();
+    golden("zkfast-0da30ee/member-killed.tar.gz", home);
+    fs::write(home.join("data/version-2/committedZxid"), "0x100000110").expect("a file");
+    fs::remove_file(home.join("data/version-2/log.10000010e")).expect("a file");
+    let words = ["0x100000110 was committed, and the logs end with 0x10000010d"];
+    zkfast(home, "verify data").expect(3, &words);
+    zkfast(home, "backup backup --from data").expect(0, &words);
+}

@@ -10,6 +10,7 @@ use super::{
     place::{self, ToolInput},
     point::time_text,
     remote::Remote,
+    verify::missing_end,
 };
 use crate::{
     cores::clock,
@@ -22,6 +23,8 @@ use crate::{
         log_scan::{self, LogEvent},
         misnamed, proven,
         records::Record,
+        snapshot::InvalidSnapshot,
+        snapshot_scan,
     },
 };
 use serde_json::json;
@@ -107,42 +110,32 @@ fn copy_files(
     // Before the logs are listed, so that they hold all of it.
     let stored = proven::read(&dirs.snapshots);
     let (snapshots, logs) = place::files(dirs)?;
-    let Some(newest) = snapshots.last() else {
-        return Err(ToolError::Failed(format!("there is no snapshot in {}", dirs.snapshots.display())));
-    };
-    if logs.is_empty() {
+    // One snapshot alone may be a directory that was just restored.
+    if logs.is_empty() && snapshots.len() > 1 && arguments.data_log_dir.is_none() {
         let directory = dirs.logs.display();
-        printer.note(format_args!("warning: there is no log in {directory}. If the server has a dataLogDir, name it with --data-log-dir"));
+        return Err(ToolError::Usage(format!(
+            "there is no log in {directory}: name the server's dataLogDir with --data-log-dir"
+        )));
+    }
+    if logs.is_empty() {
+        printer.note(format_args!(
+            "warning: there is no log in {}, so only a snapshot is taken",
+            dirs.logs.display()
+        ));
     }
     // A server that runs alone has epoch 0, or has stored that all is committed.
-    let epoch = logs.last().map_or(newest.zxid, |log| log.zxid.max(newest.zxid)).epoch();
+    let is_epoch_0 = snapshots.iter().chain(&logs).all(|file| file.zxid.epoch() == Epoch(0));
     let committed = match stored {
-        _ if arguments.whole_log || epoch == Epoch(0) => proven::ALL,
+        _ if arguments.whole_log || is_epoch_0 => proven::ALL,
         Zxid::ZERO => return Err(unproven(dirs)),
         _ => stored,
     };
-
-    printer.stage("choosing a snapshot", None);
-    let oldest = match arguments.history || newest.zxid > committed {
-        true => history::before(dirs, newest.zxid, u64::MAX)
-            .map_err(ToolError::at(&dirs.logs))?
-            .map(|(oldest, _)| oldest),
-        false => None,
-    };
-    let mut usable =
-        snapshots.iter().filter(|file| (oldest.unwrap_or(newest.zxid)..=committed).contains(&file.zxid));
-    let snapshot =
-        if arguments.history { usable.next() } else { usable.next_back() }.ok_or_else(|| unproven(dirs))?;
+    let snapshot = choose_snapshot(dirs, &snapshots, committed, arguments.history, printer)?;
     let logs = &logs[first_log_for(&logs, Zxid(snapshot.zxid.0.saturating_add(1)))..];
 
     printer.stage("copying", Some(place::bytes(logs.iter().chain([snapshot]))));
     let plain = printer.open_snapshot(&snapshot.path).map_err(ToolError::at(&snapshot.path))?;
-    let facts = writer.put_snapshot(plain)?.map_err(|reason| {
-        ToolError::Failed(format!(
-            "{} is a damaged snapshot: {reason}. Move it away to use the one before",
-            snapshot.path.display()
-        ))
-    })?;
+    let facts = writer.put_snapshot(plain)?.map_err(|reason| damaged(snapshot, &reason))?;
     let exact_from = facts.newest.max(snapshot.zxid);
     let time_ms = time_of_state(logs, exact_from).unwrap_or_else(clock::wall_ms);
     writer.put_base(BackupBase { zxid: snapshot.zxid, exact_from, time_ms, znodes: facts.znodes })?;
@@ -175,8 +168,54 @@ fn copy_files(
              Clients may have been told that they were; --whole-log takes them"
         ));
     }
+    if let Some(finding) = missing_end(dirs, stored, last).filter(|_| left_out == 0) {
+        printer.note(format_args!("warning: {finding}"));
+    }
     writer.commit(None)?;
     Ok(last)
+}
+
+/// The snapshot to begin with: a whole one of a committed state, from which the logs lead to the newest snapshot.
+fn choose_snapshot<'a>(
+    dirs: &DataDirs,
+    snapshots: &'a [NamedFile],
+    committed: Zxid,
+    wants_oldest: bool,
+    printer: &Printer,
+) -> Result<&'a NamedFile, ToolError> {
+    let Some(newest) = snapshots.last() else {
+        return Err(ToolError::Failed(format!("there is no snapshot in {}", dirs.snapshots.display())));
+    };
+    printer.stage("choosing a snapshot", None);
+    let check = |file: &NamedFile| {
+        printer.open_snapshot(&file.path).map_err(InvalidSnapshot::Io).and_then(snapshot_scan::check)
+    };
+    // Apache leaves half a snapshot if it is killed while it writes one.
+    let damage = check(newest).err();
+    if damage.is_none() && newest.zxid <= committed && !wants_oldest {
+        return Ok(newest);
+    }
+    let history = history::before(dirs, newest.zxid, u64::MAX).map_err(ToolError::at(&dirs.logs))?;
+    let oldest = history.map_or(newest.zxid, |(oldest, _)| oldest);
+    let mut usable =
+        snapshots.iter().filter(|file| (oldest..=committed).contains(&file.zxid) && check(file).is_ok());
+    match (if wants_oldest { usable.next() } else { usable.next_back() }, damage) {
+        (Some(older), Some(reason)) => {
+            let (newest, older_path) = (newest.path.display(), older.path.display());
+            printer.note(format_args!("warning: {newest} is passed over, because {reason}. The logs after {older_path} have all of it"));
+            Ok(older)
+        }
+        (Some(file), None) => Ok(file),
+        (None, Some(reason)) => Err(damaged(newest, &reason)),
+        (None, None) => Err(unproven(dirs)),
+    }
+}
+
+fn damaged(snapshot: &NamedFile, reason: &InvalidSnapshot) -> ToolError {
+    ToolError::Failed(format!(
+        "{} is a damaged snapshot: {reason}. Move it away to use the one before, and lose what the logs do not have",
+        snapshot.path.display()
+    ))
 }
 
 fn unproven(dirs: &DataDirs) -> ToolError {

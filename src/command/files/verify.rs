@@ -16,6 +16,7 @@ use crate::storage::{
     epochs::{self, EpochFile},
     log_scan::{self, Finding, LogEvent},
     misnamed::{self, FileKind},
+    proven,
     snapshot::{InvalidSnapshot, SnapshotFile},
     snapshot_scan::{self, SnapshotFacts},
 };
@@ -56,6 +57,8 @@ pub(super) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
 
 impl Verifier {
     fn directories(&mut self, dirs: &DataDirs) -> Result<(), ToolError> {
+        // Before the logs are listed, so that they hold all of it.
+        let committed = proven::read(&dirs.snapshots);
         let (snapshots, logs) = place::files(dirs)?;
         self.findings = misnamed::find(dirs).map_err(ToolError::at(&dirs.snapshots))?;
         if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() {
@@ -100,6 +103,7 @@ impl Verifier {
                 );
                 self.findings.push(Finding::warning(&dirs.logs, message));
             }
+            self.findings.extend(missing_end(dirs, committed, tree.last_applied()));
             // The tree counts its root twice.
             self.state(tree.last_applied(), tree.node_count() as u64 - 1, tree.sessions().len() as u64);
         }
@@ -205,6 +209,18 @@ impl Verifier {
         self.printer.result(&self.lines.join("\n"), &Value::Object(self.fields))?;
         self.printer.finish()
     }
+}
+
+/// Only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may have been killed before it had logged
+/// all that it knew to be committed, so this is no proof of damage.
+pub(super) fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
+    // Counter 0 is the start of an epoch, not a transaction.
+    (committed > last && committed != proven::ALL && committed.counter() != 0).then(|| {
+        let message = format!(
+            "{committed} was committed, and the logs end with {last}. The newest log may be gone or cut"
+        );
+        Finding::warning(&dirs.snapshots.join(proven::NAME), message)
+    })
 }
 
 /// The states that a span has.
