@@ -45,6 +45,8 @@ pub struct ClientOptions {
     pub sasl: Option<Initiator>,
     /// The servers' Kerberos principal, in which `_HOST` stands for each server's host. Default `zookeeper/_HOST`.
     pub sasl_service: Option<String>,
+    /// Turns a server's host into what `_HOST` stands for, such as its canonical name. Default: the host as it is.
+    pub sasl_host: Option<fn(&str) -> String>,
 }
 
 trait Duplex: Read + Write + AsFd + Send + fmt::Debug {}
@@ -303,8 +305,9 @@ impl Client {
                 .map_err(io::Error::other)
         });
         let stream = ClientStream::new(socket, tls.transpose()?);
+        let sasl_host = self.options.sasl_host.map_or_else(|| host.to_owned(), |name_of| name_of(host));
         let service =
-            self.options.sasl_service.as_deref().unwrap_or("zookeeper/_HOST").replace("_HOST", host);
+            self.options.sasl_service.as_deref().unwrap_or("zookeeper/_HOST").replace("_HOST", &sasl_host);
         let login = self.options.sasl.as_ref().map(|initiator| SaslLogin::begin(initiator, &service));
         let login = login.transpose().inspect_err(|error| self.session.disconnect(error))?;
         self.stream = Some(stream);

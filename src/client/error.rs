@@ -1,5 +1,6 @@
 //! Why a connection ended, and why a request failed.
 
+use rustls::CertificateError;
 use std::{io, time::Duration};
 use zkfast_wire::{DecodeError, ErrorCode};
 
@@ -24,6 +25,9 @@ pub enum ConnectionError {
     /// The server sent something that is not the ZooKeeper protocol.
     #[error("not a ZooKeeper reply: {0}")]
     Protocol(String),
+    /// The server replied to the handshake with this code. A read-only server without local sessions does.
+    #[error("the server opens no session: {0}")]
+    NoSession(ErrorCode),
     /// The server no longer knows the session. The session is over.
     #[error("the session has expired")]
     SessionExpired,
@@ -34,7 +38,14 @@ pub enum ConnectionError {
 
 impl From<io::Error> for ConnectionError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error.kind(), error.to_string())
+        // rustls would print a custom verifier's error in its debug form.
+        let text = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(CertificateError::Other(refusal))) => {
+                refusal.0.to_string()
+            }
+            _ => error.to_string(),
+        };
+        Self::Io(error.kind(), text)
     }
 }
 

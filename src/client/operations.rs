@@ -63,12 +63,16 @@ fn owned(names: Vec<Cow<'_, str>>) -> Vec<String> {
 impl Response {
     /// The outcome of a request whose body does not matter. For a multi, that of the part that failed.
     pub fn done(&self) -> Result<(), ClientError> {
-        let Reply::Multi(results) = self.reply()? else { return Ok(()) };
-        let mut codes = results.iter().filter_map(|result| match result {
-            MultiResult::Error(code) => Some(*code),
+        self.failed_part()?.map_or(Ok(()), |(_, code)| Err(ClientError::Refused(code)))
+    }
+
+    /// The index and the code of the part that made a multi fail; `None` if none did, or this is no multi.
+    pub fn failed_part(&self) -> Result<Option<(usize, ErrorCode)>, ClientError> {
+        let Reply::Multi(results) = self.reply()? else { return Ok(None) };
+        Ok(results.iter().enumerate().find_map(|(index, result)| match result {
+            MultiResult::Error(code) if !code.is_ok() => Some((index, *code)),
             _ => None,
-        });
-        codes.find(|code| !code.is_ok()).map_or(Ok(()), |code| Err(ClientError::Refused(code)))
+        }))
     }
 
     /// The reply to exists, setData or setACL.

@@ -406,6 +406,9 @@ impl ClientSession {
                 self.phase = Phase::Ready;
                 return self.receive_reply(ReplyHeader::decode(&mut decoder)?, decoder);
             }
+            Phase::Handshake(_) if payload.len() == ReplyHeader::ENCODED_BYTES => {
+                return Err(ConnectionError::NoSession(ReplyHeader::decode(&mut decoder)?.err));
+            }
             Phase::Handshake(login) => {
                 let granted = ConnectResponse::decode(&mut decoder)?;
                 if granted.timeout_ms <= 0 {

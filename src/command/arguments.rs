@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use super::scripts::Script;
+use super::{scripts::Script, shell, spelling::closest};
 
 /// A ZooKeeper server: Apache ZooKeeper's protocols, files and operations.
 ///
@@ -47,6 +47,13 @@ pub enum Verb {
     PrintCmd(Arguments),
     /// Make certificates for the servers of a zoo.cfg and for a client, and print the lines that turn TLS on.
     Secure(SecureArguments),
+    /// A shell for the tree, with the commands of zkCli.sh.
+    #[command(disable_help_flag = true, override_help = shell::HELP)]
+    Cli {
+        /// Options, then a command and its arguments.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<OsString>,
+    },
     /// Remove old snapshots and logs, as zkCleanup.sh does.
     Cleanup(CleanupArguments),
     /// The verbs that work on logs, snapshots and backups.
@@ -149,15 +156,12 @@ fn mistyped_verb(word: &str) -> Option<String> {
     if word.is_empty() || word.starts_with('-') || word.contains(['/', '.']) || Path::new(word).exists() {
         return None;
     }
-    let guess =
-        closest(word, verbs()).map(|verb| format!(" Did you mean 'zkfast {verb}'?")).unwrap_or_default();
+    let in_shell = || shell::has_command(word).then(|| format!("cli {word}"));
+    let guess = in_shell()
+        .or_else(|| closest(word, verbs()))
+        .map(|verb| format!(" Did you mean 'zkfast {verb}'?"))
+        .unwrap_or_default();
     Some(format!("zkfast: '{word}' is neither a verb nor a file.{guess} 'zkfast help' lists the verbs."))
-}
-
-/// The name that `word` was probably meant to be.
-pub(super) fn closest<Name: AsRef<str>>(word: &str, names: impl Iterator<Item = Name>) -> Option<Name> {
-    let distance = |name: &Name| strsim::osa_distance(&word.to_lowercase(), &name.as_ref().to_lowercase());
-    names.filter(|name| distance(name) <= name.as_ref().len().div_ceil(3)).min_by_key(distance)
 }
 
 /// `zkServer.sh --config DIR start`: its option stands before the verb. Here it belongs to the verb.

@@ -2,7 +2,7 @@
 //! the lack of neither before a login fails or a name comes out wrong.
 
 use super::{start_error::StartError, this_program};
-use crate::config::ZooCfg;
+use crate::config::{ZooCfg, sasl::SaslKeys};
 use rustix::fs::{Access, access};
 use std::{
     env, fs,
@@ -25,12 +25,20 @@ pub(super) fn prepare_environment(cfg: &ZooCfg) -> Result<(), StartError> {
     if !is_used(cfg) {
         return Ok(());
     }
-    let config = cfg.sasl.kerberos_config.as_ref();
-    let config = config.filter(|file| env::var_os(CONFIG).is_none_or(|set| set != file.as_os_str()));
     let needs_cache = env::var_os(CACHE_DIRECTORY).is_none()
         && access(default_cache_directory(), Access::WRITE_OK).is_err();
-    let variables =
-        [config.map(|file| (CONFIG, file)), needs_cache.then_some((CACHE_DIRECTORY, &cfg.data_dir))];
+    restart_with(&cfg.sasl, needs_cache.then_some(&cfg.data_dir))
+}
+
+/// The same for a client, which needs no replay cache.
+pub(super) fn prepare_client_environment(keys: &SaslKeys) -> Result<(), StartError> {
+    restart_with(keys, None)
+}
+
+fn restart_with(keys: &SaslKeys, cache: Option<&PathBuf>) -> Result<(), StartError> {
+    let config = keys.kerberos_config.as_ref();
+    let config = config.filter(|file| env::var_os(CONFIG).is_none_or(|set| set != file.as_os_str()));
+    let variables = [config.map(|file| (CONFIG, file)), cache.map(|directory| (CACHE_DIRECTORY, directory))];
     let Some((name, value)) = variables.iter().flatten().next() else { return Ok(()) };
     let error = this_program().args(env::args_os().skip(1)).envs(variables.iter().flatten().copied()).exec();
     Err(StartError::new(

@@ -1,5 +1,6 @@
 //! Dates in the time zone of the machine, as Apache's tools print them.
 
+use crate::status::calendar;
 use std::sync::LazyLock;
 use time::OffsetDateTime;
 use tz::TimeZone;
@@ -15,6 +16,12 @@ fn zone_at(seconds: i64) -> (i64, &'static str) {
     let zone =
         ZONE.find_local_time_type(seconds).ok().filter(|zone| !zone.time_zone_designation().is_empty());
     zone.map_or((0, "UTC"), |zone| (zone.ut_offset().into(), zone.time_zone_designation()))
+}
+
+/// Milliseconds since 1970 as Java's `Date` writes them: `Sun Nov 22 16:47:04 CET 2026`.
+pub(super) fn java_date(ms: i64) -> String {
+    let (offset, name) = zone_at(ms.div_euclid(1000));
+    calendar::java_date(ms.saturating_add(offset * 1000)).replace("UTC", name)
 }
 
 /// Seconds since 1970 as Java's default `DateFormat` writes them in English: `Nov 22, 2026, 3:47:04 PM`.

@@ -15,6 +15,7 @@ const LINKS_MAX: usize = 40;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Script {
     Server,
+    Cli,
     Cleanup,
 }
 
@@ -24,15 +25,22 @@ impl Script {
         let name = program.file_name()?.to_str()?;
         match name.strip_suffix(".sh").unwrap_or(name) {
             "zkServer" => Some(Self::Server),
+            "zkCli" => Some(Self::Cli),
             "zkCleanup" => Some(Self::Cleanup),
             _ => None,
         }
+    }
+
+    /// The script whose name this process was called by.
+    pub(super) fn of_process() -> Option<Self> {
+        Self::named(env::args_os().next()?.as_ref())
     }
 
     /// The verb that does the script's job; `None` if the script takes a verb itself.
     pub(super) fn verb(self) -> Option<&'static str> {
         match self {
             Self::Server => None,
+            Self::Cli => Some("cli"),
             Self::Cleanup => Some("cleanup"),
         }
     }

@@ -11,7 +11,7 @@ use super::arguments::{Arguments, Verb};
 use super::daemon::Daemon;
 use super::scripts::{self, Installation};
 use super::start_error::StartError;
-use super::{cleanup, lines::Lines, probe, run_server, secure};
+use super::{cleanup, lines::Lines, probe, run_server, secure, shell};
 use crate::config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use crate::status::version;
 
@@ -60,6 +60,7 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             secure::run(arguments, &config)?;
             Ok(ExitCode::SUCCESS)
         }
+        Verb::Cli { words } => shell::run(words),
         Verb::Cleanup(arguments) => {
             let named_dir = arguments.config_file.as_deref().filter(|path| path.is_dir());
             let config_file = arguments.config_file.clone().filter(|_| named_dir.is_none());

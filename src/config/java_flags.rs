@@ -29,6 +29,15 @@ pub struct JavaFlags {
 impl JavaFlags {
     /// The flags in `environment`. `ZOO_DATADIR_AUTOCREATE_DISABLE` is one more, as in `zkServer.sh` (row O108).
     pub fn of(environment: &Environment) -> Self {
+        Self::with_variable(environment, "SERVER_JVMFLAGS")
+    }
+
+    /// The flags that `zkCli.sh` gives its JVM.
+    pub(crate) fn of_client(environment: &Environment) -> Self {
+        Self::with_variable(environment, "CLIENT_JVMFLAGS")
+    }
+
+    fn with_variable(environment: &Environment, own_flags: &str) -> Self {
         let mut flags = Self { warnings: environment.warnings().to_vec(), ..Self::default() };
         let mut take = |name: &str, split: fn(&str) -> Vec<String>| {
             let text = environment.get(name).unwrap_or_default().to_string_lossy();
@@ -40,7 +49,7 @@ impl JavaFlags {
             let words = |_: &str| vec!["-Dzookeeper.datadir.autocreate=false".to_owned()];
             take("ZOO_DATADIR_AUTOCREATE_DISABLE", words);
         }
-        take("SERVER_JVMFLAGS", plain_words);
+        take(own_flags, plain_words);
         take("JVMFLAGS", plain_words);
         take("_JAVA_OPTIONS", quoted_words);
         flags
@@ -87,9 +96,13 @@ impl JavaFlags {
                 ));
                 continue;
             }
-            self.properties
-                .insert(name.to_owned(), Flag { value: value.to_owned(), origin: origin.to_owned() });
+            self.define(name, value, origin);
         }
+    }
+
+    /// Sets a property, as the variable or file `origin` says.
+    pub(super) fn define(&mut self, name: &str, value: &str, origin: &Path) {
+        self.properties.insert(name.to_owned(), Flag { value: value.to_owned(), origin: origin.to_owned() });
     }
 
     /// The same, as if a property that is not set had `value`.

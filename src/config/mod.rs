@@ -4,6 +4,7 @@
 //! flags beside it, `myid`, a JAAS file and a dynamic configuration file, and nothing else; it knows no socket, no clock and no other room above `wire`.
 
 pub mod admin;
+pub(crate) mod client;
 pub mod encoding;
 pub mod ensemble;
 pub mod environment;

@@ -270,7 +270,7 @@ impl Loaded {
     }
 }
 
-fn trust(store: &StoreKeys, keys: &TlsKeys) -> Result<Trust, ConfigError> {
+pub(super) fn trust(store: &StoreKeys, keys: &TlsKeys) -> Result<Trust, ConfigError> {
     let found = open(store)?;
     if found.trusted.is_empty() {
         return Err(nobody_trusted(store, &found));

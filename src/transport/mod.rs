@@ -8,6 +8,7 @@
 mod algorithms;
 mod ask;
 mod channel;
+mod client;
 mod credentials;
 mod handshakes;
 mod hosts;
@@ -23,6 +24,7 @@ mod trust;
 mod verifier;
 
 pub use ask::ask;
+pub(crate) use client::client_config;
 pub use credentials::Credentials;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
 pub(crate) use reasons::io_reason;

@@ -8,6 +8,7 @@ mod networks;
 #[path = "../peers/mod.rs"]
 mod peers;
 mod real_files;
+mod shell;
 
 use peers::{Client, DEADLINE, Kind, Settings, script, server};
 use std::{

@@ -190,6 +190,12 @@ fn a_read_only_session_is_not_resumed() {
     assert_eq!(script.session.state(), ClientState::ConnectedReadOnly);
     script.session.disconnect(&ConnectionError::Closed);
     assert_eq!(script.handshake(GRANTED).0.0, SessionId(0));
+
+    // Without local sessions such a server answers the handshake with a bare error.
+    script.session.disconnect(&ConnectionError::Closed);
+    script.session.connect(None, script.now);
+    let code = ErrorCode::NOT_READ_ONLY;
+    assert_eq!(script.reply(Xid(0), code), Err(ConnectionError::NoSession(code)));
 }
 
 /// Danger: a reply is handed to the wrong request, or a web server's greeting is awaited as a frame of a gigabyte.

@@ -1,0 +1,187 @@
+//! Why a command failed, in zkCli's words (`CliWrapperException`, `KeeperException`).
+
+use serde_json::{Value, json};
+use std::{fmt, io};
+use zkfast_client::{ClientError, ConnectionError};
+use zkfast_wire::ErrorCode;
+
+pub(super) type CommandResult = Result<(), CommandError>;
+
+#[derive(Debug)]
+pub(super) enum CommandError {
+    /// The whole message.
+    Invalid(String),
+    /// The arguments do not fit the command.
+    Usage,
+    /// A request about this path failed. The path may be empty.
+    Request(ClientError, String),
+    /// There is no such command: the whole message.
+    Unknown(String),
+    /// The command has printed what went wrong.
+    Reported,
+    /// Ctrl-C.
+    Interrupted,
+    /// Standard output cannot be written. The shell ends.
+    Output(io::Error),
+}
+
+impl CommandError {
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::Invalid(message.into())
+    }
+
+    pub(super) fn refused(code: ErrorCode, path: &str) -> Self {
+        Self::Request(ClientError::Refused(code), path.to_owned())
+    }
+
+    /// The server's code, if the server refused.
+    pub(super) fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Request(error, _) => error.code(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn exit_code(&self) -> u8 {
+        match self {
+            Self::Unknown(_) => 127,
+            // As a shell reports SIGINT and SIGPIPE.
+            Self::Interrupted => 130,
+            Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
+            Self::Invalid(_) | Self::Usage | Self::Request(..) | Self::Reported | Self::Output(_) => 1,
+        }
+    }
+
+    /// Whether there is nothing left to say.
+    pub(super) fn is_silent(&self) -> bool {
+        matches!(self, Self::Reported | Self::Interrupted) || self.exit_code() == 141
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let mut object = json!({ "error": self.to_string() });
+        if let Self::Request(error, path) = self {
+            if let Some(code) = error.code() {
+                object["code"] = code.name().into();
+            }
+            if !path.is_empty() {
+                object["path"] = path.as_str().into();
+            }
+        }
+        object
+    }
+}
+
+/// Names the path that a failed request was about.
+pub(super) trait AtPath<T> {
+    fn at(self, path: &str) -> Result<T, CommandError>;
+}
+
+impl<T> AtPath<T> for Result<T, ClientError> {
+    fn at(self, path: &str) -> Result<T, CommandError> {
+        self.map_err(|error| CommandError::Request(error, path.to_owned()))
+    }
+}
+
+/// The message of Java's exception for a code.
+pub(super) fn keeper_message(code: ErrorCode, path: &str) -> String {
+    let name = match code {
+        ErrorCode::SYSTEM_ERROR => "SystemError",
+        ErrorCode::RUNTIME_INCONSISTENCY => "RuntimeInconsistency",
+        ErrorCode::MARSHALLING_ERROR => "MarshallingError",
+        ErrorCode::UNIMPLEMENTED => "Unimplemented",
+        ErrorCode::NO_NODE => "NoNode",
+        ErrorCode::NO_AUTH => "NoAuth",
+        ErrorCode::BAD_VERSION => "BadVersion",
+        ErrorCode::SESSION_EXPIRED => "Session expired",
+        ErrorCode::INVALID_ACL => "InvalidACL",
+        ErrorCode::AUTH_FAILED => "AuthFailed",
+        ErrorCode::SESSION_MOVED => "Session moved",
+        ErrorCode::EPHEMERAL_ON_LOCAL_SESSION => "Ephemeral node on local session",
+        ErrorCode::NO_WATCHER => "No such watcher",
+        ErrorCode::RECONFIG_DISABLED => "Reconfig is disabled",
+        ErrorCode::SESSION_CLOSED_REQUIRE_AUTH => "Session closed because client failed to authenticate",
+        ErrorCode::THROTTLED_OP => "Op throttled due to high load",
+        other => return keeper(&other.to_string(), path),
+    };
+    keeper(name, path)
+}
+
+fn keeper(name: &str, path: &str) -> String {
+    format!("KeeperErrorCode = {name}{}{path}", if path.is_empty() { "" } else { " for " })
+}
+
+fn refusal(code: ErrorCode, path: &str) -> String {
+    let words = match code {
+        ErrorCode::NO_NODE => "Node does not exist:",
+        ErrorCode::NO_CHILDREN_FOR_EPHEMERALS => "Ephemerals cannot have children:",
+        ErrorCode::NODE_EXISTS => "Node already exists:",
+        ErrorCode::NOT_EMPTY => "Node not empty:",
+        ErrorCode::NOT_READ_ONLY => "Not a read-only call:",
+        ErrorCode::INVALID_ACL => "Acl is not valid :",
+        ErrorCode::NO_AUTH => "Insufficient permission :",
+        ErrorCode::BAD_ARGUMENTS => "Arguments are not valid :",
+        ErrorCode::BAD_VERSION => "version No is not valid :",
+        ErrorCode::QUOTA_EXCEEDED => "Quota has exceeded :",
+        ErrorCode::RECONFIG_IN_PROGRESS => {
+            return "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)"
+                .to_owned();
+        }
+        ErrorCode::NEW_CONFIG_NO_QUORUM => {
+            return "No quorum of new config is connected and up-to-date with the leader of last commmitted config - try \
+                    invoking reconfiguration after new servers are connected and synced"
+                .to_owned();
+        }
+        other => return keeper_message(other, path),
+    };
+    format!("{words} {path}")
+}
+
+/// What a failure to connect usually means.
+fn advice(attempts: &[(String, ConnectionError)]) -> &'static str {
+    let is_up =
+        |error: &&ConnectionError| !matches!(error, ConnectionError::Io(io::ErrorKind::ConnectionRefused, _));
+    match attempts.iter().map(|(_, error)| error).find(is_up) {
+        None => "Start the server, or name another with -server HOST:PORT.",
+        Some(ConnectionError::NoSession(ErrorCode::NOT_READ_ONLY)) => {
+            "A read-only server opens sessions only with localSessionsEnabled=true."
+        }
+        Some(ConnectionError::Io(io::ErrorKind::InvalidData, _)) => {
+            "Check that this is the secure client port, and the stores in -client-configuration."
+        }
+        Some(ConnectionError::Closed | ConnectionError::Io(io::ErrorKind::ConnectionReset, _)) => {
+            "The server has no quorum, has too many connections, or differs from this client in its use of TLS."
+        }
+        _ => "Check that -server names the client port, and whether that port speaks TLS.",
+    }
+}
+
+impl fmt::Display for CommandError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (error, path) = match self {
+            Self::Invalid(message) | Self::Unknown(message) => return f.write_str(message),
+            Self::Usage => return f.write_str("Wrong arguments"),
+            Self::Reported => return f.write_str("Failed"),
+            Self::Interrupted => return f.write_str("Interrupted"),
+            Self::Output(error) => return write!(f, "Cannot write the output: {error}"),
+            Self::Request(error, path) => (error, path),
+        };
+        let lost = keeper("ConnectionLoss", path);
+        match error {
+            ClientError::Refused(code) => f.write_str(&refusal(*code, path)),
+            ClientError::Connection(ConnectionError::SessionExpired) => {
+                f.write_str(&keeper_message(ErrorCode::SESSION_EXPIRED, path))
+            }
+            ClientError::Connection(cause @ ConnectionError::AuthFailed(_)) => {
+                write!(f, "{}\nzkfast: {cause}.", keeper_message(ErrorCode::AUTH_FAILED, path))
+            }
+            ClientError::Connection(cause) => write!(
+                f,
+                "{lost}\nzkfast: {cause}. A write may or may not have been applied; servers also close the connection on a \
+                 request larger than their jute.maxbuffer."
+            ),
+            ClientError::Unreachable(attempts) => write!(f, "{lost}\nzkfast: {error}. {}", advice(attempts)),
+            ClientError::NotConnected => f.write_str("Not connected"),
+            other => other.fmt(f),
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! What the shell keeps between commands, and the thread that keeps its session alive.
+
+use super::{
+    error::{AtPath, CommandError, CommandResult},
+    options::ShellOptions,
+    output::ShellOutput,
+};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+use zkfast_client::{
+    Client, ClientError, ClientEvent, ClientOptions, ClientState, ConnectString, Visit, Walk,
+};
+
+/// How long a command waits for a session that has lost its server: enough for an election.
+const RECONNECT_WAIT: Duration = Duration::from_secs(5);
+/// How often that wait looks for Ctrl-C.
+const CONNECT_SLICE: Duration = Duration::from_millis(500);
+/// How often the second thread looks at the session.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(50);
+/// Bytes of earlier commands that `history` and `redo` can reach.
+const HISTORY_BYTES_MAX: usize = 4 << 20;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The latest commands, numbered from 0.
+#[derive(Default)]
+pub(super) struct CommandHistory {
+    lines: VecDeque<String>,
+    bytes: usize,
+    count: usize,
+}
+
+impl CommandHistory {
+    /// The number of the next command.
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn get(&self, number: usize) -> Option<&str> {
+        self.lines.get(number.checked_sub(self.count - self.lines.len())?).map(String::as_str)
+    }
+
+    pub(super) fn push(&mut self, line: &str) {
+        while self.bytes > HISTORY_BYTES_MAX {
+            self.bytes -= self.lines.pop_front().map_or(self.bytes, |line| line.len());
+        }
+        self.lines.push_back(line.to_owned());
+        self.bytes += line.len();
+        self.count += 1;
+    }
+
+    pub(super) fn replace_last(&mut self, line: &str) {
+        self.bytes -= self.lines.pop_back().map_or(0, |last| last.len());
+        self.count -= 1;
+        self.push(line);
+    }
+}
+
+/// What the current session has done.
+#[derive(Default)]
+pub(super) struct SessionFacts {
+    /// It has an identity that the ACL scheme `auth` stands for.
+    pub(super) is_authenticated: bool,
+    pub(super) has_made_ephemerals: bool,
+    has_been_disconnected: bool,
+}
+
+pub(super) struct Shell {
+    /// Locked for one request at a time, and never while printing: a reader that stalls must not cost the session.
+    client: Arc<Mutex<Client>>,
+    client_options: ClientOptions,
+    pub(super) server_text: String,
+    pub(super) servers: ConnectString,
+    pub(super) waits_for_connection: bool,
+    pub(super) session: SessionFacts,
+    pub(super) output: ShellOutput,
+    pub(super) history: CommandHistory,
+    pub(super) prints_watches: bool,
+    /// Standard input does not carry the commands.
+    pub(super) has_free_stdin: bool,
+    /// Set by Ctrl-C at the line editor's terminal.
+    pub(super) interrupt: Arc<AtomicBool>,
+    pub(super) exit_code: u8,
+    pub(super) has_quit: bool,
+}
+
+impl Shell {
+    pub(super) fn new(options: &ShellOptions, client_options: ClientOptions, output: ShellOutput) -> Self {
+        Self {
+            client: Arc::new(Mutex::new(Client::new(options.servers.clone(), client_options.clone()))),
+            session: SessionFacts {
+                is_authenticated: client_options.sasl.is_some(),
+                ..SessionFacts::default()
+            },
+            client_options,
+            server_text: options.server_text.clone(),
+            servers: options.servers.clone(),
+            waits_for_connection: options.waits_for_connection,
+            output,
+            history: CommandHistory::default(),
+            prints_watches: true,
+            has_free_stdin: false,
+            interrupt: Arc::default(),
+            exit_code: 0,
+            has_quit: false,
+        }
+    }
+
+    pub(super) fn client(&self) -> MutexGuard<'_, Client> {
+        lock(&self.client)
+    }
+
+    /// Connects unless connected. `path` is what the command is about.
+    pub(super) fn connect(&mut self, path: &str) -> CommandResult {
+        let is_new = self.client().granted().timeout_ms == 0;
+        let timeout = match (self.waits_for_connection, is_new) {
+            (true, _) => Duration::from_millis(self.client_options.session.timeout_ms.unsigned_abs().into()),
+            (false, true) => Duration::ZERO,
+            (false, false) => RECONNECT_WAIT,
+        };
+        self.output.flush()?;
+        let began = Instant::now();
+        loop {
+            let left = timeout.saturating_sub(began.elapsed());
+            let outcome = self.client().wait_connected(left.min(CONNECT_SLICE));
+            if left <= CONNECT_SLICE || !matches!(outcome, Err(ClientError::Unreachable(_))) {
+                outcome.at(path)?;
+                return self.print_events();
+            }
+            self.check_interrupt()?;
+        }
+    }
+
+    /// Ends the session, and prepares a new one with these servers.
+    pub(super) fn replace_session(&mut self, text: &str, servers: ConnectString) -> CommandResult {
+        self.client().close();
+        self.print_events()?;
+        *self.client() = Client::new(servers.clone(), self.client_options.clone());
+        (self.server_text, self.servers) = (text.to_owned(), servers);
+        let is_authenticated = self.client_options.sasl.is_some();
+        self.session = SessionFacts { is_authenticated, ..SessionFacts::default() };
+        Ok(())
+    }
+
+    /// The next node of a walk.
+    pub(super) fn step(&self, walk: &mut Walk) -> Result<Option<Visit>, CommandError> {
+        self.check_interrupt()?;
+        Ok(walk.next(&mut self.client()))
+    }
+
+    pub(super) fn check_interrupt(&self) -> CommandResult {
+        if self.interrupt.load(Ordering::Relaxed) { Err(CommandError::Interrupted) } else { Ok(()) }
+    }
+
+    /// Ends a command: prints its error and the events that came with it, and keeps its exit code.
+    pub(super) fn report(&mut self, outcome: CommandResult) {
+        self.exit_code = 0;
+        self.keep(outcome);
+        if !self.has_quit {
+            let printed = self.print_events().and_then(|()| self.output.flush());
+            self.keep(printed);
+        }
+    }
+
+    fn keep(&mut self, outcome: CommandResult) {
+        let Err(error) = outcome else { return };
+        if !error.is_silent() {
+            self.output.error(&error);
+        }
+        self.exit_code = error.exit_code();
+        self.has_quit |= matches!(error, CommandError::Output(_));
+    }
+
+    /// zkCli closes its session on `quit` only, so the ephemeral nodes of a script outlive it by the session timeout. A session
+    /// without any is closed: nobody can tell, and the servers need not expire it.
+    pub(super) fn finish(&mut self) {
+        if !self.session.has_made_ephemerals {
+            self.client().close();
+        }
+    }
+
+    pub(super) fn prompt(&self) -> String {
+        let state = match self.client().state() {
+            ClientState::Disconnected => "CONNECTING",
+            ClientState::Connected => "CONNECTED",
+            ClientState::ConnectedReadOnly => "CONNECTEDREADONLY",
+            ClientState::AuthFailed => "AUTH_FAILED",
+            ClientState::Expired | ClientState::Closed => "CLOSED",
+        };
+        format!("[zk: {}({state}) {}] ", self.server_text, self.history.count())
+    }
+
+    pub(super) fn print_events(&mut self) -> CommandResult {
+        while let Some(event) = { self.client().take_event() } {
+            if let Some(text) = self.event_text(&event) {
+                self.output.line(&text)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` for an event that is not shown. Without zkCli's banner, a session that begins and ends as asked is no news.
+    pub(super) fn event_text(&mut self, event: &ClientEvent) -> Option<String> {
+        let is_news = match event {
+            ClientEvent::State(ClientState::Disconnected) => {
+                self.session.has_been_disconnected = true;
+                true
+            }
+            ClientEvent::State(ClientState::Connected) => self.session.has_been_disconnected,
+            ClientEvent::State(ClientState::Closed) | ClientEvent::LoggedIn => false,
+            _ => true,
+        };
+        // The output of a single command is its result alone; its error says if the session was lost.
+        let is_wanted = is_news && !(self.has_free_stdin && matches!(event, ClientEvent::State(_)));
+        (self.prints_watches && (is_wanted || self.output.has_banner())).then(|| self.output.event(event))
+    }
+
+    /// Reads what has arrived while no command runs, and returns the text of its events.
+    fn idle_events(&mut self) -> String {
+        let mut text = String::new();
+        // A script that has not needed a server yet does not connect.
+        let is_wanted = self.client().granted().timeout_ms != 0 || self.output.has_banner();
+        while is_wanted
+            && text.len() < 1 << 16
+            && let Some(event) = { self.client().next_event(Duration::ZERO) }
+        {
+            text.extend(self.event_text(&event).map(|line| line + "\n"));
+        }
+        text
+    }
+}
+
+/// The shell as its threads share it. The main thread holds the lock while a command runs.
+#[derive(Clone)]
+pub(super) struct SharedShell {
+    shell: Arc<Mutex<Shell>>,
+    client: Arc<Mutex<Client>>,
+}
+
+impl SharedShell {
+    pub(super) fn new(shell: Shell) -> Self {
+        Self { client: Arc::clone(&shell.client), shell: Arc::new(Mutex::new(shell)) }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Shell> {
+        lock(&self.shell)
+    }
+
+    pub(super) fn client(&self) -> MutexGuard<'_, Client> {
+        lock(&self.client)
+    }
+
+    /// Starts the thread that pings, and that hands `print` the events that arrive between commands.
+    pub(super) fn keep_alive(&self, mut print: impl FnMut(String) + Send + 'static) {
+        let shared = self.clone();
+        let keeper = move || {
+            loop {
+                let text = shared.shell.try_lock().map(|mut shell| shell.idle_events()).unwrap_or_default();
+                if !text.is_empty() {
+                    print(text);
+                    continue;
+                }
+                if let Ok(mut client) = shared.client.try_lock() {
+                    client.keep_alive();
+                }
+                thread::sleep(KEEP_ALIVE_INTERVAL);
+            }
+        };
+        if let Err(error) = thread::Builder::new().name("keep-alive".to_owned()).spawn(keeper) {
+            eprintln!(
+                "zkfast: cannot spawn a thread: {error}. The session expires if the shell is left idle."
+            );
+        }
+    }
+}

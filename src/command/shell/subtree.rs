@@ -1,0 +1,232 @@
+//! Commands on whole subtrees: `ls -R`, `deleteall`, `tree`, `find` and `du`.
+
+use super::{
+    error::{AtPath, CommandError, CommandResult},
+    output::stat_json,
+    state::Shell,
+    syntax::Invocation,
+};
+use serde_json::json;
+use zkfast_client::{ClientError, Visit, Walk, WalkOptions, WalkedNode, path};
+use zkfast_wire::{ErrorCode, Request, SessionId, request::PathVersion};
+
+/// Bytes of paths in one multi of `deleteall`: half of what a server takes by default.
+const DELETE_BYTES_MAX: usize = 512 << 10;
+/// What a multi adds to the path of each deletion: a header, the length and a version.
+const DELETE_OVERHEAD_BYTES: usize = 9 + 4 + 4;
+
+/// `ls -R`. As zkCli does, prints all children of a node before it descends into the first.
+pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult {
+    shell.client().get(root, watch).at(root)?;
+    shell.output.result(root, || json!({ "path": root }))?;
+    let mut walk = Walk::new(root, WalkOptions { watch, ..WalkOptions::default() });
+    while let Some(visit) = shell.step(&mut walk)? {
+        for name in visit.node.at(&visit.path)?.children {
+            let path = path::child(&visit.path, &name);
+            shell.output.result(&path, || json!({ "path": path }))?;
+        }
+    }
+    Ok(())
+}
+
+/// As zkCli does, deletes nothing unless it can list everything, and then deletes the deepest nodes first, in atomic batches.
+pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+    let batch_size = invocation.number::<i32>("b", "an int")?.unwrap_or(1000);
+    let mut walk = Walk::new(invocation.path(), WalkOptions::default());
+    let mut nodes = Vec::new();
+    while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
+        node.at(&path)?;
+        nodes.push((depth, path));
+    }
+    nodes.sort_by_key(|(depth, _)| *depth);
+    let mut paths = nodes.iter().rev().map(|(_, path)| path.as_str()).peekable();
+    while paths.peek().is_some() {
+        shell.check_interrupt()?;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < batch_size.max(1) as usize
+            && bytes < DELETE_BYTES_MAX
+            && let Some(path) = paths.next()
+        {
+            bytes += shell.servers.chroot.len() + path.len() + DELETE_OVERHEAD_BYTES;
+            batch.push(path);
+        }
+        match delete_batch(shell, &batch) {
+            Err(error) if batch_size > 0 && error.code().is_some() => {
+                shell.output.note("Failed to delete some node(s) in the subtree!");
+                return Err(error);
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+fn delete_batch(shell: &Shell, paths: &[&str]) -> CommandResult {
+    let delete =
+        |path: &&'_ str| Request::Delete(PathVersion { path: (*path).to_owned().into(), version: -1 });
+    let mut client = shell.client();
+    let response = client.call(Request::Multi(paths.iter().map(delete).collect())).at(paths[0])?;
+    match response.failed_part().at(paths[0])? {
+        None => Ok(()),
+        // Some went away meanwhile, as ephemeral nodes do.
+        Some((_, ErrorCode::NO_NODE)) => {
+            let pending: Vec<_> = paths.iter().map(|path| client.submit(delete(path))).collect();
+            for (path, pending) in paths.iter().zip(pending) {
+                let response = client.wait(pending).at(path)?;
+                if response.code != ErrorCode::NO_NODE {
+                    response.done().at(path)?;
+                }
+            }
+            Ok(())
+        }
+        Some((index, code)) => Err(CommandError::refused(code, paths.get(index).unwrap_or(&paths[0]))),
+    }
+}
+
+/// Calls `each` for every node. A node that may not be read is reported, passed as `None`, and fails the command at the end.
+fn survey(
+    shell: &mut Shell,
+    root: &str,
+    options: WalkOptions,
+    mut each: impl FnMut(&mut Shell, &Visit, Option<&WalkedNode>) -> CommandResult,
+) -> CommandResult {
+    let (mut walk, mut outcome) = (Walk::new(root, options), Ok(()));
+    while let Some(visit) = shell.step(&mut walk)? {
+        match &visit.node {
+            Ok(node) => each(shell, &visit, Some(node))?,
+            Err(ClientError::Refused(code @ ErrorCode::NO_AUTH)) if visit.depth > 0 => {
+                each(shell, &visit, None)?;
+                shell.output.error(&CommandError::refused(*code, &visit.path));
+                outcome = Err(CommandError::Reported);
+            }
+            Err(error) => return Err(error.clone()).at(&visit.path),
+        }
+    }
+    outcome
+}
+
+fn name_of(path: &str) -> &str {
+    path::split(path).map_or(path, |(_, name)| name)
+}
+
+/// These commands take one path. A second one is more likely a pattern without its option than something to ignore.
+fn single_path(invocation: &Invocation) -> Result<&str, CommandError> {
+    if invocation.operands.len() > 1 { Err(CommandError::Usage) } else { Ok(invocation.path()) }
+}
+
+pub(super) fn tree(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+    let depth_max = invocation.number("d", "an unsigned")?;
+    // For each ancestor below the root, the line that leads on to its next sibling.
+    let mut rails: Vec<&str> = Vec::new();
+    let options = WalkOptions { depth_max, ..WalkOptions::default() };
+    survey(shell, single_path(invocation)?, options, |shell, visit, node| {
+        let mut line = visit.path.clone();
+        if visit.depth > 0 {
+            let (branch, rail) =
+                if visit.is_last { ("└── ", "    ") } else { ("├── ", "│   ") };
+            rails.truncate(visit.depth - 1);
+            line = [&rails.concat(), branch, name_of(&visit.path)].concat();
+            rails.push(rail);
+        }
+        match node.map(|node| node.stat) {
+            Some(stat) if stat.ephemeral_owner != SessionId(0) => line += "  (ephemeral)",
+            Some(stat) if stat.num_children > 0 && Some(visit.depth) == depth_max => {
+                let noun = if stat.num_children == 1 { "child" } else { "children" };
+                line += &format!("  ({} {noun})", stat.num_children);
+            }
+            _ => {}
+        }
+        let stat = node.map(|node| &node.stat);
+        shell.output.result(
+            &line,
+            || json!({ "path": visit.path, "depth": visit.depth, "stat": stat.map(stat_json) }),
+        )
+    })
+}
+
+pub(super) fn find(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+    let pattern: Option<Vec<char>> = invocation.value("name").map(|pattern| pattern.chars().collect());
+    let text = invocation.value("data").map(memchr::memmem::Finder::new);
+    let wants_ephemeral = match invocation.value("type") {
+        None => None,
+        Some("e" | "ephemeral") => Some(true),
+        Some("p" | "persistent") => Some(false),
+        Some(_) => return Err(CommandError::Usage),
+    };
+    let depth_max = invocation.number("maxdepth", "an unsigned")?;
+    let options = WalkOptions { data: text.is_some(), depth_max, ..WalkOptions::default() };
+    survey(shell, single_path(invocation)?, options, |shell, visit, node| {
+        let is_match = pattern.as_ref().is_none_or(|pattern| matches_pattern(pattern, name_of(&visit.path)))
+            && wants_ephemeral.is_none_or(|wanted| {
+                node.is_some_and(|node| (node.stat.ephemeral_owner != SessionId(0)) == wanted)
+            })
+            && text
+                .as_ref()
+                .is_none_or(|text| node.and_then(|node| text.find(node.data.as_ref()?)).is_some());
+        if !is_match {
+            return Ok(());
+        }
+        shell.output.result(
+            &visit.path,
+            || json!({ "path": visit.path, "stat": node.map(|node| stat_json(&node.stat)) }),
+        )
+    })
+}
+
+/// `*` stands for any characters and `?` for one.
+fn matches_pattern(pattern: &[char], name: &str) -> bool {
+    let name: Vec<char> = name.chars().collect();
+    // Only the last star ever needs to take more, so the time is at most the product of the lengths.
+    let (mut in_pattern, mut in_name, mut last_star) = (0, 0, None);
+    while in_name < name.len() {
+        match (pattern.get(in_pattern), last_star) {
+            (Some('*'), _) => {
+                in_pattern += 1;
+                last_star = Some((in_pattern, in_name));
+            }
+            (Some(char), _) if *char == '?' || *char == name[in_name] => {
+                in_pattern += 1;
+                in_name += 1;
+            }
+            (_, Some((after_star, taken))) => {
+                (in_pattern, in_name) = (after_star, taken + 1);
+                last_star = Some((in_pattern, in_name));
+            }
+            (_, None) => return false,
+        }
+    }
+    pattern[in_pattern..].iter().all(|char| *char == '*')
+}
+
+/// The sums of a subtree that `du` is still in.
+struct Usage {
+    path: String,
+    bytes: u64,
+    nodes: u64,
+}
+
+pub(super) fn du(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+    let depth_shown: usize = invocation.number("d", "an unsigned")?.unwrap_or(1);
+    let mut open: Vec<Usage> = Vec::new();
+    let close_to = |shell: &mut Shell, open: &mut Vec<Usage>, depth: usize| {
+        open.drain(depth.min(open.len())..).rev().try_for_each(|Usage { path, bytes, nodes }| {
+            let line = format!("{bytes}\t{nodes}\t{path}");
+            shell.output.result(&line, || json!({ "path": path, "bytes": bytes, "nodes": nodes }))
+        })
+    };
+    let outcome = survey(shell, single_path(invocation)?, WalkOptions::default(), |shell, visit, node| {
+        close_to(shell, &mut open, visit.depth)?;
+        if visit.depth <= depth_shown {
+            open.push(Usage { path: visit.path.clone(), bytes: 0, nodes: 0 });
+        }
+        for usage in &mut open {
+            usage.bytes += node.map_or(0, |node| u64::from(node.stat.data_length.unsigned_abs()));
+            usage.nodes += 1;
+        }
+        Ok(())
+    });
+    if matches!(outcome, Ok(()) | Err(CommandError::Reported)) {
+        close_to(shell, &mut open, 0)?;
+    }
+    outcome
+}

@@ -1,0 +1,131 @@
+//! A line as words, and words as options and operands, by the rules of zkCli and its parser (Commons CLI's `DefaultParser`).
+
+use super::error::CommandError;
+use std::str::FromStr;
+
+/// Splits at white space. Quotes of either kind count at the start of a word only, and nothing is escaped.
+pub(super) fn words(line: &str) -> Vec<String> {
+    let is_space = |char: char| char.is_ascii_whitespace();
+    let mut words = Vec::new();
+    let mut rest = line.trim_start_matches(is_space);
+    while let Some(first) = rest.chars().next() {
+        if matches!(first, '"' | '\'') {
+            rest = &rest[1..];
+            // A quote that is never closed is dropped.
+            if let Some((word, after)) = rest.split_once(first) {
+                words.push(word.to_owned());
+                rest = after;
+            }
+        } else {
+            let (word, after) = rest.split_once(is_space).unwrap_or((rest, ""));
+            words.push(word.to_owned());
+            rest = after;
+        }
+        rest = rest.trim_start_matches(is_space);
+    }
+    words
+}
+
+/// The options and operands that a command was given.
+#[derive(Debug, Default)]
+pub(super) struct Invocation {
+    options: Vec<(&'static str, Option<String>)>,
+    pub(super) operands: Vec<String>,
+}
+
+impl Invocation {
+    /// `known` lists the names of the options; a name ends in `:` if the option takes a value. `words` lacks the command's name.
+    pub(super) fn parse(known: &[&'static str], words: &[String]) -> Result<Self, CommandError> {
+        let find = |name: &str| {
+            let option = known.iter().find(|option| option.trim_end_matches(':') == name)?;
+            Some((option.trim_end_matches(':'), option.ends_with(':')))
+        };
+        let is_option = |word: &str| {
+            word.strip_prefix('-').is_some_and(|rest| find(rest).or_else(|| find(rest.get(..1)?)).is_some())
+        };
+        let mut parsed = Self::default();
+        let mut words = words.iter().peekable();
+        while let Some(word) = words.next() {
+            let Some(mut rest) = word.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
+                parsed.operands.push(word.clone());
+                continue;
+            };
+            if rest == "-" {
+                parsed.operands.extend(words.by_ref().cloned());
+                break;
+            }
+            let unknown = || CommandError::invalid(format!("Unrecognized option: {word}"));
+            if let Some((name, value)) = rest.split_once('=') {
+                let (name, _) = find(name).filter(|(_, takes_value)| *takes_value).ok_or_else(unknown)?;
+                parsed.options.push((name, Some(value.to_owned())));
+                continue;
+            }
+            // A whole name, or letters in a row of which the last may have its value attached.
+            while !rest.is_empty() {
+                let (name, takes_value) = find(rest).or_else(|| find(rest.get(..1)?)).ok_or_else(unknown)?;
+                rest = &rest[name.len()..];
+                let value = match takes_value {
+                    false => None,
+                    true if !rest.is_empty() => Some(std::mem::take(&mut rest).to_owned()),
+                    true => {
+                        let missing =
+                            || CommandError::invalid(format!("Missing argument for option: {name}"));
+                        Some(
+                            words
+                                .next_if(|next| !is_option(next) && *next != "--")
+                                .ok_or_else(missing)?
+                                .clone(),
+                        )
+                    }
+                };
+                parsed.options.push((name, value));
+            }
+        }
+        Ok(parsed)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.options.iter().any(|(given, _)| *given == name)
+    }
+
+    /// All values of an option, in order.
+    pub(super) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.options.iter().filter(move |(given, _)| *given == name).filter_map(|(_, value)| value.as_deref())
+    }
+
+    /// The first value of an option.
+    pub(super) fn value(&self, name: &str) -> Option<&str> {
+        self.values(name).next()
+    }
+
+    /// The value of an option as a number; `kind` is "an int" or the like, for the message.
+    pub(super) fn number<N: FromStr>(&self, name: &str, kind: &str) -> Result<Option<N>, CommandError> {
+        let wrong = |_| CommandError::invalid(format!("-{name} argument must be {kind} value"));
+        self.value(name).map(|text| text.parse().map_err(wrong)).transpose()
+    }
+
+    /// `-v`, or -1 for any version.
+    pub(super) fn version(&self) -> Result<i32, CommandError> {
+        Ok(self.number("v", "an int")?.unwrap_or(-1))
+    }
+
+    /// The one option that was given, of a command that takes one at most.
+    pub(super) fn only_option(&self) -> Result<Option<&'static str>, CommandError> {
+        let Some((first, _)) = self.options.first() else { return Ok(None) };
+        match self.options.iter().find(|(name, _)| name != first) {
+            None => Ok(Some(first)),
+            Some((second, _)) => Err(CommandError::invalid(format!(
+                "The option '{second}' was specified but an option from this group has already been selected: '{first}'"
+            ))),
+        }
+    }
+
+    /// The first operand; `/` for a command that was given none.
+    pub(super) fn path(&self) -> &str {
+        self.operand(0).unwrap_or("/")
+    }
+
+    pub(super) fn operand(&self, index: usize) -> Option<&str> {
+        self.operands.get(index).map(String::as_str)
+    }
+}
