@@ -13,8 +13,8 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use zkfast_sasl::{Audience, Initiating, Initiator, Jaas};
-use zkfast_wire::{Decoder, ErrorCode};
+use zkfast_client::{ClientOptions, ConnectionError, SaslLogin, SessionOptions};
+use zkfast_sasl::{Audience, Initiator, Jaas};
 
 /// The options for it. None takes a password, which would stand in the list of processes.
 #[derive(Clone, Debug, Default, Args)]
@@ -152,10 +152,14 @@ impl Access {
     }
 
     /// The login of one connection and its first token, if there is to be one.
-    pub(crate) fn login(&self) -> anyhow::Result<Option<(ClientLogin, Vec<u8>)>> {
-        let Some((initiator, service)) = &self.sasl else { return Ok(None) };
-        let (login, token) = initiator.begin(service)?;
-        Ok(Some((ClientLogin(Box::new(login)), token)))
+    pub(crate) fn login(&self) -> Result<Option<(SaslLogin, Vec<u8>)>, ConnectionError> {
+        self.sasl.as_ref().map(|(initiator, service)| SaslLogin::begin(initiator, service)).transpose()
+    }
+
+    /// The same settings for a blocking client.
+    pub(crate) fn client_options(&self, session: SessionOptions) -> ClientOptions {
+        let ((tls, tls_name), (sasl, sasl_service)) = (self.tls.clone().unzip(), self.sasl.clone().unzip());
+        ClientOptions { session, tls, tls_name, sasl, sasl_service, ..ClientOptions::default() }
     }
 
     /// For a report: of `TLS`, `DIGEST-MD5` and `Kerberos` those that are spoken.
@@ -165,22 +169,5 @@ impl Access {
             .iter()
             .map(|(initiator, _)| if initiator.is_kerberos() { "Kerberos" } else { "DIGEST-MD5" });
         self.tls.iter().map(|_| "TLS").chain(sasl).map(str::to_owned).collect()
-    }
-}
-
-/// A login that is under way.
-#[derive(Debug)]
-pub(crate) struct ClientLogin(Box<Initiating>);
-
-impl ClientLogin {
-    /// Takes the server's reply; the next token, or `None` when both have proved who they are.
-    pub(crate) fn step(&mut self, code: ErrorCode, body: &[u8]) -> anyhow::Result<Option<Vec<u8>>> {
-        ensure!(code.is_ok(), "the server refuses it ({code}); its log says why");
-        let token = Decoder::new(body).buffer("SetSASLResponse.token")?;
-        ensure!(
-            token.is_some() || self.0.is_complete(),
-            "the server has no SASL, or lets a failed login pass"
-        );
-        Ok(self.0.step(token.unwrap_or_default())?)
     }
 }

@@ -1,26 +1,14 @@
 //! A blocking client for what happens before and after a run: probing a server, laying out nodes, reading its facts.
 
 use crate::{
-    carrier::{Carrier, READ_BYTES_MIN},
     hosts::Host,
     operation::{Mode, put_create, put_delete, put_read},
-    reply::RawReply,
 };
-use anyhow::{Context, anyhow, bail};
-use bytes::BufMut;
-use std::{
-    io::{self, Read, Write},
-    net::TcpStream,
-    time::Duration,
-};
-use zkfast_wire::{
-    ErrorCode, OpCode, SessionId, Stat, Xid, Zxid, frame,
-    handshake::{ConnectRequest, ConnectResponse},
-    jute::{Decoder, put_buffer},
-};
+use anyhow::{anyhow, bail};
+use std::{collections::VecDeque, io, net::TcpStream, time::Duration};
+use zkfast_client::{ClientError, ConnectionError, PendingReply, SessionOptions, four_letter_command_over};
+use zkfast_wire::{ErrorCode, OpCode, RequestHeader, Stat, frame, handshake::ConnectResponse, jute::Decoder};
 
-/// Largest reply: the children of a node with some million of them.
-const FRAME_BYTES_LIMIT: usize = 256 << 20;
 /// Largest request that a server takes unless it was told otherwise: jute.maxbuffer.
 pub const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
 /// How long a server may take to answer a request before it counts as dead.
@@ -36,11 +24,7 @@ const RIGHT_PORT: &str = "give the client port without TLS with --hosts host:por
 /// A session that does one thing after the other (or several in one go, see [`Client::pipeline`]).
 #[derive(Debug)]
 pub struct Client {
-    stream: Carrier,
-    out: Vec<u8>,
-    input: Vec<u8>,
-    taken: usize,
-    xid: i32,
+    session: zkfast_client::Client,
     name: String,
     /// Size of the largest request so far in bytes.
     largest: usize,
@@ -74,72 +58,16 @@ impl Client {
                 }
             })?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
-        let welcome = ConnectResponse::refused(None);
-        let mut client = Self {
-            stream: Carrier::new(stream, &host.access)?,
-            out: Vec::new(),
-            input: Vec::new(),
-            taken: 0,
-            xid: 1,
-            name: name.clone(),
-            largest: 0,
-            welcome,
-        };
-        let hello = ConnectRequest {
-            protocol_version: 0,
-            last_zxid_seen: Zxid::ZERO,
+        let options = host.access.client_options(SessionOptions {
             timeout_ms,
-            session: SessionId(0),
-            password: &[0; 16],
-            read_only: Some(false),
-        };
-        frame::write(&mut client.out, |out| hello.encode(out));
-        client.send().with_context(|| format!("{name} does not take a handshake"))?;
-        let strange = || format!("{name} does not speak the ZooKeeper protocol; {RIGHT_PORT}");
-        let payload = match client.receive() {
-            Ok(payload) => payload,
-            Err(error) => {
-                let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-                return Err(match kind {
-                    Some(_) if client.stream.is_secure() => anyhow!(
-                        "no session over TLS with {name}: {error}; check that this is its secure port, that --tls-ca and \
-                         --tls-name fit its certificate, and that it trusts that of --tls-cert"
-                    ),
-                    Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => anyhow!(
-                        "{name} closed the connection during the handshake: it does not serve yet (no quorum), \
-                         its maxClientCnxns is reached, or it is not a ZooKeeper server; {RIGHT_PORT}"
-                    ),
-                    Some(io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => anyhow!(
-                        "{name} accepted the connection and sent {} in answer to the ZooKeeper handshake within \
-                         {patience:?}: the server hangs, or it is not a ZooKeeper server; {RIGHT_PORT}",
-                        match client.input.len() {
-                            0 => "not one byte".to_owned(),
-                            1 => "1 byte".to_owned(),
-                            bytes => format!("no more than {bytes} bytes"),
-                        }
-                    ),
-                    _ => error.context(strange()),
-                });
-            }
-        };
-        client.stream.socket.set_read_timeout(Some(PATIENCE))?;
-        client.welcome = ConnectResponse::decode(&mut Decoder::new(&payload)).with_context(strange)?;
-        if client.welcome.timeout_ms <= 0 {
-            bail!("{name} refused to open a session");
-        }
-        client.log_in(host).with_context(|| format!("cannot log in to {name} as --jaas says"))?;
-        Ok(client)
-    }
-
-    fn log_in(&mut self, host: &Host) -> anyhow::Result<()> {
-        let Some((mut login, first)) = host.access.login()? else { return Ok(()) };
-        let mut next = Some(first);
-        while let Some(token) = next {
-            let (code, body) = self.call(OpCode::Sasl, |out| put_buffer(out, Some(&token)))?;
-            next = login.step(code, &body)?;
-        }
-        Ok(())
+            connect_timeout: patience,
+            reply_timeout: Some(PATIENCE),
+            ..SessionOptions::default()
+        });
+        let is_secure = options.tls.is_some();
+        let session = zkfast_client::Client::over(stream, name, options)
+            .map_err(|error| no_session(name, is_secure, error))?;
+        Ok(Self { welcome: *session.granted(), session, name: name.clone(), largest: 0 })
     }
 
     /// Sends one request and waits for its reply.
@@ -151,9 +79,8 @@ impl Client {
         op: OpCode,
         body: impl FnOnce(&mut Vec<u8>),
     ) -> anyhow::Result<(ErrorCode, Vec<u8>)> {
-        self.push(op, body);
-        let reply = self.send().and_then(|()| self.next_reply());
-        let (code, body) = reply.map_err(|error| self.told(op, error))?;
+        let pending = self.submit(op, body);
+        let (code, body) = self.wait(op, pending)?;
         if code == ErrorCode::SESSION_CLOSED_REQUIRE_AUTH && op != OpCode::Sasl {
             bail!("{} serves only who has authenticated; log in with --jaas, or show --tls-cert", self.name);
         }
@@ -171,24 +98,15 @@ impl Client {
         mut body: impl FnMut(u64, &mut Vec<u8>),
         mut each: impl FnMut(u64, ErrorCode, &[u8]),
     ) -> anyhow::Result<()> {
-        // Two batches in flight fit the socket buffers, so that neither side can wait for the other for ever.
         const BATCH: u64 = 500;
-        let (mut sent, mut answered) = (0, 0);
-        while answered < count {
-            while sent < count && sent < answered + 2 * BATCH {
-                let batch_end = count.min(sent + BATCH);
-                for index in sent..batch_end {
-                    self.push(op, |out| body(index, out));
-                }
-                self.send().map_err(|error| self.told(op, error))?;
-                sent = batch_end;
+        let (mut in_flight, mut sent) = (VecDeque::new(), 0);
+        for index in 0..count {
+            while index % BATCH == 0 && sent < count.min(index + 2 * BATCH) {
+                in_flight.push_back(self.submit(op, |out| body(sent, out)));
+                sent += 1;
             }
-            let batch_end = sent.min(answered + BATCH);
-            for index in answered..batch_end {
-                let (code, body) = self.next_reply().map_err(|error| self.told(op, error))?;
-                each(index, code, &body);
-            }
-            answered = batch_end;
+            let (code, body) = self.wait(op, in_flight.pop_front().expect("sent before it is awaited"))?;
+            each(index, code, &body);
         }
         Ok(())
     }
@@ -298,29 +216,39 @@ impl Client {
 
     /// Ends the session, so that the server need not expire it.
     pub fn close(mut self) {
-        // A server that is gone has no session to end.
-        let _ = self.call(OpCode::CloseSession, |_| {});
+        self.session.close();
+    }
+
+    fn submit(&mut self, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) -> PendingReply {
+        self.session.submit_raw(op, |out| {
+            let before = out.len();
+            body(out);
+            self.largest =
+                self.largest.max(frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES + out.len() - before);
+        })
+    }
+
+    fn wait(&mut self, op: OpCode, pending: PendingReply) -> anyhow::Result<(ErrorCode, Vec<u8>)> {
+        let reply = self.session.wait(pending).map_err(|error| self.told(op, &error))?;
+        Ok((reply.code, reply.body))
     }
 
     /// Which server it was, and what was asked of it.
-    fn told(&self, op: OpCode, error: anyhow::Error) -> anyhow::Error {
+    fn told(&self, op: OpCode, error: &ClientError) -> anyhow::Error {
         let name = &self.name;
-        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-        let lost = match kind {
-            Some(io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
+        let lost = match error {
+            ClientError::Connection(ConnectionError::Timeout { .. }) => {
                 return anyhow!(
                     "{name} did not answer a request ({op:?}) within {PATIENCE:?}: it hangs or is overloaded"
                 );
             }
-            Some(io::ErrorKind::UnexpectedEof) => {
+            ClientError::Connection(ConnectionError::Protocol(reason)) => {
+                return anyhow!("{name} answered a request ({op:?}) with what is no answer: {reason}");
+            }
+            ClientError::Connection(ConnectionError::Closed) => {
                 format!("{name} closed the connection instead of answering a request ({op:?})")
             }
-            Some(_) => {
-                format!("the connection to {name} was lost with a request ({op:?}) in flight: {error}")
-            }
-            None => {
-                return error.context(format!("{name} answered a request ({op:?}) with what is no answer"));
-            }
+            _ => format!("the connection to {name} was lost with a request ({op:?}) in flight: {error}"),
         };
         if self.largest > REQUEST_BYTES_USUAL {
             let bytes = self.largest;
@@ -328,52 +256,33 @@ impl Client {
         }
         anyhow!(lost)
     }
+}
 
-    fn push(&mut self, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
-        let xid = self.xid;
-        self.xid = if xid == i32::MAX { 1 } else { xid + 1 };
-        let before = self.out.len();
-        frame::write(&mut self.out, |out| {
-            out.put_i32(xid);
-            out.put_i32(op.to_i32());
-            body(out);
-        });
-        self.largest = self.largest.max(self.out.len() - before);
-    }
-
-    fn send(&mut self) -> anyhow::Result<()> {
-        self.stream.write_all(&self.out)?;
-        self.stream.flush()?;
-        self.out.clear();
-        Ok(())
-    }
-
-    fn next_reply(&mut self) -> anyhow::Result<(ErrorCode, Vec<u8>)> {
-        loop {
-            let payload = self.receive()?;
-            let reply = RawReply::decode(&payload)?;
-            if reply.xid != Xid::NOTIFICATION && reply.xid != Xid::PING {
-                return Ok((reply.code, reply.body.to_vec()));
-            }
+/// What a failed handshake means, and what to do.
+fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Error {
+    match error {
+        ConnectionError::SessionExpired => anyhow!("{name} refused to open a session"),
+        ConnectionError::AuthFailed(reason) => anyhow!("cannot log in to {name} as --jaas says: {reason}"),
+        ConnectionError::Io(..) | ConnectionError::Closed | ConnectionError::Timeout { .. } if is_secure => {
+            anyhow!(
+                "no session over TLS with {name}: {error}; check that this is its secure port, that --tls-ca and \
+             --tls-name fit its certificate, and that it trusts that of --tls-cert"
+            )
         }
-    }
-
-    fn receive(&mut self) -> anyhow::Result<Vec<u8>> {
-        loop {
-            if let Some(payload) = frame::cut(&self.input[self.taken..], FRAME_BYTES_LIMIT)? {
-                let payload = payload.to_vec();
-                self.taken += frame::LENGTH_BYTES + payload.len();
-                return Ok(payload);
+        ConnectionError::Closed | ConnectionError::Io(io::ErrorKind::ConnectionReset, _) => anyhow!(
+            "{name} closed the connection during the handshake: it does not serve yet (no quorum), \
+             its maxClientCnxns is reached, or it is not a ZooKeeper server; {RIGHT_PORT}"
+        ),
+        ConnectionError::Timeout { waited, partial_bytes } => anyhow!(
+            "{name} accepted the connection and sent {} in answer to the ZooKeeper handshake within \
+             {waited:?}: the server hangs, or it is not a ZooKeeper server; {RIGHT_PORT}",
+            match partial_bytes {
+                0 => "not one byte".to_owned(),
+                1 => "1 byte".to_owned(),
+                bytes => format!("no more than {bytes} bytes"),
             }
-            self.input.drain(..self.taken);
-            self.taken = 0;
-            let mut chunk = [0; READ_BYTES_MIN];
-            let read = read_some(&mut self.stream, &mut chunk)?;
-            if read == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
-            self.input.extend_from_slice(&chunk[..read]);
-        }
+        ),
+        _ => anyhow!("{name} does not speak the ZooKeeper protocol; {RIGHT_PORT}: {error}"),
     }
 }
 
@@ -383,59 +292,24 @@ pub fn too_large() -> &'static str {
      smaller values (--value, --multi-parts)"
 }
 
-/// Reads once; a signal, such as Ctrl-C, which ends a run in its own way, is no reason to fail.
-fn read_some(stream: &mut impl Read, chunk: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match stream.read(chunk) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            read => return read,
-        }
-    }
-}
-
 /// Sends a four-letter word and returns the answer, empty if the server says nothing.
 ///
 /// # Errors
 /// If the server cannot be reached.
 pub fn four_letter_word(host: &Host, word: &str) -> anyhow::Result<String> {
-    let stream = TcpStream::connect_timeout(&host.address, WORD_PATIENCE)?;
-    stream.set_read_timeout(Some(WORD_PATIENCE))?;
-    let mut stream = Carrier::new(stream, &host.access)?;
-    stream.write_all(word.as_bytes())?;
-    let (mut answer, mut chunk) = (Vec::new(), [0; READ_BYTES_MIN]);
-    // A server that resets the connection behind its answer has answered all the same.
-    while answer.len() < 4 << 20
-        && let Ok(count @ 1..) = read_some(&mut stream, &mut chunk)
-    {
-        answer.extend_from_slice(&chunk[..count]);
-    }
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let socket = TcpStream::connect_timeout(&host.address, WORD_PATIENCE)?;
+    Ok(four_letter_command_over(socket, host.access.tls()?, word, WORD_PATIENCE, 4 << 20).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{net::TcpListener, thread};
-
-    struct Interrupted(bool);
-
-    impl Read for Interrupted {
-        fn read(&mut self, chunk: &mut [u8]) -> io::Result<usize> {
-            if !std::mem::replace(&mut self.0, true) {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            chunk[0] = 7;
-            Ok(1)
-        }
-    }
-
-    /// Danger: Ctrl-C while the nodes are laid out ends the run with `Interrupted system call`.
-    #[test]
-    fn a_signal_interrupts_no_read() {
-        let mut chunk = [0; 4];
-        assert_eq!(read_some(&mut Interrupted(false), &mut chunk).unwrap(), 1);
-        assert_eq!(chunk[0], 7);
-    }
+    use std::{
+        io::{Read, Write},
+        net::TcpListener,
+        thread,
+    };
+    use zkfast_wire::SessionId;
 
     /// Danger: `unexpected end of file`, and nobody knows of what.
     #[test]
@@ -462,7 +336,7 @@ mod tests {
         assert!(words.contains(&host.name) && words.contains("GetData"), "{words}");
         assert!(!words.contains("jute.maxbuffer"), "{words}");
         client.largest = REQUEST_BYTES_USUAL + 1;
-        let words = client.told(OpCode::SetData, io::Error::from(io::ErrorKind::ConnectionReset).into());
+        let words = client.told(OpCode::SetData, &ClientError::Connection(ConnectionError::Closed));
         assert!(words.to_string().contains("jute.maxbuffer"), "{words}");
         server.join().unwrap();
     }

@@ -6,7 +6,6 @@
 //! docs/design-decisions.md, "Load generator", has the figures.
 
 use crate::{
-    carrier::Carrier,
     clock::{Clock, MILLISECOND, Nanos, SECOND},
     hosts::Hosts,
     link::{Link, Phase, Session},
@@ -22,6 +21,7 @@ use rustix::{
 use std::{
     borrow::Cow, collections::VecDeque, io, ops::RangeTo, os::fd::OwnedFd, sync::Arc, thread, time::Duration,
 };
+use zkfast_client::ClientStream;
 use zkfast_wire::{
     SessionId, Xid, Zxid, frame, handshake::ConnectResponse, jute::Decoder, watch::WatcherEvent,
 };
@@ -289,7 +289,7 @@ impl<L: Load> Engine<L> {
                 Ok(()) | Err(Errno::INPROGRESS) => None,
                 Err(error) => Some(io::Error::from(error)),
             };
-            link.open(Carrier::new(socket.into(), &host.access)?, self.timeout_ms, now);
+            link.open(ClientStream::new(socket.into(), host.access.tls()?), self.timeout_ms, now);
             self.connecting += 1;
             if let Some(error) = refused {
                 self.lose(index, &Loss::Io(error.kind()));

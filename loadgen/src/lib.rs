@@ -2,13 +2,12 @@
 //!
 //! The map: `args` is the command line, `run` one measured run from the first connection to the report. On each core an
 //! [`engine`] moves bytes for many [`link`]s and asks a load what to send: `mix` sends weighted operations at a rate or
-//! in a closed loop. [`record`] holds what was measured. Of this project's crates it uses those for wire and SASL
+//! in a closed loop. [`record`] holds what was measured. Of this project's crates it uses those for the client, wire and SASL
 //! alone: it must measure any server, so it knows nothing about how ours is made.
 #![forbid(unsafe_code)]
 
 pub mod access;
 pub mod args;
-mod carrier;
 pub mod chart;
 pub mod claim;
 pub mod client;

@@ -6,8 +6,6 @@
 //! unfinished frame is kept here. It knows nothing of what the load means.
 
 use crate::{
-    access::ClientLogin,
-    carrier::Carrier,
     claim::Claim,
     clock::Nanos,
     operation::{Mode, Operation, put_create},
@@ -17,6 +15,7 @@ use std::{
     collections::VecDeque,
     io::{self, Read, Write},
 };
+use zkfast_client::{ClientStream, SaslLogin};
 use zkfast_wire::{OpCode, SessionId, Xid, Zxid, frame, handshake::ConnectRequest};
 
 /// A request that is not yet answered.
@@ -107,8 +106,8 @@ pub struct Link {
     pub last_heard: Nanos,
     /// The node by which this session holds a root for the run.
     pub claim: Option<Claim>,
-    pub(crate) stream: Option<Carrier>,
-    pub(crate) login: Option<ClientLogin>,
+    pub(crate) stream: Option<ClientStream>,
+    pub(crate) login: Option<SaslLogin>,
     pub(crate) partial: Vec<u8>,
     pub(crate) dirty: bool,
     pub(crate) wants_writable: bool,
@@ -214,9 +213,9 @@ impl Link {
     }
 
     /// Starts a life on a new socket: forgets the bytes of the old one, greets the server.
-    pub(crate) fn open(&mut self, carrier: Carrier, timeout_ms: i32, now: Nanos) {
+    pub(crate) fn open(&mut self, stream: ClientStream, timeout_ms: i32, now: Nanos) {
         self.forget();
-        self.stream = Some(carrier);
+        self.stream = Some(stream);
         self.phase = Phase::Connecting;
         self.generation = self.generation.wrapping_add(1);
         let Session { id, password, last_zxid, .. } = self.session;

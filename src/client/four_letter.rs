@@ -20,7 +20,20 @@ pub fn four_letter_command(
     timeout: Duration,
     bytes_max: usize,
 ) -> io::Result<String> {
-    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    four_letter_command_over(TcpStream::connect_timeout(&address, timeout)?, tls, command, timeout, bytes_max)
+}
+
+/// The same over a socket that is connected.
+///
+/// # Errors
+/// If the connection fails before the first byte of a reply.
+pub fn four_letter_command_over(
+    socket: TcpStream,
+    tls: Option<ClientConnection>,
+    command: &str,
+    timeout: Duration,
+    bytes_max: usize,
+) -> io::Result<String> {
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;
     let mut stream = ClientStream::new(socket, tls);

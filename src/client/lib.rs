@@ -24,7 +24,7 @@ pub use blocking::{Client, ClientOptions};
 pub use connect_string::{ConnectString, InvalidConnectString, ServerAddress};
 pub use error::{ClientError, ConnectionError};
 pub use event::{ClientEvent, ClientState, RemovedWatch};
-pub use four_letter::four_letter_command;
+pub use four_letter::{four_letter_command, four_letter_command_over};
 pub use login::SaslLogin;
 pub use operations::CreateMode;
 pub use session::{ClientSession, PendingReply, Response, SessionOptions};

@@ -1,18 +1,19 @@
 //! `zkfast status`: finds the client port as `zkServer.sh` finds it, asks `srvr`, prints the mode.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
+use zkfast_client::four_letter_command_over;
 
 use super::arguments::Arguments;
 use super::lines::Lines;
-use crate::config::{
-    ConfigError, JavaFlags, ZooCfg, my_id,
-    tls::{ClientAuth, TlsKeys},
-};
-use crate::transport::{self, Credentials, SharedStream};
+use crate::config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
+use crate::transport;
 
 /// How long the server may take to accept, and to answer (`FourLetterWordMain`: 5 s each).
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -31,9 +32,9 @@ struct ClientPort {
 /// With which certificate a server is asked that speaks TLS alone.
 enum Identity {
     /// Its own; it is recognised by that, too.
-    AsServer(TlsKeys),
+    AsServer(Box<TlsKeys>),
     /// That of `CLIENT_JVMFLAGS`.
-    AsClient(Credentials),
+    AsClient(Arc<ClientConfig>),
 }
 
 impl Identity {
@@ -43,32 +44,23 @@ impl Identity {
     ) -> Result<Self, ConfigError> {
         let mut keys = ZooCfg::standalone(Path::new("/"), 0, client)?.tls.keys;
         if keys.key_store.is_none() {
-            return Ok(Self::AsServer(load()?.tls.keys));
+            return Ok(Self::AsServer(load()?.tls.keys.into()));
         }
         if keys.trust_store.is_none() {
             keys.trust_store = load()?.tls.keys.trust_store;
         }
-        Credentials::load(&TlsKeys { client_auth: ClientAuth::Need, speaks_1_2: true, ..keys })
-            .map(Self::AsClient)
+        // The host is often a wildcard address or `localhost`, which no certificate need name.
+        transport::client_config(&TlsKeys { speaks_1_2: true, ..keys }, false).map(Self::AsClient)
     }
 
     fn ask(&self, mut socket: TcpStream) -> io::Result<String> {
-        let credentials = match self {
+        let config = match self {
             Self::AsServer(keys) => return transport::ask(&mut socket, keys, "srvr", ANSWER_BYTES_MAX),
-            Self::AsClient(credentials) => credentials,
+            Self::AsClient(config) => Arc::clone(config),
         };
-        socket.set_nonblocking(true)?;
-        let (stream, deadline) = (SharedStream::new(socket), Instant::now() + PATIENCE);
-        let mut answer = stream.call_tls(credentials, &[], deadline)?;
-        stream.write_by(b"srvr", deadline)?;
-        let mut buffer = vec![0; SharedStream::READ_BYTES_MIN];
-        while (answer.len() as u64) < ANSWER_BYTES_MAX {
-            match stream.read_by(&mut buffer, deadline)? {
-                0 => break,
-                count => answer.extend(&buffer[..count]),
-            }
-        }
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        let tls = ClientConnection::new(config, ServerName::from(socket.peer_addr()?.ip()))
+            .map_err(io::Error::other)?;
+        srvr(socket, Some(tls)).map_err(|error| io::Error::new(error.kind(), transport::io_reason(&error)))
     }
 
     fn advice(&self) -> &'static str {
@@ -183,7 +175,7 @@ fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<Stri
     let mut failure = None;
     // A name may stand for several addresses, of which the server listens on one.
     let answer = (host, port).to_socket_addrs().into_iter().flatten().find_map(|address| {
-        let mut stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
+        let stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
         stream.set_read_timeout(Some(PATIENCE)).ok()?;
         stream.set_write_timeout(Some(PATIENCE)).ok()?;
         if let Some(identity) = identity {
@@ -195,13 +187,13 @@ fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<Stri
             };
             return identity.ask(stream).map_err(|error| failure = Some(explain(error))).ok();
         }
-        stream.write_all(b"srvr").ok()?;
-        stream.shutdown(Shutdown::Write).ok()?;
-        let mut text = String::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_string(&mut text).ok()?;
-        Some(text)
+        srvr(stream, None).ok()
     });
     failure.filter(|_| answer.is_none()).map_or(Ok(answer), Err)
+}
+
+fn srvr(socket: TcpStream, tls: Option<ClientConnection>) -> io::Result<String> {
+    four_letter_command_over(socket, tls, "srvr", PATIENCE, ANSWER_BYTES_MAX as usize)
 }
 
 #[cfg(test)]

@@ -2,10 +2,17 @@
 //!
 //! The blocking front meets real servers in the tests of the shell.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{self, Read, Write},
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::net::UnixStream,
+    },
+    time::{Duration, Instant},
+};
 use zkfast_client::{
-    ClientError, ClientEvent, ClientSession, ClientState, ConnectString, ConnectionError, RemovedWatch,
-    SessionOptions, path,
+    Client, ClientError, ClientEvent, ClientOptions, ClientSession, ClientState, ConnectString,
+    ConnectionError, RemovedWatch, SessionOptions, path,
 };
 use zkfast_wire::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, EventKind, OpCode, ReplyHeader, Request,
@@ -221,6 +228,50 @@ fn waiting_events_are_bounded_and_the_rest_is_counted() {
     script.session.receive(&bytes, script.now).expect("events");
     let events = script.events();
     assert_eq!((events.len(), events.last()), (65_537, Some(&ClientEvent::Dropped(70_000 - 65_536))));
+}
+
+/// A socket on which every other call is interrupted by a signal.
+#[derive(Debug)]
+struct Interrupted(UnixStream, [bool; 2]);
+
+impl Interrupted {
+    fn interrupt(&mut self, direction: usize) -> io::Result<()> {
+        self.1[direction] ^= true;
+        if self.1[direction] { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    }
+}
+
+impl Read for Interrupted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.interrupt(0).and_then(|()| self.0.read(buffer))
+    }
+}
+
+impl Write for Interrupted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.interrupt(1).and_then(|()| self.0.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl AsFd for Interrupted {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Danger: Ctrl-C, which a program handles in its own way, ends the connection with `Interrupted system call`.
+#[test]
+fn a_signal_interrupts_no_call() {
+    let (own, mut server) = UnixStream::pair().expect("sockets");
+    let mut bytes = Vec::new();
+    frame::write(&mut bytes, |out| GRANTED.encode(out));
+    server.write_all(&bytes).expect("free space");
+    let client = Client::over(Interrupted(own, [false; 2]), "", ClientOptions::default()).expect("a session");
+    assert_eq!(client.granted(), &GRANTED);
 }
 
 #[test]

@@ -17,21 +17,15 @@ use crate::cores::{
 };
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
-use std::{
-    io::{self, Read, Write},
-    os::unix::net::UnixStream,
-    sync::Arc,
-};
+use std::{io, os::unix::net::UnixStream, sync::Arc};
+use zkfast_client::{Client, ClientOptions, SessionOptions};
 use zkfast_wire::{
-    Acl, ErrorCode, OpCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
-    handshake::ConnectRequest,
-    request::{AuthRequest, CreateRequest, PathVersion, SetDataRequest},
+    Acl, ErrorCode, OpCode, Request,
+    request::{CreateRequest, PathVersion, SetDataRequest},
 };
 
 /// A browser lets no page of another site send a header of its own here.
 const PROOF_OF_ORIGIN: &str = "x-console";
-/// Of the one request that counts.
-const CHANGE: Xid = Xid(1);
 /// The session's timeout, should its end be lost.
 const SESSION_MS: i32 = 10_000;
 
@@ -100,8 +94,10 @@ impl Service {
         };
         let digest =
             head.headers.get(AUTHORIZATION).and_then(|text| text.as_bytes().strip_prefix(b"digest "));
-        let (frames, socket) = (session(digest, &change), self.connect(caller).map_err(|_| UNKNOWN)?);
-        let code = tokio::task::spawn_blocking(move || exchange(socket, &frames)).await;
+        let (digest, op, mut body) = (digest.map(<[u8]>::to_vec), change.op(), Vec::new());
+        change.encode(&mut body);
+        let socket = self.connect(caller).map_err(|_| UNKNOWN)?;
+        let code = tokio::task::spawn_blocking(move || exchange(socket, digest.as_deref(), op, &body)).await;
         in_words(code.ok().flatten().ok_or(UNKNOWN)?)
     }
 
@@ -117,8 +113,6 @@ impl Service {
     /// A connection with a client core; closed if none takes it.
     fn connect(&self, caller: &HttpCaller) -> io::Result<UnixStream> {
         let (own, other) = UnixStream::pair()?;
-        own.set_read_timeout(Some(PATIENCE))?;
-        own.set_write_timeout(Some(PATIENCE))?;
         other.set_nonblocking(true)?;
         let local =
             LocalConnection { socket: other.into(), peer: caller.peer, subject: caller.subject.clone() };
@@ -127,36 +121,22 @@ impl Service {
     }
 }
 
-/// All that the session says, from its beginning to its end.
-fn session(digest: Option<&[u8]>, change: &Request<'_>) -> Vec<u8> {
-    let hello = ConnectRequest {
-        protocol_version: 0,
-        last_zxid_seen: Zxid::ZERO,
+/// The reply to the change, whose body is encoded; `None` if there is none.
+fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) -> Option<ErrorCode> {
+    let session = SessionOptions {
         timeout_ms: SESSION_MS,
-        session: SessionId(0),
-        password: &[0; 16],
-        read_only: Some(false),
+        connect_timeout: PATIENCE,
+        reply_timeout: Some(PATIENCE),
+        ..SessionOptions::default()
     };
-    let mut out = Vec::new();
-    frame::write(&mut out, |out| hello.encode(out));
+    let mut client = Client::over(socket, "", ClientOptions { session, ..ClientOptions::default() }).ok()?;
     if digest.is_some() {
-        Request::Auth(AuthRequest { scheme: "digest".into(), auth: digest }).write(Xid::AUTH, &mut out);
+        client.add_auth("digest", digest).ok()?;
     }
-    change.write(CHANGE, &mut out);
-    Request::CloseSession.write(Xid(CHANGE.0 + 1), &mut out);
-    out
-}
-
-/// The answer to the change, if there is one.
-fn exchange(mut socket: UnixStream, frames: &[u8]) -> Option<ErrorCode> {
-    socket.write_all(frames).ok()?;
-    let mut answers = Vec::new();
-    // What came before an error counts.
-    let _ = socket.read_to_end(&mut answers);
-    let mut replies = frame::decoders(&answers, answers.len())
-        .skip(1)
-        .map_while(|frame| ReplyHeader::decode(&mut frame.ok()?).ok());
-    replies.find(|reply| reply.xid == CHANGE).map(|reply| reply.err)
+    let pending = client.submit_raw(op, |out| out.extend_from_slice(body));
+    let reply = client.wait(pending);
+    client.close();
+    reply.ok().map(|reply| reply.code)
 }
 
 fn in_words(code: ErrorCode) -> Result<(), Denial> {
