@@ -44,7 +44,7 @@ pub(crate) fn io_reason(error: &io::Error) -> String {
 fn alerted(alert: AlertDescription) -> String {
     let meaning = match alert {
         AlertDescription::BadCertificate => {
-            "the certificate shown to it is missing, or does not name this host as its address and reverse DNS name appear there"
+            "the certificate shown to it names neither this host's address nor its reverse DNS name, or none was shown"
         }
         AlertDescription::UnknownCA => "its trust store has no authority for the certificate shown to it",
         AlertDescription::CertificateExpired => {
