@@ -13,9 +13,12 @@ use std::{
 /// Features that the server has in tests alone, and why it is the same server with them.
 const IN_TESTS: &[(&str, &str, &str)] = &[
     ("crossbeam-channel", "default", "a name for what it has anyway"),
+    ("getrandom", "default", "no function of its own"),
     ("getrandom", "js", "random numbers in a browser"),
     ("getrandom", "js-sys", "random numbers in a browser"),
     ("getrandom", "rdrand", "where there is no system to ask"),
+    ("getrandom", "std", "conversions of errors, for the property tests' generator"),
+    ("getrandom", "sys_rng", "a type for that generator"),
     ("getrandom", "wasm-bindgen", "random numbers in a browser"),
     ("libc", "extra_traits", "comparisons of structures"),
     ("memchr", "default", "a name for what it has anyway"),
