@@ -5,6 +5,7 @@
 pub mod command;
 pub mod config;
 pub mod cores;
+mod deprecated;
 pub mod edge;
 pub mod identity;
 pub mod lapse;

@@ -14,6 +14,7 @@ pub mod client;
 pub mod clock;
 pub mod command;
 pub mod compare;
+mod deprecated;
 pub mod engine;
 pub mod facts;
 pub mod fan_out;

@@ -1,5 +1,7 @@
 //! A reply as the loads see it: its header read, its body left in the read buffer until somebody asks.
 
+#[doc(hidden)]
+pub use crate::deprecated::reply::*;
 use zkfast_wire::{
     ErrorCode, Stat, Xid, Zxid,
     jute::{DecodeError, Decoder},

@@ -1,5 +1,7 @@
 //! One measured run: probe, lay out, load, read back, tidy up.
 
+#[doc(hidden)]
+pub use crate::deprecated::run::*;
 use crate::{
     claim::Claim,
     client::Client,
@@ -14,7 +16,7 @@ use crate::{
     process::{self, Usage},
     record::{Interval, Measured, Recorder, histogram},
     stamp::Expectation,
-    timeline::{Second, Timeline},
+    timeline::{self, Timeline},
     traffic::{Phases, Shared, Traffic},
     verify::{Findings, Witness},
 };
@@ -116,7 +118,7 @@ impl Default for Outcome {
 /// Sees a run while it goes on.
 pub trait Watcher {
     /// A second is over.
-    fn second(&mut self, second: &Second);
+    fn second(&mut self, second: &timeline::Second);
     /// The run takes a step worth a line.
     fn step(&mut self, text: &str);
 }
@@ -289,7 +291,7 @@ fn collect(
     // The measured part begins with a whole second: what is less than one of the warm-up comes first.
     let first_counted = settings.phases.warmup.div_ceil(SECOND);
     let mut timeline = Timeline::new(first_counted);
-    let mut open: BTreeMap<u64, Second> = BTreeMap::new();
+    let mut open: BTreeMap<u64, timeline::Second> = BTreeMap::new();
     // The next second of each core: what all of them have left behind is complete, also if one has skipped it.
     let mut next_of_core = vec![0; settings.cores];
     let mut started: Option<(Nanos, Nanos, Option<Usage>)> = None;
@@ -317,7 +319,7 @@ fn collect(
         match received.recv_timeout(Duration::from_nanos(wait)) {
             Ok(interval) => {
                 let warmup = interval.index < first_counted;
-                let second = open.entry(interval.index).or_insert_with(|| Second {
+                let second = open.entry(interval.index).or_insert_with(|| timeline::Second {
                     index: interval.index,
                     response: histogram(),
                     failed: 0,

@@ -1,5 +1,7 @@
 //! Loads by name: published mixes, and what people use ZooKeeper for.
 
+#[doc(hidden)]
+pub use crate::deprecated::scenario::*;
 use crate::{
     args::ScenarioArgs,
     fan_out::{Rereads, Watched},

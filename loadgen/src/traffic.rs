@@ -5,6 +5,8 @@
 //! latency counts from the time it was meant for. There is no backlog in memory: the schedule just waits, also for a
 //! server that takes no bytes ([`UNSENT_BYTES_LIMIT`]).
 
+#[doc(hidden)]
+pub use crate::deprecated::traffic::*;
 use crate::{
     clock::{MILLISECOND, Nanos, SECOND},
     engine::{Links, Load, Loss, Turn},

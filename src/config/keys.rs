@@ -5,6 +5,9 @@
 //! in a warning at start. It also has its ways: Apache takes some keys from `zoo.cfg` alone, some as a Java flag alone, and
 //! most by either way; those mean here the same by either.
 
+#[doc(hidden)]
+pub use crate::deprecated::keys::*;
+
 /// What zkfast does with a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Treatment {

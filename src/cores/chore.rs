@@ -7,7 +7,7 @@ use super::{
 use std::{io, thread::JoinHandle};
 
 /// The scheduler gives it 110 shares; a core has 1024.
-const BACKGROUND_NICE: i32 = 10;
+pub(crate) const BACKGROUND_NICE: i32 = 10;
 
 /// Starts chores, each on a thread of its own. Where somebody moves the time, a chore takes none: it is done on the spot, unless it
 /// is to hang.

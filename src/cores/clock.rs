@@ -1,5 +1,7 @@
 //! The two clocks: one that only goes forward, for deadlines, and the calendar, for ctime and mtime (R16).
 
+#[doc(hidden)]
+pub use crate::deprecated::clock::*;
 use std::{
     sync::{
         Condvar, Mutex, MutexGuard, PoisonError,
@@ -125,7 +127,7 @@ impl Clock {
     /// A number of milliseconds that differs between two runs of the server on one machine: the seed of session ids (S1).
     pub fn start_ms(&self) -> i64 {
         match self.source {
-            Source::Machine(_) => machine_monotonic_ms(),
+            Source::Machine(_) => system_monotonic_ms(),
             Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
         }
     }
@@ -158,7 +160,7 @@ pub fn wall_ms() -> i64 {
 }
 
 /// Milliseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
-fn machine_monotonic_ms() -> i64 {
+pub(crate) fn system_monotonic_ms() -> i64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }

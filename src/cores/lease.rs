@@ -57,13 +57,6 @@ impl Lease {
         self.start_ms.store(start_ms.unwrap_or(NONE), Ordering::Relaxed);
     }
 
-    /// Renews the lease from this time on.
-    #[deprecated = "use `renew`"]
-    #[doc(hidden)]
-    pub fn beat(&self, now_ms: u64) {
-        self.renew(Some(now_ms));
-    }
-
     /// Nobody else can expire the sessions that are served here, until the next [`renew`](Self::renew).
     pub fn stand_alone(&self) {
         self.start_ms.store(UNLIMITED, Ordering::Relaxed);

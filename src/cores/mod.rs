@@ -14,9 +14,7 @@ pub mod loan;
 pub mod memory;
 pub mod messages;
 pub mod placement;
-#[doc(hidden)]
-pub mod pulse {
-    #[deprecated = "use `cores::lease::Lease`"]
-    pub type Pulse = super::lease::Lease;
-}
 pub mod trail;
+
+#[doc(hidden)]
+pub use crate::deprecated::pulse;

@@ -1,5 +1,7 @@
 //! Moments as text, in UTC.
 
+#[doc(hidden)]
+pub use crate::deprecated::calendar::*;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// The moment so many milliseconds after 1970 began. What lies beyond the years that a calendar has is its end.

@@ -19,6 +19,8 @@ pub mod prometheus;
 pub mod sampling;
 pub mod version;
 
+#[doc(hidden)]
+pub use crate::deprecated::gather;
 pub use activity::Doing;
 pub use board::Board;
 pub use counters::{CoreCounters, PipelineCounters};

@@ -4,6 +4,8 @@
 //! them; whoever answers a command that needs lists asks those cores and puts the answers here
 //! ([`super::four_letter::Needs`]).
 
+#[doc(hidden)]
+pub use crate::deprecated::picture::*;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -162,7 +162,7 @@ fn lacks_journal(directory: &Path) -> bool {
 }
 
 /// Whether the device under `directory` makes a write durable in one request: it has FUA, or no cache to write back.
-pub(super) fn writes_through(directory: &Path) -> bool {
+pub(crate) fn writes_through(directory: &Path) -> bool {
     let Some(block) = block_device(directory) else { return false };
     // A partition has no queue of its own; its disk, one level up, has.
     let read = |name: &str| {
@@ -210,7 +210,7 @@ impl LogDirectory {
             zero_chunk,
         };
         // First: on a full disk theirs is all the room that there is.
-        directory.remove_prepared().map_err(io_error("remove a prepared segment"))?;
+        directory.remove_prepared_segments().map_err(io_error("remove a prepared segment"))?;
         directory.direct = directory.probe_direct().map_err(io_error("create a file"))?;
         Ok(directory)
     }
@@ -260,7 +260,7 @@ impl LogDirectory {
 
     /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
     /// reported durable.
-    fn remove_prepared(&mut self) -> io::Result<()> {
+    pub(crate) fn remove_prepared_segments(&mut self) -> io::Result<()> {
         for entry in std::fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             if let Some(name) = name.to_str().filter(|name| name.starts_with(PREPARED_PREFIX)) {

@@ -56,7 +56,8 @@ pub mod recovery;
 pub mod replay;
 pub(crate) mod restore;
 #[allow(unsafe_code)]
-mod ring;
+#[doc(hidden)]
+pub mod ring;
 pub mod segment;
 pub mod snapshot;
 pub(crate) mod snapshot_scan;

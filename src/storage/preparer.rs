@@ -13,10 +13,12 @@
 //! Promise: answers come in the order of the requests, and `Named` only when the name is durable.
 
 use super::{
-    disk::{Directory, PREPARED_PREFIX, ZERO_CHUNK_BYTES},
+    disk::{self, Directory, ZERO_CHUNK_BYTES},
     failure::LogFailure,
     segment::{BLOCK_BYTES, log_name},
 };
+#[doc(hidden)]
+pub use crate::deprecated::preparer::*;
 use crossbeam::queue::ArrayQueue;
 use std::{
     io,
@@ -286,7 +288,7 @@ pub enum Step {
 }
 
 fn prepared_name(sequence: u64) -> String {
-    format!("{PREPARED_PREFIX}{sequence}")
+    format!("{}{sequence}", disk::PREPARED_PREFIX)
 }
 
 /// Whether there was no room for what was to be written. That passes (R15).

@@ -14,6 +14,8 @@ use super::{
     writer::write_from,
 };
 use crate::config::log_writes::WRITES_IN_FLIGHT_MAX;
+#[doc(hidden)]
+pub use crate::deprecated::ring::*;
 use io_uring::{IoUring, opcode, squeue, types};
 use std::{
     io,

@@ -29,6 +29,8 @@ use super::{
     segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, block_floor, log_name},
     window::Half,
 };
+#[doc(hidden)]
+pub use crate::deprecated::txnlog::*;
 pub use overlap::Overlap;
 use std::{
     io,

@@ -10,6 +10,7 @@ mod alone;
 mod catch_up;
 pub mod config;
 mod deadlines;
+mod deprecated;
 mod discovery;
 pub mod effect;
 pub mod election;

@@ -4,13 +4,15 @@
 //! acked by a quorum; commits are in zxid order; within an epoch each zxid is the previous + 1; nothing is said to a
 //! peer that the own disk could forget.
 
+#[doc(hidden)]
+pub use crate::deprecated::node::*;
 use crate::{
     alone::Alone,
     config::{Config, RecoveredHistory},
     effect::{Effect, Trouble},
     election::{Elected, Election},
     event::{Event, LinkId},
-    leader::{LINKS_MAX, Leading, Learners},
+    leader::{LINKS_MAX, Leading},
     learner::Learner,
     member::{Outcome, Replica},
     quorum::QuorumError,
@@ -120,10 +122,10 @@ impl Node {
     }
 
     /// The learners of a leader, in numbers; all zero in any other role.
-    pub fn learners(&self) -> Learners {
+    pub fn learners(&self) -> crate::Learners {
         match &self.state {
             State::Member(_, MemberState::Leading(leading)) => leading.learners(),
-            State::Alone(_) | State::Member(..) => Learners::default(),
+            State::Alone(_) | State::Member(..) => crate::Learners::default(),
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
 };
 use zkfast::{
     config::ensemble::PeerAddress,
-    links::{LinkOptions, Links, PeerAddresses, PeerLinks},
+    links::{LinkOptions, Links, PeerAddresses},
 };
 use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{Event, LinkId, ProtocolKeys};

@@ -11,7 +11,7 @@ use std::{
     sync::mpsc::{Receiver, channel},
     time::Duration,
 };
-use zkfast::links::{ImageEnd, ImageReader, PeerLinks, Waker};
+use zkfast::links::{ImageEnd, ImageReader, Waker};
 use zkfast_wire::{Packet, ServerId, Zxid, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::{Event, LinkId};
 

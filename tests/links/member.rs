@@ -14,7 +14,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant, SystemTime},
 };
-use zkfast::links::{ImageEnd, LinkOptions, Links, PeerLinks};
+use zkfast::links::{ImageEnd, LinkOptions, Links};
 use zkfast_tree::{Ask, Tree, TreeConfig, image};
 use zkfast_wire::{
     Decoder, Epoch, ErrorCode, OpCode, Packet, Request, Zxid, jute,

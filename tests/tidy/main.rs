@@ -8,6 +8,7 @@ mod calls;
 mod cycles;
 mod names;
 mod package;
+mod released;
 mod rules;
 #[path = "../peers/skip.rs"]
 mod skip;
@@ -68,9 +69,9 @@ fn imports_run_one_way() {
     check(is_rust, rules::wrong_imports);
 }
 
-/// The sources, for rules about several files at once.
+/// The sources, for rules about several files at once. Old names are left out: they lead back to where they were.
 fn sources() -> Vec<(String, String)> {
-    files().into_iter().filter(|(path, _)| is_rust(path)).collect()
+    files().into_iter().filter(|(path, _)| is_rust(path) && !path.ends_with("/deprecated.rs")).collect()
 }
 
 #[test]

@@ -1,0 +1,214 @@
+//! Public names of earlier releases that have moved or were renamed. New code uses none of them.
+//!
+//! Each module here is re-exported where its names used to be. `tests/tidy/released.txt` lists the released names.
+#![allow(deprecated, missing_docs)]
+
+use crate::{
+    config::{environment::Environment, java_flags::JavaFlags},
+    cores::{chore::BACKGROUND_NICE, lease::Lease, placement::Everywhere},
+    storage::disk::{Durability, LogDirectory, writes_through},
+};
+use std::{fs::File, io, os::fd::AsRawFd, path::Path, thread::JoinHandle};
+
+pub mod calendar {
+    use std::fmt;
+    use time::OffsetDateTime;
+
+    #[deprecated = "use `status::calendar::date_time`"]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Civil {
+        pub days: i64,
+        pub year: i64,
+        pub month: u8,
+        pub day: u8,
+        pub hour: u8,
+        pub minute: u8,
+        pub second: u8,
+    }
+
+    impl Civil {
+        pub const fn of(seconds: i64) -> Self {
+            // The calendar repeats after 400 years, and `time` knows only years of four digits.
+            const ERA_SECONDS: i64 = 146_097 * 86_400;
+            let Ok(moment) = OffsetDateTime::from_unix_timestamp(seconds.rem_euclid(ERA_SECONDS)) else {
+                panic!("the years 1970 to 2370 are in range")
+            };
+            Self {
+                days: seconds.div_euclid(86_400),
+                year: moment.year() as i64 + 400 * seconds.div_euclid(ERA_SECONDS),
+                month: moment.month() as u8,
+                day: moment.day(),
+                hour: moment.hour(),
+                minute: moment.minute(),
+                second: moment.second(),
+            }
+        }
+    }
+
+    impl fmt::Display for Civil {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            let Self { year, month, day, hour, minute, second, .. } = self;
+            write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+        }
+    }
+}
+
+pub mod clock {
+    #[deprecated = "use `cores::clock::Clock`"]
+    pub fn machine_monotonic_ms() -> i64 {
+        crate::cores::clock::system_monotonic_ms()
+    }
+}
+
+pub mod gather {
+    #[deprecated = "use `cores::gather::Gather`"]
+    pub type Gather = crate::cores::gather::Gather;
+    #[deprecated = "use `cores::gather::Rows`"]
+    pub type Rows = crate::cores::gather::Rows;
+}
+
+pub mod keys {
+    use crate::config::keys::{Treatment, Way, in_file};
+
+    #[deprecated = "the keys that it listed are obeyed"]
+    pub const REFUSED_WHEN_TRUE: &[&str] = &[];
+
+    #[deprecated = "use `Treatment` and `Way`"]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Standing {
+        Obeyed,
+        Moot,
+        Absent { harmless: &'static str, feature: &'static str },
+        JavaFlagOnly,
+    }
+
+    #[deprecated = "use `in_file`"]
+    pub fn standing(key: &str) -> Option<Standing> {
+        Some(match in_file(key)? {
+            (_, Way::Flag) => Standing::JavaFlagOnly,
+            (Treatment::Obeyed, _) => Standing::Obeyed,
+            (Treatment::Moot, _) => Standing::Moot,
+            (Treatment::Absent { harmless, feature }, _) => Standing::Absent { harmless, feature },
+        })
+    }
+}
+
+pub mod picture {
+    #[deprecated = "use `ConfPicture`"]
+    pub type Settings = crate::status::picture::ConfPicture;
+}
+
+pub mod preparer {
+    #[deprecated = "use `storage::disk::PREPARED_PREFIX`"]
+    pub const PREPARED_PREFIX: &str = crate::storage::disk::PREPARED_PREFIX;
+}
+
+pub mod pulse {
+    #[deprecated = "use `cores::lease::Lease`"]
+    pub type Pulse = crate::cores::lease::Lease;
+}
+
+pub mod ring {
+    #[deprecated = "use `storage::device::IN_PLACE_BYTES_MAX`"]
+    pub const IN_PLACE_BYTES_MAX: usize = crate::storage::device::IN_PLACE_BYTES_MAX;
+}
+
+pub mod txnlog {
+    #[deprecated = "use `storage::LogConfig`"]
+    pub type LogConfig = crate::storage::LogConfig;
+}
+
+#[doc(hidden)]
+impl Durability {
+    #[deprecated = "`LogDevice` chooses how the log is written"]
+    pub fn of_device(directory: &File) -> Self {
+        let path = format!("/proc/self/fd/{}", directory.as_raw_fd());
+        if writes_through(Path::new(&path)) { Self::Dsync } else { Self::Fsync }
+    }
+}
+
+#[doc(hidden)]
+impl Everywhere {
+    #[deprecated = "use `cores::chore::Chores::start_in_background`"]
+    pub fn spawn_in_background<T: Send + 'static>(
+        self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<JoinHandle<T>> {
+        self.spawn(name, move || {
+            let _ = rustix::process::nice(BACKGROUND_NICE);
+            work()
+        })
+    }
+}
+
+#[doc(hidden)]
+impl JavaFlags {
+    #[deprecated = "use `JavaFlags::of(&Environment::of_process())`"]
+    pub fn from_environment() -> Self {
+        Self::of(&Environment::of_process())
+    }
+}
+
+#[doc(hidden)]
+impl Lease {
+    #[deprecated = "use `renew`"]
+    pub fn beat(&self, now_ms: u64) {
+        self.renew(Some(now_ms));
+    }
+}
+
+#[doc(hidden)]
+impl LogDirectory {
+    #[deprecated = "prepared segments are removed when the directory is opened"]
+    pub fn remove_prepared(&mut self) -> io::Result<()> {
+        self.remove_prepared_segments()
+    }
+}
+
+/// Methods of `Links` that moved to the trait `PeerLinks`. They hide the trait's methods, so they have no `#[deprecated]`: it
+/// would warn callers that import the trait, too. The crate's own tests call the trait.
+#[cfg(not(test))]
+mod link_methods {
+    use crate::{
+        links::{ImageEnd, ImageReader, LinkError, Links, PeerLinks, Source, Waker},
+        status::picture::LearnerPicture,
+    };
+    use bytes::Bytes;
+    use std::{io, time::Duration};
+    use zkfast_wire::{Notification, Packet, ServerId, Zxid};
+    use zkfast_zab::{Event, LinkId};
+
+    macro_rules! forward {
+        ($($name:ident($this:ident: $receiver:ty $(, $argument:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
+            #[doc(hidden)]
+            impl Links {
+                $(#[inline]
+                pub fn $name($this: $receiver $(, $argument: $type)*) $(-> $result)? {
+                    PeerLinks::$name($this $(, $argument)*)
+                })*
+            }
+        };
+    }
+
+    forward! {
+        sleep(self: &mut Self, limit: Duration) -> Result<(), LinkError>;
+        receive(self: &mut Self, events: &mut Vec<Event>) -> Result<(), LinkError>;
+        dial(self: &mut Self, leader: ServerId);
+        close(self: &mut Self, link: LinkId);
+        notify(self: &mut Self, to: ServerId, notification: Notification);
+        send(self: &mut Self, link: LinkId, packet: &Packet);
+        send_proposal(self: &mut Self, link: LinkId, zxid: Zxid, record: &Bytes);
+        send_inform(self: &mut Self, link: LinkId, zxid: Zxid, record: &Bytes);
+        send_acks(self: &mut Self, link: LinkId, first: Zxid, last: Zxid);
+        send_commits(self: &mut Self, link: LinkId, first: Zxid, last: Zxid);
+        stream(self: &mut Self, link: LinkId, through: Zxid, source: Source) -> io::Result<()>;
+        mark_transferred(self: &mut Self, link: LinkId, through: Zxid);
+        take_image(self: &mut Self, link: LinkId) -> Option<ImageReader>;
+        resume(self: &mut Self, end: ImageEnd);
+        flush(self: &mut Self);
+        waker(self: &Self) -> Waker;
+        server_at(self: &Self, link: LinkId) -> Option<ServerId>;
+        learner_queues(self: &Self) -> Vec<LearnerPicture>;
+    }
+}
