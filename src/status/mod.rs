@@ -7,6 +7,7 @@ pub mod activity;
 pub mod board;
 pub mod calendar;
 pub mod counters;
+mod counts;
 pub mod environment;
 pub mod four_letter;
 pub mod histogram;

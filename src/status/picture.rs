@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use zkfast_wire::{ServerId, SessionId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
+use super::counts::{COUNTS, CountedBy};
 use super::histogram::Reading;
 use super::links::LinkFigures;
 use super::operations::{OPERATIONS, READS};
@@ -378,44 +379,15 @@ pub struct Totals {
 
 impl Totals {
     /// The plain counters by their names in `mntr`.
-    pub const NAMES: [&'static str; 36] = [
-        "packets_received",
-        "packets_sent",
-        "bytes_received_count",
-        "response_bytes",
-        "watch_bytes",
-        "connection_request_count",
-        "connection_revalidate_count",
-        "connection_rejected",
-        "connection_drop_count",
-        "sessionless_connections_expired",
-        "large_requests_rejected",
-        "request_threshold_exceed_count",
-        "throttled_ops",
-        "stale_requests_dropped",
-        "unsuccessful_handshake",
-        "auth_failed_count",
-        "ensemble_auth_success",
-        "ensemble_auth_fail",
-        "ensemble_auth_skip",
-        "node_created_watch_count",
-        "node_deleted_watch_count",
-        "node_changed_watch_count",
-        "node_children_watch_count",
-        "stale_sessions_expired",
-        "digest_mismatches_count",
-        "proposal_count",
-        "commit_count",
-        "fsync_threshold_exceed_count",
-        "log_space_refused_count",
-        "leadership_given_up_count",
-        "learner_proposal_received_count",
-        "learner_commit_received_count",
-        "snapshot_rate_limited_count",
-        "restore_error_count",
-        "restore_rate_limited_count",
-        "snapshot_error_count",
-    ];
+    pub const NAMES: [&'static str; COUNTS.len()] = {
+        let mut names = [""; COUNTS.len()];
+        let mut index = 0;
+        while index < names.len() {
+            names[index] = COUNTS[index].name;
+            index += 1;
+        }
+        names
+    };
 
     /// Adds up what all cores counted since the process started.
     pub fn read<'a>(
@@ -432,34 +404,10 @@ impl Totals {
             ..Self::default()
         };
         for core in cores {
-            let fired = &core.watches_fired;
-            let counters = [
-                &core.packets_received,
-                &core.packets_sent,
-                &core.bytes_received,
-                &core.bytes_sent,
-                &core.watch_bytes,
-                &core.connection_requests,
-                &core.session_renewals,
-                &core.connections_rejected,
-                &core.connections_dropped,
-                &core.sessionless_expired,
-                &core.large_requests_rejected,
-                &core.slow_requests,
-                &core.throttled,
-                &core.stale_requests_dropped,
-                &core.unsuccessful_handshakes,
-                &core.auth_failed,
-                &core.ensemble_names_right,
-                &core.ensemble_names_wrong,
-                &core.ensemble_names_skipped,
-                &fired.created,
-                &fired.deleted,
-                &fired.changed,
-                &fired.children,
-            ];
-            for (total, counter) in totals.counts.0.iter_mut().zip(counters) {
-                *total += counter.get();
+            for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
+                if let CountedBy::Cores(read) = count.by {
+                    *total += read(core);
+                }
             }
             totals
                 .operation_latencies
@@ -471,27 +419,11 @@ impl Totals {
         let (reads, writes) = totals.operation_latencies.split_at(READS);
         reads.iter().for_each(|one| totals.read_latency.add(one));
         writes.iter().for_each(|one| totals.update_latency.add(one));
-        let counters = [
-            &pipeline.sessions_expired,
-            &pipeline.digest_mismatches,
-            &pipeline.appended,
-            &pipeline.committed,
-            &pipeline.flushes_slow,
-            &pipeline.refused_for_space,
-            &pipeline.leaderships_given_up,
-            &pipeline.learner_proposals,
-            &pipeline.learner_commits,
-            &backup.snapshots_limited,
-            &backup.restore_errors,
-            &backup.restores_limited,
-            &backup.snapshot_errors,
-        ];
-        let start = totals.counts.0.len() - counters.len();
-        for (total, counter) in totals.counts.0[start..].iter_mut().zip(counters) {
-            *total = counter.get();
+        for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
+            if let CountedBy::Server(read) = count.by {
+                *total = read(pipeline, backup);
+            }
         }
-        // The last one has two writers.
-        totals.counts.0[Self::NAMES.len() - 1] += pipeline.snapshot_errors.get();
         totals
     }
 
@@ -521,12 +453,16 @@ impl Totals {
 
     /// Packets received.
     pub fn received(&self) -> u64 {
-        self.counts.0[0]
+        self.count("packets_received")
     }
 
     /// Packets sent.
     pub fn sent(&self) -> u64 {
-        self.counts.0[1]
+        self.count("packets_sent")
+    }
+
+    fn count(&self, name: &str) -> u64 {
+        self.counters().find(|(own, _)| *own == name).expect("a name in the table of counts").1
     }
 
     /// All counters with their names.
