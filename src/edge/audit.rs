@@ -14,7 +14,7 @@ use crate::{
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 use zkfast_tree::{Answer, MultiAnswer};
-use zkfast_wire::{Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid};
+use zkfast_wire::{Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid, op::AuditAs};
 
 /// A write that is under way.
 #[derive(Debug)]
@@ -134,35 +134,55 @@ fn tell_all(noted: Noted, answer: &Answer, mut tell: impl FnMut(AuditEvent)) {
     }
 }
 
-/// Apache tells nothing of createTTL on its own (`AuditHelper`), as if nobody had made that node. It is told here.
 const fn operation(op: OpCode) -> Option<Audited> {
-    match op {
-        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-            Some(Audited::Create)
-        }
-        OpCode::Delete => Some(Audited::Delete),
-        OpCode::SetData => Some(Audited::SetData),
-        OpCode::SetAcl => Some(Audited::SetAcl),
-        OpCode::Multi => Some(Audited::Multi),
-        OpCode::Reconfig => Some(Audited::Reconfig),
-        _ => None,
+    match op.audit_as() {
+        AuditAs::Nothing => None,
+        AuditAs::Create => Some(Audited::Create),
+        AuditAs::Delete => Some(Audited::Delete),
+        AuditAs::SetData => Some(Audited::SetData),
+        AuditAs::SetAcl => Some(Audited::SetAcl),
+        AuditAs::Multi => Some(Audited::Multi),
+        AuditAs::Reconfig => Some(Audited::Reconfig),
     }
 }
 
 /// Puts what a request, or a part of one, is about into its line; false for a part that changes nothing.
 fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
-    let (operation, path) = match request {
+    let Some(operation) = operation(request.op()) else { return false };
+    let path = match request {
         Request::Create(_, create) => {
             event.create_flags = Some(create.flags);
-            (Audited::Create, &create.path)
+            &create.path
         }
-        Request::Delete(delete) => (Audited::Delete, &delete.path),
-        Request::SetData(set) => (Audited::SetData, &set.path),
+        Request::Delete(delete) => &delete.path,
+        Request::SetData(set) => &set.path,
         Request::SetAcl(set) => {
             event.acl = Some(set.acl.iter().flatten().map(acl_text).collect());
-            (Audited::SetAcl, &set.path)
+            &set.path
         }
-        _ => return false,
+        Request::Check(..)
+        | Request::DeleteContainer(..)
+        | Request::Exists(..)
+        | Request::GetData(..)
+        | Request::GetAcl(..)
+        | Request::GetChildren(..)
+        | Request::GetChildren2(..)
+        | Request::Sync(..)
+        | Request::Ping
+        | Request::Multi(..)
+        | Request::MultiRead(..)
+        | Request::Reconfig(..)
+        | Request::CheckWatches(..)
+        | Request::RemoveWatches(..)
+        | Request::Auth(..)
+        | Request::SetWatches(..)
+        | Request::Sasl(..)
+        | Request::GetEphemerals(..)
+        | Request::GetAllChildrenNumber(..)
+        | Request::AddWatch(..)
+        | Request::WhoAmI
+        | Request::CreateSession(..)
+        | Request::CloseSession => return false,
     };
     event.operation = operation;
     event.znode = Some(path.clone().into_owned());

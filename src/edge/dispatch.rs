@@ -161,7 +161,7 @@ impl Core {
                 self.submit_sync(connection, header.xid, body);
             }
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
-            Some(op) if is_local(op) => {
+            Some(op) if op.is_local() => {
                 if connection.outstanding.is_empty() {
                     self.answer_local(connection, op, header.xid, body, self.now_ns);
                 } else {
@@ -338,27 +338,6 @@ const fn may_be_throttled(op: OpCode) -> bool {
             | OpCode::Sasl
             | OpCode::SetWatches
             | OpCode::SetWatches2
-    )
-}
-
-/// Operations that a client core answers from its own view and tables.
-const fn is_local(op: OpCode) -> bool {
-    matches!(
-        op,
-        OpCode::Exists
-            | OpCode::GetData
-            | OpCode::GetAcl
-            | OpCode::GetChildren
-            | OpCode::GetChildren2
-            | OpCode::GetAllChildrenNumber
-            | OpCode::MultiRead
-            | OpCode::Ping
-            | OpCode::CheckWatches
-            | OpCode::RemoveWatches
-            | OpCode::SetWatches
-            | OpCode::SetWatches2
-            | OpCode::AddWatch
-            | OpCode::WhoAmI
     )
 }
 

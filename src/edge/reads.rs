@@ -209,7 +209,20 @@ impl Core {
                     reply::put_client_infos(out, infos.into_iter());
                 });
             }
-            _ => unreachable!("`dispatch` sends these elsewhere"),
+            Request::Create(..)
+            | Request::Delete(..)
+            | Request::Check(..)
+            | Request::DeleteContainer(..)
+            | Request::SetData(..)
+            | Request::SetAcl(..)
+            | Request::Sync(..)
+            | Request::Multi(..)
+            | Request::Reconfig(..)
+            | Request::Auth(..)
+            | Request::Sasl(..)
+            | Request::GetEphemerals(..)
+            | Request::CreateSession(..)
+            | Request::CloseSession => unreachable!("`dispatch` sends these elsewhere"),
         }
     }
 

@@ -275,9 +275,10 @@ impl Tree {
         for part in parts {
             let start = out.len();
             if !failed {
-                out.put_i32(part_kind(part).to_i32());
+                let kind = part_kind(part);
+                out.put_i32(kind.to_i32());
                 out.put_i32(0);
-                let outcome = match part_kind(part) {
+                let outcome = match kind {
                     OpCode::Error => Err(ErrorCode::UNIMPLEMENTED),
                     kind => match part {
                         Request::Create(_, create) => self.prepare_create(ask, kind, create, out),
@@ -668,9 +669,7 @@ fn missing(path: &str) -> ErrorCode {
 fn part_kind(part: &Request<'_>) -> OpCode {
     match part {
         Request::Create(op, create) => part_of_multi(*op, create).unwrap_or(OpCode::Error),
-        Request::Delete(_) => OpCode::Delete,
-        Request::SetData(_) => OpCode::SetData,
-        Request::Check(_) => OpCode::Check,
+        _ if part.op().is_multi_part() => part.op(),
         _ => OpCode::Error,
     }
 }

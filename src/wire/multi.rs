@@ -114,7 +114,33 @@ impl<'a> MultiResult<'a> {
                 }
                 Some(OpCode::GetChildren) => Self::Children(decoder.texts("GetChildrenResponse.children")?),
                 Some(OpCode::Error) => Self::Error(ErrorCode(decoder.i32("ErrorResponse.err")?)),
-                _ => return Err(at.error("MultiHeader.type", Reason::Value(header.kind.into()))),
+                None
+                | Some(
+                    OpCode::Exists
+                    | OpCode::GetAcl
+                    | OpCode::SetAcl
+                    | OpCode::Sync
+                    | OpCode::Ping
+                    | OpCode::GetChildren2
+                    | OpCode::Multi
+                    | OpCode::Reconfig
+                    | OpCode::CheckWatches
+                    | OpCode::RemoveWatches
+                    | OpCode::CreateContainer
+                    | OpCode::DeleteContainer
+                    | OpCode::CreateTtl
+                    | OpCode::MultiRead
+                    | OpCode::Auth
+                    | OpCode::SetWatches
+                    | OpCode::Sasl
+                    | OpCode::GetEphemerals
+                    | OpCode::GetAllChildrenNumber
+                    | OpCode::SetWatches2
+                    | OpCode::AddWatch
+                    | OpCode::WhoAmI
+                    | OpCode::CreateSession
+                    | OpCode::CloseSession,
+                ) => return Err(at.error("MultiHeader.type", Reason::Value(header.kind.into()))),
             });
         }
     }

@@ -263,21 +263,8 @@ impl<'a> Request<'a> {
             OpCode::GetChildren2 => Self::GetChildren2(PathWatch::decode(decoder)?),
             OpCode::Sync => Self::Sync(decoder.string("SyncRequest.path")?),
             OpCode::Ping => Self::Ping,
-            OpCode::Multi => Self::Multi(decode_parts(decoder, |kind| {
-                matches!(
-                    kind,
-                    OpCode::Create
-                        | OpCode::Create2
-                        | OpCode::CreateContainer
-                        | OpCode::CreateTtl
-                        | OpCode::Delete
-                        | OpCode::SetData
-                        | OpCode::Check
-                )
-            })?),
-            OpCode::MultiRead => Self::MultiRead(decode_parts(decoder, |kind| {
-                matches!(kind, OpCode::GetData | OpCode::GetChildren)
-            })?),
+            OpCode::Multi => Self::Multi(decode_parts(decoder, OpCode::is_multi_part)?),
+            OpCode::MultiRead => Self::MultiRead(decode_parts(decoder, OpCode::is_multi_read_part)?),
             OpCode::Reconfig => Self::Reconfig(ReconfigRequest {
                 joining: decoder.string("ReconfigRequest.joiningServers")?,
                 leaving: decoder.string("ReconfigRequest.leavingServers")?,

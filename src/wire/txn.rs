@@ -262,7 +262,27 @@ impl<'a> Txn<'a> {
                 Self::Multi(parts)
             }
             OpCode::Error => Self::Error(ErrorCode(decoder.i32("ErrorTxn.err")?)),
-            _ => return Err(decoder.error("a transaction type", Reason::Value(kind.to_i32().into()))),
+            OpCode::Multi
+            | OpCode::Exists
+            | OpCode::GetData
+            | OpCode::GetAcl
+            | OpCode::GetChildren
+            | OpCode::Sync
+            | OpCode::Ping
+            | OpCode::GetChildren2
+            | OpCode::CheckWatches
+            | OpCode::RemoveWatches
+            | OpCode::MultiRead
+            | OpCode::Auth
+            | OpCode::SetWatches
+            | OpCode::Sasl
+            | OpCode::GetEphemerals
+            | OpCode::GetAllChildrenNumber
+            | OpCode::SetWatches2
+            | OpCode::AddWatch
+            | OpCode::WhoAmI => {
+                return Err(decoder.error("a transaction type", Reason::Value(kind.to_i32().into())));
+            }
         })
     }
 
