@@ -5,9 +5,8 @@
 //! each one that is due, no more of them than `znode.container.maxPerMinute` allows, so that neither many candidates nor
 //! many deletions hold up anybody's request.
 
-use super::{Duty, LogDisk, Pipeline};
 use std::collections::VecDeque;
-use zkfast_wire::{OpCode, Request, SessionId, Xid};
+use zkfast_tree::Tree;
 
 /// Candidates looked at in one turn: some 100 us on a tree that is not in the caches.
 const LOOKS_PER_TURN: usize = 512;
@@ -51,7 +50,7 @@ impl Reaper {
     }
 
     /// Whether this turn has anything to do; begins a round whose time has come.
-    fn is_at_work(&mut self, wall_ms: i64) -> bool {
+    pub(super) fn is_at_work(&mut self, wall_ms: i64) -> bool {
         // A wall clock that was set back must not put the next round off for that long.
         self.next_round_ms = self.next_round_ms.min(wall_ms.saturating_add(self.policy.interval_ms));
         self.next_delete_ms = self.next_delete_ms.min(wall_ms.saturating_add(self.spacing_ms()));
@@ -68,7 +67,7 @@ impl Reaper {
     }
 
     /// Whether the next deletion may be posted now; then the one after it has to wait.
-    fn may_delete(&mut self, wall_ms: i64) -> bool {
+    pub(super) fn may_delete(&mut self, wall_ms: i64) -> bool {
         if wall_ms < self.next_delete_ms {
             return false;
         }
@@ -76,42 +75,30 @@ impl Reaper {
         self.next_delete_ms = self.next_delete_ms.max(wall_ms - 50) + self.spacing_ms();
         true
     }
-}
 
-impl<F: LogDisk> Pipeline<F> {
-    /// A turn of the round, if one is on; whether the next turn should follow at once.
-    pub(super) fn reap(&mut self) -> bool {
-        if self.duty != Duty::Orders
-            || !self.reaper.is_at_work(self.wall_ms)
-            || self.is_backed_up()
-            || self.log.space_is_low()
+    /// Examines the next candidates of the round, unless some are still due.
+    pub(super) fn search(&mut self, tree: &Tree, wall_ms: i64) {
+        if self.due.is_empty()
+            && let Some(after) = self.after.take()
         {
-            return false;
+            let (due, rest) = tree.reapable(wall_ms, self.policy.never_used_ms, &after, LOOKS_PER_TURN);
+            self.due.extend(due);
+            self.after = rest;
         }
-        if self.reaper.due.is_empty()
-            && let Some(after) = self.reaper.after.take()
-        {
-            let never_used_ms = self.reaper.policy.never_used_ms;
-            let (due, rest) = self.tree.reapable(self.wall_ms, never_used_ms, &after, LOOKS_PER_TURN);
-            self.reaper.due.extend(due);
-            self.reaper.after = rest;
-        }
-        let mut any = false;
-        while !self.reaper.due.is_empty() && !self.is_backed_up() && self.reaper.may_delete(self.wall_ms) {
-            self.roll_over();
-            if self.node.next_zxid().is_none() || self.lacks_reserve(0) {
-                break;
-            }
-            let path = self.reaper.due.pop_front().expect("looked at above");
-            // It may have changed since it was found due; what is only prepared, `prepare` sees (T23).
-            if self.tree.is_reapable(&path, self.wall_ms, self.reaper.policy.never_used_ms) {
-                log::debug!("deleting {path:?}, a container without children or a node whose time is over");
-                let request = Request::DeleteContainer(path.as_bytes());
-                self.propose(None, SessionId(0), Xid(0), OpCode::DeleteContainer, Ok(&request), &[]);
-                any = true;
-            }
-        }
-        any || self.reaper.after.is_some() && self.reaper.due.is_empty()
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Whether the next turn can search on at once.
+    pub(super) fn is_searching(&self) -> bool {
+        self.after.is_some() && self.due.is_empty()
+    }
+
+    /// Takes the next path that was found due; `None` if its znode has changed since. What is only prepared, `prepare` sees (T23).
+    pub(super) fn take_due(&mut self, tree: &Tree, wall_ms: i64) -> Option<String> {
+        self.due.pop_front().filter(|path| tree.is_reapable(path, wall_ms, self.policy.never_used_ms))
     }
 }
 

@@ -56,7 +56,7 @@ impl Reclaimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::fixture::{author, write_record, zxid};
+    use crate::pipeline::tests::fixture::{author, write_record, zxid};
 
     /// Danger: what a reader held back stays in memory until more transactions come, or is freed in one long turn.
     #[test]

@@ -1,11 +1,11 @@
-//! Who is connected where, and who has not been heard of for too long.
+//! Which session has which connection, and when each expires.
 //!
 //! The sessions themselves are replicated state and live in the tree; here is what only the server that expires them
 //! knows: the connection of each session and the bucket in which it runs out.
 
-use super::{Duty, LogDisk, Pipeline, PipelineOptions, questions::LaterAnswer};
+use super::options::PipelineOptions;
 use crate::{
-    cores::messages::{CloseReason, ConnectionId, Delivery, Touched},
+    cores::messages::{ConnectionId, Touched},
     lapse::Lapse,
 };
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -13,7 +13,10 @@ use zkfast_tree::{
     Tree,
     session::{self, ExpiryQueue},
 };
-use zkfast_wire::{ErrorCode, OpCode, SessionId, Xid};
+use zkfast_wire::SessionId;
+
+/// A tick that is no later than this shows no pause of the process: twice the pipeline's longest sleep, milliseconds.
+const LATE_MS: u64 = 100;
 
 /// Ended sessions that are remembered. To tell the client of an older one costs an ensemble a transaction.
 const ENDED_KEPT: usize = 4096;
@@ -28,7 +31,7 @@ pub(super) struct SessionTable {
     /// Connections whose sessions have come back on another connection of this server, until their cores have closed
     /// them. What their clients sent may wait in a socket or a lane, and must not be done any more.
     left: HashSet<ConnectionId>,
-    pub(super) expiry: ExpiryQueue,
+    expiry: ExpiryQueue,
     /// Sessions that have run out while the learner was silent that speaks for them, and when they got more time for that.
     spared: HashMap<SessionId, u64>,
     /// Sessions whose end has been proposed and is not applied yet: nothing revives them.
@@ -38,11 +41,11 @@ pub(super) struct SessionTable {
     next_id: SessionId,
     tick_ms: i64,
     /// When sessions were last looked at, milliseconds of the server's clock.
-    pub(super) expired_at_ms: u64,
+    expired_at_ms: u64,
     /// That look put the end of sessions off, since the process had stood still.
-    pub(super) was_put_off: bool,
+    was_put_off: bool,
     /// Sessions with a deadline up to here are being closed, a few a turn.
-    pub(super) expire_until_ms: Option<u64>,
+    expire_until_ms: Option<u64>,
 }
 
 impl SessionTable {
@@ -245,144 +248,56 @@ impl SessionTable {
     pub(super) fn is_alive(&self, session: SessionId, tree: &Tree) -> bool {
         tree.sessions().contains(session) && !self.closing.contains(&session)
     }
-}
 
-impl<F: LogDisk> Pipeline<F> {
-    /// A client that names its session: alive, or refused (C9, C10).
-    pub(super) fn resume_session(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
-        if !self.sessions.is_alive(session, &self.tree) {
-            return self.refuse_session(connection, session);
+    /// Whether this server applied the end of this session, not too long ago.
+    pub(super) fn has_ended(&self, session: SessionId) -> bool {
+        self.ended.contains(&session)
+    }
+
+    // Expiry
+
+    /// Once a tick: sessions with a deadline up to now are to be closed in the following turns.
+    pub(super) fn begin_expiry(&mut self, now_ms: u64) {
+        let since_ms = now_ms - std::mem::replace(&mut self.expired_at_ms, now_ms);
+        // The cores report touches a few times a tick, and may not have since then.
+        let tick_ms = self.tick_ms.cast_unsigned();
+        let is_late = since_ms > tick_ms + (tick_ms / 4).max(LATE_MS);
+        let was_put_off = std::mem::replace(&mut self.was_put_off, is_late);
+        if is_late && (!was_put_off || Lapse::ExpiryPutOff.is_on()) {
+            // The whole process was paused (SIGSTOP, a suspended machine). The pings of the meantime lie unread in
+            // the sockets: read them first, decide at the next tick. But once only: a server that is paused again and
+            // again would keep the locks of dead clients for ever.
+            log::warn!(
+                "the server stood still for {since_ms} ms: no session expires in this tick. Check for CPU starvation, swapping \
+                 or a paused machine"
+            );
+            return;
         }
-        self.leave_earlier(session, connection);
-        self.sessions.connect(session, connection, timeout_ms, self.clock.now_ms());
-        self.own_here(session);
-        self.learners.note_timeout(session, timeout_ms);
-        self.welcome(connection, session, timeout_ms);
+        self.was_put_off = false;
+        self.expire_until_ms = Some(now_ms);
     }
 
-    /// Tells a client that its session is over, once that is committed.
-    ///
-    /// The worked failure: 1. A leader that is cut off orders the end of a session, and says so to its client. 2. The others elect
-    /// another leader, for which the session lives. 3. The client, in a new session, finds the node of its lock and takes it for its
-    /// own. 4. The old session expires, and a second client gets the lock.
-    pub(super) fn refuse_session(&mut self, connection: ConnectionId, session: SessionId) {
-        let answer = LaterAnswer::Ended { connection, session };
-        let may_be_newer = self.may_be_of_later_reign(session);
-        if may_be_newer && self.duty == Duty::Orders {
-            if self.lacks_reserve(0) {
-                return self.tell(connection, Delivery::Close { connection, reason: CloseReason::Undecided });
-            }
-            self.propose(None, SessionId(0), Xid(0), OpCode::Error, Err(ErrorCode::UNIMPLEMENTED), &[]);
-            return self.answer_in_turn(answer);
+    pub(super) const fn is_expiring(&self) -> bool {
+        self.expire_until_ms.is_some()
+    }
+
+    /// The next session whose deadline has passed. It has no deadline from here on.
+    pub(super) fn pop_expired(&mut self) -> Option<SessionId> {
+        let session = self.expiry.pop_expired(self.expire_until_ms?.cast_signed(), 1).pop();
+        if session.is_none() {
+            self.expire_until_ms = None;
         }
-        // A local session that becomes the ensemble's is nobody's in between.
-        let is_certain = !may_be_newer && !self.tree.sessions().contains(session) && self.local.is_none();
-        if !is_certain && !Lapse::EndToldEarly.is_on() {
-            self.answer_behind_own(session, answer);
-        } else {
-            self.answer_now(answer);
-        }
+        session
     }
 
-    /// Whether this member has neither the session nor seen it end. Its leader may have been replaced without knowing, and the new
-    /// one have made it. So the leader orders a transaction that does nothing: if a quorum takes that, there was no other.
-    pub(super) fn may_be_of_later_reign(&self, session: SessionId) -> bool {
-        self.peers.is_some()
-            && !self.tree.sessions().contains(session)
-            && !self.sessions.ended.contains(&session)
-            && !Lapse::UnknownToldEnded.is_on()
+    /// Sessions by their deadlines, milliseconds of the server's clock.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = (i64, Vec<SessionId>)> {
+        self.expiry.buckets()
     }
 
-    /// A client that came back has given up the connection that it had here, if it had one: that is closed, and what
-    /// still comes over it is not done.
-    ///
-    /// The worked failure: 1. A client writes without waiting on a connection of core 0, which breaks. 2. It comes back
-    /// on core 1, writes again and is answered. 3. Core 0's lane is drained, and an older write lands on the newer one.
-    pub(super) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
-        if let Some(earlier) = self.sessions.leave(session, for_connection) {
-            self.close_moved(earlier);
-        }
-    }
-
-    /// The session of this connection goes on elsewhere (C12).
-    pub(super) fn close_moved(&mut self, earlier: ConnectionId) {
-        self.tell(earlier, Delivery::Close { connection: earlier, reason: CloseReason::SessionMoved });
-    }
-
-    /// The session goes on over this connection. Its client is told when everything that it asked for over earlier ones
-    /// is applied here: it looks for what became of that, as a lock's recipe looks for the node that it made.
-    pub(super) fn welcome(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
-        let answer = LaterAnswer::Resumed { connection, session, timeout_ms };
-        if Lapse::WelcomedEarly.is_on() {
-            return self.answer_now(answer);
-        }
-        self.answer_behind_own(session, answer);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::session;
-    use crate::{
-        cores::messages::{Asker, ConnectionId, Delivery, Submission, Touched, Write},
-        pipeline::fixture::{Fixture, asker},
-    };
-    use zkfast_wire::{OpCode, SessionId};
-
-    /// S3, S11. Danger: a client comes back with a shorter timeout and dies. Then its old core says that it was heard of there, and
-    /// its locks stay for as long as the old timeout was.
-    #[test]
-    fn what_is_heard_late_of_a_connection_that_was_left_is_no_news() {
-        let mut fixture = Fixture::new(1);
-        let (session, old) = (SessionId(5), asker(1).connection);
-        let new = ConnectionId { slot: 8, ..old };
-        let sessions = &mut fixture.pipeline.sessions;
-        let touch =
-            |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1, is_copy: false };
-        sessions.connect_only(session, old);
-        assert!(sessions.is_current(&touch(old)));
-        assert_eq!(sessions.leave(session, new), Some(old));
-        sessions.connect_only(session, new);
-        sessions.disconnect(session, new);
-        assert!(!sessions.is_current(&touch(old)) && sessions.is_current(&touch(new)));
-    }
-
-    /// C12. Danger: a client comes back on another core and writes, and what its old core had in its lane lands on that.
-    #[test]
-    fn what_comes_over_a_connection_that_was_left_is_not_done() {
-        let mut fixture = Fixture::new(1);
-        let (session, old) = (SessionId(5), asker(1));
-        fixture.make_session(session, 4000);
-        let pipeline = fixture.alone();
-        let write = |asker| {
-            let body = bytes::Bytes::new();
-            Submission::Write(Write { asker, session, op: OpCode::SetData, body, identities: [].into() })
-        };
-        let resume = |connection| {
-            let password = session::password(session);
-            Submission::ResumeSession { connection, session, password, timeout_ms: 4000 }
-        };
-        pipeline.submit(0, resume(old.connection));
-        pipeline.submit(0, write(old));
-        assert_eq!(pipeline.pending.len(), 1);
-        let new = ConnectionId { slot: 8, ..old.connection };
-        pipeline.submit(0, resume(new));
-        for submission in [write(old), Submission::Sync { asker: old, session }] {
-            pipeline.submit(0, submission);
-        }
-        assert_eq!((pipeline.pending.len(), pipeline.waiting.len()), (1, 2), "it is too late for these");
-        pipeline.answer_waiting();
-        pipeline.submit(0, write(Asker { connection: new, ..old }));
-        assert_eq!(pipeline.pending.len(), 2);
-        pipeline.submit(0, Submission::Closed { connection: old.connection });
-        assert!(!pipeline.sessions.has_left(old.connection), "nobody is remembered for ever");
-        assert_eq!(pipeline.waiting.len(), 1, "it is told when the write before it is applied");
-        let deliveries = fixture.take_deliveries();
-        let [Delivery::Close { connection, .. }, Delivery::Resumed { connection: first, .. }] =
-            &deliveries[..]
-        else {
-            panic!("{deliveries:?}");
-        };
-        assert_eq!((*connection, *first), (old.connection, old.connection));
+    /// Asserts what holds between two turns.
+    pub(super) fn check(&self) {
+        assert!(self.moved.keys().all(|session| self.connections.contains_key(session)));
+        assert!(self.ended.len() <= ENDED_KEPT);
     }
 }

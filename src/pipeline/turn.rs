@@ -1,44 +1,50 @@
 //! The turns of the pipeline: what it does with what its disk, the other servers, its client cores and the clock offer.
 //!
-//! A turn waits for nothing. It is the same for a server alone and for a member of an ensemble:
+//! A turn waits for nothing. It is the same for a standalone server and for a member of an ensemble:
 //!
 //! 1. A finished flush becomes the event Durable; what that commits is applied and sent to every client core.
-//! 2. What the other servers have said becomes events, one after the other.
+//! 2. What the other servers have sent becomes events, one after the other.
 //! 3. Requests of learners, then of the own clients, are ordered or forwarded, a bounded number a turn.
 //! 4. The packets of the turn go to the sockets, then the records of the turn to the log: network and disk run side by
-//!    side. If the log may start a flush, it does so for what lies in the window: group commit without a timer.
+//!    side. If the log may start a flush, it does so for what it has buffered: group commit without a timer.
 //!
 //! The next turn begins with the end of that flush: acknowledgements and commits leave at once. With nothing to do the thread
-//! sleeps until its bell rings, or looks for a moment if work is expected soon ([`Expectation`]).
+//! sleeps until its bell rings, or busy-polls for a moment if work is expected soon ([`Expectation`]).
 //!
-//! The disk operations of a change of role (cutting the log, taking an image over, the epoch files) are done here and now, and
-//! waited for: nobody is served meanwhile, and no other event may come between. Only an image is read on a thread of
+//! The disk operations of a change of role (truncating the log, installing a snapshot, the epoch files) are done here and now, and
+//! waited for: no client is served meanwhile, and no other event may come between. Only a leader's snapshot is read on a thread of
 //! its own, and what a learner is sent from files.
-//!
-//! [`Expectation`]: crate::cores::expectation::Expectation
 
-use super::{Bell, Duty, LogDisk, Pipeline, StopFlag};
+use super::{
+    Pipeline,
+    options::{LogDisk, StopFlag},
+    roles::ServingRole,
+};
 use crate::{
     config::limits,
-    cores::{expectation::LOOK_NS_MAX, trail::Milestone},
+    cores::{
+        expectation::{Expectation, LOOK_NS_MAX},
+        lanes::{BellEnd, Sleeper},
+        messages::Submission,
+        trail::Milestone,
+    },
     lapse::Lapse,
     status::Doing,
-    storage::{LogFailure, device::IN_PLACE_BYTES_MAX},
+    storage::LogFailure,
 };
-use std::time::Duration;
-use zkfast_zab::Event;
+use std::time::{Duration, Instant};
+use zkfast_wire::{Zxid, jute::leading_buffer};
+use zkfast_zab::{Event, ROLLOVER_MARGIN};
 
 /// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
 /// of an idle server, and as many of the thread that stands by, are not to be seen in `top`.
 pub const SLEEP_MAX: Duration = Duration::from_millis(50);
 
-/// Waiting records of this many bytes are written before what has just become durable is applied. With fewer the disk
-/// would be busy for nothing when the answers bring the next requests; and they would be written in place, which
-/// would delay the answers.
-const FLUSHED_AHEAD_BYTES: u64 = IN_PLACE_BYTES_MAX as u64;
+/// How long a member that stops waits for what is in flight, milliseconds. Without a quorum it would wait for ever.
+const STOP_TIMEOUT_MS: u64 = 1000;
 
-/// How long a member that stops waits for what is in flight. Without a quorum it would wait for ever.
-const STOP_PATIENCE_MS: u64 = 1000;
+/// How long a server that stops waits for client cores whose lanes are full.
+const STOP_CORES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a turn of the pipeline found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,235 +57,436 @@ pub enum Work {
     Over,
 }
 
+/// What wakes the pipeline.
+pub enum Bell {
+    /// It waits for its bell alone.
+    Alone(Sleeper),
+    /// A member of an ensemble waits for its links, too.
+    Member(BellEnd),
+}
+
+/// What the turn keeps for itself. Times are milliseconds of the server's clock.
+pub(super) struct Schedule {
+    next_tick_ms: u64,
+    /// The server stops, and a member does not wait longer than until then for what is in flight.
+    stop_by_ms: Option<u64>,
+    expectation: Expectation,
+    /// Core with which the next drain starts, so that none is always last.
+    first_core: usize,
+    /// Submissions that are taken from a lane together; empty between two drains.
+    group: Vec<Submission>,
+}
+
+impl Schedule {
+    pub(super) fn new(next_tick_ms: u64) -> Self {
+        Self {
+            next_tick_ms,
+            stop_by_ms: None,
+            expectation: Expectation::default(),
+            first_core: 0,
+            group: Vec::new(),
+        }
+    }
+}
+
+/// The path with which the body of most requests begins: for prefetching, so anything may be in it.
+fn path_of(submission: &Submission) -> Option<&[u8]> {
+    match submission {
+        Submission::Write(write) => leading_buffer(&write.body),
+        _ => None,
+    }
+}
+
+/// A group is submitted whole, so it must fit into what is left of the log's reserve: a half of its window, which is one request of
+/// the default `jute.maxbuffer` behind short ones.
+fn ends_group(submission: &Submission) -> bool {
+    matches!(submission, Submission::Write(write) if write.body.len() > 4096)
+}
+
 impl<F: LogDisk> Pipeline<F> {
-    /// On the thread that takes the first turn, before that: carries out what the order asked for when it was made.
+    /// On the thread that takes the first turn, before that: carries out what `zab` asked for when it was made.
     pub fn begin(&mut self) {
-        let Some(peers) = &mut self.peers else { return };
-        let mut first_effects = std::mem::take(&mut peers.first_effects);
-        self.carry_out(&mut first_effects);
-        self.recall_divergence();
-        self.follow_up();
+        self.run_effects();
+        if let Some(peers) = &mut self.peers {
+            peers.recall_divergence(&mut self.owners);
+        }
+        self.deliver_queued();
     }
 
     /// One turn, and the tick that is due before it. A thread that also runs a client core (`--cores 1`) takes turns itself,
     /// then calls [`Self::tell_to_stop`] and [`Self::finish`].
     ///
     /// # Errors
-    /// If the log failed: the process must end, for nothing may be acknowledged any more.
+    /// If the log failed: the process must end, because nothing may be acknowledged any more.
     pub fn work(&mut self, stop: &StopFlag) -> Result<Work, LogFailure> {
-        let now_ms = self.clock.now_ms();
-        self.counters.activity.turn(now_ms);
-        if now_ms >= self.next_tick_ms {
+        let now_ms = self.owners.context.clock.now_ms();
+        self.owners.context.counters.activity.turn(now_ms);
+        if now_ms >= self.schedule.next_tick_ms {
             self.tick();
-            self.next_tick_ms = now_ms + u64::from(self.options.tick_ms);
+            self.schedule.next_tick_ms = now_ms + u64::from(self.owners.context.options.tick_ms);
         }
         let stops = stop.is_raised();
         let is_busy = self.turn(!stops)?;
         if stops && self.is_over(now_ms) {
             return Ok(Work::Over);
         }
-        if is_busy && !self.is_deaf() || self.reclaimer.work(&mut self.tree, self.applied_bytes, now_ms) {
+        let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
+        if is_busy && !are_reads_paused || self.owners.state.reclaim(now_ms) {
             return Ok(Work::Done);
         }
-        self.log.arm_wake()?;
-        if self.reserve.is_awaited && !self.awaits_reader() {
-            self.log.wake_with_segment();
-        }
+        self.owners.log.arm_wake(!self.awaits_reader())?;
         Ok(Work::None)
     }
 
     /// One turn; whether anything was done, or there is more to do.
     fn turn(&mut self, takes_submissions: bool) -> Result<bool, LogFailure> {
-        self.look_at_clocks();
+        self.owners.context.read_clocks();
         let mut is_busy = self.finish_flush()?;
         if is_busy {
             self.flush_links();
         }
-        if Lapse::DiskAwaited.is_on() && self.log.is_in_flight() {
+        if Lapse::DiskAwaited.is_on() && self.is_writing() {
             return Ok(false);
         }
-        is_busy |= self.push_overflow();
-        self.hear_touches();
-        self.look_at_helpers();
+        let owners = &mut self.owners;
+        is_busy |= owners.fanout.watch_cores(
+            owners.state.tree(),
+            owners.state.applied_bytes(),
+            owners.context.now_ms,
+        );
+        self.role.take_touches(owners);
+        owners.state.watch_helpers();
         if self.awaits_reader() {
-            self.hear_given_up();
-            self.send_batch();
-            self.turn_deaf();
+            self.wait_for_reader();
             return Ok(false);
         }
-        is_busy |= self.hear_peers();
-        self.look_for_reserve();
+        is_busy |= self.serve_peers();
+        self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms);
         if !self.is_backed_up() {
             // A server that stops begins nothing more by itself, either.
             if takes_submissions {
                 is_busy |= self.expire_sessions();
                 is_busy |= self.reap();
             }
-            is_busy |= self.submit_forwarded();
+            is_busy |= self.order_forwarded();
             if takes_submissions {
                 is_busy |= self.drain_submissions();
             }
         }
         self.flush_links();
-        self.append_rest();
-        self.note_ordered();
-        if self.is_flush_due() {
-            self.log.flush()?;
+        self.write_log()?;
+        if matches!(self.role, ServingRole::ReadOnly | ServingRole::Idle) {
+            self.owners.fanout.advance_view(self.owners.state.last_applied());
         }
-        self.trim_window();
-        self.tell_view();
-        self.send_batch();
-        // What has no room waits for the write in flight, whose end wakes.
-        Ok(is_busy || !self.unappended.is_empty() && !self.log.is_in_flight())
+        self.role.send_batch(&mut self.owners);
+        // A backlog waits for the write in flight, whose end wakes the pipeline.
+        Ok(is_busy || self.owners.log.has_backlog() && !self.is_writing())
     }
 
-    /// Once a tick: sessions that ran out are closed, and what is rare is looked after.
+    /// Once a tick: sessions whose deadline has passed are closed, and what is rare is looked after.
     pub(super) fn tick(&mut self) {
-        self.look_at_clocks();
+        self.owners.context.read_clocks();
         self.note_purged();
-        if self.duty == Duty::Orders {
-            self.drain_touches();
-            self.look_for_expired();
+        if self.role.is_leader() {
+            // After a pause of the whole process, no session must expire whose touches wait in the lanes. Bounded: the lanes are, and
+            // what is drained leads to work that backs up.
+            while !self.is_backed_up() && self.drain_submissions() {}
+            self.role.take_touches(&mut self.owners);
+            self.owners.sessions.begin_expiry(self.owners.context.clock.now_ms());
         }
-        if self.local.is_some() && self.hear_all_touches() {
-            self.expire_local();
+        let Self { owners, role, peers, .. } = self;
+        if owners.local.is_some() && role.take_all_touches(owners) {
+            role.expire_local(owners);
         }
-        self.is_short_of_space();
-        self.show_status();
-        self.publish();
-        if self.duty.has_role() && self.snapshots.is_due_again() {
-            self.log.roll();
-            self.snapshots.take(&mut self.tree);
+        owners.log.watch_disk(role.is_learner());
+        if let Some(peers) = peers {
+            peers.publish_status(owners, role);
         }
-        self.tell_of_quota();
+        owners.state.publish_metrics();
+        if role.is_established() && owners.state.snapshots().is_due_again() {
+            owners.take_snapshot();
+        }
+        owners.state.report_quota();
         // Client cores that nothing concerned learn of the latest view now: it frees old versions.
-        for core in &mut self.cores {
-            core.lanes.deliveries.ring();
-        }
+        owners.fanout.wake_all();
     }
 
-    pub(super) fn look_at_clocks(&mut self) {
-        self.wall_ms = self.clock.wall_ms();
-        self.now_ms = self.clock.now_ms();
-    }
+    // The log
 
     /// Turns a completed flush into commits, if one has completed.
     fn finish_flush(&mut self) -> Result<bool, LogFailure> {
-        let Some(flushed) = self.log.poll()? else { return Ok(false) };
-        let elapsed_ms = flushed.elapsed_ns / 1_000_000;
-        self.counters.flush_latency.record(flushed.elapsed_ns);
-        self.counters.flush_records.record(flushed.records);
-        if elapsed_ms >= u64::from(self.options.flush_warning_ms) {
-            self.counters.flushes_slow.increment();
-            log::warn!(
-                "fsync-ing the write ahead log took {elapsed_ms} ms for {} records, {} bytes, which will adversely \
-                 effect operation latency: the disk of dataLogDir is slow or shared",
-                flushed.records,
-                flushed.bytes
-            );
+        let Some(zxid) = self.owners.log.poll()? else { return Ok(false) };
+        if let Some(peers) = &mut self.peers {
+            peers.note_durable(&self.owners, &self.role, zxid);
         }
-        // A long batch that waits goes to the disk before this one is applied: the two then go on side by side.
-        if self.log.pending_bytes() >= FLUSHED_AHEAD_BYTES {
-            self.log.flush()?;
-        }
-        self.note_durable(flushed.through);
-        self.note_milestone(Milestone::Durable, flushed.through);
-        let epoch = self.node.epoch();
-        self.step(Event::Durable { epoch, zxid: flushed.through });
-        self.send_batch();
+        self.owners.context.note_milestone(Milestone::Durable, zxid);
+        self.step(Event::Durable { epoch: self.owners.replication.node().epoch(), zxid });
+        self.role.send_batch(&mut self.owners);
         Ok(true)
     }
 
-    /// Whether a client core or a helper stands still, and no more can be kept for it.
-    fn awaits_reader(&self) -> bool {
-        self.awaits_core || self.helpers.is_awaited
+    /// Hands the records of this turn to the disk.
+    fn write_log(&mut self) -> Result<(), LogFailure> {
+        let Self { owners, role, peers, .. } = self;
+        owners.log.append_backlog();
+        owners.replication.trace_ordered(&owners.context, role.is_leader());
+        let Some(peers) = peers else { return owners.log.flush() };
+        if peers.is_flush_due(owners) {
+            owners.log.flush()?;
+        }
+        peers.trim_history(owners.log.durable().min(owners.state.last_applied()));
+        Ok(())
     }
+
+    // Requests
 
     /// Whether taking more work would only lengthen queues.
     pub(super) fn is_backed_up(&self) -> bool {
-        let orders = self.duty == Duty::Orders;
-        !self.unappended.is_empty()
-            || self.is_suspended()
+        self.owners.log.is_backed_up()
             || self.awaits_reader()
-            || self.reserve.is_awaited
-            || orders && self.node.next_zxid().is_none() && !self.pending.is_empty()
-            || orders && self.pending.len() >= limits::PENDING_TRANSACTIONS
-            || self.duty == Duty::Forwards && self.forwarded.is_full()
-            || self.cores.iter().any(|core| !core.overflow.is_empty()) && !Lapse::OverflowUnbounded.is_on()
+            || self.role.is_backed_up(&self.owners)
+            || self.owners.fanout.has_overflow() && !Lapse::OverflowUnbounded.is_on()
     }
 
-    /// Whether the lanes ask for nothing: the last look before sleeping. A finished flush needs no look, for the kernel
-    /// sends the byte that wakes, however early it ends.
-    fn is_idle(&self) -> bool {
-        let backed_up = self.is_backed_up();
-        (backed_up || self.held.is_empty())
-            && self.cores.iter().all(|core| {
-                (backed_up || core.lanes.submissions.is_empty())
-                    && (core.overflow.is_empty() || core.lanes.deliveries.room() == 0)
-            })
+    /// Takes a bounded number of submissions from the lanes, from each core in turn; whether there were any.
+    fn drain_submissions(&mut self) -> bool {
+        self.roll_over();
+        let mut left = limits::SUBMITS_PER_TURN;
+        // What waited for the next epoch comes before what is in the lanes.
+        while left > 0 && !self.is_backed_up() && self.role.submit_held(&mut self.owners) {
+            self.settle();
+            left -= 1;
+        }
+        if !self.owners.held.is_empty() {
+            return left < limits::SUBMITS_PER_TURN;
+        }
+        // A group is submitted whole: near the end of an epoch's counter only one more zxid may be left.
+        let counter = self.owners.replication.node().next_zxid().map_or(u32::MAX, Zxid::counter);
+        let group_max = if counter > u32::MAX - ROLLOVER_MARGIN { 1 } else { limits::PREFETCHED };
+        // A share for each core, so that a busy one cannot keep the others waiting.
+        let (cores, first) = (self.owners.fanout.core_count(), self.schedule.first_core);
+        let share = left.div_ceil(cores);
+        for core in (first..cores).chain(0..first) {
+            let mut own = share.min(left);
+            while own > 0
+                && !self.is_backed_up()
+                && let count @ 1.. = self.submit_group(core, own.min(group_max))
+            {
+                own -= count;
+                left -= count;
+            }
+        }
+        self.schedule.first_core = (first + 1) % cores;
+        left < limits::SUBMITS_PER_TURN
     }
 
-    /// Whether there is nothing to do until the bell rings or the next tick: the last look before sleeping.
+    /// Submits at most `count_max` of a core's submissions, whose znodes are prefetched together; returns how many.
+    fn submit_group(&mut self, core: usize, count_max: usize) -> usize {
+        let mut group = std::mem::take(&mut self.schedule.group);
+        while group.len() < count_max
+            && !group.last().is_some_and(ends_group)
+            && let Some(submission) = self.owners.fanout.next_submission(core)
+        {
+            group.push(submission);
+        }
+        let count = group.len();
+        self.state().prefetch(group.iter().filter_map(path_of));
+        for submission in group.drain(..) {
+            self.submit(core, submission);
+        }
+        self.schedule.group = group;
+        count
+    }
+
+    #[inline]
+    pub(super) fn submit(&mut self, core: usize, submission: Submission) {
+        self.role.submit(&mut self.owners, core, submission);
+        self.settle();
+    }
+
+    /// Orders what learners have forwarded, a bounded number a turn; whether there was any.
+    fn order_forwarded(&mut self) -> bool {
+        let mut count = 0;
+        while count < limits::SUBMITS_PER_TURN
+            && !self.is_backed_up()
+            && let ServingRole::Leader(leader) = &mut self.role
+            && leader.order_next_forwarded(&mut self.owners)
+        {
+            self.settle();
+            count += 1;
+        }
+        count > 0
+    }
+
+    /// Closes sessions whose deadline has passed, a bounded number a turn, so that a storm of expiries does not stall the others;
+    /// whether there were any.
+    pub(super) fn expire_sessions(&mut self) -> bool {
+        let is_due = self.owners.sessions.is_expiring() && self.role.is_leader() && !self.is_backed_up();
+        if !is_due || !self.role.take_all_touches(&mut self.owners) {
+            return false;
+        }
+        self.roll_over();
+        let mut work = 0;
+        while work < limits::EXPIRIES_PER_TURN
+            && !self.is_backed_up()
+            && self.owners.replication.node().next_zxid().is_some()
+            && let ServingRole::Leader(leader) = &self.role
+            && let Some(more) = leader.expire_next(&mut self.owners)
+        {
+            self.settle();
+            work += more;
+        }
+        work > 0
+    }
+
+    /// A turn of the reaper's round, if one is on; whether the next turn should follow at once.
+    fn reap(&mut self) -> bool {
+        let wall_ms = self.owners.context.wall_ms;
+        if !self.role.is_leader()
+            || !self.reaper.is_at_work(wall_ms)
+            || self.is_backed_up()
+            || self.owners.log.is_disk_full()
+        {
+            return false;
+        }
+        self.reaper.search(self.owners.state.tree(), wall_ms);
+        let mut any = false;
+        while self.reaper.has_due() && !self.is_backed_up() && self.reaper.may_delete(wall_ms) {
+            self.roll_over();
+            if self.owners.replication.node().next_zxid().is_none() || self.owners.lacks_space(0) {
+                break;
+            }
+            if let ServingRole::Leader(leader) = &self.role
+                && let Some(path) = self.reaper.take_due(self.owners.state.tree(), wall_ms)
+            {
+                leader.reap(&mut self.owners, &path);
+                self.settle();
+                any = true;
+            }
+        }
+        any || self.reaper.is_searching()
+    }
+
+    fn roll_over(&mut self) {
+        if let ServingRole::Leader(leader) = &self.role {
+            leader.roll_over(&mut self.owners);
+        }
+    }
+
+    // Stalled readers
+
+    /// Whether a client core or a helper is stalled, and no more old versions can be kept for it.
+    fn awaits_reader(&self) -> bool {
+        self.owners.fanout.awaits_core() || self.owners.state.awaits_helper()
+    }
+
+    /// All that a turn does then: it finds out whether an evicted core runs again. What else such a core asks is dropped.
+    fn wait_for_reader(&mut self) {
+        for core in 0..self.owners.fanout.core_count() {
+            while self.owners.fanout.is_evicted(core)
+                && let Some(submission) = self.owners.fanout.next_submission(core)
+            {
+                self.submit(core, submission);
+            }
+        }
+        self.role.send_batch(&mut self.owners);
+        if let Some(peers) = &mut self.peers {
+            peers.pause_reads();
+        }
+    }
+
+    // Sleeping
+
+    /// Whether there is nothing to do until the bell rings or the next tick: the last check before sleeping. A finished flush
+    /// needs none, because the kernel sends the byte that wakes, however early it ends.
     pub fn may_sleep(&self, stop: &StopFlag) -> bool {
-        self.is_idle() && self.stop_by_ms.is_some() == stop.is_raised()
+        let has_requests = !self.owners.held.is_empty() || self.owners.fanout.has_submissions();
+        (!has_requests || self.is_backed_up())
+            && !self.owners.fanout.can_push_overflow()
+            && self.schedule.stop_by_ms.is_some() == stop.is_raised()
     }
 
-    /// Sleeps until there is work, after a look for it if that is expected soon.
+    /// For how long the pipeline sleeps if nothing wakes it.
+    pub fn sleep_limit(&self) -> Duration {
+        let Some(peers) = &self.peers else { return SLEEP_MAX };
+        let next_ms = self.schedule.next_tick_ms.min(peers.next_deadline_ms());
+        Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms())).min(SLEEP_MAX)
+    }
+
+    /// Sleeps until there is work, after busy-polling for it if that is expected soon.
     pub(super) fn wait(&mut self, bell: &Bell, stop: &StopFlag) {
-        self.counters.activity.go_on(Doing::Asleep);
-        if !self.options.looks_out {
+        let context = &self.owners.context;
+        context.counters.activity.go_on(Doing::Asleep);
+        if !context.options.looks_out {
             return self.sleep(bell, stop);
         }
-        let begun_ns = self.clock.now_ns();
-        // A flush that a helper writes rings when it is over; who looks would not hear it.
-        if self.expectation.is_soon() && !self.log.is_in_flight() && self.finds_work(begun_ns, stop) {
+        let clock = context.clock;
+        let begun_ns = clock.now_ns();
+        // A flush that a helper writes rings the bell when it is over, which polling would not notice.
+        if self.schedule.expectation.is_soon() && !self.is_writing() && self.polls_for_work(begun_ns, stop) {
             return;
         }
         self.sleep(bell, stop);
-        self.expectation.slept(self.clock.now_ns() - begun_ns);
+        self.schedule.expectation.slept(clock.now_ns() - begun_ns);
     }
 
-    /// Looks for work for a moment; whether there is some.
-    fn finds_work(&mut self, begun_ns: u64, stop: &StopFlag) -> bool {
+    /// Busy-polls for a moment; whether there is work.
+    fn polls_for_work(&mut self, begun_ns: u64, stop: &StopFlag) -> bool {
         while self.may_sleep(stop) {
-            if self.clock.now_ns() - begun_ns >= LOOK_NS_MAX {
-                self.expectation.looked_in_vain();
+            if self.owners.context.clock.now_ns() - begun_ns >= LOOK_NS_MAX {
+                self.schedule.expectation.looked_in_vain();
                 return false;
             }
-            // Whoever else wants this CPU, a client on a small machine perhaps, has it now.
+            // Another thread that wants this CPU, a client on a small machine perhaps, has it now.
             std::thread::yield_now();
         }
         true
     }
 
     fn sleep(&mut self, bell: &Bell, stop: &StopFlag) {
-        match bell {
-            Bell::Alone(sleeper) => sleeper.sleep(SLEEP_MAX, || self.may_sleep(stop)),
-            Bell::Member(bell) => self.sleep_on_links(bell, stop),
+        let bell = match bell {
+            Bell::Alone(sleeper) => return sleeper.sleep(SLEEP_MAX, || self.may_sleep(stop)),
+            Bell::Member(bell) => bell,
+        };
+        if self.peers.as_mut().is_some_and(|peers| peers.sit_out_pause()) {
+            return;
+        }
+        let limit = self.sleep_limit();
+        let asleep = bell.fall_asleep(|| self.may_sleep(stop));
+        if let (Some(_), Some(peers)) = (&asleep, &mut self.peers) {
+            peers.sleep(limit);
         }
     }
 
+    // Stopping
+
     /// Whether a server that stops has answered all that it took.
     fn is_over(&mut self, now_ms: u64) -> bool {
-        let by_ms = *self.stop_by_ms.get_or_insert(now_ms + STOP_PATIENCE_MS);
-        let is_answered = self.pending.is_empty()
-            && self.waiting.is_empty()
-            && self.forwarded.is_empty()
-            && self.cores.iter().all(|core| core.overflow.is_empty());
-        // What waits for room on a full disk is answered to nobody.
-        !self.duty.has_role()
+        let by_ms = *self.schedule.stop_by_ms.get_or_insert(now_ms + STOP_TIMEOUT_MS);
+        let owners = &self.owners;
+        let is_answered =
+            owners.state.pending_count() == 0 && !self.role.has_waiting() && !owners.fanout.has_overflow();
+        // What waits for space on a full disk is never answered.
+        !self.role.is_established()
             || is_answered
-            || self.log.is_starved()
+            || owners.log.is_starved()
             || self.peers.is_some() && now_ms >= by_ms
+    }
+
+    /// Tells the client cores to end; whether all of them have been told.
+    pub fn tell_to_stop(&mut self) -> bool {
+        self.owners.fanout.stop_cores()
     }
 
     /// After the last turn.
     pub(super) fn end(mut self) -> Result<(), LogFailure> {
-        if self.is_suspended() {
-            self.end_suspension("the server stops");
+        self.role.end_suspension(&mut self.owners, "the server stops");
+        self.owners.push_batch();
+        let begun = Instant::now();
+        while !self.tell_to_stop() && begun.elapsed() < STOP_CORES_TIMEOUT {
+            // A core whose lane is full is working it off.
+            std::thread::yield_now();
         }
-        self.push_batch();
-        self.stop_cores();
         self.finish()
     }
 
@@ -287,37 +494,22 @@ impl<F: LogDisk> Pipeline<F> {
     ///
     /// # Errors
     /// As [`Pipeline::work`].
-    pub fn finish(mut self) -> Result<(), LogFailure> {
+    pub fn finish(self) -> Result<(), LogFailure> {
+        let Self { mut owners, role, peers, .. } = self;
+        let node = owners.replication.node();
         // What was replayed and not committed must not get into a snapshot (ZOOKEEPER-1549).
-        let is_committed = self.duty.has_role() && self.tree.last_applied() <= self.node.committed();
-        self.store_proof();
-        // The others learn of it at once.
-        self.peers = None;
-        self.log.settle()?;
-        if is_committed {
-            self.snapshots.take_last(&mut self.tree);
+        let is_committed = role.is_established() && owners.state.last_applied() <= node.committed();
+        // With or without a role: where a whole ensemble stops, the last server has none. And a standalone server may join an
+        // ensemble later. The links close with this, so the other servers notice at once.
+        let directory = &owners.context.options.dirs.snapshots;
+        match peers {
+            Some(peers) => peers.close(directory, node.proven()),
+            None => super::peers::store_committed(directory, node.proven()),
         }
-        self.log.close()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::pipeline::fixture::{Fixture, zxid};
-    use zkfast_wire::Zxid;
-
-    /// ZOOKEEPER-1549. Danger: a server that stops without a role leaves a snapshot of what was never committed, which
-    /// no cut of the log takes back.
-    #[test]
-    fn what_nobody_committed_gets_into_no_snapshot() {
-        let mut fixture = Fixture::new(3);
-        fixture.append(1);
-        let record = fixture.pipeline.pending.pop_front().expect("the record").record;
-        fixture.pipeline.tree.apply(&record).expect("a good record");
-        assert_eq!(fixture.pipeline.tree.last_applied(), zxid(4));
-        let Fixture { pipeline, dirs, .. } = fixture;
-        pipeline.end().expect("a disk");
-        let snapshots = dirs.snapshots().expect("a directory").into_iter();
-        assert_eq!(snapshots.map(|file| file.zxid).collect::<Vec<_>>(), [Zxid::ZERO]);
+        owners.log.settle()?;
+        if is_committed {
+            owners.state.take_last_snapshot();
+        }
+        owners.log.close()
     }
 }

@@ -117,7 +117,7 @@ fn a_disk_runs_full(medium: Medium) {
     std::fs::remove_file(disk.file("filler")).expect("the filler");
     create_when_there_is_room(&mut client, "/again");
     assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("0"));
-    server.await_log(&["there is room in"]);
+    server.await_log(&["has free space again"]);
 
     // Full once more, and killed in that state. On a disk without a free byte the start says what is wrong.
     let code = create_until_refused(&mut client, &mut acknowledged);

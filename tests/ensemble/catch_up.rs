@@ -171,7 +171,7 @@ fn catch_up(work: Work, lines: &[&str], expected: Way) {
     if Kind::under_test() == Kind::Zkfast {
         let words = match expected {
             Way::Records => "sending the records above",
-            Way::Image => "sending an image of the state",
+            Way::Image => "sending a snapshot at",
         };
         cluster.server(leader).await_log(&[words]);
     }

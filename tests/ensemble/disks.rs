@@ -102,7 +102,7 @@ fn zookeeper_2247_a_leader_whose_disk_is_full_hands_over() {
     }
     println!("{} writes, {refused} refused", writer.acknowledged.len());
     cluster.server(2).await_log(&["the disk of", "is full"]);
-    cluster.server(2).await_log(&["gave the leadership up", "disk is full"]);
+    cluster.server(2).await_log(&["stepped down", "disk is full"]);
     std::fs::remove_file(disk.file("filler")).expect("room again");
     // It ended when what it was to log did not fit, or it may just go on.
     cluster.kill(2);

@@ -333,7 +333,7 @@ fn a_server_starts_on_a_full_disk_and_serves_reads() {
     server.await_log(&["is full", "reads go on"]);
     // Room for one segment and no more.
     ground.run("truncate -s -8M filler");
-    server.await_log(&["there is room in"]);
+    server.await_log(&["has free space again"]);
     client.create("/after", &vec![b'x'; 200_000], 0).expect("there is room");
     server.kill();
     // Not a byte is left, but for a segment that was made ahead.

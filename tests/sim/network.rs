@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// As `continues` in `pipeline/history/images.rs`, which has to go by the znodes.
+    /// As `continues` in `pipeline/peers/history/catch_up.rs`, which has to go by the znodes.
     fn is_foreign(&self, server: usize, image: &[Entry]) -> bool {
         let state = &self.servers[server];
         let proven = state.node.as_ref().map_or(Zxid::ZERO, Node::proven);

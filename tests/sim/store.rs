@@ -261,7 +261,7 @@ impl Store {
         bytes.into()
     }
 
-    // Giving up history: the steps of `pipeline/history/images.rs`
+    // Giving up history: the steps of `pipeline/peers/history/catch_up.rs`
 
     pub fn truncate(&mut self, zxid: Zxid) {
         self.shut();

@@ -4,7 +4,6 @@
 //! tables, each with a small test below that shows it can fail.
 
 mod bare;
-mod calls;
 mod cycles;
 mod names;
 mod package;
@@ -149,7 +148,7 @@ fn a_wrong_import_is_found_in_every_form() {
     check("src/tree/prepare.rs", "use crate::zab; use zkfast_wire::Zxid;", 0);
     check("src/zab/node.rs", "fn f(tree: &zkfast_tree::Tree) {}", 1);
     check(
-        "src/pipeline/apply.rs",
+        "src/pipeline/effects.rs",
         "use zkfast_tree::Tree;\nuse zkfast_zab::Node;\nuse crate::edge::deliver;",
         1,
     );
@@ -188,10 +187,10 @@ fn a_stray_wall_clock_is_found() {
     check("src/links/peer.rs", "use std::time::{Duration, SystemTime};", 1);
     check("src/links/peer.rs", "let until = std::time::UNIX_EPOCH + LIMIT;", 1);
     check("src/pipeline/sessions.rs", "let now_ms = self.wall_ms;", 1);
-    check("src/pipeline/roles/leader.rs", "use crate::cores::clock; let now_ms = clock::wall_ms();", 1);
+    check("src/pipeline/roles/expiry.rs", "use crate::cores::clock; let now_ms = clock::wall_ms();", 1);
     check("src/zab/node.rs", "clock_gettime(ClockId::Realtime)", 1);
     check("src/zab/node.rs", "// wall_ms\nlet name = \"SystemTime\";", 0);
-    check("src/pipeline/order.rs", "let time_ms = self.wall_ms;", 0);
+    check("src/pipeline/roles/leader.rs", "let time_ms = self.wall_ms;", 0);
     check("src/zab/node.rs", "#[cfg(test)]\nmod tests {\nuse std::time::SystemTime;", 0);
     check("tests/links/votes.rs", "use std::time::SystemTime;", 0);
 }

@@ -62,14 +62,16 @@ pub const UNSAFE_ROOMS: &[(&str, &str)] = &[
 /// election. Whatever lasts is measured with a clock that only goes forward.
 pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
     ("src/cores/clock.rs", "reads it"),
-    ("src/pipeline/mod.rs", "holds what the turn has seen"),
-    ("src/pipeline/turn.rs", "looks at it once a turn"),
-    ("src/pipeline/order.rs", "ctime and mtime of transactions"),
-    ("src/pipeline/submissions.rs", "the dates in `dump`"),
-    ("src/pipeline/apply.rs", "how old a transaction is by its header, for `mntr`"),
-    ("src/pipeline/roles/latency.rs", "how old a transaction is by its header, for `mntr`"),
+    ("src/pipeline/context.rs", "reads it once a turn"),
+    ("src/pipeline/mod.rs", "starts the reaper"),
+    ("src/pipeline/turn.rs", "runs the reaper"),
     ("src/pipeline/reaper.rs", "a TTL counts from mtime"),
-    ("src/pipeline/roles/mod.rs", "times of the node that holds the configuration"),
+    ("src/pipeline/roles/leader.rs", "ctime and mtime of transactions"),
+    ("src/pipeline/roles/submissions.rs", "the dates in `dump`"),
+    ("src/pipeline/roles/apply.rs", "how old a transaction is by its header, for `mntr`"),
+    ("src/pipeline/peers/latency.rs", "how old a transaction is by its header, for `mntr`"),
+    ("src/pipeline/owners.rs", "times of the node that holds the configuration"),
+    ("src/pipeline/state.rs", "times of the node that holds the configuration"),
     ("src/edge/connection.rs", "since when a connection stands, for `cons`"),
     ("src/transport/credentials.rs", "whether a certificate is valid"),
     ("src/transport/own_keys.rs", "whether a certificate is valid"),
@@ -223,7 +225,8 @@ pub fn wrong_unsafe(path: &str, source: &str) -> Vec<Finding> {
 pub fn wrong_clock(path: &str, source: &str) -> Vec<Finding> {
     const NAMES: &[&str] =
         &["SystemTime", "UNIX_EPOCH", "CLOCK_REALTIME", "Realtime", "RealtimeCoarse", "wall_ms"];
-    if !path.starts_with("src/") || WALL_CLOCK_ROOMS.iter().any(|(name, _)| *name == path) {
+    let is_product = path.starts_with("src/") && !path.contains("/tests/");
+    if !is_product || WALL_CLOCK_ROOMS.iter().any(|(name, _)| *name == path) {
         return Vec::new();
     }
     let found = |line: &str| words(line).any(|(word, _)| NAMES.contains(&word));

@@ -54,7 +54,7 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 1), ("CommittedGivenUp", 0), ("ProvenForgotten", 0)];
+    &[("ForeignImageTaken", 1), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
 /// Those that no seed is known to notice.
 const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];

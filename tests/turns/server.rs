@@ -289,6 +289,7 @@ impl Server {
             Err(why) => panic!("{why}"),
         }
         assert_eq!(self.pipeline.state().digest_mismatches(), (0, None), "the tree is not the leader's");
+        self.pipeline.check();
         self.is_writing = self.pipeline.is_writing();
         true
     }

@@ -10,7 +10,7 @@ use zkfast_wire::{OpCode, SessionId, TxnHeader, quorum::ForwardedRequest};
 
 /// What a learner's clients wait for. The places of its queues are numbers of requests forwarded before.
 #[derive(Debug, Default)]
-pub(in crate::pipeline) struct Forwarded {
+pub(super) struct Forwarded {
     /// What becomes a transaction, in the order in which the leader gets and orders it. It is kept until that is applied: at the
     /// end of an epoch it may have to be asked again (S25). `None`: answered [out of its turn](Self::claim_later), so the oldest
     /// is never that.
@@ -31,7 +31,7 @@ pub(in crate::pipeline) struct Forwarded {
 
 impl Forwarded {
     /// Notes a request that becomes a transaction, and is on its way to the leader as this.
-    pub(in crate::pipeline) fn forward(&mut self, question: Question) -> Box<ForwardedRequest> {
+    pub(super) fn forward(&mut self, question: Question) -> Box<ForwardedRequest> {
         let request = question.to_request();
         self.request_bytes += question.body_bytes();
         self.forwarded_count += 1;
@@ -40,25 +40,25 @@ impl Forwarded {
     }
 
     /// Whether as much is under way as may be.
-    pub(in crate::pipeline) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.requests.len() + self.syncs.len() >= limits::FORWARDED_REQUESTS
             || self.request_bytes >= limits::FORWARDED_BYTES
     }
 
     /// Whether nobody waits for the leader.
-    pub(in crate::pipeline) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.syncs.is_empty()
     }
 
     /// Takes the oldest request, if the transaction came of it. The leader orders a learner's requests as they come and each
     /// becomes one transaction (Q45).
-    pub(in crate::pipeline) fn claim(&mut self, header: &TxnHeader) -> Option<Question> {
+    pub(super) fn claim(&mut self, header: &TxnHeader) -> Option<Question> {
         self.claim_oldest(|oldest| oldest.became(header))
     }
 
     /// The same as [`Self::claim`] of a refusal that may be meant for another server. Only a request whose client is not on its
     /// connection any more is taken: nobody hears if that was wrong. `current` is the one that the session has here.
-    pub(in crate::pipeline) fn claim_refused(
+    pub(super) fn claim_refused(
         &mut self,
         header: &TxnHeader,
         current: Option<ConnectionId>,
@@ -79,7 +79,7 @@ impl Forwarded {
     /// Takes a younger request, if the transaction came of that, and leaves those before it.
     ///
     /// None is taken whose own connection waits for the answer to an earlier one: the client would get them in the wrong order.
-    pub(in crate::pipeline) fn claim_later(&mut self, header: &TxnHeader) -> Option<Question> {
+    pub(super) fn claim_later(&mut self, header: &TxnHeader) -> Option<Question> {
         let place = self.place_of(header)?;
         let connection = |asked: &Option<Question>| Some(asked.as_ref()?.asker()?.connection);
         let own = connection(&self.requests[place]);
@@ -114,7 +114,7 @@ impl Forwarded {
     /// Notes that the leader has refused a request like one of these, or passed over those before it. Whether it is necessary to
     /// ask what has become of them: when a sync is answered that was asked after a request, that has become a transaction, or
     /// never will.
-    pub(in crate::pipeline) fn doubt(&mut self, header: &TxnHeader) -> bool {
+    pub(super) fn doubt(&mut self, header: &TxnHeader) -> bool {
         if self.doubted == self.forwarded_count {
             return false;
         }
@@ -127,28 +127,28 @@ impl Forwarded {
     }
 
     /// Whether it is not known yet of some request whether it was refused or dropped.
-    pub(in crate::pipeline) fn is_in_doubt(&self) -> bool {
+    pub(super) fn is_in_doubt(&self) -> bool {
         self.answered_count < self.doubted
     }
 
     /// Keeps an answer that stands behind all that was forwarded before.
-    pub(in crate::pipeline) fn answer_later(&mut self, answer: LaterAnswer) {
+    pub(super) fn answer_later(&mut self, answer: LaterAnswer) {
         self.later.push_back(Queued { behind: self.forwarded_count, answer });
     }
 
     /// An answer for which nothing has to be waited any more.
-    pub(in crate::pipeline) fn take_ready(&mut self) -> Option<LaterAnswer> {
+    pub(super) fn take_ready(&mut self) -> Option<LaterAnswer> {
         let answered = self.answered_count;
         self.later.pop_front_if(|queued| queued.behind <= answered).map(|queued| queued.answer)
     }
 
-    /// Whether [`take_ready`](Self::take_ready) has one.
-    pub(in crate::pipeline) fn has_ready(&self) -> bool {
+    #[cfg(test)]
+    fn has_ready(&self) -> bool {
         self.later.front().is_some_and(|queued| queued.behind <= self.answered_count)
     }
 
     /// Notes a sync that is on its way to the leader as this.
-    pub(in crate::pipeline) fn sync(&mut self, answer: LaterAnswer) -> Box<ForwardedRequest> {
+    pub(super) fn sync(&mut self, answer: LaterAnswer) -> Box<ForwardedRequest> {
         let request = answer.to_sync();
         self.syncs.push_back(Queued { behind: self.forwarded_count, answer });
         request
@@ -156,7 +156,7 @@ impl Forwarded {
 
     /// The oldest sync is complete (Q36). The leader takes a learner's requests as they come, so what was forwarded before it and
     /// has not become a transaction by now never will: it is returned too.
-    pub(in crate::pipeline) fn synced(&mut self) -> Option<(Vec<Question>, LaterAnswer)> {
+    pub(super) fn synced(&mut self) -> Option<(Vec<Question>, LaterAnswer)> {
         let Queued { behind, answer } = self.syncs.pop_front()?;
         let passed_over = self.pass_over(behind.saturating_sub(self.answered_count) as usize);
         Some((passed_over, answer))
@@ -164,7 +164,7 @@ impl Forwarded {
 
     /// The oldest sync that was asked before the request that this transaction is, if it is the oldest one: the leader had
     /// answered it by then, and the answer did not come (S25).
-    pub(in crate::pipeline) fn synced_before(&mut self, header: &TxnHeader) -> Option<LaterAnswer> {
+    pub(super) fn synced_before(&mut self, header: &TxnHeader) -> Option<LaterAnswer> {
         let is_it = self.requests.front()?.as_ref().is_some_and(|oldest| oldest.became(header));
         let answered = self.answered_count;
         self.syncs.pop_front_if(|queued| is_it && queued.behind <= answered).map(|queued| queued.answer)
@@ -172,7 +172,7 @@ impl Forwarded {
 
     /// Forgets the writes of connections that have gone, so that no leader is asked for them again; the ends of sessions stay.
     /// `current` is the connection that a session has here.
-    pub(in crate::pipeline) fn forget_gone(&mut self, current: impl Fn(SessionId) -> Option<ConnectionId>) {
+    pub(super) fn forget_gone(&mut self, current: impl Fn(SessionId) -> Option<ConnectionId>) {
         for asked in &mut self.requests {
             let is_gone = |question: &mut Question| match question {
                 Question::Write(write) if write.op != OpCode::CloseSession => {
@@ -189,7 +189,7 @@ impl Forwarded {
 
     /// What the leader has to be asked again: it is a new one, and nothing of this has become a transaction (S25).
     #[allow(clippy::vec_box, reason = "each becomes an event as it is")]
-    pub(in crate::pipeline) fn to_ask_again(&self) -> Vec<Box<ForwardedRequest>> {
+    pub(super) fn to_ask_again(&self) -> Vec<Box<ForwardedRequest>> {
         let mut syncs = self.syncs.iter().peekable();
         let mut requests = Vec::with_capacity(self.requests.len() + self.syncs.len());
         for (asked, number) in self.requests.iter().zip(self.answered_count..) {
@@ -203,7 +203,7 @@ impl Forwarded {
     }
 
     /// The same, and what hangs on it, for a server that has become the leader itself; nothing is left.
-    pub(in crate::pipeline) fn take_unanswered(&mut self) -> Vec<Question> {
+    pub(super) fn take_unanswered(&mut self) -> Vec<Question> {
         let mut unanswered = Vec::with_capacity(self.requests.len() + self.syncs.len() + self.later.len());
         for number in self.answered_count.. {
             for queue in [&mut self.syncs, &mut self.later] {
@@ -220,14 +220,14 @@ impl Forwarded {
     }
 
     /// The sessions whose clients came back and wait for the leader's word.
-    pub(in crate::pipeline) fn awaited_revalidations(&self) -> Vec<(SessionId, i32)> {
+    pub(super) fn awaited_revalidations(&self) -> Vec<(SessionId, i32)> {
         let all = self.revalidations.iter();
         all.flat_map(|(session, waiting)| waiting.iter().map(|(_, timeout_ms)| (*session, *timeout_ms)))
             .collect()
     }
 
     /// The same with their connections, for a server that has become the leader itself; nothing is left.
-    pub(in crate::pipeline) fn take_revalidations(&mut self) -> Vec<Question> {
+    pub(super) fn take_revalidations(&mut self) -> Vec<Question> {
         let all = std::mem::take(&mut self.revalidations).into_iter();
         all.flat_map(|(session, waiting)| {
             waiting.into_iter().map(move |(connection, timeout_ms)| Question::Resume {
@@ -239,25 +239,15 @@ impl Forwarded {
         .collect()
     }
 
-    /// Forgets which sessions were heard of: this server leads, and gave all of them their full time.
-    pub(in crate::pipeline) fn forget_touched(&mut self) {
-        self.touched.clear();
-    }
-
     /// Notes a client that came back with a session. The leader hears of the new timeout: what was heard of the session
     /// with its old one is forgotten, or it would count again.
-    pub(in crate::pipeline) fn revalidate(
-        &mut self,
-        session: SessionId,
-        connection: ConnectionId,
-        timeout_ms: i32,
-    ) {
+    pub(super) fn revalidate(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
         self.touched.remove(&session);
         self.revalidations.entry(session).or_default().push_back((connection, timeout_ms));
     }
 
     /// The connection that first asked for this session, with the timeout it asked for.
-    pub(in crate::pipeline) fn revalidated(&mut self, session: SessionId) -> Option<(ConnectionId, i32)> {
+    pub(super) fn revalidated(&mut self, session: SessionId) -> Option<(ConnectionId, i32)> {
         let waiting = self.revalidations.get_mut(&session)?;
         let first = waiting.pop_front();
         if waiting.is_empty() {
@@ -267,14 +257,14 @@ impl Forwarded {
     }
 
     /// A session was heard of, unless its client has come back and nobody knows yet what its timeout is.
-    pub(in crate::pipeline) fn touch(&mut self, session: SessionId, timeout_ms: i32) {
+    pub(super) fn touch(&mut self, session: SessionId, timeout_ms: i32) {
         if !self.revalidations.contains_key(&session) {
             self.touched.insert(session, timeout_ms);
         }
     }
 
     /// The sessions that were touched since the last call, with their timeouts in milliseconds.
-    pub(in crate::pipeline) fn take_touched(&mut self) -> impl Iterator<Item = (SessionId, i32)> + use<> {
+    pub(super) fn take_touched(&mut self) -> impl Iterator<Item = (SessionId, i32)> + use<> {
         std::mem::take(&mut self.touched).into_iter()
     }
 }

@@ -8,7 +8,7 @@ use zkfast_zab::LinkId;
 
 /// Through whom a session speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::pipeline) enum Owner {
+pub(super) enum Owner {
     /// A connection of this server's own.
     Here,
     /// A learner.
@@ -17,11 +17,11 @@ pub(in crate::pipeline) enum Owner {
 
 /// What a learner's client asked.
 #[derive(Debug)]
-pub(in crate::pipeline) struct LearnerRequest {
-    pub(in crate::pipeline) link: LinkId,
-    pub(in crate::pipeline) request: Box<ForwardedRequest>,
+pub(super) struct LearnerRequest {
+    pub(super) link: LinkId,
+    pub(super) request: Box<ForwardedRequest>,
     /// The session has spoken through another server since: it must not land behind what was asked there.
-    pub(in crate::pipeline) is_left: bool,
+    pub(super) is_left: bool,
 }
 
 /// How long it is remembered when a learner was heard, milliseconds, if there are very many.
@@ -29,10 +29,10 @@ const HEARD_MS_KEPT: u64 = 3_600_000;
 
 /// What a leader knows of its learners' clients.
 #[derive(Debug, Default)]
-pub(in crate::pipeline) struct LearnersClients {
+pub(super) struct LearnersClients {
     /// Not ordered yet, oldest first.
-    pub(in crate::pipeline) requests: VecDeque<LearnerRequest>,
-    pub(in crate::pipeline) request_bytes: usize,
+    requests: VecDeque<LearnerRequest>,
+    request_bytes: usize,
     owners: HashMap<SessionId, Owner>,
     /// With which sessions came back last, milliseconds.
     timeouts: HashMap<SessionId, i32>,
@@ -42,19 +42,24 @@ pub(in crate::pipeline) struct LearnersClients {
 }
 
 impl LearnersClients {
-    pub(in crate::pipeline) fn push(&mut self, link: LinkId, request: Box<ForwardedRequest>) {
+    pub(super) fn push(&mut self, link: LinkId, request: Box<ForwardedRequest>) {
         self.request_bytes += request.body.len();
         self.requests.push_back(LearnerRequest { link, request, is_left: false });
     }
 
-    pub(in crate::pipeline) fn pop(&mut self) -> Option<LearnerRequest> {
+    pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
         let forwarded = self.requests.pop_front()?;
         self.request_bytes -= forwarded.request.body.len();
         Some(forwarded)
     }
 
+    /// The number of queued requests, and the bytes of their bodies.
+    pub(super) fn queued(&self) -> (usize, usize) {
+        (self.requests.len(), self.request_bytes)
+    }
+
     /// What a lost learner's clients asked and what was not ordered yet is dropped: they were told of the loss.
-    pub(in crate::pipeline) fn forget(&mut self, link: LinkId) {
+    pub(super) fn forget(&mut self, link: LinkId) {
         self.requests.retain(|forwarded| forwarded.link != link);
         self.request_bytes = self.requests.iter().map(|forwarded| forwarded.request.body.len()).sum();
     }
@@ -64,7 +69,7 @@ impl LearnersClients {
     /// What it asked through others and is not ordered yet never will be, not even if it comes back to them. The worked
     /// failure: 1. A client writes through F, and its requests wait here. 2. It goes to G, writes there and is answered.
     /// 3. It comes back to F, and the older requests, which are F's, land on the newer one.
-    pub(in crate::pipeline) fn own(&mut self, session: SessionId, owner: Owner) {
+    pub(super) fn own(&mut self, session: SessionId, owner: Owner) {
         let before = self.owners.insert(session, owner);
         if before.is_some_and(|before| before != owner) {
             for forwarded in self.requests.iter_mut().filter(|forwarded| forwarded.request.session == session)
@@ -75,17 +80,17 @@ impl LearnersClients {
     }
 
     /// The session has come back to its owner with this timeout, milliseconds.
-    pub(in crate::pipeline) fn note_timeout(&mut self, session: SessionId, timeout_ms: i32) {
+    pub(super) fn note_timeout(&mut self, session: SessionId, timeout_ms: i32) {
         self.timeouts.insert(session, timeout_ms);
     }
 
-    /// The last of these in this reign.
-    pub(in crate::pipeline) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
+    /// The last of these in this epoch.
+    pub(super) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
         self.timeouts.get(&session).copied()
     }
 
     /// A learner has said of which sessions it had heard.
-    pub(in crate::pipeline) fn heard(&mut self, link: LinkId, now_ms: u64) {
+    pub(super) fn heard(&mut self, link: LinkId, now_ms: u64) {
         if self.heard.len() > limits::QUORUM_LINKS_MAX {
             // Of links that are gone for longer than sessions last.
             self.heard.retain(|_, heard_ms| now_ms - *heard_ms < HEARD_MS_KEPT);
@@ -94,32 +99,32 @@ impl LearnersClients {
     }
 
     /// When the learner through which the session speaks last said so.
-    pub(in crate::pipeline) fn owner_heard_ms(&self, session: SessionId) -> Option<u64> {
+    pub(super) fn owner_heard_ms(&self, session: SessionId) -> Option<u64> {
         match self.owners.get(&session)? {
             Owner::Here => None,
             Owner::Learner(link) => self.heard.get(link).copied(),
         }
     }
 
-    /// Whether `owner` may speak for the session; who speaks first, of a session that nobody spoke for in this reign,
+    /// Whether `owner` may speak for the session; who speaks first, of a session that nobody spoke for in this epoch,
     /// owns it (`SessionTrackerImpl.checkSession`).
-    pub(in crate::pipeline) fn may_speak(&mut self, session: SessionId, owner: Owner) -> bool {
+    pub(super) fn may_speak(&mut self, session: SessionId, owner: Owner) -> bool {
         *self.owners.entry(session).or_insert(owner) == owner
     }
 
     /// Whether another one than `owner` is known to speak for the session.
-    pub(in crate::pipeline) fn is_elsewhere(&self, session: SessionId, owner: Owner) -> bool {
+    pub(super) fn is_elsewhere(&self, session: SessionId, owner: Owner) -> bool {
         self.owners.get(&session).is_some_and(|known| *known != owner)
     }
 
-    pub(in crate::pipeline) fn closed(&mut self, session: SessionId) {
+    pub(super) fn closed(&mut self, session: SessionId) {
         self.owners.remove(&session);
         self.timeouts.remove(&session);
     }
 
     /// Sessions of which an owner is known.
     #[cfg(test)]
-    pub(in crate::pipeline) fn owners(&self) -> usize {
+    pub(super) fn owners(&self) -> usize {
         self.owners.len()
     }
 }

@@ -1,179 +1,252 @@
-//! When a member's clients are served, and what begins and ends with it (rows Q56, Q59, S8).
+//! What this server does for its clients, by its role, and the changes between roles (rows Q56, Q59, S8).
 //!
-//! What is asked of a [`leader`], a [`learner`], a [`read_only`] server, and of one that is [`suspended`] between two epochs;
-//! sessions that one server alone knows are [`local`]. [`status`] and [`latency`] tell of the roles. What the log's disk
-//! means for them: [`disk`], [`candidacy`], [`gathering`].
+//! Each role holds its own state, which ends with it, and borrows the [`Owners`] for one call. A role delivers events to `zab`; it
+//! never carries effects out.
+//!
+//! | file | what is done there |
+//! |---|---|
+//! | [`submissions`] | what becomes of each submission, in each role; [`resume`]: of a client that comes back; [`local`]: of local sessions |
+//! | [`leader`] | a leader or standalone server: [`order`] for its own clients, [`learners`] for those of others, [`expiry`] |
+//! | [`learner`] | a follower or observer, and what it has [`forwarded`] |
+//! | [`suspended`] | clients wait for the next epoch |
+//! | [`apply`] | what is committed changes the tree, and is answered |
 
-pub(super) mod candidacy;
-pub(super) mod disk;
-pub(super) mod forwarded;
-pub(super) mod gathering;
-mod heartbeats;
-pub(super) mod latency;
+mod apply;
+mod expiry;
+mod forwarded;
 mod leader;
 mod learner;
-pub(super) mod learners;
-pub(super) mod local;
-mod read_only;
-pub(super) mod status;
-pub(super) mod suspended;
+mod learners;
+mod local;
+mod order;
+mod resume;
+mod submissions;
+mod suspended;
+#[cfg(test)]
+mod tests;
 
-use super::{Duty, LogDisk, Pipeline};
-use crate::{cores::messages::Delivery, lapse::Lapse};
-use forwarded::Forwarded;
-use learners::LearnersClients;
-use zkfast_wire::{Ensemble, Epoch, Zxid};
-use zkfast_zab::{Event, Service};
+use super::{options::LogDisk, owners::Owners, questions::LaterAnswer};
+use crate::{config::limits, cores::messages::Delivery, lapse::Lapse};
+use leader::LeaderRole;
+use learner::LearnerRole;
+use suspended::Suspension;
+use zkfast_wire::Epoch;
+use zkfast_zab::{Event, Role, Service};
 
-impl<F: LogDisk> Pipeline<F> {
-    /// A role has come to stand. Everything that clients will see is committed.
-    pub(super) fn serve(&mut self, service: Service, epoch: Epoch) {
-        let (shown, committed) = (self.tree.last_applied(), self.node.committed());
-        assert!(!self.duty.has_role(), "a role ends before the next one begins");
+/// What this server does with its clients' requests.
+#[derive(Debug)]
+pub(super) enum ServingRole {
+    /// It orders writes: it is standalone, or the leader.
+    Leader(LeaderRole),
+    /// It forwards writes to the leader.
+    Learner(LearnerRole),
+    /// The epoch's counter is used up. Clients keep their connections, and wait for the next role.
+    Suspended(Suspension),
+    /// It has no leader, and answers the reads of clients that ask for no more (S16).
+    ReadOnly,
+    /// It serves no client.
+    Idle,
+}
+
+impl ServingRole {
+    /// That of a standalone server.
+    pub(super) fn standalone() -> Self {
+        Self::Leader(LeaderRole::default())
+    }
+
+    pub(super) const fn is_leader(&self) -> bool {
+        matches!(self, Self::Leader(_))
+    }
+
+    pub(super) const fn is_learner(&self) -> bool {
+        matches!(self, Self::Learner(_))
+    }
+
+    /// Whether it leads or learns: what clients see is committed, and none of it is taken back.
+    pub(super) const fn is_established(&self) -> bool {
+        matches!(self, Self::Leader(_) | Self::Learner(_))
+    }
+
+    /// Whether the role has as much in flight as it may.
+    pub(super) fn is_backed_up<F: LogDisk>(&self, owners: &Owners<F>) -> bool {
+        match self {
+            Self::Leader(_) => {
+                let pending = owners.state.pending_count();
+                pending >= limits::PENDING_TRANSACTIONS
+                    || pending > 0 && owners.replication.node().next_zxid().is_none()
+            }
+            Self::Learner(learner) => learner.is_full(),
+            Self::Suspended(_) => true,
+            Self::ReadOnly | Self::Idle => false,
+        }
+    }
+
+    /// Whether a client waits for an answer that is no transaction of this server's log.
+    pub(super) fn has_waiting(&self) -> bool {
+        match self {
+            Self::Leader(leader) => leader.has_waiting(),
+            Self::Learner(learner) => learner.has_waiting(),
+            Self::Suspended(_) | Self::ReadOnly | Self::Idle => false,
+        }
+    }
+
+    /// Answers after everything that was asked of this server before.
+    fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
+        match self {
+            Self::Leader(leader) => leader.answer_in_turn(owners, answer),
+            Self::Learner(learner) => learner.answer_in_turn(owners, answer),
+            Self::Suspended(_) | Self::ReadOnly | Self::Idle => owners.answer_now(answer),
+        }
+    }
+
+    /// Gives every client core what this turn made, then wakes those that it concerns.
+    pub(super) fn send_batch<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        owners.push_batch();
+        if let Self::Leader(leader) = self {
+            leader.answer_waiting(owners);
+        }
+        owners.fanout.wake();
+    }
+
+    // Changes of role
+
+    /// A role is established. Everything that clients will see is committed.
+    pub(super) fn serve<F: LogDisk>(&mut self, owners: &mut Owners<F>, service: Service, epoch: Epoch) {
+        let (shown, committed) = (owners.state.last_applied(), owners.replication.node().committed());
+        assert!(!self.is_established(), "a role ends before the next one begins");
         assert!(shown <= committed, "clients would see {shown}, and {committed} is committed");
-        let serves_clients = service != Service::Leading || self.serves_as_leader();
-        if self.is_suspended() && !serves_clients {
-            self.end_suspension("this server leads now, and leaves clients to the others");
+        assert!(owners.fanout.step_count() == 0);
+        let leads = service == Service::Leading;
+        let serves_clients = !leads || owners.context.leader_serves();
+        if !serves_clients {
+            self.end_suspension(owners, "this server leads now, with leaderServes=no");
         }
-        let is_resumed = self.is_suspended();
-        assert!(self.steps.is_empty() && self.waiting.is_empty());
-        self.duty = match service {
-            Service::Leading => Duty::Orders,
-            Service::Following | Service::Observing => Duty::Forwards,
-        };
-        self.publish_lease();
         // Ahead of all that clients ask, so that the lease is fresh before any of them is answered.
-        self.follow_up.push_back(Event::Heartbeat { at_ms: self.now_ms });
-        self.forget_divergence();
-        self.tree.discard_pending();
-        if !is_resumed {
-            self.show_config();
-        }
-        if self.duty == Duty::Orders {
-            assert!(self.pending.is_empty(), "a reign begins with its whole history applied");
-            // S8: nobody expires for what happened under another leader.
+        owners.replication.queue(Event::Heartbeat { at_ms: owners.context.now_ms });
+        owners.state.discard_prepared();
+        if leads {
+            assert!(owners.state.pending_count() == 0, "a leader begins with its whole history applied");
+            // S8: no session expires for what happened under another leader.
             if !Lapse::DeadlinesForgotten.is_on() {
-                self.sessions.track_all(&self.tree, self.clock.now_ms());
+                owners.sessions.track_all(owners.state.tree(), owners.context.clock.now_ms());
             }
         }
-        if is_resumed {
-            self.resume();
-        } else if serves_clients {
-            for (core, index) in self.cores.iter_mut().zip(0..) {
-                core.push_and_kick(Delivery::Serve(Box::new(self.tree.reader_of(index))));
+        let learner = if let Self::Suspended(suspension) = std::mem::replace(self, Self::Idle) {
+            suspension.resume(owners, leads)
+        } else {
+            owners.show_config();
+            if serves_clients {
+                owners.send_readers(Delivery::Serve);
             }
-        }
-        let peers = self.peers.as_mut().expect("a member");
-        peers.options.board.set_serving(serves_clients);
-        peers.viewed = self.tree.last_applied();
-        let role = match service {
-            Service::Leading => "leading",
-            Service::Following => "following",
-            Service::Observing => "observing",
+            LearnerRole::default()
         };
-        log::info!("{role} in epoch {}: serving clients at {shown}", epoch.0);
-        if service != Service::Leading {
-            self.note_in_step(service == Service::Observing);
+        *self = if leads { Self::Leader(LeaderRole::default()) } else { Self::Learner(learner) };
+        owners.context.set_serving(serves_clients);
+        owners.fanout.note_view(shown);
+        owners.state.publish_metrics();
+        let role = match owners.replication.node().role() {
+            Role::Following { leader, .. } => format!("following server {leader}"),
+            Role::Observing { leader, .. } => format!("observing server {leader}"),
+            _ => "leading".to_owned(),
+        };
+        match serves_clients {
+            true => log::info!("{role} in epoch {}: serving clients at {shown}", epoch.0),
+            false => log::info!(
+                "{role} in epoch {} at {shown}: clients use the other servers (leaderServes=no)",
+                epoch.0
+            ),
         }
-        self.begin_role_figures();
-        self.publish();
     }
 
-    /// Whether clients are served while this server orders writes (`leaderServes`).
-    pub(super) fn serves_as_leader(&self) -> bool {
-        self.peers.as_ref().is_none_or(|peers| peers.options.leader_serves)
+    /// The role ends. Clients are disconnected, and nothing that they asked is answered or done any more, unless it is in the
+    /// log already.
+    pub(super) fn stop<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        assert!(self.is_established(), "no client was served");
+        // What was committed is delivered to the end.
+        owners.push_batch();
+        owners.state.forget_askers();
+        owners.state.discard_prepared();
+        owners.fanout.note_view(owners.state.last_applied());
+        self.drop_clients(owners);
     }
 
-    /// Shows the ensemble's configuration to clients (T44). While nobody is served.
-    pub(super) fn show_config(&mut self) {
-        // It may be newer than this server's own.
-        let text = String::from_utf8_lossy(&self.node.members_text()).into_owned();
-        let version = Ensemble::parse(&text).map_or(0, |ensemble| ensemble.version);
-        self.tree.set_config(&text, Zxid(version), self.clock.wall_ms());
-    }
-
-    /// The role ended. Clients are told by closing their connections, and nothing that they asked before will be
-    /// answered or done any more, unless it is in the log already.
-    pub(super) fn stop_serving(&mut self) {
-        assert!(self.duty.has_role(), "nobody was served");
-        // What was committed is told to the end.
-        self.push_batch();
-        self.duty = Duty::Idle;
-        for pending in &mut self.pending {
-            pending.asker = None;
-        }
-        self.waiting.clear();
-        self.tree.discard_pending();
-        self.peers().viewed = self.tree.last_applied();
-        self.drop_clients();
-    }
-
-    /// Has all connections closed, and forgets what was asked on them.
-    pub(super) fn drop_clients(&mut self) {
-        self.sessions.clear();
-        if let Some(local) = &mut self.local {
-            local.clear();
-        }
-        self.forwarded = Forwarded::default();
-        self.learners = LearnersClients::default();
-        self.held.clear();
-        self.peers().options.board.set_serving(false);
-        for core in &mut self.cores {
-            core.awaits_quiet = !Lapse::FormerRoleObeyed.is_on();
-            core.push_and_kick(Delivery::StopServing);
-        }
+    fn drop_clients<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        *self = Self::Idle;
+        owners.held.clear();
+        owners.disconnect_all();
         log::info!("not serving clients any more");
     }
 
-    /// While nobody is served the client cores' views move along with the tree, so that old versions can go.
-    pub(super) fn tell_view(&mut self) {
-        let Some(peers) = &mut self.peers else { return };
-        let view = self.tree.last_applied();
-        if self.duty.has_role() || self.suspension.is_some() || peers.viewed >= view {
-            return;
-        }
-        peers.viewed = view;
-        for core in &mut self.cores {
-            core.push(Delivery::View(view));
-            core.kick |= core.lanes.deliveries.is_quarter_full();
+    /// The epoch's counter is used up.
+    pub(super) fn suspend<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let learner = match self {
+            Self::Leader(_) if !owners.context.leader_serves() => return self.stop(owners),
+            // What the last leader may have refused, the next one must not be asked again: it would not know of the move.
+            Self::Learner(learner) if learner.is_in_doubt() => return self.stop(owners),
+            Self::Leader(leader) => {
+                owners.push_batch();
+                leader.answer_waiting(owners);
+                let is_answered = owners.state.pending_count() == 0 && !leader.has_waiting();
+                assert!(is_answered, "a leader steps down when all that it ordered is committed");
+                LearnerRole::default()
+            }
+            Self::Learner(learner) => {
+                owners.push_batch();
+                std::mem::take(learner)
+            }
+            Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
+                unreachable!("only a role that served is suspended")
+            }
+        };
+        *self = Self::Suspended(Suspension::new(learner, owners.context.clock.now_ms()));
+        owners.state.discard_prepared();
+        owners.sessions.forget_deadlines();
+        owners.fanout.note_view(owners.state.last_applied());
+        owners.context.set_serving(false);
+        log::info!("the counter of this epoch is used up: clients wait for the next epoch");
+    }
+
+    /// Disconnects the clients after all, if they wait for the next epoch.
+    pub(super) fn end_suspension<F: LogDisk>(&mut self, owners: &mut Owners<F>, why: &str) {
+        if matches!(self, Self::Suspended(_)) {
+            log::info!("clients do not wait for the next epoch: {why}");
+            self.drop_clients(owners);
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::pipeline::{
-        fixture::{Fixture, asker},
-        questions::{LaterAnswer, Question},
-    };
-    use learners::Owner;
-    use zkfast_wire::SessionId;
-    use zkfast_zab::LinkId;
+    /// With each tick of `zab`: no client waits for ever.
+    pub(super) fn watch_suspension<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        if let Self::Suspended(suspension) = self
+            && let Some(why) = suspension.is_overdue(owners.context.clock.now_ms())
+        {
+            self.end_suspension(owners, why);
+        }
+    }
 
-    /// Danger: what clients asked in one role is answered, or done, in the next one, after they were told that their
-    /// connections are lost.
-    #[test]
-    fn what_was_asked_in_a_role_ends_with_it() {
-        let mut fixture = Fixture::new(1);
-        fixture.append(1);
-        let pipeline = &mut fixture.pipeline;
-        pipeline.duty = Duty::Orders;
-        pipeline.pending[0].asker = Some(asker(1));
-        pipeline.answer_in_turn(LaterAnswer::Synced { asker: asker(2), session: SessionId(1) });
-        let connection = asker(3).connection;
-        let open = Question::Open { session: SessionId(7), connection, timeout_ms: 4000 };
-        pipeline.held.push_back(open);
-        pipeline.sessions.connect_only(SessionId(8), connection);
-        let (moved, learner) = (SessionId(9), Owner::Learner(LinkId(1)));
-        pipeline.own_here(moved);
-        pipeline.stop_serving();
-        assert!(pipeline.learners.may_speak(moved, learner), "it moved under another leader");
-        assert!(pipeline.pending[0].asker.is_none());
-        assert!(pipeline.waiting.is_empty() && pipeline.held.is_empty());
-        assert!(!pipeline.sessions.is_connected(SessionId(8)));
-        assert!(pipeline.cores.iter().all(|core| core.awaits_quiet), "they may not have heard of it yet");
-        let deliveries = fixture.take_deliveries();
-        assert!(matches!(&deliveries[..], [Delivery::StopServing]), "{deliveries:?}");
+    /// Reads without a leader (rows S16, S17; ZooKeeper's `ReadOnlyZooKeeperServer`). What clients see may be old, and may hold
+    /// what the log has and no quorum, as with Apache's.
+    pub(super) fn serve_reads<F: LogDisk>(&mut self, owners: &mut Owners<F>, waited_ms: u64) {
+        assert!(!self.is_established(), "a server that looks for a leader has no role");
+        self.end_suspension(owners, "no leader was elected in time");
+        *self = Self::ReadOnly;
+        owners.context.options.pulse.stand_alone();
+        owners.show_config();
+        owners.send_readers(Delivery::ServeReadOnly);
+        owners.context.set_serving(true);
+        log::info!(
+            "no leader for {waited_ms} ms: serving clients that only read, at {}",
+            owners.state.last_applied()
+        );
+    }
+
+    /// Ends read-only service when the election is over: clients come back, here or elsewhere, to a server that takes writes.
+    #[inline]
+    pub(super) fn watch_read_only<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        if matches!(self, Self::ReadOnly) && owners.replication.node().role() != Role::Looking {
+            *self = Self::Idle;
+            owners.disconnect_all();
+            owners.publish_local_count();
+            log::info!("there is a leader: leaving read-only mode");
+        }
     }
 }

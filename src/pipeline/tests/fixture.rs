@@ -1,15 +1,19 @@
 //! A member's pipeline for tests: it takes no turns by itself and has no role until the test says so. It has a log and
 //! snapshots in a directory of its own; the test plays its one client core, and the server on the other end of its link.
 
-use super::{CoreLanes, Duty, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy};
 use crate::{
     config::{JavaFlags, ZooCfg, ensemble::PeerAddress},
     cores::{
-        clock::Clock,
+        clock::{Clock, ManualTime},
         lanes::{BellEnd, LaneReceiver, LaneSender, doorbell, lane},
         messages::{Asker, ConnectionId, Delivery, Submission, Touched},
     },
     links::{LinkOptions, Links, PeerAddresses, PeerLinks},
+    pipeline::{
+        CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy,
+        context::TurnContext, log_writer::LogWriter, peers::Peers, replication::Replication,
+        roles::ServingRole,
+    },
     status::Board,
     storage::{
         DataDirs, LogConfig, LogDevice, TxnLog,
@@ -28,7 +32,7 @@ use std::{
     sync::{Arc, mpsc::sync_channel},
     time::{Duration, Instant},
 };
-use zkfast_tree::{Ask, Tree, TreeConfig};
+use zkfast_tree::{Applied, Ask, Tree, TreeConfig};
 use zkfast_wire::{
     Acl, Ensemble, Epoch, OpCode, Packet, Request, ServerId, SessionId, Xid, Zxid, jute,
     quorum::SNAPSHOT_SIGNATURE, request::CreateRequest,
@@ -45,33 +49,33 @@ const LIMIT_TICKS: u64 = 10;
 /// Half of the window of a log that takes nothing.
 const HALF_BYTES: usize = 1 << 16;
 
-pub(super) struct Fixture {
-    pub(super) pipeline: Pipeline,
-    pub(super) dirs: DataDirs,
+pub(in crate::pipeline) struct Fixture {
+    pub(in crate::pipeline) pipeline: Pipeline,
+    pub(in crate::pipeline) dirs: DataDirs,
     /// What the client core is told.
-    pub(super) deliveries: LaneReceiver<Delivery>,
+    pub(in crate::pipeline) deliveries: LaneReceiver<Delivery>,
     /// Prepares the records of the log's history.
     author: Tree,
     other_server: TcpListener,
     /// Of which sessions the core has heard.
-    pub(super) touches: LaneSender<Vec<Touched>>,
+    pub(in crate::pipeline) touches: LaneSender<Vec<Touched>>,
     _asks: LaneSender<Submission>,
     _bells: [BellEnd; 2],
     home: tempfile::TempDir,
 }
 
 /// The zxid of epoch 1 with this counter.
-pub(super) const fn zxid(counter: u32) -> Zxid {
+pub(in crate::pipeline) const fn zxid(counter: u32) -> Zxid {
     Zxid::new(Epoch(1), counter)
 }
 
 /// A request of the client core's connection 7.
-pub(super) const fn asker(xid: i32) -> Asker {
+pub(in crate::pipeline) const fn asker(xid: i32) -> Asker {
     Asker { connection: ConnectionId { core: 0, slot: 7, generation: 0 }, xid: Xid(xid) }
 }
 
 /// The record that creates `/name` in `author`, which has applied it afterwards.
-pub(super) fn write_record(author: &mut Tree, zxid: Zxid, name: &str) -> Bytes {
+pub(in crate::pipeline) fn write_record(author: &mut Tree, zxid: Zxid, name: &str) -> Bytes {
     let path = format!("/{name}");
     let acl = Some(vec![Acl::OPEN]);
     let create = CreateRequest { path: path.into(), data: None, acl, flags: 0, ttl_ms: None };
@@ -79,7 +83,7 @@ pub(super) fn write_record(author: &mut Tree, zxid: Zxid, name: &str) -> Bytes {
 }
 
 /// A tree that takes writes of sessions that it does not know.
-pub(super) fn author() -> Tree {
+pub(in crate::pipeline) fn author() -> Tree {
     Tree::new(TreeConfig { local_sessions: true, ..TreeConfig::default() })
 }
 
@@ -99,12 +103,12 @@ fn address(quorum_port: u16) -> Vec<PeerAddress> {
 
 impl Fixture {
     /// Server 1 of three, started on a log that holds 1:1 to 1:`records`, each of which creates a node of the root.
-    pub(super) fn new(records: u32) -> Self {
+    pub(in crate::pipeline) fn new(records: u32) -> Self {
         Self::started(records, Zxid::ZERO)
     }
 
     /// The same, and all of it is known to be committed.
-    pub(super) fn known_to(records: u32) -> Self {
+    pub(in crate::pipeline) fn known_to(records: u32) -> Self {
         Self::started(records, zxid(records))
     }
 
@@ -183,9 +187,11 @@ impl Fixture {
         let (touched, touches) = lane(4, bell.clone());
         let lanes = vec![CoreLanes { touches, submissions, deliveries: to_core }];
         let (tree, counters) = (recovered.tree, board.pipeline());
-        let pipeline =
+        let mut pipeline =
             Pipeline::member(options, member, links, Clock::start(), tree, log, lanes, bell, counters)
                 .expect("three servers");
+        // Its first votes go nowhere.
+        pipeline.owners.replication.take_effects();
         let bells = [bell_end, core_end];
         Self {
             pipeline,
@@ -202,28 +208,70 @@ impl Fixture {
 
     /// Its pipeline as that of a server that runs alone. The rest stays with the caller: the log's directory and the ends
     /// of the lanes.
-    pub(super) fn alone(&mut self) -> &mut Pipeline {
+    pub(in crate::pipeline) fn alone(&mut self) -> &mut Pipeline {
         self.pipeline.peers = None;
-        self.pipeline.node = Node::alone(self.pipeline.tree.last_applied());
-        self.pipeline.duty = Duty::Orders;
+        let owners = &mut self.pipeline.owners;
+        let context = &owners.context;
+        owners.context =
+            TurnContext::new(context.options.clone(), context.clock, Arc::clone(&context.counters));
+        owners.replication = Replication::new(Node::alone(owners.state.last_applied()), Vec::new());
+        self.lead();
         &mut self.pipeline
+    }
+
+    /// It serves as a leader, whatever `zab` thinks.
+    pub(in crate::pipeline) fn lead(&mut self) {
+        self.pipeline.role = ServingRole::standalone();
+    }
+
+    /// The same as a learner.
+    pub(in crate::pipeline) fn follow(&mut self) {
+        self.pipeline.role = ServingRole::Learner(Default::default());
+    }
+
+    /// From now on time passes when the test says so, in ticks of this length.
+    pub(in crate::pipeline) fn stop_time(&mut self, tick_ms: u32) -> &'static ManualTime {
+        let (time, owners) = (ManualTime::begin(), &mut self.pipeline.owners);
+        (owners.context.clock, owners.context.options.tick_ms) = (Clock::manual(time), tick_ms);
+        owners.context.read_clocks();
+        owners.sessions = crate::pipeline::sessions::SessionTable::new(&owners.context.options, 1);
+        self.pipeline.schedule = crate::pipeline::turn::Schedule::new(0);
+        time
+    }
+
+    pub(in crate::pipeline) fn peers(&mut self) -> &mut Peers<Links> {
+        self.pipeline.peers.as_mut().expect("the fixture is a member")
+    }
+
+    pub(in crate::pipeline) fn links(&mut self) -> &mut Links {
+        self.peers().links()
+    }
+
+    /// Applies the oldest record that was appended, and tells no client.
+    pub(in crate::pipeline) fn apply_next(&mut self) -> Applied {
+        self.pipeline.owners.state.apply_next().0
+    }
+
+    pub(in crate::pipeline) fn add_step(&mut self, applied: Applied) {
+        let step = self.pipeline.owners.step_of(None, applied);
+        self.pipeline.owners.fanout.add_step(step);
     }
 
     /// Logs the next `count` records, as a follower does with what its leader proposes, and makes them durable. They are
     /// not applied.
-    pub(super) fn append(&mut self, count: u32) {
+    pub(in crate::pipeline) fn append(&mut self, count: u32) {
         for _ in 0..count {
-            let last = self.pipeline.log.appended();
+            let last = self.pipeline.owners.log.appended();
             let next = if last == Zxid::ZERO { zxid(1) } else { last.next().expect("few") };
             let record = write_record(&mut self.author, next, &next.counter().to_string());
-            self.pipeline.carry_out(&mut vec![Effect::Append { zxid: next, record }]);
+            self.pipeline.carry_out(Effect::Append { zxid: next, record });
         }
-        self.pipeline.log.flush().expect("a disk");
-        self.pipeline.log.settle().expect("a disk");
+        self.pipeline.owners.log.flush().expect("a disk");
+        self.pipeline.owners.log.settle().expect("a disk");
     }
 
     /// A log that has used up what is reserved for it, and a helper that does nothing but what the test says.
-    pub(super) fn use_up_the_log(&mut self) -> Arc<Shared<Arc<SegmentFile>>> {
+    pub(in crate::pipeline) fn use_up_the_log(&mut self) -> Arc<Shared<Arc<SegmentFile>>> {
         let shared = Shared::new(None);
         let elsewhere = self.home.path().join("elsewhere");
         std::fs::create_dir(&elsewhere).expect("a directory");
@@ -237,30 +285,33 @@ impl Fixture {
         let (bell, _bell_end) = doorbell().expect("a bell");
         let config = LogConfig { writes_in_place: true, ..LogConfig::new(elsewhere) };
         let device = LogDevice::open(&config, bell.wake_fd(), &mut halves).expect("a thread");
-        let last = self.pipeline.log.appended();
-        self.pipeline.log =
-            TxnLog::assemble(device, halves, Arc::clone(&shared), requests, first, last, None);
+        let last = self.pipeline.owners.log.appended();
+        let (log, counters) = (
+            TxnLog::assemble(device, halves, Arc::clone(&shared), requests, first, last, None),
+            Arc::clone(&self.pipeline.owners.context.counters),
+        );
+        self.pipeline.owners.log = LogWriter::new(log, self.dirs.clone(), 1000, counters);
         shared
     }
 
     /// Makes a session behind the log's end: the tree has it, and nobody knows when it expires.
-    pub(super) fn make_session(&mut self, session: SessionId, timeout_ms: i32) {
-        let next = self.pipeline.tree.last_applied().next().expect("few");
+    pub(in crate::pipeline) fn make_session(&mut self, session: SessionId, timeout_ms: i32) {
+        let next = self.pipeline.state().last_applied().next().expect("few");
         let record = record(&mut self.author, next, session, &Request::CreateSession(timeout_ms));
-        self.pipeline.tree.apply(&record).expect("what was prepared");
+        self.pipeline.owners.state.apply_unlogged(&record);
     }
 
     /// Ends a session behind the log's end, as the leader's transaction does.
-    pub(super) fn end_session(&mut self, session: SessionId) {
-        let next = self.pipeline.tree.last_applied().next().expect("few");
+    pub(in crate::pipeline) fn end_session(&mut self, session: SessionId) {
+        let next = self.pipeline.state().last_applied().next().expect("few");
         let record = record(&mut self.author, next, session, &Request::CloseSession);
-        let applied = self.pipeline.tree.apply(&record).expect("what was prepared");
-        self.pipeline.add_step(None, applied);
+        let applied = self.pipeline.owners.state.apply_unlogged(&record);
+        self.add_step(applied);
     }
 
     /// Begins to take over an image of `leader`'s state, whose bytes are all there. The next
-    /// [`take_image`](Pipeline::take_image) finds it.
-    pub(super) fn read_image(&mut self, leader: &mut Tree) -> (LinkId, TcpStream) {
+    /// [`install_snapshot`](Pipeline::install_snapshot) finds it.
+    pub(in crate::pipeline) fn receive_snapshot(&mut self, leader: &mut Tree) -> (LinkId, TcpStream) {
         let zxid = leader.last_applied();
         let (link, mut stream) = self.dial();
         let mut bytes = Vec::new();
@@ -273,16 +324,14 @@ impl Fixture {
             Event::Packet { packet: Packet::Snap { .. }, .. } => Some(()),
             _ => None,
         });
-        self.pipeline.carry_out(&mut vec![Effect::Install { link, zxid }]);
-        let (sender, receiver) = &self.pipeline.peers().images;
-        let image = receiver.recv_timeout(DEADLINE).expect("the image is read");
-        sender.send(image).expect("its receiver is there");
+        self.pipeline.carry_out(Effect::Install { link, zxid });
+        self.peers().await_snapshot(DEADLINE);
         (link, stream)
     }
 
     /// A link to server 2, whose other end is the test's.
-    pub(super) fn dial(&mut self) -> (LinkId, TcpStream) {
-        self.pipeline.links().dial(ServerId(2));
+    pub(in crate::pipeline) fn dial(&mut self) -> (LinkId, TcpStream) {
+        self.links().dial(ServerId(2));
         let link = self.await_event("a link", |event| match event {
             Event::Up { link, .. } => Some(*link),
             _ => None,
@@ -293,11 +342,15 @@ impl Fixture {
     }
 
     /// Looks after the links, and nothing else, until one of their events is `wanted`. The order never hears of them.
-    pub(super) fn await_event<T>(&mut self, what: &str, wanted: impl Fn(&Event) -> Option<T>) -> T {
+    pub(in crate::pipeline) fn await_event<T>(
+        &mut self,
+        what: &str,
+        wanted: impl Fn(&Event) -> Option<T>,
+    ) -> T {
         let deadline = Instant::now() + DEADLINE;
         let mut events = Vec::new();
         loop {
-            let links = self.pipeline.links();
+            let links = self.links();
             links.flush();
             links.sleep(Duration::from_millis(100)).expect("epoll");
             links.receive(&mut events).expect("ports");
@@ -309,12 +362,17 @@ impl Fixture {
     }
 
     /// What the core was told since it was asked last.
-    pub(super) fn take_deliveries(&self) -> Vec<Delivery> {
+    pub(in crate::pipeline) fn take_deliveries(&self) -> Vec<Delivery> {
         std::iter::from_fn(|| self.deliveries.pop()).collect()
     }
 
     /// The zxids in the names of the snapshots, oldest first.
-    pub(super) fn snapshots(&self) -> Vec<Zxid> {
+    pub(in crate::pipeline) fn snapshots(&self) -> Vec<Zxid> {
         self.dirs.snapshots().expect("a directory").into_iter().map(|file| file.zxid).collect()
     }
+}
+
+/// The events that wait for `zab`.
+pub(in crate::pipeline) fn queued(pipeline: &mut Pipeline) -> Vec<Event> {
+    std::iter::from_fn(|| pipeline.owners.replication.next_queued()).collect()
 }

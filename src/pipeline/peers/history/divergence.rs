@@ -5,7 +5,7 @@
 
 use crate::{
     lapse::Lapse,
-    pipeline::{LogDisk, Pipeline},
+    pipeline::{context::TurnContext, options::LogDisk, owners::Owners, peers::Peers},
     storage::diverged,
 };
 use zkfast_tree::{Contradiction, Tree};
@@ -25,7 +25,7 @@ pub(super) enum Objection {
 
 /// What the pipeline knows of a divergence.
 #[derive(Debug, Default)]
-pub(in crate::pipeline) struct Divergence {
+pub(in crate::pipeline::peers) struct Divergence {
     is_recorded: bool,
     /// The last snapshot that was not installed.
     rejected: Option<(Zxid, Objection)>,
@@ -39,33 +39,43 @@ fn objection(own: &Tree, snapshot: &Tree, committed: Zxid, has_diverged: bool) -
     (has_diverged && !own.newest_write_is_in(snapshot)).then_some(Objection::Unproven)
 }
 
-impl<F: LogDisk> Pipeline<F> {
+impl<L> Peers<L> {
     /// At the start of a member.
-    pub(in crate::pipeline) fn recall_divergence(&mut self) {
-        if diverged::exists(&self.options.dirs.snapshots) {
+    pub(in crate::pipeline) fn recall_divergence<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        if diverged::exists(&owners.context.options.dirs.snapshots) {
             log::warn!(
                 "{} records that this server's data has diverged from a leader's. It joins only a leader that has its newest write",
-                self.options.dirs.snapshots.join(diverged::NAME).display()
+                owners.context.options.dirs.snapshots.join(diverged::NAME).display()
             );
-            self.peers().divergence.is_recorded = true;
-            self.follow_up.push_back(Event::Diverged);
+            self.divergence.is_recorded = true;
+            owners.replication.queue(Event::Diverged);
         }
     }
 
     /// Whether the leader's snapshot may replace this server's state.
-    pub(super) fn accepts_snapshot(&mut self, snapshot: &Tree, zxid: Zxid) -> bool {
-        let objection = objection(&self.tree, snapshot, self.node.proven(), self.node.has_diverged());
+    pub(super) fn accepts_snapshot<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        snapshot: &Tree,
+        zxid: Zxid,
+    ) -> bool {
+        let objection = objection(
+            owners.state.tree(),
+            snapshot,
+            owners.replication.node().proven(),
+            owners.replication.node().has_diverged(),
+        );
         let is_accepted = objection.is_none() || Lapse::ForeignImageTaken.is_on();
-        self.peers().divergence.rejected = objection.map(|objection| (zxid, objection));
+        self.divergence.rejected = objection.map(|objection| (zxid, objection));
         is_accepted
     }
 
     /// The ensemble has this server's history: it leads, or has accepted a snapshot.
-    pub(in crate::pipeline) fn forget_divergence(&mut self) {
-        if !std::mem::take(&mut self.peers().divergence.is_recorded) {
+    pub(in crate::pipeline::peers) fn forget_divergence(&mut self, context: &TurnContext) {
+        if !std::mem::take(&mut self.divergence.is_recorded) {
             return;
         }
-        let directory = &self.options.dirs.snapshots;
+        let directory = &context.options.dirs.snapshots;
         match diverged::remove(directory) {
             Ok(()) => log::info!("The ensemble has this server's data again; the divergence is over"),
             Err(error) => log::warn!(
@@ -76,8 +86,14 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Records that this server stays out, and tells the operator why and what to do.
-    pub(in crate::pipeline) fn record_divergence(&mut self, leader: ServerId, theirs: Zxid, committed: Zxid) {
-        let divergence = &mut self.peers().divergence;
+    pub(in crate::pipeline::peers) fn record_divergence<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        leader: ServerId,
+        theirs: Zxid,
+        committed: Zxid,
+    ) {
+        let divergence = &mut self.divergence;
         let is_new = !std::mem::replace(&mut divergence.is_recorded, true);
         let reason = match divergence.rejected.take().filter(|(zxid, _)| *zxid == theirs) {
             Some((_, objection)) => objection.to_string(),
@@ -85,7 +101,7 @@ impl<F: LogDisk> Pipeline<F> {
                 "this server's transactions are committed through {committed}, and that server has them only through {theirs}"
             ),
         };
-        let dirs = &self.options.dirs;
+        let dirs = &owners.context.options.dirs;
         // Logs without the snapshot before them are none to start from.
         let logs = if dirs.is_one() { String::new() } else { format!(" and {}", dirs.logs.display()) };
         let text = format!(
@@ -96,8 +112,8 @@ impl<F: LogDisk> Pipeline<F> {
              move {}{logs} aside, and start it again. If this server is right: stop all servers, move the version-2 directories \
              of the others aside, start this server and one of them together, then the rest. Keep what you moved until the \
              applications work",
-            self.tree.node_count(),
-            self.tree.last_applied(),
+            owners.state.tree().node_count(),
+            owners.state.tree().last_applied(),
             dirs.snapshots.display()
         );
         if is_new && let Err(error) = diverged::write(&dirs.snapshots, &text) {

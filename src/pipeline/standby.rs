@@ -2,7 +2,7 @@
 //!
 //! Short writes of the log are made by the thread that takes the turns: to hand them to another one costs more than most
 //! of them take (docs/design-decisions.md, "Log writes"). But a disk may hang for seconds: a volume that is frozen for a
-//! backup, a slow neighbour. So before each write the pipeline is left in the [`Relay`]. Nearly always its thread finds it there again.
+//! backup, a slow neighbour. So before each write the pipeline is left in the [`Handoff`]. Nearly always its thread finds it there again.
 //! If not, the other thread has gone on with it, and the one that was stuck stands by when its write is over. The call that
 //! hands writes to io_uring is made in the same way.
 //!
@@ -10,15 +10,12 @@
 //! answering pings. 3. The leader hears of none of its sessions, and expires them: a lock goes to the next client, while
 //! the first one is still told that all is well.
 
-use super::{Pipeline, StopFlag, Work};
-use crate::{
-    cores::{
-        lanes::{BellEnd, Sleeper},
-        memory,
-    },
-    status::Doing,
-    storage::LogFailure,
+use super::{
+    Pipeline,
+    options::StopFlag,
+    turn::{Bell, Work},
 };
+use crate::{cores::memory, status::Doing, storage::LogFailure};
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard},
     time::{Duration, Instant},
@@ -26,10 +23,10 @@ use std::{
 
 /// How long a write may keep the pipeline; it may take as long again until the other thread looks. Far more than a write
 /// takes on a disk that works, and a small part of a tick, in which everybody else counts.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Where the pipeline waits while its thread writes.
-struct Relay<T> {
+struct Handoff<T> {
     place: Mutex<Place<T>>,
     /// Rung once, at the end.
     ended: Condvar,
@@ -56,7 +53,7 @@ impl<T> Place<T> {
     }
 }
 
-impl<T> Relay<T> {
+impl<T> Handoff<T> {
     fn new() -> Self {
         Self { place: Mutex::new(Place::Taken), ended: Condvar::new() }
     }
@@ -75,16 +72,16 @@ impl<T> Relay<T> {
         self.place().take()
     }
 
-    /// Waits until it was left there for longer than `patience`, and takes it; `None` when there are no more turns.
-    fn stand_by(&self, patience: Duration) -> Option<T> {
+    /// Waits until it was left there for longer than `timeout`, and takes it; `None` when there are no more turns.
+    fn stand_by(&self, timeout: Duration) -> Option<T> {
         let mut place = self.place();
         loop {
             match &*place {
                 Place::Ended => return None,
-                Place::Left(_, since) if since.elapsed() >= patience => return place.take(),
+                Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }
-            place = self.ended.wait_timeout(place, patience).expect("nobody panics here").0;
+            place = self.ended.wait_timeout(place, timeout).expect("nobody panics here").0;
         }
     }
 
@@ -101,26 +98,18 @@ struct Shift {
     stop: Arc<StopFlag>,
 }
 
-/// What wakes the pipeline.
-pub enum Bell {
-    /// It waits for its bell alone.
-    Alone(Sleeper),
-    /// A member of an ensemble waits for its links, too.
-    Member(BellEnd),
-}
-
 /// One of the pipeline's two threads. Either may take the first turn.
 pub struct PipelineThread {
-    relay: Arc<Relay<Box<Shift>>>,
+    handoff: Arc<Handoff<Box<Shift>>>,
     first: Option<Box<Shift>>,
 }
 
 impl PipelineThread {
     /// Both threads of a pipeline, which end when `stop` is raised and everything in flight is answered.
     pub fn pair(pipeline: Pipeline, bell: Bell, stop: Arc<StopFlag>) -> [Self; 2] {
-        let relay = Arc::new(Relay::new());
+        let handoff = Arc::new(Handoff::new());
         let first = Some(Box::new(Shift { pipeline, bell, stop }));
-        [Self { relay: Arc::clone(&relay), first }, Self { relay, first: None }]
+        [Self { handoff: Arc::clone(&handoff), first }, Self { handoff, first: None }]
     }
 
     /// Takes turns, or stands by, until there are no more.
@@ -128,7 +117,7 @@ impl PipelineThread {
     /// # Errors
     /// If the log failed: the process must end, for nothing may be acknowledged any more.
     pub fn run(self) -> Result<(), LogFailure> {
-        let Self { relay, mut first } = self;
+        let Self { handoff, mut first } = self;
         match &mut first {
             Some(shift) => shift.pipeline.begin(),
             None => memory::stay_small(),
@@ -136,18 +125,20 @@ impl PipelineThread {
         loop {
             let shift = match first.take() {
                 Some(shift) => shift,
-                None => match relay.stand_by(PATIENCE) {
+                None => match handoff.stand_by(TAKEOVER_TIMEOUT) {
                     Some(shift) => {
                         log::warn!(
-                            "the log's disk has not finished a short write in {PATIENCE:?}: going on without it"
+                            "a write to the transaction log has taken more than {} ms. Writes wait for it, and none is acknowledged \
+                             early; the standby thread keeps sessions and reads going. If this repeats, check the disk of dataLogDir",
+                            TAKEOVER_TIMEOUT.as_millis()
                         );
                         shift
                     }
                     None => return Ok(()),
                 },
             };
-            if let Some(shift) = take_turns(&relay, shift)? {
-                relay.end();
+            if let Some(shift) = take_turns(&handoff, shift)? {
+                handoff.end();
                 return shift.pipeline.end();
             }
         }
@@ -155,15 +146,18 @@ impl PipelineThread {
 }
 
 /// Takes turns until there are no more, and returns the pipeline; `None` if the other thread has gone on with it.
-fn take_turns(relay: &Relay<Box<Shift>>, mut shift: Box<Shift>) -> Result<Option<Box<Shift>>, LogFailure> {
+fn take_turns(
+    handoff: &Handoff<Box<Shift>>,
+    mut shift: Box<Shift>,
+) -> Result<Option<Box<Shift>>, LogFailure> {
     loop {
         let work = shift.pipeline.work(&shift.stop)?;
-        if let Some(due) = shift.pipeline.log.take_due() {
-            shift.pipeline.counters.activity.go_on(Doing::Writing);
-            relay.leave(shift);
+        if let Some(due) = shift.pipeline.owners.log.take_due() {
+            shift.pipeline.owners.context.counters.activity.go_on(Doing::Writing);
+            handoff.leave(shift);
             due.make();
             // What the other thread has left there for a write of its own is as good: that one stands by then.
-            let Some(back) = relay.take_back() else { return Ok(None) };
+            let Some(back) = handoff.take_back() else { return Ok(None) };
             shift = back;
             continue;
         }
@@ -181,31 +175,31 @@ mod tests {
 
     /// Danger: two threads take the pipeline's turns at the same time, or none does.
     #[test]
-    fn who_is_late_finds_that_the_other_one_has_gone_on() {
-        let relay = Relay::new();
-        relay.leave(1);
-        assert_eq!(relay.take_back(), Some(1), "it was in time");
-        relay.leave(2);
-        assert_eq!(relay.stand_by(Duration::ZERO), Some(2));
-        assert_eq!(relay.take_back(), None, "the other one has it");
-        relay.leave(3);
-        assert_eq!(relay.take_back(), Some(3), "and comes back to it");
-        relay.end();
-        assert_eq!(relay.stand_by(Duration::MAX), None);
-        assert_eq!(relay.take_back(), None);
+    fn a_late_thread_finds_that_the_other_one_has_taken_over() {
+        let handoff = Handoff::new();
+        handoff.leave(1);
+        assert_eq!(handoff.take_back(), Some(1), "it was in time");
+        handoff.leave(2);
+        assert_eq!(handoff.stand_by(Duration::ZERO), Some(2));
+        assert_eq!(handoff.take_back(), None, "the other one has it");
+        handoff.leave(3);
+        assert_eq!(handoff.take_back(), Some(3), "and comes back to it");
+        handoff.end();
+        assert_eq!(handoff.stand_by(Duration::MAX), None);
+        assert_eq!(handoff.take_back(), None);
     }
 
     /// Danger: the pipeline changes its thread with each write, though the disk is quick.
     #[test]
-    fn who_stands_by_is_patient() {
-        let relay = Relay::new();
-        let patience = Duration::from_millis(20);
+    fn the_standby_thread_waits_for_its_timeout() {
+        let handoff = Handoff::new();
+        let timeout = Duration::from_millis(20);
         std::thread::scope(|scope| {
-            let other = scope.spawn(|| relay.stand_by(patience));
+            let other = scope.spawn(|| handoff.stand_by(timeout));
             let left = Instant::now();
-            relay.leave(());
+            handoff.leave(());
             assert_eq!(other.join().expect("no panic"), Some(()));
-            assert!(left.elapsed() >= patience);
+            assert!(left.elapsed() >= timeout);
         });
     }
 }

@@ -1,0 +1,71 @@
+//! What every part of the pipeline may read: its settings, its metrics and the time of this turn.
+
+use super::options::PipelineOptions;
+use crate::{
+    cores::{clock::Clock, trail::Milestone},
+    status::{Board, PipelineCounters, histogram::Histogram},
+};
+use std::sync::Arc;
+use zkfast_wire::Zxid;
+
+/// Only the turn changes it.
+pub(super) struct TurnContext {
+    pub(super) options: PipelineOptions,
+    pub(super) clock: Clock,
+    pub(super) counters: Arc<PipelineCounters>,
+    /// The server's clock at the start of this turn, milliseconds.
+    pub(super) now_ms: u64,
+    /// The wall clock at the start of this turn, milliseconds since 1970.
+    pub(super) wall_ms: i64,
+    /// Where a member shows whether it serves clients; `None` on a standalone server.
+    board: Option<Arc<Board>>,
+    leader_serves: bool,
+}
+
+impl TurnContext {
+    /// That of a standalone server.
+    pub(super) fn new(options: PipelineOptions, clock: Clock, counters: Arc<PipelineCounters>) -> Self {
+        let (now_ms, wall_ms) = (clock.now_ms(), clock.wall_ms());
+        Self { options, clock, counters, now_ms, wall_ms, board: None, leader_serves: true }
+    }
+
+    /// That of a member of an ensemble.
+    pub(super) fn of_member(self, board: Arc<Board>, leader_serves: bool) -> Self {
+        Self { board: Some(board), leader_serves, ..self }
+    }
+
+    pub(super) fn read_clocks(&mut self) {
+        self.wall_ms = self.clock.wall_ms();
+        self.now_ms = self.clock.now_ms();
+    }
+
+    pub(super) const fn is_member(&self) -> bool {
+        self.board.is_some()
+    }
+
+    /// `leaderServes`.
+    pub(super) const fn leader_serves(&self) -> bool {
+        self.leader_serves
+    }
+
+    pub(super) fn set_serving(&self, is_serving: bool) {
+        if let Some(board) = &self.board {
+            board.set_serving(is_serving);
+        }
+    }
+
+    /// For the log of slow requests: all transactions through this one have reached the milestone.
+    pub(super) fn note_milestone(&self, milestone: Milestone, through: Zxid) {
+        if let Some(trail) = &self.options.trail {
+            trail.note(milestone, through, self.clock.now_ms());
+        }
+    }
+}
+
+/// Records the age of `count` transactions that were ordered at `time_ms`. Clocks of two machines may disagree: a negative age
+/// is not counted.
+pub(super) fn note_since(histogram: &Histogram, time_ms: i64, now_ms: i64, count: u64) {
+    if let Ok(latency_ms) = u64::try_from(now_ms - time_ms) {
+        histogram.record_many(latency_ms, count);
+    }
+}

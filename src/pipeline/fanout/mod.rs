@@ -1,0 +1,351 @@
+//! The lanes to and from the client cores: batches of committed transactions for all, and the answers that stand between them.
+//!
+//! Each core gets its deliveries in the order in which they were made. [`port`] has what happens to a core that does not run.
+
+mod port;
+#[cfg(test)]
+mod tests;
+
+use super::{
+    options::CoreLanes,
+    readers::{CHECK_BYTES, KEPT_BYTES},
+};
+use crate::{
+    cores::{
+        gather::{Gather, Inquirer, Rows},
+        messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched},
+    },
+    lapse::Lapse,
+};
+use port::CorePort;
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{Ordering, fence},
+    },
+};
+use zkfast_tree::Tree;
+use zkfast_wire::Zxid;
+
+/// Sent batches whose memory waits for being used again. A core that lags by more than this many batches costs some
+/// allocations.
+const BATCHES_KEPT: usize = 16;
+
+/// Between two checks of what the cores have taken, milliseconds.
+const CHECK_MS: u64 = 100;
+
+/// What counts of the time between two checks, milliseconds: the pipeline sleeps for 50 at most. If it checks later than that, the
+/// whole process may have been paused.
+const CHECK_MS_MAX: u64 = CHECK_MS + 50;
+
+/// Owns the pipeline's ends of all lanes.
+pub(super) struct Fanout {
+    cores: Vec<CorePort>,
+    /// Steps of the batch that is being made.
+    steps: Vec<Step>,
+    /// Batches that were sent, oldest first: their memory is used again when the cores are through with them.
+    sent: VecDeque<Arc<CommitBatch>>,
+    /// The last check of whether all cores run: milliseconds of the server's clock, and applied bytes.
+    checked_at: (u64, u64),
+    /// The pipeline waits for a core that does not run.
+    awaits_core: bool,
+    /// The last state that the cores were told of while no client was served.
+    idle_view: Zxid,
+}
+
+impl Fanout {
+    /// For cores whose readers are at `view`.
+    pub(super) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
+        Self {
+            cores: lanes.into_iter().map(CorePort::new).collect(),
+            steps: Vec::new(),
+            sent: VecDeque::new(),
+            checked_at: (0, 0),
+            awaits_core: false,
+            idle_view: view,
+        }
+    }
+
+    pub(super) fn core_count(&self) -> usize {
+        self.cores.len()
+    }
+
+    // From the cores
+
+    pub(super) fn next_submission(&self, core: usize) -> Option<Submission> {
+        self.cores[core].lanes.submissions.pop()
+    }
+
+    pub(super) fn has_submissions(&self) -> bool {
+        self.cores.iter().any(|core| !core.lanes.submissions.is_empty())
+    }
+
+    /// The next session touches of a core. `now_ms` is only called if there are some.
+    pub(super) fn next_touches(&mut self, core: usize, now_ms: impl FnOnce() -> u64) -> Option<Vec<Touched>> {
+        let core = &mut self.cores[core];
+        let touches = core.lanes.touches.pop()?;
+        core.touched_ms = now_ms();
+        Some(touches)
+    }
+
+    /// Whether a core's lane holds all of its touches. A core keeps those that do not fit.
+    pub(super) fn has_all_touches(&self, core: usize) -> bool {
+        self.cores[core].lanes.touches.is_whole()
+    }
+
+    /// Wakes a core that has kept touches back, unless it has sent none for `limit_ms`; whether it did.
+    pub(super) fn ask_for_touches(&mut self, core: usize, now_ms: u64, limit_ms: u64) -> bool {
+        let core = &mut self.cores[core];
+        let is_in_time = now_ms < core.touched_ms + limit_ms;
+        core.must_wake |= is_in_time;
+        is_in_time
+    }
+
+    /// Whether this core's requests are of a role that has ended.
+    pub(super) fn awaits_quiet(&self, core: usize) -> bool {
+        self.cores[core].awaits_quiet
+    }
+
+    /// A core has closed its connections. If it was evicted since, that is no answer to the eviction.
+    pub(super) fn note_quiet(&mut self, core: usize) {
+        self.cores[core].awaits_quiet = self.cores[core].is_evicted();
+    }
+
+    // To one core
+
+    /// Sends a connection's core something that its client waits for.
+    pub(super) fn send(&mut self, connection: ConnectionId, delivery: Delivery) {
+        self.send_to_core(connection.core.into(), delivery);
+    }
+
+    pub(super) fn send_to_core(&mut self, core: usize, delivery: Delivery) {
+        self.cores[core].push_and_wake(delivery);
+    }
+
+    pub(super) fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
+        self.send(connection, Delivery::Close { connection, reason });
+    }
+
+    // To all cores
+
+    /// Sends each core a delivery of its own.
+    pub(super) fn send_to_each(&mut self, mut delivery: impl FnMut(u16) -> Delivery) {
+        for (core, index) in self.cores.iter_mut().zip(0..) {
+            core.push_and_wake(delivery(index));
+        }
+    }
+
+    /// Has all connections closed. Until a core has confirmed that, its requests are dropped.
+    pub(super) fn stop_serving(&mut self) {
+        for core in &mut self.cores {
+            core.awaits_quiet = !Lapse::FormerRoleObeyed.is_on();
+            core.push_and_wake(Delivery::StopServing);
+        }
+    }
+
+    /// The cores' readers are at `view`, or get new ones that are.
+    pub(super) const fn note_view(&mut self, view: Zxid) {
+        self.idle_view = view;
+    }
+
+    /// While no client is served, moves the cores' views along with the tree, so that old versions can be freed.
+    pub(super) fn advance_view(&mut self, view: Zxid) {
+        if self.idle_view >= view {
+            return;
+        }
+        self.idle_view = view;
+        for core in &mut self.cores {
+            core.push(Delivery::View(view));
+            core.must_wake |= core.lanes.deliveries.is_quarter_full();
+        }
+    }
+
+    /// Asks every core for its rows of a four-letter command.
+    pub(super) fn gather(&mut self, gather: Arc<Gather>) {
+        for core in &mut self.cores {
+            // An evicted core has nothing to add. The last rows to be added complete the answer.
+            if !core.is_evicted() {
+                core.push_and_wake(Delivery::Gather(gather.clone()));
+            } else if gather.add(Rows::default()) {
+                return self.return_gathered(gather);
+            }
+        }
+    }
+
+    pub(super) fn return_gathered(&mut self, gather: Arc<Gather>) {
+        match gather.inquirer() {
+            Inquirer::Connection(connection) => {
+                self.send_to_core(connection.core.into(), Delivery::Gathered(gather))
+            }
+            Inquirer::Thread(wake) => wake(),
+        }
+    }
+
+    // Batches
+
+    /// Adds an applied transaction to the batch that is being made.
+    #[inline]
+    pub(super) fn add_step(&mut self, step: Step) {
+        if let Some((asker, _)) = &step.answer {
+            self.cores[usize::from(asker.connection.core)].must_wake = true;
+        }
+        if step.closed_session.is_some() {
+            // Any core may hold its connection, and must close it now.
+            self.cores.iter_mut().for_each(|core| core.must_wake = true);
+        }
+        self.steps.push(step);
+    }
+
+    pub(super) fn step_count(&self) -> usize {
+        self.steps.len()
+    }
+
+    /// Pushes the steps made so far to every core as one batch, and notes which cores it concerns.
+    pub(super) fn push_batch(&mut self, tree: &Tree) {
+        if self.steps.is_empty() {
+            return;
+        }
+        let batch = Arc::new(CommitBatch { steps: std::mem::take(&mut self.steps) });
+        self.steps = self.recycled_steps();
+        self.sent.push_back(Arc::clone(&batch));
+        // This thread may lose its CPU between two lanes, while the first core's clients are answered.
+        self.cores.iter().skip(1).for_each(|core| core.lanes.deliveries.owe());
+        for core in &mut self.cores {
+            core.push(Delivery::Batch(Arc::clone(&batch)));
+        }
+        // Push to every lane, fence, read the masks, ring: a core that set its mask too late to be rung finds the batch
+        // in its lane before it reads.
+        fence(Ordering::SeqCst);
+        let bit = |index: usize| 1_u64 << index.min(63);
+        let woken = self.cores.iter().enumerate().filter(|(_, core)| core.must_wake);
+        let woken = woken.fold(0, |woken, (index, _)| woken | bit(index));
+        let changes = batch.steps.iter().flat_map(|step| &step.changes);
+        let interested = tree.interested_cores(changes, woken);
+        for (index, core) in self.cores.iter_mut().enumerate() {
+            core.must_wake |= interested & bit(index) != 0 || core.lanes.deliveries.is_quarter_full();
+        }
+    }
+
+    /// Memory of a batch that every core is through with. To make a new one for each batch, freed by another core, had
+    /// the pipeline fault in fresh pages all the time: a seventh of its time under load.
+    fn recycled_steps(&mut self) -> Vec<Step> {
+        while self.sent.len() > BATCHES_KEPT {
+            self.sent.pop_front();
+        }
+        match self.sent.front_mut().map(Arc::get_mut) {
+            Some(Some(batch)) => {
+                let mut steps = std::mem::take(&mut batch.steps);
+                self.sent.pop_front();
+                steps.clear();
+                steps
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Wakes the cores that this turn's deliveries concern.
+    pub(super) fn wake(&mut self) {
+        for core in &mut self.cores {
+            if std::mem::take(&mut core.must_wake) {
+                core.lanes.deliveries.ring();
+            }
+        }
+    }
+
+    /// Wakes all cores, so that they move to the latest view.
+    pub(super) fn wake_all(&mut self) {
+        self.cores.iter_mut().for_each(|core| core.lanes.deliveries.ring());
+    }
+
+    // Cores that do not keep up
+
+    /// Deliveries that wait because a lane is full.
+    pub(super) fn overflow_count(&self) -> usize {
+        self.cores.iter().map(CorePort::overflow_count).sum()
+    }
+
+    pub(super) fn has_overflow(&self) -> bool {
+        self.cores.iter().any(|core| core.overflow_count() > 0)
+    }
+
+    /// Whether some overflow would fit into its lane now.
+    pub(super) fn can_push_overflow(&self) -> bool {
+        self.cores.iter().any(|core| core.overflow_count() > 0 && core.lanes.deliveries.room() > 0)
+    }
+
+    /// Once a turn: moves overflow into the lanes, and evicts cores that do not run. Returns whether any delivery moved.
+    pub(super) fn watch_cores(&mut self, tree: &Tree, applied_bytes: u64, now_ms: u64) -> bool {
+        let (checked_ms, checked_bytes) = self.checked_at;
+        let elapsed_ms = now_ms - checked_ms;
+        let checks = elapsed_ms >= CHECK_MS || applied_bytes - checked_bytes >= CHECK_BYTES;
+        if checks {
+            self.checked_at = (now_ms, applied_bytes);
+        }
+        let mut any = false;
+        for index in 0..self.cores.len() as u16 {
+            let core = &mut self.cores[usize::from(index)];
+            any |= core.push_overflow();
+            if core.is_evicted() {
+                if let Some(is_awaited) = core.watch_evicted(index, tree, applied_bytes) {
+                    self.set_awaited(index, is_awaited);
+                }
+            } else if checks && core.is_stalled(elapsed_ms.min(CHECK_MS_MAX), applied_bytes) {
+                for delivery in core.evict(index, tree, applied_bytes) {
+                    if let Delivery::Gather(gather) = delivery
+                        && gather.add(Rows::default())
+                    {
+                        self.return_gathered(gather);
+                    }
+                }
+            }
+        }
+        any
+    }
+
+    fn set_awaited(&mut self, index: u16, is_awaited: bool) {
+        if !std::mem::replace(&mut self.awaits_core, is_awaited) && is_awaited {
+            log::error!(
+                "client core {index} still does not run, and {} MiB are kept for it: this server waits for it, and takes no \
+                 requests until then",
+                KEPT_BYTES >> 20
+            );
+        }
+    }
+
+    /// Whether the pipeline must wait for a core that may be reading old versions.
+    pub(super) const fn awaits_core(&self) -> bool {
+        self.awaits_core
+    }
+
+    pub(super) fn is_evicted(&self, core: usize) -> bool {
+        self.cores[core].is_evicted()
+    }
+
+    /// An evicted core runs again, and has closed its connections. False if that is no news.
+    pub(super) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
+        let was_evicted = self.cores[core].readmit(applied_bytes);
+        if was_evicted {
+            log::warn!("client core {core} runs again");
+            self.awaits_core = false;
+        }
+        was_evicted
+    }
+
+    /// Tells the cores to end; whether all of them have been told.
+    pub(super) fn stop_cores(&mut self) -> bool {
+        self.cores.retain_mut(|core| {
+            let is_told = core.lanes.deliveries.push(Delivery::Stop).is_ok();
+            core.lanes.deliveries.ring();
+            !is_told
+        });
+        self.cores.is_empty()
+    }
+
+    /// Asserts what holds between two turns.
+    pub(super) fn check(&self) {
+        self.cores.iter().for_each(CorePort::check);
+        assert!(self.sent.len() <= BATCHES_KEPT + 1);
+        assert!(!self.awaits_core || self.cores.iter().any(CorePort::is_evicted));
+    }
+}

@@ -1,0 +1,140 @@
+//! The fan-out alone, with lanes whose other ends the test holds.
+
+use super::{port::*, *};
+use crate::cores::lanes::{LaneReceiver, lane, mute_doorbell};
+use zkfast_tree::{Changes, TreeConfig};
+
+struct Bench {
+    fanout: Fanout,
+    ends: Vec<LaneReceiver<Delivery>>,
+    tree: Tree,
+    now_ms: u64,
+    applied_bytes: u64,
+}
+
+impl Bench {
+    fn new(cores: usize, slots: usize) -> Self {
+        let (bell, _) = mute_doorbell();
+        let lanes = |_| {
+            let (deliveries, end) = lane(slots, bell.clone());
+            let (touches, submissions) = (lane(1, bell.clone()).1, lane(1, bell.clone()).1);
+            (CoreLanes { touches, submissions, deliveries }, end)
+        };
+        let (lanes, ends) = (0..cores).map(lanes).unzip();
+        let tree = Tree::new(TreeConfig::default());
+        Self { fanout: Fanout::new(lanes, Zxid::ZERO), ends, tree, now_ms: 0, applied_bytes: 0 }
+    }
+
+    /// One turn, so much later; whether the first core is evicted.
+    fn turn(&mut self, ms: u64, bytes: u64) -> bool {
+        self.now_ms += ms;
+        self.applied_bytes += bytes;
+        self.fanout.watch_cores(&self.tree, self.applied_bytes, self.now_ms);
+        self.fanout.check();
+        self.fanout.is_evicted(0)
+    }
+
+    /// A turn every 10 ms for so long.
+    fn pass(&mut self, ms: u64) -> bool {
+        (0..ms / 10).fold(false, |_, _| self.turn(10, 0))
+    }
+
+    fn send(&mut self) {
+        self.fanout.send_to_core(0, Delivery::View(Zxid(1)));
+    }
+
+    fn take(&self) -> Vec<Delivery> {
+        std::iter::from_fn(|| self.ends[0].pop()).collect()
+    }
+}
+
+/// Danger: one client core without a CPU stops all writes; or one that is busy, or sleeps, or was paused with the whole
+/// process, loses its clients.
+#[test]
+fn a_core_that_takes_nothing_is_evicted_and_starts_over() {
+    let mut bench = Bench::new(1, 64);
+    assert!(!bench.pass(3 * STALL_MS), "there is nothing to take");
+    (0..100).for_each(|_| bench.send());
+    assert!(bench.fanout.has_overflow(), "its lane is full");
+    for _ in 0..3 {
+        assert!(!bench.pass(STALL_MS - 2 * CHECK_MS));
+        assert!(bench.ends[0].pop().is_some(), "it is slow");
+    }
+    bench.now_ms += 10 * STALL_MS;
+    assert!(!bench.pass(STALL_MS / 2), "the whole process was paused");
+    assert!(bench.pass(STALL_MS), "it does not run");
+    assert!(!bench.fanout.has_overflow());
+    bench.send();
+    bench.fanout.note_quiet(0);
+    assert!(bench.fanout.awaits_quiet(0), "it said so before");
+    assert!(matches!(&bench.take()[..], [Delivery::StartOver]));
+    assert_eq!([(); 2].map(|()| bench.fanout.readmit(0, 0)), [true, false]);
+    assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_quiet(0));
+}
+
+/// Danger: a core does not run, and what is written within the second that it has fills the memory; or it loses its clients
+/// because it was without a processor for a moment.
+#[test]
+fn the_more_a_core_costs_the_earlier_it_is_evicted() {
+    // Bytes that are kept in a millisecond, and when it is evicted, milliseconds.
+    for (rate, expected) in [
+        (0, STALL_MS..=STALL_MS + CHECK_MS),
+        // It has cost too much only by then.
+        (STALL_BYTES / 500, 500..=500 + CHECK_MS),
+        (STALL_BYTES / 100, STALL_MS_COSTLY..=STALL_MS_COSTLY + CHECK_MS),
+        (STALL_BYTES, STALL_MS_URGENT..=STALL_MS_URGENT + CHECK_MS),
+    ] {
+        let mut bench = Bench::new(1, 64);
+        bench.send();
+        bench.turn(CHECK_MS, 0);
+        let tolerated_ms = (1..100 * STALL_MS).find(|_| bench.turn(1, rate));
+        assert!(
+            tolerated_ms.is_some_and(|ms| expected.contains(&ms)),
+            "{rate} bytes a millisecond: {tolerated_ms:?} ms"
+        );
+    }
+    let mut bench = Bench::new(1, 64);
+    bench.send();
+    assert!((0..2).all(|_| !bench.turn(STALL_MS, STALL_BYTES)), "the whole process was paused");
+}
+
+/// Danger: a core sleeps, and has a new role's reader in its lane when it gets no CPU any more. Everything is kept for it,
+/// though it reads nothing, and in the end all writes wait.
+#[test]
+fn a_reader_that_no_core_has_taken_keeps_nothing() {
+    let mut bench = Bench::new(1, 64);
+    let _old = bench.tree.reader_of(0);
+    bench.fanout.send_to_core(0, Delivery::Serve(Box::new(bench.tree.reader_of(0))));
+    assert!(bench.pass(2 * STALL_MS));
+    bench.turn(10, 2 * KEPT_BYTES);
+    assert!(!bench.fanout.awaits_core());
+    assert!(matches!(&bench.take()[..], [Delivery::StartOver]), "it is evicted once");
+}
+
+/// Danger: the first core has answered from a batch, and the last one, which it has not reached yet, takes a read.
+#[test]
+fn a_batch_that_one_lane_has_is_in_the_others_or_owed() {
+    const BATCHES: usize = 2000;
+    let Bench { mut fanout, ends, tree, .. } = Bench::new(64, BATCHES);
+    let cores = std::thread::spawn(move || {
+        let (mut first, mut last) = (0, 0);
+        while last < BATCHES {
+            first += std::iter::from_fn(|| ends[0].pop()).count();
+            let is_whole = ends[63].is_whole();
+            last += std::iter::from_fn(|| ends[63].pop()).count();
+            assert!(last >= first || !is_whole, "{last} of {first}");
+        }
+    });
+    for _ in 0..BATCHES {
+        let changes = Changes::default();
+        fanout.add_step(Step {
+            zxid: Zxid(1),
+            changes,
+            answer: None,
+            opened_session: None,
+            closed_session: None,
+        });
+        fanout.push_batch(&tree);
+    }
+    cores.join().expect("no lane lacks a batch without saying so");
+}

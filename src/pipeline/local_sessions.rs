@@ -1,0 +1,114 @@
+//! Sessions that this server alone knows (row S15; ZooKeeper's `UpgradeableSessionTracker`, ZOOKEEPER-1147): to begin and
+//! to end one costs no transaction. It ends with the connection's server, and owns no ephemerals: the first one that it
+//! asks for makes it a session of the whole ensemble, where that is allowed.
+
+use crate::cores::messages::Touched;
+use std::collections::HashMap;
+use zkfast_tree::session::ExpiryQueue;
+use zkfast_wire::SessionId;
+
+/// Expired sessions taken at a time.
+const EXPIRED_AT_ONCE: usize = 1024;
+
+/// The sessions, and when they expire.
+#[derive(Debug)]
+pub(super) struct LocalSessions {
+    /// `localSessionsUpgradingEnabled`.
+    upgrades: bool,
+    tick_ms: u32,
+    /// With their timeouts, milliseconds.
+    sessions: HashMap<SessionId, i32>,
+    expiry: ExpiryQueue,
+    /// When the expired were looked for last, milliseconds of the server's clock.
+    looked_ms: u64,
+}
+
+impl LocalSessions {
+    pub(super) fn new(upgrades: bool, tick_ms: u32) -> Self {
+        let expiry = ExpiryQueue::new(i64::from(tick_ms));
+        Self { upgrades, tick_ms, sessions: HashMap::new(), expiry, looked_ms: 0 }
+    }
+
+    /// Whether a session may become one of the whole ensemble.
+    pub(super) const fn upgrades(&self) -> bool {
+        self.upgrades
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub(super) fn contains(&self, session: SessionId) -> bool {
+        self.sessions.contains_key(&session)
+    }
+
+    /// Adds the session, or renews it with a timeout of its own.
+    pub(super) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
+        self.sessions.insert(session, timeout_ms);
+        self.expiry.touch(session, timeout_ms, now_ms.cast_signed());
+    }
+
+    /// Moves the deadline; false if the session is none of these.
+    pub(super) fn touch(&mut self, touched: &Touched) -> bool {
+        let is_here = self.contains(touched.session);
+        if is_here {
+            self.expiry.touch(touched.session, touched.timeout_ms, touched.at_ms.cast_signed());
+        }
+        is_here
+    }
+
+    /// Forgets the session; its timeout, if it was one of these.
+    pub(super) fn remove(&mut self, session: SessionId) -> Option<i32> {
+        self.expiry.remove(session);
+        self.sessions.remove(&session)
+    }
+
+    /// Those that have run out, and are forgotten by this. After a pause of the whole process none: what clients said
+    /// meanwhile lies unread in the sockets.
+    pub(super) fn expired(&mut self, now_ms: u64) -> Vec<SessionId> {
+        let since_ms = now_ms - std::mem::replace(&mut self.looked_ms, now_ms);
+        if since_ms > 2 * u64::from(self.tick_ms) {
+            return Vec::new();
+        }
+        let expired = self.expiry.pop_expired(now_ms.cast_signed(), EXPIRED_AT_ONCE);
+        for session in &expired {
+            self.sessions.remove(session);
+        }
+        expired
+    }
+
+    /// The role of this server has ended, and with it its local sessions.
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.upgrades, self.tick_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cores::messages::ConnectionId;
+
+    fn touched(session: i64) -> Touched {
+        let connection = ConnectionId { core: 0, slot: 0, generation: 0 };
+        Touched { connection, session: SessionId(session), timeout_ms: 300, at_ms: 1200, is_copy: false }
+    }
+
+    #[test]
+    fn a_local_session_lives_as_long_as_it_is_heard_of() {
+        let mut local = LocalSessions::new(true, 100);
+        for now_ms in (0..1000).step_by(100) {
+            assert_eq!(local.expired(now_ms), []);
+        }
+        local.track(SessionId(1), 300, 1000);
+        local.track(SessionId(2), 300, 1000);
+        assert!(local.touch(&touched(1)));
+        assert!(!local.touch(&touched(3)));
+        assert_eq!(local.expired(1100).len() + local.expired(1200).len() + local.expired(1300).len(), 0);
+        assert_eq!(local.expired(1400), [SessionId(2)]);
+        assert!(local.contains(SessionId(1)) && !local.contains(SessionId(2)));
+        // The process stood still: the sockets are read first.
+        assert_eq!(local.expired(9000), []);
+        assert_eq!(local.expired(9100), [SessionId(1)]);
+        assert_eq!(local.len(), 0);
+    }
+}

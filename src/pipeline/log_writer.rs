@@ -1,0 +1,286 @@
+//! The transaction log as the pipeline uses it: appends that never fail, flushes, and free space on its disk (row R15).
+//!
+//! A record that does not fit into the log's buffer waits here. Writes are refused before the disk is full.
+
+use super::{fatal::or_end, options::LogDisk};
+use crate::{
+    status::PipelineCounters,
+    storage::{
+        DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, Reserve, TxnLog, device::IN_PLACE_BYTES_MAX,
+    },
+};
+use bytes::Bytes;
+use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
+use zkfast_wire::Zxid;
+
+/// Bytes of a record that closes a session, besides the paths in it; more than its header and digest take.
+pub(super) const END_BYTES: usize = 512;
+
+/// How long requests wait at most until it is known whether the disk has space. After that the helper is taken to hang, and the
+/// segment in use grows.
+pub(super) const RESERVE_TIMEOUT_MS: u64 = 2000;
+
+/// Buffered records of this many bytes are flushed before what has just become durable is applied. With fewer the disk
+/// would be busy for nothing when the answers bring the next requests; and they would be written in place, which
+/// would delay the answers.
+const FLUSHED_AHEAD_BYTES: u64 = IN_PLACE_BYTES_MAX as u64;
+
+/// What the last checks of the log's reserved space have seen.
+#[derive(Debug, Default)]
+struct ReserveWatch {
+    /// No requests are taken, because it is not known whether there is space.
+    is_awaited: bool,
+    unknown_since_ms: Option<u64>,
+    /// Earlier in this turn: then nothing may be left of the segment in use.
+    was_short: bool,
+}
+
+impl ReserveWatch {
+    /// Whether the request at hand is to be refused.
+    fn note(&mut self, reserve: Reserve, now_ms: u64) -> bool {
+        if reserve == Reserve::Unknown {
+            self.is_awaited = now_ms < *self.unknown_since_ms.get_or_insert(now_ms) + RESERVE_TIMEOUT_MS;
+        } else {
+            *self = Self { was_short: reserve == Reserve::Short, ..Self::default() };
+        }
+        self.was_short
+    }
+}
+
+/// Owns the log and the records on their way into it.
+pub(super) struct LogWriter<F: LogDisk> {
+    log: TxnLog<F>,
+    /// Records that did not fit into the log's buffer, oldest first.
+    backlog: VecDeque<(Zxid, Bytes)>,
+    backlog_bytes: usize,
+    reserve: ReserveWatch,
+    dirs: DataDirs,
+    /// `fsync.warningthresholdms`.
+    flush_warning_ms: u32,
+    counters: Arc<PipelineCounters>,
+}
+
+impl<F: LogDisk> LogWriter<F> {
+    pub(super) fn new(
+        log: TxnLog<F>,
+        dirs: DataDirs,
+        flush_warning_ms: u32,
+        counters: Arc<PipelineCounters>,
+    ) -> Self {
+        let (backlog, reserve) = (VecDeque::new(), ReserveWatch::default());
+        Self { log, backlog, backlog_bytes: 0, reserve, dirs, flush_warning_ms, counters }
+    }
+
+    // Appending and flushing
+
+    /// Puts a record into the log's buffer, or keeps it until it fits.
+    pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
+        if self.backlog.is_empty() && self.log.room(record.len()) {
+            self.log.append(zxid, &record);
+        } else {
+            self.backlog_bytes += record.len();
+            self.backlog.push_back((zxid, record));
+        }
+    }
+
+    /// Appends as much of the backlog as fits now.
+    pub(super) fn append_backlog(&mut self) {
+        while let Some((zxid, record)) = self.backlog.front() {
+            if !self.log.room(record.len()) {
+                return;
+            }
+            self.log.append(*zxid, record);
+            self.backlog_bytes -= record.len();
+            self.backlog.pop_front();
+        }
+    }
+
+    /// Starts a flush of the buffered records, if the log may start one.
+    pub(super) fn flush(&mut self) -> Result<(), LogFailure> {
+        self.log.flush().map(drop)
+    }
+
+    /// The last record of a flush that has completed since the last call, if one has.
+    pub(super) fn poll(&mut self) -> Result<Option<Zxid>, LogFailure> {
+        let Some(flushed) = self.log.poll()? else { return Ok(None) };
+        let elapsed_ms = flushed.elapsed_ns / 1_000_000;
+        self.counters.flush_latency.record(flushed.elapsed_ns);
+        self.counters.flush_records.record(flushed.records);
+        if elapsed_ms >= u64::from(self.flush_warning_ms) {
+            self.counters.flushes_slow.increment();
+            log::warn!(
+                "fsync-ing the write ahead log took {elapsed_ms} ms for {} records, {} bytes, which will adversely \
+                 effect operation latency: the disk of dataLogDir is slow or shared",
+                flushed.records,
+                flushed.bytes
+            );
+        }
+        // A long batch goes to the disk before this one is applied: the two then run side by side.
+        if self.log.pending_bytes() >= FLUSHED_AHEAD_BYTES {
+            self.log.flush()?;
+        }
+        Ok(Some(flushed.through))
+    }
+
+    /// The next record begins a new file.
+    pub(super) fn roll(&mut self) {
+        self.log.roll();
+    }
+
+    /// Before the pipeline sleeps: the end of a flush wakes it, and the next segment too if `wants_segment`.
+    pub(super) fn arm_wake(&mut self, wants_segment: bool) -> Result<(), LogFailure> {
+        self.log.arm_wake()?;
+        if self.reserve.is_awaited && wants_segment {
+            self.log.wake_with_segment();
+        }
+        Ok(())
+    }
+
+    // How far it is
+
+    /// The last record in the log's buffer or on its disk.
+    pub(super) fn appended(&self) -> Zxid {
+        self.log.appended()
+    }
+
+    pub(super) fn durable(&self) -> Zxid {
+        self.log.durable()
+    }
+
+    pub(super) fn is_all_durable(&self) -> bool {
+        !self.log.is_busy() && self.backlog.is_empty()
+    }
+
+    /// Whether the log waits for its disk or its helper.
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.log.is_in_flight()
+    }
+
+    /// Bytes in the buffer that no flush covers yet.
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.log.pending_bytes()
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    pub(super) const fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    /// Whether no request should be taken now.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.has_backlog() || self.reserve.is_awaited
+    }
+
+    // Free space
+
+    /// Checks for space for the transaction of a request of `bytes`; whether there is none, so that the request is to be
+    /// refused. Where that is not known yet this one is taken, and the next ones stay in their lanes.
+    #[must_use = "a second check may see something else"]
+    pub(super) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
+        let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
+        let is_short = self.reserve.note(reserve, now_ms);
+        self.report_space(is_short, false);
+        is_short
+    }
+
+    /// Before a turn takes requests. Only a server that orders writes waits for space.
+    pub(super) fn check_space(&mut self, is_leader: bool, now_ms: u64) {
+        if !is_leader {
+            self.reserve = ReserveWatch::default();
+            return;
+        }
+        let reserve = self.log.reserve(self.backlog_bytes + END_BYTES);
+        self.reserve.was_short = false;
+        self.reserve.note(reserve, now_ms);
+    }
+
+    /// Whether a full disk still takes the end of a session that owns these ephemerals. The rest of the segment in use is kept for
+    /// that, so that the locks of dead clients are released.
+    pub(super) fn has_space_to_close<'a>(&self, ephemerals: impl Iterator<Item = &'a str>) -> bool {
+        let paths: usize = ephemerals.map(|path| 4 + path.len()).sum();
+        self.backlog.is_empty() && self.log.has_reserve(END_BYTES + paths)
+    }
+
+    /// Whether the disk has no space for the next segment of the log.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.log.space_is_low()
+    }
+
+    /// The same, with a log line if that has changed.
+    pub(super) fn watch_disk(&mut self, is_learner: bool) -> bool {
+        let is_full = self.is_disk_full();
+        self.report_space(is_full, is_learner);
+        is_full
+    }
+
+    /// Whether records wait for space on a full disk.
+    pub(super) fn is_starved(&self) -> bool {
+        self.log.is_starved()
+    }
+
+    fn report_space(&self, is_full: bool, is_learner: bool) {
+        if is_full == (self.counters.log_space_low.get() != 0) {
+            return;
+        }
+        self.counters.log_space_low.set(u64::from(is_full));
+        let directory = self.dirs.logs.display();
+        let effect = match (is_full, is_learner) {
+            (false, _) => return log::warn!("{directory} has free space again: writes are accepted"),
+            (true, true) => {
+                "this server keeps following for syncLimit, and exits if its leader has dropped it by then"
+            }
+            (true, false) => "writes and new sessions are refused until the next log file fits; reads go on",
+        };
+        log::warn!(
+            "the disk of {directory} is full: {effect}. Free space there; `zkfast cleanup` and autopurge.purgeInterval remove \
+             old snapshots and logs."
+        );
+    }
+
+    // Closing
+
+    /// Makes everything durable, drops the completion, and closes the files so that they can be truncated. Ends the process if it cannot.
+    pub(super) fn shut(&mut self) {
+        loop {
+            self.append_backlog();
+            or_end("the transaction log failed", self.log.flush());
+            or_end("the transaction log failed", self.log.settle());
+            if self.backlog.is_empty() {
+                break;
+            }
+        }
+        or_end("the transaction log failed", F::shut(&mut self.log, &self.dirs));
+    }
+
+    /// After [`shut`](Self::shut): goes on after `last`. `wake` is the eventfd to which a finished write adds 1.
+    pub(super) fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) {
+        or_end("the transaction log cannot be reopened", F::reopen(&mut self.log, config, last, wake));
+        assert!(self.log.appended() == last && self.log.durable() == last);
+    }
+
+    /// Waits for the flushes in flight.
+    pub(super) fn settle(&mut self) -> Result<(), LogFailure> {
+        self.log.settle().map(drop)
+    }
+
+    pub(super) fn close(self) -> Result<(), LogFailure> {
+        self.log.close()
+    }
+
+    /// Asserts what holds between two turns.
+    pub(super) fn check(&self) {
+        assert!(self.log.durable() <= self.log.appended());
+        assert!(self.backlog.front().is_none_or(|(zxid, _)| *zxid > self.log.appended()));
+        assert_eq!(self.backlog_bytes, self.backlog.iter().map(|(_, record)| record.len()).sum::<usize>());
+    }
+}
+
+impl LogWriter<LogDevice> {
+    /// A write that the calling thread is to make now, outside the pipeline.
+    pub(super) fn take_due(&mut self) -> Option<DueWrite> {
+        self.log.take_due()
+    }
+}

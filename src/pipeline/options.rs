@@ -1,0 +1,143 @@
+//! What a pipeline is built from.
+
+use super::{reaper::ReapPolicy, snapshots::SnapshotPolicy};
+use crate::{
+    cores::{
+        audit::AuditSender,
+        lanes::{LaneReceiver, LaneSender},
+        lease::Lease,
+        messages::{Delivery, Submission, Touched},
+        trail::Trail,
+    },
+    links::{Links, PeerLinks},
+    status::Board,
+    storage::{
+        DataDirs, LogConfig, LogDevice, LogError, LogFailure, TxnLog, disk::Flusher, purge::PurgeMark,
+        recovery::RecoveryOptions,
+    },
+};
+use std::{
+    os::fd::RawFd,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+use zkfast_tree::TreeConfig;
+use zkfast_wire::{ServerId, Zxid};
+use zkfast_zab::{Config, RecoveredHistory};
+
+/// The lanes of one client core, seen from the pipeline.
+#[derive(Debug)]
+pub struct CoreLanes {
+    /// Session touches. They do not wait behind requests: while the disk hangs no request is taken, and no session may
+    /// expire for that.
+    pub touches: LaneReceiver<Vec<Touched>>,
+    /// What the core asks.
+    pub submissions: LaneReceiver<Submission>,
+    /// What it is told.
+    pub deliveries: LaneSender<Delivery>,
+}
+
+/// What the pipeline needs to know of the configuration.
+#[derive(Clone, Debug)]
+pub struct PipelineOptions {
+    /// Top byte of new session ids; 1 on a standalone server (S1).
+    pub server_id: ServerId,
+    /// Length of a tick, milliseconds: expiry works in whole ticks (S4).
+    pub tick_ms: u32,
+    /// `fsync.warningthresholdms`: a slower flush is logged and counted.
+    pub flush_warning_ms: u32,
+    /// Whether the thread may busy-poll for a moment before it sleeps: it has a CPU of its own.
+    pub looks_out: bool,
+    /// When containers and TTL nodes go.
+    pub reaping: ReapPolicy,
+    /// When to take snapshots.
+    pub snapshots: SnapshotPolicy,
+    /// Where snapshots go.
+    pub dirs: DataDirs,
+    /// The lease under which the client cores answer clients.
+    pub pulse: Arc<Lease>,
+    /// Where it is told which ephemeral nodes are gone, if anywhere.
+    pub audit: Option<AuditSender>,
+    /// Where it is noted how far transactions are, if anybody asks.
+    pub trail: Option<Arc<Trail>>,
+}
+
+/// What a member needs beyond a standalone server's pipeline.
+#[derive(Debug)]
+pub struct MemberOptions {
+    /// The protocol's settings.
+    pub config: Config,
+    /// What recovery found.
+    pub recovered: RecoveredHistory,
+    /// As the log was opened: it is opened again after a cut.
+    pub log: LogConfig,
+    /// For trees that take the place of the first one.
+    pub tree: TreeConfig,
+    /// For a tree that is rebuilt from the disk.
+    pub recovery: RecoveryOptions,
+    /// `leaderServes` (Q79).
+    pub leader_serves: bool,
+    /// `localSessionsEnabled`, and whether they may become global: `localSessionsUpgradingEnabled` (S15).
+    pub local_sessions: Option<bool>,
+    /// `readonlymode.enabled` (S16).
+    pub read_only: bool,
+    /// `snapshotSizeFactor` (Q49).
+    pub snapshot_size_factor: f64,
+    /// The log files at the start, oldest first: the zxid before the first record of each, and its bytes.
+    pub log_files: Vec<(Zxid, u64)>,
+    /// How far the log was purged.
+    pub purged: Arc<PurgeMark>,
+    /// Where the role is shown.
+    pub board: Arc<Board>,
+}
+
+/// How the process learns that it must stop, and the pipeline's way to say that it cannot go on.
+#[derive(Debug, Default)]
+pub struct StopFlag {
+    wanted: AtomicBool,
+}
+
+impl StopFlag {
+    /// Asks the pipeline to finish what is in flight, tell the client cores and end.
+    pub fn raise(&self) {
+        self.wanted.store(true, Ordering::Release);
+    }
+
+    /// Whether the server should stop.
+    pub fn is_raised(&self) -> bool {
+        self.wanted.load(Ordering::Acquire)
+    }
+}
+
+/// The disk under the log and the links beside it, real or simulated: chosen when the server is built, so that no request pays
+/// for the choice.
+pub trait LogDisk: Flusher + Sized {
+    /// What a member's pipeline hears the other servers by.
+    type Links: PeerLinks;
+
+    /// Ends the log, so that its files in `dirs` may be cut. [`reopen`](Self::reopen) comes next.
+    ///
+    /// # Errors
+    /// As [`TxnLog::shut`].
+    fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure>;
+
+    /// Opens the log again behind `last`, after a cut or an image; `wake` is the eventfd to which a finished write adds 1.
+    ///
+    /// # Errors
+    /// If the files cannot be opened: the process must end.
+    fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError>;
+}
+
+impl LogDisk for LogDevice {
+    type Links = Links;
+
+    fn shut(log: &mut TxnLog, _: &DataDirs) -> Result<(), LogFailure> {
+        log.shut()
+    }
+
+    fn reopen(log: &mut TxnLog, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
+        log.reopen(config, last, wake)
+    }
+}

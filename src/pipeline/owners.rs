@@ -1,0 +1,190 @@
+//! The owners of the pipeline's state, side by side. A role borrows them for one call.
+//!
+//! No owner knows another, a role, or the turn. The few steps that all roles share stand here.
+
+use super::{
+    context::TurnContext,
+    fanout::Fanout,
+    local_sessions::LocalSessions,
+    log_writer::LogWriter,
+    options::LogDisk,
+    questions::{LaterAnswer, Question},
+    replication::Replication,
+    sessions::SessionTable,
+    state::StateMachine,
+};
+use crate::{
+    cores::{
+        audit::{AuditEvent, AuditResult, Audited},
+        messages::{Asker, CloseReason, ConnectionId, Delivery, Step},
+    },
+    lapse::Lapse,
+};
+use std::collections::VecDeque;
+use zkfast_tree::{Answer, Applied, Changes};
+use zkfast_wire::{OpCode, SessionId};
+use zkfast_zab::Event;
+
+/// All state that outlives a role.
+pub(super) struct Owners<F: LogDisk> {
+    pub(super) context: TurnContext,
+    pub(super) log: LogWriter<F>,
+    pub(super) state: StateMachine,
+    pub(super) replication: Replication,
+    pub(super) fanout: Fanout,
+    pub(super) sessions: SessionTable,
+    /// `None` unless `localSessionsEnabled`.
+    pub(super) local: Option<LocalSessions>,
+    /// Requests that were taken from the lanes in an earlier epoch and not ordered. They go before all in the lanes.
+    pub(super) held: VecDeque<Question>,
+}
+
+impl<F: LogDisk> Owners<F> {
+    /// Delivers an event to `zab`. The effect loop carries out what it leads to.
+    pub(super) fn deliver(&mut self, event: Event) {
+        self.replication.deliver(&self.context, event);
+    }
+
+    /// See [`LogWriter::lacks_space`].
+    #[must_use = "a second check may see something else"]
+    pub(super) fn lacks_space(&mut self, bytes: usize) -> bool {
+        self.log.lacks_space(bytes, self.context.now_ms)
+    }
+
+    pub(super) fn has_space_to_close(&self, session: SessionId) -> bool {
+        self.log.has_space_to_close(self.state.tree().ephemerals_of(session))
+    }
+
+    /// Starts a snapshot, and a new log file with it.
+    pub(super) fn take_snapshot(&mut self) {
+        self.log.roll();
+        self.state.take_snapshot();
+    }
+
+    /// Shows the ensemble's configuration to clients; it may be newer than this server's own. Only while no client is served.
+    pub(super) fn show_config(&mut self) {
+        self.state.show_config(&self.replication.node().members_text(), self.context.clock.wall_ms());
+    }
+
+    /// Sends each client core a new reader at the last applied transaction.
+    pub(super) fn send_readers(&mut self, delivery: fn(Box<zkfast_tree::Reader>) -> Delivery) {
+        self.fanout.note_view(self.state.last_applied());
+        self.fanout.send_to_each(|core| delivery(self.state.reader_of(core)));
+    }
+
+    // Sessions
+
+    /// A client that came back has abandoned the connection that it had here, if it had one: that is closed, and what
+    /// still comes over it is not done.
+    ///
+    /// The worked failure: 1. A client writes without waiting on a connection of core 0, which breaks. 2. It comes back
+    /// on core 1, writes again and is answered. 3. Core 0's lane is drained, and an older write lands on the newer one.
+    pub(super) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
+        if let Some(earlier) = self.sessions.leave(session, for_connection) {
+            self.fanout.close(earlier, CloseReason::SessionMoved);
+        }
+    }
+
+    /// Whether this member has neither the session nor seen it end. Its leader may have been deposed without knowing, and the new
+    /// one have created it. So the leader orders a transaction that does nothing: if a quorum takes that, there was no other.
+    pub(super) fn may_be_of_later_epoch(&self, session: SessionId) -> bool {
+        self.context.is_member()
+            && !self.state.tree().sessions().contains(session)
+            && !self.sessions.has_ended(session)
+            && !Lapse::UnknownToldEnded.is_on()
+    }
+
+    /// Whether the session is one of the ensemble's as this server knows it, or a local one.
+    fn is_known(&self, session: SessionId) -> bool {
+        self.state.tree().sessions().contains(session)
+            || self.local.as_ref().is_some_and(|local| local.contains(session))
+    }
+
+    pub(super) fn publish_local_count(&self) {
+        self.context.counters.local_sessions.set(self.local.as_ref().map_or(0, LocalSessions::len) as u64);
+    }
+
+    /// Has all connections closed, and forgets their sessions.
+    pub(super) fn disconnect_all(&mut self) {
+        self.sessions.clear();
+        if let Some(local) = &mut self.local {
+            local.clear();
+        }
+        self.context.set_serving(false);
+        self.fanout.stop_serving();
+    }
+
+    // Answers
+
+    /// What the client cores are told of an applied transaction. A session that it closed is forgotten.
+    #[inline]
+    pub(super) fn step_of(&mut self, asker: Option<Asker>, applied: Applied) -> Step {
+        let Applied { header, answer, changes } = applied;
+        let is_opened =
+            header.kind == OpCode::CreateSession && matches!(answer, Answer::SessionCreated { .. });
+        let is_closed = header.kind == OpCode::CloseSession;
+        if is_closed {
+            self.sessions.closed(header.session);
+            self.audit_gone(header.session, &changes);
+        }
+        Step {
+            zxid: header.zxid,
+            changes,
+            answer: asker.map(|asker| (asker, answer)),
+            opened_session: is_opened.then_some(header.session),
+            closed_session: is_closed.then_some(header.session),
+        }
+    }
+
+    /// O107: each server tells which ephemeral nodes went with a session.
+    fn audit_gone(&self, session: SessionId, changes: &Changes) {
+        let Some(audit) = &self.context.options.audit else { return };
+        for change in changes.iter() {
+            let znode = Some(change.path.to_string());
+            let gone = AuditEvent::of_server(Audited::EphemeralGone, AuditResult::Success);
+            audit.tell(AuditEvent { session: Some(session), znode, ..gone });
+        }
+    }
+
+    /// Pushes the steps made so far to the client cores.
+    pub(super) fn push_batch(&mut self) {
+        self.fanout.push_batch(self.state.tree());
+    }
+
+    /// Answers from the tree as it is now.
+    pub(super) fn answer_now(&mut self, answer: LaterAnswer) {
+        let connection = answer.asker().connection;
+        if let Some(delivery) = self.delivery(answer) {
+            self.fanout.send(connection, delivery);
+        }
+    }
+
+    /// What the client core is sent, if a client waits for it.
+    pub(super) fn delivery(&self, answer: LaterAnswer) -> Option<Delivery> {
+        Some(match answer {
+            LaterAnswer::Synced { asker, .. } => Delivery::Synced { asker },
+            // Its end was ordered ahead of this.
+            LaterAnswer::Resumed { connection, session, .. } if !self.is_known(session) => {
+                Delivery::Refused { connection }
+            }
+            LaterAnswer::Resumed { connection, session, timeout_ms } => {
+                Delivery::Resumed { connection, session, timeout_ms }
+            }
+            LaterAnswer::Ended { connection, session }
+                if self.is_known(session) && !Lapse::EndToldEarly.is_on() =>
+            {
+                Delivery::Close { connection, reason: CloseReason::Undecided }
+            }
+            LaterAnswer::Ended { connection, .. } => Delivery::Refused { connection },
+            // OP25.
+            LaterAnswer::Ephemerals { asker, session, prefix } => {
+                let paths =
+                    self.state.tree().ephemerals_of(session).filter(|path| path.starts_with(&*prefix));
+                Delivery::Ephemerals { asker, paths: paths.map(Box::from).collect() }
+            }
+            LaterAnswer::LocalClosed { asker, session } => Delivery::LocalClosed { asker, session },
+            LaterAnswer::Failed { asker, code } => Delivery::Failed { asker, code },
+            LaterAnswer::Doubt { .. } => return None,
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! A leader whose disk takes nothing steps down (ZOOKEEPER-2247), if the others are a quorum without it: they
+//! may have free space, and disks that work. Apache's leader ends with an exception where its disk is full, and goes on leading
+//! where it hangs.
+//!
+//! - *Full*: once for each shortage. Where all disks are full the next leader stays and refuses writes, as a
+//!   standalone server does, and reads go on.
+//! - *Hanging*: a flush that has completed nothing for syncLimit. It hangs the thread that writes, while the pipeline goes on
+//!   (`pipeline/standby`), and no other server would notice.
+
+use super::Peers;
+use crate::pipeline::{options::LogDisk, owners::Owners};
+use zkfast_wire::Zxid;
+use zkfast_zab::Trouble;
+
+/// What is known of the disk of a member's log.
+#[derive(Debug, Default)]
+pub(super) struct DiskWatch {
+    /// This shortage has cost the leadership already.
+    stepped_down_for_space: bool,
+    /// Durable so far, with more to come, and since when nothing was added; milliseconds of the server's clock.
+    stuck: Option<(Zxid, u64)>,
+}
+
+impl DiskWatch {
+    /// How long nothing was completed though something is to be written, milliseconds.
+    fn stuck_ms(&mut self, appended: Zxid, durable: Zxid, now_ms: u64) -> u64 {
+        if durable >= appended {
+            self.stuck = None;
+            return 0;
+        }
+        let since = self.stuck.filter(|(before, _)| *before == durable);
+        let (_, since_ms) = *self.stuck.insert(since.unwrap_or((durable, now_ms)));
+        now_ms.saturating_sub(since_ms)
+    }
+}
+
+impl<L> Peers<L> {
+    /// With each tick of `zab`: why a leader should step down, if its disk gives a reason.
+    pub(in crate::pipeline) fn disk_trouble<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        is_learner: bool,
+    ) -> Option<Trouble> {
+        let is_full = owners.log.watch_disk(is_learner);
+        let keys = &self.options.config.keys;
+        let (appended, now_ms) = (owners.replication.node().appended(), owners.context.clock.now_ms());
+        let hangs = self.disk.stuck_ms(appended, owners.log.durable(), now_ms)
+            >= keys.tick_ms * keys.sync_limit_ticks;
+        self.disk.stepped_down_for_space &= is_full;
+        if hangs {
+            return Some(Trouble::DiskHangs);
+        }
+        (is_full && !self.disk.stepped_down_for_space).then_some(Trouble::DiskFull)
+    }
+
+    pub(in crate::pipeline) const fn note_stepped_down_for_space(&mut self) {
+        self.disk.stepped_down_for_space = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a disk that is slow, and gets on, is taken for one that hangs.
+    #[test]
+    fn a_disk_hangs_when_nothing_is_completed() {
+        let mut watch = DiskWatch::default();
+        let mut check = |appended, durable, now_ms, expected| {
+            assert_eq!(watch.stuck_ms(Zxid(appended), Zxid(durable), now_ms), expected, "at {now_ms} ms");
+        };
+        check(5, 5, 100, 0);
+        check(6, 5, 200, 0);
+        check(7, 5, 900, 700);
+        check(8, 6, 1000, 0);
+        check(8, 6, 1500, 500);
+        check(8, 8, 1600, 0);
+        check(9, 8, 9000, 0);
+        check(9, 8, 9001, 1);
+    }
+}

@@ -1,0 +1,273 @@
+//! Truncating the log, and installing a leader's snapshot: the two ways in which a learner drops history (rows Q53, P14;
+//! ZOOKEEPER-2872, 3642, 1549, 3701).
+//!
+//! In both a crash at any point leaves the old state, or a prefix of it, never a mixture. Hence the order: snapshots
+//! above the cut go before the log is truncated; the log is truncated before the new snapshot gets its name, and what is older goes
+//! when it has it.
+
+use crate::{
+    cores::messages::Delivery,
+    links::{ImageEnd, ImageReader, PeerLinks},
+    pipeline::{
+        fatal::{end_process, or_end},
+        options::LogDisk,
+        owners::Owners,
+        peers::Peers,
+        roles::ServingRole,
+    },
+    storage::{
+        DataDirs, cut_off, recovery, replay,
+        snapshot::{self, ForeignImage, StoredImage},
+    },
+};
+use std::{
+    io::Read,
+    sync::mpsc::{Receiver, Sender, channel},
+    time::Instant,
+};
+use zkfast_tree::{Tree, TreeConfig};
+use zkfast_wire::Zxid;
+use zkfast_zab::{Event, LinkId};
+
+/// Bytes of a snapshot read at a time.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// A snapshot that is being read.
+#[derive(Debug)]
+struct Transfer {
+    link: LinkId,
+    zxid: Zxid,
+    begun: Instant,
+}
+
+/// What the thread that reads a snapshot has in the end.
+struct Report {
+    link: LinkId,
+    outcome: Result<(StoredImage, Box<Tree>, ImageEnd), String>,
+}
+
+/// The snapshot that is being received, and the reports of the threads that read snapshots.
+pub(in crate::pipeline::peers) struct SnapshotReceiver {
+    transfer: Option<Transfer>,
+    reports: (Sender<Report>, Receiver<Report>),
+}
+
+impl SnapshotReceiver {
+    pub(in crate::pipeline::peers) fn new() -> Self {
+        Self { transfer: None, reports: channel() }
+    }
+
+    /// The link is gone: whatever its thread has read is dropped (ZOOKEEPER-2872).
+    pub(in crate::pipeline::peers) fn forget(&mut self, link: LinkId) {
+        self.transfer.take_if(|transfer| transfer.link == link);
+    }
+}
+
+/// What became of a snapshot that was read. In the last two cases an event for `zab` is queued.
+pub(in crate::pipeline) enum ReceivedSnapshot {
+    /// Its link is gone, or it could not be read.
+    Dropped,
+    /// It fails the divergence rule.
+    Rejected(ImageEnd),
+    /// It is the state now. The link is read again with [`Peers::resume_reads`].
+    Installed(ImageEnd),
+}
+
+/// Keeps a copy of the transactions after `kept`, which are about to go. A disk without space for it must not keep the server out of
+/// its ensemble.
+fn save_above<F: LogDisk>(owners: &Owners<F>, kept: Zxid) {
+    let (dirs, last) = (&owners.context.options.dirs, owners.log.appended());
+    if kept >= last {
+        return;
+    }
+    let folder = dirs.logs.join(cut_off::folder(last));
+    match cut_off::save(dirs, kept, last) {
+        Ok(()) => log::warn!(
+            "the leader lacks this server's last transactions, which were not known to be committed. A copy is kept in {}; \
+             remove it unless other servers lost their disks",
+            folder.display()
+        ),
+        Err(error) => log::warn!(
+            "the leader lacks this server's last transactions, which were not known to be committed. They are dropped without a \
+             copy, since {} cannot be written: {error}",
+            folder.display()
+        ),
+    }
+}
+
+/// Closes the files that are about to change. A snapshot that is being written may show what is truncated.
+fn shut_files<F: LogDisk>(owners: &mut Owners<F>) {
+    owners.log.shut();
+    owners.state.await_snapshot();
+}
+
+/// From here on `tree` is the state. No client is served, so the client cores only change their readers.
+fn replace_tree<F: LogDisk>(owners: &mut Owners<F>, tree: Tree) {
+    owners.state.replace(tree);
+    owners.send_readers(Delivery::Tree);
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Truncates the log after `zxid`, and takes back what the tree shows beyond.
+    pub(in crate::pipeline) fn truncate<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
+        log::info!(
+            "truncating the log after {zxid}, as the leader asks; it ended at {}",
+            owners.replication.node().appended()
+        );
+        shut_files(owners);
+        let dirs = owners.context.options.dirs.clone();
+        save_above(owners, zxid);
+        or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
+        or_end("the log cannot be truncated", replay::truncate(&dirs, zxid));
+        owners.state.truncate_pending(zxid);
+        self.history.truncate(zxid);
+        if owners.state.last_applied() > zxid {
+            let recovered = recovery::recover(&dirs, &self.options.tree, &self.options.recovery);
+            let recovered =
+                or_end("the state before the truncated transactions cannot be rebuilt", recovered);
+            assert!(recovered.last == zxid, "rebuilt to {}, not to {zxid}", recovered.last);
+            replace_tree(owners, recovered.tree);
+        }
+        self.reopen_log(owners, zxid);
+        owners.replication.queue_first(Event::Truncated { zxid });
+    }
+
+    fn reopen_log<F: LogDisk>(&mut self, owners: &mut Owners<F>, last: Zxid) {
+        self.latency.forget_appended();
+        owners.log.reopen(self.options.log.clone(), last, self.doorbell.wake_fd());
+    }
+
+    /// Begins to read the snapshot that follows SNAP, on a thread of its own.
+    pub(in crate::pipeline) fn receive_snapshot<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        link: LinkId,
+        zxid: Zxid,
+    ) {
+        let Some(reader) = self.links.take_image(link) else {
+            // Its event Down is on the way.
+            return log::info!("the link to the leader went down before its snapshot began");
+        };
+        log::info!("receiving a snapshot at {zxid} from {}", self.name_of(link));
+        self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
+        let (dirs, config) = (owners.context.options.dirs.clone(), self.options.tree.clone());
+        let (reports, waker) = (self.receiver.reports.0.clone(), self.links.waker());
+        let started = self.chores.start("image", move || {
+            let outcome = read_snapshot(reader, &dirs, config, zxid);
+            // The receiver is gone only if the server stops.
+            let _ = reports.send(Report { link, outcome });
+            waker.wake();
+        });
+        if let Err(error) = started {
+            end_process("cannot spawn a thread to receive a snapshot", error);
+        }
+    }
+
+    /// Deals with a snapshot that was read to its end, if there is one.
+    pub(in crate::pipeline) fn take_snapshot<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        role: &ServingRole,
+    ) -> Option<ReceivedSnapshot> {
+        let Report { link, outcome } = self.receiver.reports.1.try_recv().ok()?;
+        let Some(transfer) = self.receiver.transfer.take_if(|transfer| transfer.link == link) else {
+            log::info!("dropping a snapshot that was received: the link to its leader is gone");
+            return Some(ReceivedSnapshot::Dropped);
+        };
+        let zxid = transfer.zxid;
+        Some(match outcome {
+            Ok((_, tree, end)) if !self.accepts_snapshot(owners, &tree, zxid) => {
+                owners.replication.queue_first(Event::Foreign { zxid });
+                ReceivedSnapshot::Rejected(end)
+            }
+            Ok((stored, tree, end)) => {
+                assert!(!role.is_established(), "clients must not see their state replaced");
+                self.install(owners, &transfer, stored, *tree);
+                owners.replication.queue_first(Event::Installed { zxid });
+                ReceivedSnapshot::Installed(end)
+            }
+            // The links close what could not be read, and Down follows.
+            Err(reason) => {
+                log::warn!(
+                    "the leader's snapshot at {zxid} cannot be used: {reason}. This server keeps its data and tries again"
+                );
+                ReceivedSnapshot::Dropped
+            }
+        })
+    }
+
+    /// Lets the packets after a snapshot in.
+    pub(in crate::pipeline) fn resume_reads(&mut self, end: ImageEnd) {
+        self.links.resume(end);
+    }
+
+    fn install<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        transfer: &Transfer,
+        stored: StoredImage,
+        tree: Tree,
+    ) {
+        let zxid = transfer.zxid;
+        shut_files(owners);
+        let dirs = owners.context.options.dirs.clone();
+        // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
+        let (committed, applied) = (owners.replication.node().proven(), owners.state.last_applied());
+        let drops_writes =
+            committed < applied && owners.state.tree().contradiction_in(&tree, applied).is_some();
+        save_above(owners, if drops_writes { committed.min(zxid) } else { zxid });
+        self.forget_divergence(&owners.context);
+        or_end("the log cannot be truncated", replay::truncate(&dirs, zxid));
+        let bytes = stored.bytes;
+        or_end("the leader's snapshot cannot be installed", stored.adopt(&dirs));
+        or_end(
+            "the files that the leader's snapshot replaces cannot be removed",
+            match owners.context.options.snapshots.purges {
+                Some(_) => snapshot::remove_superseded(&dirs, zxid),
+                None => snapshot::set_superseded_aside(&dirs, zxid),
+            },
+        );
+        self.history.replace(zxid);
+        replace_tree(owners, tree);
+        self.reopen_log(owners, zxid);
+        owners.state.note_installed(zxid, bytes);
+        log::info!(
+            "installed the leader's snapshot: {} znodes at {zxid}, {bytes} bytes, in {} ms",
+            owners.state.tree().node_count(),
+            transfer.begun.elapsed().as_millis()
+        );
+    }
+}
+
+/// Reads a snapshot from a link into a temporary file, makes it durable and builds its tree.
+fn read_snapshot(
+    mut reader: ImageReader,
+    dirs: &DataDirs,
+    config: TreeConfig,
+    zxid: Zxid,
+) -> Result<(StoredImage, Box<Tree>, ImageEnd), String> {
+    let mut image = ForeignImage::begin(dirs, zxid, reader.link().0).map_err(|error| error.to_string())?;
+    let mut piece = vec![0; PIECE_BYTES];
+    loop {
+        match reader.read(&mut piece) {
+            Ok(0) => break,
+            Ok(bytes) => image.put(&piece[..bytes]).map_err(|error| error.to_string())?,
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    let end = reader.finish().map_err(|error| error.to_string())?;
+    let stored = image.finish().map_err(|error| error.to_string())?;
+    let tree = stored.load(config).map_err(|error| error.to_string())?;
+    Ok((stored, Box::new(tree), end))
+}
+
+#[cfg(test)]
+impl<L> Peers<L> {
+    /// Waits until the thread that reads a snapshot has reported.
+    pub(in crate::pipeline) fn await_snapshot(&self, limit: std::time::Duration) {
+        let (sender, receiver) = &self.receiver.reports;
+        sender
+            .send(receiver.recv_timeout(limit).expect("the snapshot is read"))
+            .expect("its receiver is there");
+    }
+}

@@ -1,0 +1,211 @@
+//! What other servers are sent of this one's history: records from memory or from the files, or a snapshot. And how this server
+//! takes over a leader's history ([`catch_up`]), unless the two have diverged ([`divergence`]).
+//!
+//! [`window`] has the newest records at hand; [`depth`] knows how much there is to send, [`pace`] how fast; [`sources`] make the
+//! bytes, on a thread of their own; [`proof`] stores what is known to be committed.
+
+pub(super) mod catch_up;
+mod depth;
+pub(super) mod divergence;
+mod pace;
+pub(super) mod proof;
+mod sources;
+mod window;
+
+use super::Peers;
+use crate::{
+    config::limits,
+    links::PeerLinks,
+    pipeline::{options::LogDisk, owners::Owners},
+    storage::history::LogReader,
+};
+use bytes::Bytes;
+use depth::LogDepth;
+use pace::{Appended, Pace};
+use sources::{HistorySource, ImageSource};
+use std::{io, time::Instant};
+use window::Window;
+use zkfast_wire::{TxnHeader, Zxid};
+use zkfast_zab::{Event, LinkId};
+
+/// Newest records of a long stretch that are sent from memory, and more of them where the disk is slower than the others'.
+pub(super) const FROM_MEMORY_MAX: usize = 32_768;
+
+/// The end of the log, as other servers may need it.
+#[derive(Debug)]
+pub(super) struct History {
+    window: Window,
+    depth: LogDepth,
+    appended: Appended,
+    /// What `zab` knows of where records are cheaper than a snapshot.
+    cheap_from: Zxid,
+    /// Proposals before which a leader left out zxids (row Q50).
+    gaps: u64,
+    /// What `zab` knows of how far the log was purged.
+    purged: Zxid,
+}
+
+impl History {
+    /// Of a log that ends at `last`. `files` are those at the start, oldest first: the zxid before the first record of each,
+    /// and its bytes.
+    pub(super) fn new(files: &[(Zxid, u64)], last: Zxid) -> Self {
+        Self {
+            window: Window::new(last, limits::RECENT_RECORD_BYTES),
+            depth: LogDepth::of_files(files, last),
+            appended: Appended::default(),
+            cheap_from: Zxid(i64::MAX),
+            gaps: 0,
+            purged: Zxid(i64::MIN),
+        }
+    }
+
+    /// A record is on its way into the log.
+    pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
+        self.note_gap_before(zxid);
+        self.depth.append(zxid, record.len());
+        self.appended.add(record.len());
+        self.window.push(zxid, record);
+    }
+
+    /// Logs zxids that the leader left out, as Apache's follower does; often, if there are many, but not each time.
+    fn note_gap_before(&mut self, zxid: Zxid) {
+        let Some(expected) = self.window.gap_before(zxid) else { return };
+        self.gaps += 1;
+        if self.gaps.is_power_of_two() {
+            log::warn!(
+                "got zxid {zxid}, expected {expected}: the leader used up what lies between without a proposal, as Apache's \
+                 does for a multi that it cannot prepare ({} times so far). Nothing is lost",
+                self.gaps
+            );
+        }
+    }
+
+    /// The time in the header of this transaction, if its record is at hand.
+    pub(super) fn time_of(&self, zxid: Zxid) -> Option<i64> {
+        let before = Some(Zxid(zxid.0 - 1)).filter(|before| *before >= self.window.base())?;
+        self.window.range(before, zxid).next().and_then(|(_, record)| TxnHeader::time_of(record))
+    }
+
+    /// The log was truncated after `zxid`.
+    fn truncate(&mut self, zxid: Zxid) {
+        self.window.truncate(zxid);
+        self.depth.truncate(zxid);
+    }
+
+    /// The log was replaced by a snapshot of `zxid`.
+    fn replace(&mut self, zxid: Zxid) {
+        self.window.replace(zxid);
+        self.depth.replace(zxid);
+    }
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Forgets the oldest of the records that are kept for others, as far as they are durable and applied: through `safe`.
+    pub(in crate::pipeline) fn trim_history(&mut self, safe: Zxid) {
+        self.history.window.trim(safe);
+    }
+
+    /// Above which record it is cheaper to send records than a snapshot of so many bytes, if that has changed.
+    pub(in crate::pipeline) fn newly_cheap_from(&mut self, snapshot_bytes: u64) -> Option<Zxid> {
+        let floor = self.history.depth.cheap_from(snapshot_bytes, self.options.snapshot_size_factor);
+        (std::mem::replace(&mut self.history.cheap_from, floor) != floor).then_some(floor)
+    }
+
+    /// How far the log was purged, if that has changed.
+    pub(in crate::pipeline) fn newly_purged(&mut self) -> Option<Zxid> {
+        let floor = Some(self.options.purged.floor()).filter(|floor| *floor > self.history.purged)?;
+        self.history.purged = floor;
+        Some(floor)
+    }
+
+    pub(super) fn send_informs(&mut self, link: LinkId, first: Zxid, last: Zxid) {
+        for (zxid, record) in self.history.window.range(Zxid(first.0 - 1), last) {
+            self.links.send_inform(link, *zxid, record);
+        }
+    }
+
+    /// Queues the records above `after` through `through`, those up to `committed` with their COMMIT.
+    pub(super) fn send_history<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        link: LinkId,
+        after: Zxid,
+        through: Zxid,
+        committed: Zxid,
+    ) {
+        let window = &self.history.window;
+        let is_at_hand = after >= window.base();
+        let few = is_at_hand && {
+            // Looks no further than it must: the window may hold a hundred thousand records.
+            let mut bytes = window.range(after, through).scan(0, |sum, (_, record)| {
+                *sum += record.len();
+                Some(*sum)
+            });
+            bytes.all(|bytes| bytes <= limits::STREAM_PIECE_BYTES)
+        };
+        if few {
+            for (zxid, record) in window.range(after, through) {
+                self.links.send_proposal(link, *zxid, record);
+                if *zxid <= committed {
+                    self.links.send_commits(link, *zxid, *zxid);
+                }
+            }
+            self.links.mark_transferred(link, through);
+            return;
+        }
+        log::info!("sending the records above {after} through {through} to {}", self.name_of(link));
+        let dirs = owners.context.options.dirs.clone();
+        // Only the newest are taken from memory: the thread reads the others, and the pinned one has clients to serve.
+        let at_hand = window.range(after.max(window.base()), through);
+        let durable = owners.log.durable().min(through);
+        let in_files = window.range(after.max(window.base()), durable).len();
+        let from_files = at_hand.len().saturating_sub(FROM_MEMORY_MAX).min(in_files);
+        let records: Vec<_> = at_hand.skip(from_files).cloned().collect();
+        let mut files_end = window.base().min(through);
+        if from_files > 0 {
+            let mut at_hand = window.range(after.max(window.base()), through);
+            files_end = at_hand.nth(from_files - 1).map_or(files_end, |(zxid, _)| *zxid);
+        }
+        assert!(files_end <= owners.log.durable(), "what is read from the files is durable");
+        let mut needs_files = files_end > after;
+        let mut source = HistorySource::new(records, committed);
+        let appended = self.history.appended.clone();
+        let mut pace = Pace::new(Instant::now(), appended.get());
+        let stream = move |out: &mut Vec<u8>| -> io::Result<bool> {
+            if std::mem::take(&mut needs_files) {
+                // Here and not before: to list and open files is the thread's work.
+                source.begin_with(LogReader::new(&dirs, after, files_end)?);
+            }
+            let more = source.next_piece(out).map_err(io::Error::other)?;
+            let pause = pace.pause(out.len(), Instant::now(), appended.get());
+            if more && !pause.is_zero() {
+                std::thread::sleep(pause);
+            }
+            Ok(more)
+        };
+        let started = self.links.stream(link, through, Box::new(stream));
+        self.note_stream(owners, link, started);
+    }
+
+    /// Queues SNAP, a snapshot of the tree as it is now, and the signature.
+    pub(super) fn send_snapshot<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId, zxid: Zxid) {
+        let shown = owners.state.last_applied();
+        assert!(shown == zxid, "the tree shows {shown}, not {zxid}");
+        let mut source = ImageSource::new(owners.state.image());
+        let stream = Box::new(move |out: &mut Vec<u8>| Ok(source.next_piece(out)));
+        let started = self.links.stream(link, zxid, stream);
+        log::info!("sending a snapshot at {zxid} to {}", self.name_of(link));
+        self.note_stream(owners, link, started);
+    }
+
+    fn note_stream<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId, started: io::Result<()>) {
+        if let Err(error) = started {
+            log::error!(
+                "cannot spawn a thread to send history to {}: {error}. That server will reconnect",
+                self.name_of(link)
+            );
+            self.links.close(link);
+            owners.replication.queue(Event::Down { link });
+        }
+    }
+}

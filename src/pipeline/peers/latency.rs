@@ -1,0 +1,188 @@
+//! How long transactions take on their way through the ensemble, how long learners take to get in sync, and how many do at a
+//! time (row O105).
+//!
+//! As in Apache's servers the time of a transaction counts from its header, which its leader wrote: between machines it is
+//! as good as their clocks agree, and what would be negative is not counted. The clock is read once for many.
+
+use super::Peers;
+use crate::{
+    config::limits,
+    links::PeerLinks,
+    pipeline::{
+        context::{TurnContext, note_since},
+        options::LogDisk,
+        owners::Owners,
+        roles::ServingRole,
+    },
+    status::{
+        histogram::Histogram,
+        picture::{LearnerPicture, Spans},
+    },
+};
+use std::collections::{BTreeMap, VecDeque};
+use zkfast_wire::{Packet, ServerId, Zxid};
+use zkfast_zab::{Event, LinkId, Role, Service};
+
+/// Of so many transactions the acknowledgements of one are timed (`zookeeper.leader.ackLoggingFrequency`).
+const TIMED_ONE_IN: i64 = 1000;
+
+/// How a learner is brought in sync.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SyncKind {
+    Diff,
+    Snapshot,
+}
+
+/// What is being timed.
+#[derive(Debug, Default)]
+pub(super) struct Latency {
+    /// Appended and not durable, oldest first, each with the time in its header.
+    appended: VecDeque<(Zxid, i64)>,
+    /// From the order of a transaction to its acknowledgement, milliseconds, by server. (Apache's leader
+    /// leaves out what comes after a quorum's, so a slow follower has none.)
+    acks: BTreeMap<ServerId, Histogram>,
+    /// When the leader had taken this learner in, milliseconds of the server's clock.
+    taken_in_ms: Option<u64>,
+    follower_syncs: Spans,
+    observer_syncs: Spans,
+    /// Learners that are being brought in sync.
+    syncing: BTreeMap<LinkId, SyncKind>,
+    /// How many at a time, noted when one begins and when one ends.
+    diffs_at_a_time: Histogram,
+    snapshots_at_a_time: Histogram,
+}
+
+impl Latency {
+    /// A record is on its way into the log.
+    pub(super) fn append(&mut self, zxid: Zxid, time_ms: i64) {
+        self.appended.push_back((zxid, time_ms));
+    }
+
+    /// What is appended and not durable will not be acknowledged.
+    pub(super) fn forget_appended(&mut self) {
+        self.appended.clear();
+    }
+
+    /// The leader begins to bring a learner in sync.
+    pub(super) fn begin_sync(&mut self, link: LinkId, kind: SyncKind) {
+        self.syncing.insert(link, kind);
+        self.note_syncing(kind);
+    }
+
+    /// The learner has it all, or has gone.
+    pub(super) fn end_sync(&mut self, link: LinkId) {
+        if let Some(kind) = self.syncing.remove(&link) {
+            self.note_syncing(kind);
+        }
+    }
+
+    fn note_syncing(&self, kind: SyncKind) {
+        let count = self.syncing.values().filter(|other| **other == kind).count() as u64;
+        match kind {
+            SyncKind::Diff => self.diffs_at_a_time.record(count),
+            SyncKind::Snapshot => self.snapshots_at_a_time.record(count),
+        }
+    }
+
+    fn note_ack(&mut self, server: ServerId, time_ms: i64, now_ms: i64) {
+        if self.acks.len() < limits::LEARNERS_TIMED || self.acks.contains_key(&server) {
+            note_since(self.acks.entry(server).or_default(), time_ms, now_ms, 1);
+        }
+    }
+
+    /// This server's role is established. A learner is in sync with its leader then.
+    pub(super) fn note_in_sync(&mut self, service: Service, now_ms: u64) {
+        let syncs = match service {
+            Service::Leading => return,
+            Service::Following => &mut self.follower_syncs,
+            Service::Observing => &mut self.observer_syncs,
+        };
+        if let Some(since_ms) = self.taken_in_ms.take() {
+            syncs.note(now_ms.saturating_sub(since_ms));
+        }
+    }
+}
+
+fn is_follower<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) -> bool {
+    role.is_learner() && matches!(owners.replication.node().role(), Role::Following { .. })
+}
+
+/// A leader has proposed a record with this time in its header to this server.
+pub(super) fn note_proposal<F: LogDisk>(owners: &Owners<F>, role: &ServingRole, time_ms: i64) {
+    if is_follower(owners, role) {
+        let context = &owners.context;
+        // It may have been ordered after this turn began.
+        let now_ms = if time_ms > context.wall_ms { context.clock.wall_ms() } else { context.wall_ms };
+        note_since(&context.counters.proposal_latency, time_ms, now_ms, 1);
+    }
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Before an event of another server is delivered.
+    #[inline]
+    pub(super) fn note_received(&mut self, context: &TurnContext, role: &ServingRole, event: &Event) {
+        match *event {
+            Event::Packet { packet: Packet::LeaderInfo { .. }, .. } => {
+                self.latency.taken_in_ms = Some(context.clock.now_ms())
+            }
+            Event::Packet { link, packet: Packet::Ack { zxid } } if zxid.counter() == 0 => {
+                self.latency.end_sync(link)
+            }
+            Event::Packet { link, packet: Packet::Ack { zxid } }
+                if zxid.0 % TIMED_ONE_IN == 0 && role.is_leader() =>
+            {
+                if let (Some(server), Some(time_ms)) =
+                    (self.links.server_at(link), self.history.time_of(zxid))
+                {
+                    self.latency.note_ack(server, time_ms, context.clock.wall_ms());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A flush is over: a voter acknowledges now what it covers.
+    pub(in crate::pipeline) fn note_durable<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        role: &ServingRole,
+        through: Zxid,
+    ) {
+        let votes = role.is_leader() || is_follower(owners, role);
+        let (context, mut now_ms) = (&owners.context, None);
+        while let Some((zxid, time_ms)) = self.latency.appended.pop_front_if(|(zxid, _)| *zxid <= through) {
+            if !votes {
+                continue;
+            }
+            let now_ms = *now_ms.get_or_insert_with(|| context.clock.wall_ms());
+            note_since(&context.counters.proposal_ack_creation_latency, time_ms, now_ms, 1);
+            if role.is_leader() && zxid.0 % TIMED_ONE_IN == 0 {
+                self.latency.note_ack(self.options.config.server, time_ms, now_ms);
+            }
+        }
+    }
+}
+
+/// What status commands tell of all this.
+impl Latency {
+    /// Times of this server as a follower and as an observer.
+    pub(super) const fn syncs(&self) -> (Spans, Spans) {
+        (self.follower_syncs, self.observer_syncs)
+    }
+
+    /// How many were brought in sync at a time, by records and by a snapshot.
+    pub(super) const fn at_a_time(&self) -> (&Histogram, &Histogram) {
+        (&self.diffs_at_a_time, &self.snapshots_at_a_time)
+    }
+
+    /// Adds the acknowledgements to what is known of the queues.
+    pub(super) fn add_acks(&self, learners: &mut Vec<LearnerPicture>) {
+        for (server, acks) in &self.acks {
+            let place = learners.iter().position(|learner| learner.server == *server).unwrap_or_else(|| {
+                learners.push(LearnerPicture { server: *server, ..LearnerPicture::default() });
+                learners.len() - 1
+            });
+            learners[place].ack_ms = acks.read();
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! What is committed changes the tree, and goes to the client cores with the answers that come of it.
+
+use super::ServingRole;
+use crate::{
+    config::limits,
+    cores::trail::Milestone,
+    pipeline::{context::note_since, options::LogDisk, owners::Owners},
+    status::histogram::Histogram,
+};
+use zkfast_wire::Zxid;
+
+impl ServingRole {
+    /// Applies everything proposed through `through`, oldest first, and adds a step for each to the batch.
+    ///
+    /// # Panics
+    /// If what is committed is not what was proposed, or cannot be applied: the state would be wrong from here on.
+    pub(in crate::pipeline) fn commit<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
+        if !self.is_established() {
+            return self.replay(owners, through);
+        }
+        owners.context.note_milestone(Milestone::Committed, through);
+        let committed_ms = owners.context.clock.wall_ms();
+        let mut count = 0;
+        while let Some(zxid) = owners.state.next_through(through) {
+            if count % limits::PREFETCHED == 0 {
+                owners.state.prefetch_pending();
+            }
+            count += 1;
+            self.apply_next(owners, zxid);
+            if owners.fanout.step_count() >= limits::STEPS_PER_BATCH {
+                owners.context.note_milestone(Milestone::Applied, zxid);
+                self.send_batch(owners);
+            }
+        }
+        assert!(
+            owners.state.last_applied() <= owners.replication.node().committed(),
+            "applied what is not committed"
+        );
+        owners.context.note_milestone(Milestone::Applied, through);
+        self.count_applied(owners, count as u64, committed_ms);
+        owners.state.publish_metrics();
+        if owners.state.snapshots().is_due() {
+            owners.take_snapshot();
+        }
+    }
+
+    #[inline]
+    fn apply_next<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
+        // A `sync` between two writes of one session: the reads after it must see the first and not the second.
+        // So what was applied so far leaves as a batch of its own, then the answer, then the rest.
+        if let Self::Leader(leader) = self
+            && leader.has_waiting_before(zxid)
+        {
+            owners.push_batch();
+            leader.answer_waiting(owners);
+        }
+        let (applied, mut asker) = owners.state.apply_next();
+        if let Self::Learner(learner) = self {
+            asker = learner.claim(owners, &applied, true);
+        }
+        let step = owners.step_of(asker, applied);
+        let closed_session = step.closed_session;
+        owners.fanout.add_step(step);
+        match (self, closed_session) {
+            (Self::Leader(leader), Some(session)) => leader.learners.closed(session),
+            (Self::Learner(learner), _) => learner.answer_ready(owners),
+            (Self::Leader(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle, _) => {}
+        }
+    }
+
+    /// Applies through `through` while no client is served: history that this server shares with its leader, or begins to
+    /// lead with.
+    pub(in crate::pipeline) fn replay<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
+        assert!(!self.is_established(), "what clients see is committed first");
+        while let Some(applied) = owners.state.replay_next(through) {
+            if let Self::Suspended(suspension) = self
+                && !suspension.keep(owners, applied)
+            {
+                self.end_suspension(owners, "a session moved at the end of the last one");
+            }
+        }
+        assert!(
+            owners.state.last_applied() <= owners.replication.node().appended(),
+            "applied what is not in the log"
+        );
+    }
+
+    /// O105: how many were applied just now, and how long they took. `committed_ms`: when they were known to be committed.
+    fn count_applied<F: LogDisk>(&self, owners: &mut Owners<F>, count: u64, committed_ms: i64) {
+        let (context, applied_ms) = (&owners.context, owners.context.clock.wall_ms());
+        let counters = &context.counters;
+        let (commits, commit_latency): (_, Option<&Histogram>) = match self.is_learner() {
+            true => (&counters.learner_commits, Some(&counters.commit_propagation_latency)),
+            false => (&counters.committed, context.is_member().then_some(&counters.quorum_ack_latency)),
+        };
+        commits.add(count);
+        for (time_ms, count) in owners.state.take_applied_times() {
+            if let Some(commit_latency) = commit_latency {
+                note_since(commit_latency, time_ms, committed_ms, count);
+            }
+            note_since(&counters.propagation_latency, time_ms, applied_ms, count);
+        }
+    }
+}

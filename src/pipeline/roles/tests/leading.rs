@@ -1,0 +1,202 @@
+//! A leader, its learners' clients, and the expiry of sessions.
+
+use super::*;
+use crate::{
+    config::limits,
+    cores::messages::CloseReason,
+    pipeline::{roles::learners::Owner, tests::fixture::queued},
+};
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+use zkfast_wire::quorum::{ForwardedRequest, put_touch};
+use zkfast_zab::{Event, LinkId, Trouble};
+
+const LINK: LinkId = LinkId(1);
+
+fn request(link: LinkId, cxid: i32, body: &Bytes) -> Effect {
+    let (op, body, identities) = (OpCode::SetData.to_i32(), body.clone(), Vec::new());
+    Effect::Request {
+        link,
+        request: Box::new(ForwardedRequest { session: SessionId(1), cxid, op, body, identities }),
+    }
+}
+
+/// S11. Danger: a session that is touched on a learner expires under its client; or one that has moved lives as long as its old
+/// server says.
+#[test]
+fn sessions_that_are_touched_elsewhere_live_on() {
+    let mut fixture = Fixture::new(1);
+    let (idle, unknown, closing, moved) = (SessionId(5), SessionId(6), SessionId(7), SessionId(8));
+    for session in [idle, closing, moved] {
+        fixture.make_session(session, TIMEOUT_MS);
+    }
+    fixture.pipeline.owners.sessions.closing(closing);
+    let mut data = BytesMut::new();
+    for session in [unknown, idle, closing, moved] {
+        put_touch(session, TIMEOUT_MS, &mut data);
+    }
+    let touched = Effect::Touched { link: LINK, data: data.freeze() };
+    fixture.pipeline.carry_out(touched.clone());
+    assert_eq!(
+        fixture.pipeline.owners.sessions.deadlines().count(),
+        0,
+        "a server that does not lead expires no session"
+    );
+    fixture.lead();
+    leader(&mut fixture.pipeline.role).learners.own(moved, Owner::Learner(LinkId(2)));
+    fixture.pipeline.carry_out(touched);
+    let expiring: Vec<_> =
+        fixture.pipeline.owners.sessions.deadlines().map(|(_, sessions)| sessions).collect();
+    assert_eq!(expiring, [[idle]]);
+}
+
+/// S6, S10. Danger: a client comes back while the end of its session is on its way, is told that it has its session
+/// still, and loses it with the next transaction.
+#[test]
+fn a_session_whose_end_is_on_its_way_is_not_given_back() {
+    let mut fixture = Fixture::new(1);
+    let (alive, closing, unknown) = (SessionId(5), SessionId(6), SessionId(7));
+    for session in [alive, closing] {
+        fixture.make_session(session, 4000);
+    }
+    fixture.pipeline.owners.sessions.closing(closing);
+    let link = LinkId(1);
+    for (role, session, valid) in [
+        (ServingRole::standalone(), alive, true),
+        (ServingRole::standalone(), closing, false),
+        (ServingRole::standalone(), unknown, false),
+        (ServingRole::Idle, alive, false),
+    ] {
+        fixture.pipeline.role = role;
+        fixture.pipeline.carry_out(Effect::RevalidateAsked { link, session, timeout_ms: 4000 });
+        let answer = queued(&mut fixture.pipeline).pop();
+        assert_eq!(answer, Some(Event::RevalidateAnswer { link, session, valid }));
+    }
+}
+
+/// S12. Danger: a connection ends for what its client said before its session moved; or for the request that ends the
+/// session, and the answer to that is lost.
+#[test]
+fn an_old_connection_ends_with_a_word_behind_the_move() {
+    let mut fixture = Fixture::new(1);
+    fixture.lead();
+    let (session, connection) = (SessionId(5), asker(1).connection);
+    fixture.make_session(session, 4000);
+    let now_ms = fixture.pipeline.owners.context.clock.now_ms();
+    fixture.pipeline.owners.sessions.connect(session, connection, 4000, now_ms);
+    fixture.pipeline.carry_out(Effect::RevalidateAsked { link: LINK, session, timeout_ms: 4000 });
+    let moved_ms = fixture.pipeline.owners.context.clock.now_ms();
+    let touch = |at_ms| Touched { connection, session, timeout_ms: 4000, at_ms, is_copy: false };
+    fixture.pipeline.submit(0, Submission::Touch(vec![touch(now_ms)]));
+    assert!(fixture.take_deliveries().is_empty(), "heard before it moved");
+    fixture.pipeline.submit(0, Submission::Touch(vec![touch(moved_ms + 1)]));
+    let deliveries = fixture.take_deliveries();
+    let is_closed = |delivery: &Delivery| matches!(delivery, Delivery::Close { connection: closed, reason: CloseReason::SessionMoved } if *closed == connection);
+    assert!(deliveries.len() == 1 && is_closed(&deliveries[0]), "{deliveries:?}");
+    fixture.pipeline.owners.sessions.closing(session);
+    fixture.pipeline.submit(0, Submission::Touch(vec![touch(moved_ms + 2)]));
+    assert!(fixture.take_deliveries().is_empty(), "its end is on its way, and is to be answered");
+}
+
+/// S12. Danger: two servers speak for one session; or a leader's memory grows with each session that a straggler speaks
+/// for.
+#[test]
+fn one_server_speaks_for_a_session_and_none_is_kept_for_one_that_is_over() {
+    let mut fixture = Fixture::new(1);
+    fixture.lead();
+    let (alive, over, starting) = (SessionId(5), SessionId(6), SessionId(7));
+    fixture.make_session(alive, 4000);
+    let (first, second) = (Owner::Learner(LinkId(1)), Owner::Learner(LinkId(2)));
+    let (role, owners) = (leader(&mut fixture.pipeline.role), &fixture.pipeline.owners);
+    assert!(role.may_write(owners, alive, first) && !role.may_write(owners, alive, second));
+    assert!(!role.may_write(owners, alive, Owner::Here));
+    assert!(
+        role.may_write(owners, over, first) && role.may_write(owners, over, second),
+        "it is told by the order"
+    );
+    assert_eq!(role.learners.owners(), 1);
+    // Its creation is not applied yet.
+    role.learners.own(starting, first);
+    assert!(role.may_write(owners, starting, first) && !role.may_write(owners, starting, second));
+    for session in [alive, starting] {
+        role.learners.closed(session);
+    }
+    assert_eq!(role.learners.owners(), 0);
+}
+
+/// Danger: a learner that forwards long requests faster than they are ordered takes all of the leader's memory.
+#[test]
+fn what_learners_ask_is_bounded_in_bytes() {
+    let mut fixture = Fixture::new(1);
+    fixture.lead();
+    // The bytes are shared: only the count is so high.
+    let (body, pipeline) = (Bytes::from(vec![0; 1 << 20]), &mut fixture.pipeline);
+    for number in 0..=limits::LEARNERS_REQUEST_BYTES / body.len() {
+        assert_eq!(queued(pipeline), [], "closed after {number} MiB");
+        pipeline.carry_out(request(LINK, 1, &body));
+    }
+    assert_eq!(queued(pipeline), [Event::Down { link: LINK }]);
+}
+
+/// Danger: what the clients of a lost learner asked happens after they were told that their connections are lost,
+/// and maybe after they asked it again elsewhere.
+#[test]
+fn what_a_lost_learner_asked_is_forgotten() {
+    for is_closed_here in [false, true] {
+        let mut fixture = Fixture::new(1);
+        fixture.lead();
+        let (pipeline, other) = (&mut fixture.pipeline, LinkId(2));
+        for (link, cxid) in [(LINK, 1), (other, 2), (LINK, 3)] {
+            pipeline.carry_out(request(link, cxid, &Bytes::from_static(b"body")));
+        }
+        match is_closed_here {
+            true => pipeline.carry_out(Effect::Close { link: LINK, because: Trouble::Silent }),
+            false => pipeline.step(Event::Down { link: LINK }),
+        }
+        let learners = &mut leader(&mut pipeline.role).learners;
+        assert_eq!(
+            learners.pop().map(|forwarded| (forwarded.link, forwarded.request.cxid)),
+            Some((other, 2))
+        );
+        assert_eq!(learners.queued(), (0, 0));
+    }
+}
+
+/// S5, S11. Danger: a leader that gets little CPU finds its learners silent whenever it looks, because it has asked none of them, and
+/// dead clients keep their locks.
+#[test]
+fn a_session_is_spared_until_its_learner_reports_without_it() {
+    const PAUSE_MS: u64 = 1900;
+    let mut fixture = Fixture::new(0);
+    fixture.make_session(SESSION, TIMEOUT_MS);
+    let time = fixture.stop_time(400);
+    let pipeline = fixture.alone();
+    let clock = pipeline.owners.context.clock;
+    pipeline.owners.sessions.track(SESSION, TIMEOUT_MS, clock.now_ms());
+    leader(&mut pipeline.role).learners.own(SESSION, Owner::Learner(LINK));
+    let mut spared = 0;
+    while pipeline.owners.state.pending_count() == 0 {
+        time.pass(Duration::from_millis(1));
+        leader(&mut pipeline.role).learners.heard(LINK, clock.now_ms());
+        time.pass(Duration::from_millis(PAUSE_MS));
+        assert!(clock.now_ms() < TIMEOUT_MS as u64 + 3 * PAUSE_MS, "it never expires");
+        // The first call is a late tick, which is put off.
+        (0..2).for_each(|_| pipeline.owners.sessions.begin_expiry(clock.now_ms()));
+        pipeline.expire_sessions();
+        spared += u32::from(pipeline.owners.sessions.spared_ms(SESSION).is_some());
+    }
+    assert_eq!(spared, 1, "its client may have believed that it was connected");
+}
+
+/// Danger: a learner answers a ping that is late, and loses power. Its client trusts that for two thirds of its timeout.
+#[test]
+fn a_session_outlives_the_trust_in_a_silent_learner() {
+    let mut fixture = Fixture::new(0);
+    fixture.stop_time(2000);
+    let pipeline = fixture.alone();
+    let role = leader(&mut pipeline.role);
+    role.learners.own(SESSION, Owner::Learner(LINK));
+    role.learners.heard(LINK, 25_000);
+    assert!(role.grace_ms(&pipeline.owners, SESSION, 40_000, 52_600).is_some());
+    assert_eq!(role.grace_ms(&pipeline.owners, SESSION, 40_000, 54_000), None);
+}

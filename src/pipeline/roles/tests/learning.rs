@@ -1,0 +1,342 @@
+//! A learner's clients: whose transaction it is, and what becomes of their requests at the end of an epoch.
+
+use super::*;
+use crate::{
+    config::limits,
+    cores::messages::CloseReason,
+    pipeline::{owners::Owners, tests::fixture::queued},
+    storage::LogDevice,
+};
+use zkfast_tree::{Answer, Applied, Changes};
+use zkfast_wire::{Epoch, ErrorCode, TxnHeader, quorum::ForwardedRequest};
+use zkfast_zab::{Event, Service};
+
+const MOVED: Answer = Answer::Error(ErrorCode::SESSION_MOVED);
+
+fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Applied) -> Option<Asker> {
+    let ServingRole::Learner(learner) = role else { panic!("{role:?} is no learner") };
+    learner.claim(owners, applied, true)
+}
+
+/// The next epoch's role is established, with all that is applied. Returns the events that this leads to, but the heartbeat.
+fn resume(fixture: &mut Fixture, service: Service) -> Vec<Event> {
+    let pipeline = &mut fixture.pipeline;
+    pipeline.owners.replication = Replication::new(Node::alone(pipeline.state().last_applied()), Vec::new());
+    pipeline.carry_out(Effect::Serve { service, epoch: Epoch(2) });
+    queued(pipeline).into_iter().filter(|event| !matches!(event, Event::Heartbeat { .. })).collect()
+}
+
+/// S23. Danger: what was committed before a sync reaches the client's core behind the sync's answer, and the read
+/// behind the sync does not see it.
+#[test]
+fn a_sync_is_answered_behind_what_was_applied_before_it() {
+    let mut fixture = Fixture::new(3);
+    fixture.append(1);
+    fixture.follow();
+    let sync = LaterAnswer::Synced { asker: asker(1), session: SessionId(1) };
+    fixture.pipeline.role.answer_in_turn(&mut fixture.pipeline.owners, sync);
+    let applied = fixture.apply_next();
+    fixture.add_step(applied);
+    fixture.pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    assert!(
+        matches!(&deliveries[..], [Delivery::Batch(_), Delivery::Synced { asker: answered }] if *answered == asker(1)),
+        "{deliveries:?}"
+    );
+}
+
+/// S23. Danger: the leader's commits and its answer to a sync come in one turn, and the sync is answered before they are
+/// applied: the read behind it does not see what others have seen.
+#[test]
+fn a_sync_waits_for_the_commits_of_its_turn() {
+    let mut fixture = Fixture::new(3);
+    fixture.append(2);
+    let pipeline = &mut fixture.pipeline;
+    pipeline.role = ServingRole::Learner(LearnerRole::default());
+    // What it is told to commit is committed.
+    pipeline.owners.replication = Replication::new(Node::alone(zxid(5)), Vec::new());
+    forwarded(&mut pipeline.role).sync(LaterAnswer::Synced { asker: asker(1), session: SessionId(1) });
+    let commit = |counter| Effect::Commit { through: zxid(counter) };
+    for effect in [commit(4), Effect::SyncDone, commit(5)] {
+        pipeline.carry_out(effect);
+    }
+    assert_eq!(pipeline.state().last_applied(), zxid(4), "the rest may wait for more");
+    pipeline.apply_committed();
+    pipeline.owners.push_batch();
+    let deliveries = fixture.take_deliveries();
+    assert!(
+        matches!(&deliveries[..], [Delivery::Batch(before), Delivery::Synced { .. }, Delivery::Batch(_)]
+            if before.through() == zxid(4)),
+        "{deliveries:?}"
+    );
+}
+
+/// Danger: the end of a session is ordered ahead of the sync of the client that came back with it, and that is told that
+/// it goes on.
+#[test]
+fn nobody_goes_on_with_a_session_that_has_ended_meanwhile() {
+    let mut fixture = Fixture::new(1);
+    let (session, connection) = (SessionId(5), asker(0).connection);
+    fixture.make_session(session, 4000);
+    let pipeline = &mut fixture.pipeline;
+    pipeline.role = ServingRole::Learner(LearnerRole::default());
+    forwarded(&mut pipeline.role).revalidate(session, connection, 4000);
+    pipeline.role.revalidated(&mut pipeline.owners, session, true);
+    fixture.end_session(session);
+    fixture.pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    assert!(
+        !deliveries.iter().any(|delivery| matches!(delivery, Delivery::Resumed { .. })),
+        "{deliveries:?}"
+    );
+}
+
+/// What comes of request `cxid` of a session.
+fn applied(session: SessionId, cxid: i32, answer: Answer) -> Applied {
+    let kind = if matches!(answer, Answer::Error(_)) { OpCode::Error } else { OpCode::Delete };
+    let header = TxnHeader { session, cxid, zxid: zxid(2), time_ms: 0, kind };
+    Applied { header, answer, changes: Changes::new() }
+}
+
+/// A learner with two clients, each of which waits for the answer to its request 1: first the one of session 5, who is on
+/// connection 7, then the other one.
+fn two_clients() -> (Fixture, [(SessionId, Asker); 2]) {
+    let mut fixture = Fixture::new(1);
+    fixture.follow();
+    let other = Asker { connection: ConnectionId { slot: 8, ..asker(1).connection }, xid: Xid(1) };
+    let clients = [(SessionId(5), asker(1)), (SessionId(6), other)];
+    for (session, asker) in clients {
+        fixture.pipeline.owners.sessions.connect_only(session, asker.connection);
+        let (op, body) = (OpCode::Delete, bytes::Bytes::new());
+        let write = Write { asker, session, op, body, identities: [].into() };
+        forwarded(&mut fixture.pipeline.role).forward(Question::Write(write));
+    }
+    (fixture, clients)
+}
+
+/// S12, C28. Danger: a client comes here and counts its requests anew. What it asked through its last server is refused,
+/// and that is taken for the answer here: it loses its connection, or somebody does whose request came before.
+#[test]
+fn what_is_refused_of_another_server_is_no_answer_here() {
+    let (mut fixture, [(first, first_asker), (second, second_asker)]) = two_clients();
+    let pipeline = &mut fixture.pipeline;
+    for session in [second, first, second] {
+        assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(session, 1, MOVED)), None);
+    }
+    let asked: Vec<Event> = queued(pipeline);
+    assert!(
+        matches!(&asked[..], [Event::Forward { request }] if request.op == ForwardedRequest::SYNC),
+        "the leader is asked once: {asked:?}"
+    );
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, Answer::Empty)),
+        Some(first_asker)
+    );
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, Answer::Empty)),
+        Some(second_asker)
+    );
+    pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    assert!(deliveries.is_empty(), "{deliveries:?}");
+    assert!(forwarded(&mut fixture.pipeline.role).is_empty());
+}
+
+/// The other way round. Danger: nothing else is asked, so nobody notices that a request will not be answered, and whoever
+/// asked behind it waits for ever.
+#[test]
+fn a_client_whose_session_speaks_elsewhere_hears_of_it() {
+    let (mut fixture, [(first, first_asker), (second, second_asker)]) = two_clients();
+    let pipeline = &mut fixture.pipeline;
+    let (asker, code) = (Asker { xid: Xid(2), ..second_asker }, ErrorCode::MARSHALLING_ERROR);
+    pipeline.role.answer_in_turn(&mut pipeline.owners, LaterAnswer::Failed { asker, code });
+    assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, MOVED)), None);
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, Answer::Empty)),
+        Some(second_asker)
+    );
+    assert!(fixture.take_deliveries().is_empty(), "it may have been another one's");
+    fixture.pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    let is_closed = |delivery: &Delivery| matches!(delivery, Delivery::Close { connection, reason: CloseReason::PassedOver } if *connection == first_asker.connection);
+    assert!(
+        matches!(&deliveries[..], [closed, Delivery::Failed { .. }] if is_closed(closed)),
+        "{deliveries:?}"
+    );
+
+    let (mut fixture, [_, (second, second_asker)]) = two_clients();
+    let pipeline = &mut fixture.pipeline;
+    let (asker, code) = (Asker { xid: Xid(2), ..first_asker }, ErrorCode::MARSHALLING_ERROR);
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, Answer::Empty)),
+        Some(first_asker)
+    );
+    pipeline.role.answer_in_turn(&mut pipeline.owners, LaterAnswer::Failed { asker, code });
+    assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, MOVED)), None);
+    assert!(fixture.take_deliveries().is_empty(), "it may have been another one's");
+    fixture.pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    assert!(
+        matches!(&deliveries[..], [Delivery::Close { connection, .. }, Delivery::Failed { .. }] if *connection == second_asker.connection),
+        "{deliveries:?}"
+    );
+    assert!(forwarded(&mut fixture.pipeline.role).is_empty());
+}
+
+/// S12, C28. Danger: a client leaves its connection here open, goes on elsewhere and counts its requests anew. What it asks
+/// there is taken for the answer here, and those who asked here before it lose their connections.
+#[test]
+fn what_is_done_for_another_server_passes_nobody_over() {
+    let (mut fixture, [(first, first_asker), (second, _)]) = two_clients();
+    let pipeline = &mut fixture.pipeline;
+    claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, Answer::Empty));
+    let asked: Vec<Event> = queued(pipeline);
+    assert!(matches!(&asked[..], [Event::Forward { .. }]), "one may wait for ever otherwise: {asked:?}");
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, Answer::Empty)),
+        Some(first_asker)
+    );
+    assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, MOVED)), None);
+    pipeline.carry_out(Effect::SyncDone);
+    let deliveries = fixture.take_deliveries();
+    assert!(deliveries.is_empty(), "{deliveries:?}");
+    assert!(forwarded(&mut fixture.pipeline.role).is_empty());
+}
+
+/// Danger: the client has gone away, and the leader is asked for each of its requests.
+#[test]
+fn who_is_gone_is_not_asked_for() {
+    let (mut fixture, [(first, first_asker), _]) = two_clients();
+    let pipeline = &mut fixture.pipeline;
+    pipeline.owners.sessions.disconnect(first, first_asker.connection);
+    assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, MOVED)), Some(first_asker));
+    assert!(queued(pipeline).is_empty());
+    assert_eq!(
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, MOVED)),
+        None,
+        "of another server"
+    );
+    assert!(queued(pipeline).is_empty());
+}
+
+/// S25. Danger: the next leader, who knows nothing of the move, is asked for what the last one refused, and does it: an older
+/// write lands on newer ones.
+#[test]
+fn nobody_waits_for_the_next_epoch_in_doubt() {
+    let (mut fixture, [(first, _), _]) = two_clients();
+    claim(&mut fixture.pipeline.role, &mut fixture.pipeline.owners, &applied(first, 1, MOVED));
+    fixture.pipeline.carry_out(Effect::Suspend);
+    assert!(matches!(fixture.pipeline.role, ServingRole::Idle));
+}
+
+/// Danger: the leader's disk is full and it makes no session, and whoever asked for one waits for ever.
+#[test]
+fn a_session_that_the_leader_does_not_make_ends_its_connection() {
+    let mut fixture = Fixture::new(1);
+    fixture.follow();
+    let (session, connection) = (SessionId(5), asker(0).connection);
+    forwarded(&mut fixture.pipeline.role).forward(Question::Open { session, connection, timeout_ms: 4000 });
+    let kind = OpCode::Error;
+    let header = TxnHeader { session, cxid: 0, zxid: zxid(2), time_ms: 0, kind };
+    let answer = Answer::Error(ErrorCode::SYSTEM_ERROR);
+    let refused = Applied { header, answer, changes: Changes::new() };
+    assert_eq!(claim(&mut fixture.pipeline.role, &mut fixture.pipeline.owners, &refused), None);
+    let deliveries = fixture.take_deliveries();
+    assert!(
+        matches!(&deliveries[..], [Delivery::Close { reason: CloseReason::NoSpace, .. }]),
+        "{deliveries:?}"
+    );
+}
+
+/// S25. Danger: a client leaves with a write under way, comes back on another server and writes again. The next leader is asked
+/// for the first write, and does it: it lands on the newer one.
+#[test]
+fn the_next_leader_is_not_asked_for_writes_of_a_client_that_has_gone() {
+    for service in [Service::Following, Service::Leading] {
+        let (mut fixture, [(first, first_asker), (second, _)]) = two_clients();
+        fixture.pipeline.carry_out(Effect::Suspend);
+        fixture.pipeline.owners.sessions.disconnect(first, first_asker.connection);
+        let asked = resume(&mut fixture, service).into_iter().map(|event| match event {
+            Event::Forward { request } => request.session,
+            other => panic!("{other:?}"),
+        });
+        let held = fixture.pipeline.owners.held.iter().map(|question| match question {
+            Question::Write(write) => write.session,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(asked.chain(held).collect::<Vec<_>>(), [second], "{service:?}");
+    }
+}
+
+/// A suspended learner with a client that came back.
+fn suspended() -> Fixture {
+    let mut fixture = Fixture::new(3);
+    fixture.follow();
+    fixture.pipeline.carry_out(Effect::Suspend);
+    forwarded(&mut fixture.pipeline.role).revalidate(SESSION, asker(0).connection, TIMEOUT_MS);
+    fixture
+}
+
+/// Logs and replays one more transaction.
+fn replay_one(fixture: &mut Fixture) {
+    fixture.append(1);
+    let (pipeline, through) = (&mut fixture.pipeline, zxid(4));
+    pipeline.owners.replication = Replication::new(Node::alone(through), Vec::new());
+    pipeline.carry_out(Effect::Replay { through });
+}
+
+/// S25, S10. Danger: a client that came back with its session at the end of an epoch is never answered, whichever server leads
+/// the next one.
+#[test]
+fn a_client_that_came_back_is_answered_in_the_next_epoch() {
+    let mut fixture = suspended();
+    assert_eq!(resume(&mut fixture, Service::Leading), []);
+    let held = fixture.pipeline.owners.held.make_contiguous();
+    assert!(matches!(held, [Question::Resume { session: SESSION, timeout_ms: TIMEOUT_MS, .. }]), "{held:?}");
+    let revalidate = Event::Revalidate { session: SESSION, timeout_ms: TIMEOUT_MS };
+    assert_eq!(resume(&mut suspended(), Service::Following), [revalidate]);
+}
+
+/// So many answers become ready with the next transaction.
+fn keep_answers(fixture: &mut Fixture, count: usize) {
+    let answer = LaterAnswer::Failed { asker: asker(1), code: ErrorCode::MARSHALLING_ERROR };
+    (0..count).for_each(|_| forwarded(&mut fixture.pipeline.role).answer_later(answer.clone()));
+}
+
+/// S25, S23. Danger: an answer overtakes what was applied before it, and the read after it does not see that.
+#[test]
+fn what_was_kept_is_delivered_in_its_order() {
+    let mut fixture = suspended();
+    keep_answers(&mut fixture, 1);
+    replay_one(&mut fixture);
+    assert!(fixture.take_deliveries().is_empty(), "no client is served");
+    resume(&mut fixture, Service::Following);
+    let deliveries = fixture.take_deliveries();
+    assert!(matches!(&deliveries[..], [Delivery::Batch(_), Delivery::Failed { .. }]), "{deliveries:?}");
+}
+
+/// S25. Danger: clients that wait for the next epoch are shown, and answered, what the next leader has truncated.
+#[test]
+fn a_truncation_ends_the_wait() {
+    let mut fixture = suspended();
+    replay_one(&mut fixture);
+    fixture.pipeline.carry_out(Effect::Truncate { zxid: zxid(3) });
+    assert!(matches!(fixture.pipeline.role, ServingRole::Idle));
+    let deliveries = fixture.take_deliveries();
+    assert!(matches!(deliveries.first(), Some(Delivery::StopServing)), "{deliveries:?}");
+}
+
+/// Danger: a server that finds no leader keeps what is applied meanwhile without a bound.
+#[test]
+fn what_is_kept_is_bounded() {
+    for (answers, is_over) in [(1, false), (limits::SUSPENDED_STEPS, true)] {
+        let mut fixture = Fixture::new(3);
+        fixture.stop_time(1000);
+        fixture.follow();
+        fixture.pipeline.carry_out(Effect::Suspend);
+        keep_answers(&mut fixture, answers);
+        replay_one(&mut fixture);
+        fixture.pipeline.role.watch_suspension(&mut fixture.pipeline.owners);
+        assert_eq!(matches!(&fixture.take_deliveries()[..], [Delivery::StopServing]), is_over);
+    }
+}

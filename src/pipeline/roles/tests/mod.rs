@@ -1,0 +1,268 @@
+//! What each role does for its clients, and what ends with it.
+
+mod leading;
+mod learning;
+
+use super::{ServingRole, forwarded::Forwarded, leader::LeaderRole, learner::LearnerRole};
+use crate::{
+    cores::messages::{Asker, ConnectionId, Delivery, Submission, Touched, Write},
+    pipeline::{
+        local_sessions::LocalSessions,
+        questions::{LaterAnswer, Question},
+        replication::Replication,
+        tests::fixture::{Fixture, asker, zxid},
+    },
+};
+use zkfast_tree::session;
+use zkfast_wire::{OpCode, Request, SessionId, Xid, request::CreateRequest};
+use zkfast_zab::{Effect, Node};
+
+const SESSION: SessionId = SessionId(5);
+const TIMEOUT_MS: i32 = 4000;
+
+fn leader(role: &mut ServingRole) -> &mut LeaderRole {
+    let ServingRole::Leader(leader) = role else { panic!("{role:?} is no leader") };
+    leader
+}
+
+fn forwarded(role: &mut ServingRole) -> &mut Forwarded {
+    match role {
+        ServingRole::Learner(learner) => &mut learner.forwarded,
+        ServingRole::Suspended(suspension) => &mut suspension.learner.forwarded,
+        other => panic!("{other:?} forwards nothing"),
+    }
+}
+
+/// Leader, learner, read-only, idle.
+fn roles() -> [ServingRole; 4] {
+    [
+        ServingRole::standalone(),
+        ServingRole::Learner(LearnerRole::default()),
+        ServingRole::ReadOnly,
+        ServingRole::Idle,
+    ]
+}
+
+/// What came of a submission: where it is now, what the core is sent, and what is known of the session.
+fn outcome(role: ServingRole, submission: Submission) -> String {
+    let mut fixture = Fixture::new(1);
+    fixture.make_session(SESSION, TIMEOUT_MS);
+    let pipeline = &mut fixture.pipeline;
+    pipeline.owners.replication = Replication::new(Node::alone(pipeline.state().last_applied()), Vec::new());
+    pipeline.role = role;
+    pipeline.owners.sessions.connect_only(SESSION, asker(1).connection);
+    pipeline.submit(0, submission);
+    let mut seen = Vec::new();
+    let mut see = |is_so: bool, what: &str| seen.extend(is_so.then(|| what.to_owned()));
+    see(pipeline.owners.state.pending_count() > 0, "ordered");
+    see(pipeline.role.is_leader() && pipeline.role.has_waiting(), "in turn");
+    if let ServingRole::Learner(LearnerRole { forwarded }) = &mut pipeline.role {
+        see(!forwarded.is_empty(), "to the leader");
+        see(!forwarded.awaited_revalidations().is_empty(), "the leader is asked");
+        see(forwarded.take_touched().count() > 0, "the leader is told");
+    }
+    see(pipeline.owners.sessions.deadlines().count() > 0, "lives on");
+    see(!pipeline.owners.sessions.is_connected(SESSION), "forgotten");
+    for delivery in fixture.take_deliveries() {
+        let text = format!("{delivery:?}");
+        seen.push(text.split([' ', '(']).next().unwrap_or_default().to_owned());
+    }
+    seen.join(", ")
+}
+
+/// Danger: a server does for its clients what another role would have to, or forgets one of them.
+#[test]
+fn each_submission_meets_each_role() {
+    let asker = asker(1);
+    let (connection, session, timeout_ms) = (asker.connection, SESSION, TIMEOUT_MS);
+    let touched = || Touched { connection, session, timeout_ms, at_ms: 1, is_copy: false };
+    let write = || {
+        let (op, body) = (OpCode::SetData, bytes::Bytes::new());
+        Submission::Write(Write { asker, session, op, body, identities: [].into() })
+    };
+    let resume = || {
+        let password = session::password(session);
+        Submission::ResumeSession { connection, session, password, timeout_ms }
+    };
+    let ephemerals = || Submission::GetEphemerals { asker, session, prefix: Box::default() };
+    let gone = || Submission::Gone { connection, session, heard: Some(touched()) };
+    let rows: [(&dyn Fn() -> Submission, [&str; 4]); 7] = [
+        // What a core sends, and what comes of it: leader, learner, read-only, idle.
+        (&write, ["ordered", "to the leader", "Failed", ""]),
+        (
+            &|| Submission::OpenSession { connection, timeout_ms },
+            ["ordered, lives on", "to the leader", "NotReadOnly", ""],
+        ),
+        (&resume, ["in turn, lives on", "the leader is asked", "Close", ""]),
+        (&|| Submission::Sync { asker, session }, ["in turn", "to the leader", "", ""]),
+        (&ephemerals, ["in turn", "Ephemerals", "Ephemerals", ""]),
+        (&|| Submission::Touch(vec![touched()]), ["lives on", "the leader is told", "", ""]),
+        (&gone, ["lives on, forgotten", "the leader is told, forgotten", "forgotten", ""]),
+    ];
+    for (submission, expected) in rows {
+        for (role, expected) in roles().into_iter().zip(expected) {
+            let case = format!("{role:?}: {:?}", submission());
+            assert_eq!(outcome(role, submission()), expected, "{case}");
+        }
+    }
+}
+
+/// S2. Danger: whoever knows the number of a session takes it over on a server that does not lead.
+#[test]
+fn a_session_is_for_who_knows_its_password() {
+    let mut fixture = Fixture::new(1);
+    let (session, connection) = (SessionId(0x100_0000_0000), asker(0).connection);
+    let right = session::password(session);
+    let resume = |password| Submission::ResumeSession { connection, session, password, timeout_ms: 4000 };
+    for place in 0..right.len() {
+        let mut wrong = right;
+        wrong[place] ^= 1;
+        for role in roles().into_iter().take(3) {
+            fixture.pipeline.role = role;
+            fixture.pipeline.submit(0, resume(wrong));
+            let deliveries = fixture.take_deliveries();
+            assert!(matches!(&deliveries[..], [Delivery::Refused { .. }]), "{deliveries:?}");
+        }
+    }
+    fixture.follow();
+    fixture.pipeline.submit(0, resume(right));
+    assert_eq!(forwarded(&mut fixture.pipeline.role).awaited_revalidations(), [(session, 4000)]);
+}
+
+/// Danger: what clients asked in one role is answered, or done, in the next one, after they were told that their
+/// connections are lost.
+#[test]
+fn what_was_asked_in_a_role_ends_with_it() {
+    let mut fixture = Fixture::new(1);
+    fixture.make_session(SESSION, TIMEOUT_MS);
+    let pipeline = fixture.alone();
+    let (op, body) = (OpCode::SetData, bytes::Bytes::new());
+    pipeline.submit(
+        0,
+        Submission::Write(Write { asker: asker(1), session: SESSION, op, body, identities: [].into() }),
+    );
+    pipeline.submit(0, Submission::Sync { asker: asker(2), session: SESSION });
+    let connection = asker(3).connection;
+    pipeline.owners.held.push_back(Question::Open {
+        session: SessionId(7),
+        connection,
+        timeout_ms: TIMEOUT_MS,
+    });
+    pipeline.owners.sessions.connect_only(SessionId(8), connection);
+    pipeline.carry_out(Effect::StopServing);
+    assert!(matches!(pipeline.role, ServingRole::Idle) && pipeline.owners.held.is_empty());
+    assert_eq!(pipeline.owners.state.apply_next().1, None, "no client waits for the write");
+    assert!(!pipeline.owners.sessions.is_connected(SessionId(8)));
+    assert!(pipeline.owners.fanout.awaits_quiet(0), "the core may not have heard of it yet");
+    let deliveries = fixture.take_deliveries();
+    assert!(matches!(&deliveries[..], [Delivery::StopServing]), "{deliveries:?}");
+}
+
+/// Danger: a core starts over while transactions of this turn are applied and not sent: its new reader has them, then they
+/// come again, and its view goes back, which ends the process.
+#[test]
+fn a_core_that_starts_over_is_sent_nothing_that_its_reader_has() {
+    let mut fixture = Fixture::new(1);
+    fixture.append(3);
+    fixture.follow();
+    let (pipeline, connection) = (&mut fixture.pipeline, asker(1).connection);
+    let owners = &mut pipeline.owners;
+    owners.replication = Replication::new(Node::alone(zxid(4)), Vec::new());
+    owners.sessions.connect_only(SESSION, connection);
+    owners.fanout.send(connection, Delivery::View(zxid(1)));
+    for now_ms in (0..2000).step_by(10) {
+        owners.fanout.watch_cores(owners.state.tree(), 0, now_ms);
+    }
+    assert!(owners.fanout.is_evicted(0));
+    pipeline.role.commit(owners, zxid(4));
+    pipeline.submit(0, Submission::StartedOver);
+    pipeline.role.send_batch(&mut pipeline.owners);
+    assert!(!pipeline.owners.sessions.is_connected(SESSION), "it has closed all connections");
+    let deliveries = fixture.take_deliveries();
+    let [Delivery::StartOver, Delivery::Serve(reader)] = &deliveries[..] else { panic!("{deliveries:?}") };
+    assert_eq!(reader.view(), zxid(4));
+}
+
+/// C12. Danger: a client comes back on another core and writes, and what its old core had in its lane lands on that.
+#[test]
+fn what_comes_over_a_connection_that_was_left_is_not_done() {
+    let mut fixture = Fixture::new(1);
+    let (session, old) = (SessionId(5), asker(1));
+    fixture.make_session(session, 4000);
+    let pipeline = fixture.alone();
+    let write = |asker| {
+        let body = bytes::Bytes::new();
+        Submission::Write(Write { asker, session, op: OpCode::SetData, body, identities: [].into() })
+    };
+    let resume = |connection| {
+        let password = session::password(session);
+        Submission::ResumeSession { connection, session, password, timeout_ms: 4000 }
+    };
+    pipeline.submit(0, resume(old.connection));
+    pipeline.submit(0, write(old));
+    assert_eq!(pipeline.owners.state.pending_count(), 1);
+    let new = ConnectionId { slot: 8, ..old.connection };
+    pipeline.submit(0, resume(new));
+    for submission in [write(old), Submission::Sync { asker: old, session }] {
+        pipeline.submit(0, submission);
+    }
+    assert_eq!(pipeline.owners.state.pending_count(), 1, "it is too late for these");
+    pipeline.role.send_batch(&mut pipeline.owners);
+    pipeline.submit(0, write(Asker { connection: new, ..old }));
+    assert_eq!(pipeline.owners.state.pending_count(), 2);
+    pipeline.submit(0, Submission::Closed { connection: old.connection });
+    assert!(!pipeline.owners.sessions.has_left(old.connection), "nobody is remembered for ever");
+    assert!(pipeline.role.has_waiting(), "it is told when the write before it is applied");
+    let deliveries = fixture.take_deliveries();
+    let [Delivery::Close { connection, .. }, Delivery::Resumed { connection: first, .. }] = &deliveries[..]
+    else {
+        panic!("{deliveries:?}");
+    };
+    assert_eq!((*connection, *first), (old.connection, old.connection));
+    while fixture.pipeline.owners.state.pending_count() > 0 {
+        fixture.apply_next();
+    }
+    fixture.pipeline.role.send_batch(&mut fixture.pipeline.owners);
+    assert!(
+        matches!(&fixture.take_deliveries()[..], [Delivery::Resumed { .. }]),
+        "the sync is never answered"
+    );
+}
+
+/// Danger: a client comes back with a long timeout, and an older touch of another core expires its session by the short one.
+#[test]
+fn an_earlier_connection_says_nothing_of_a_local_session() {
+    let mut fixture = Fixture::new(0);
+    let connection = ConnectionId { core: 0, slot: 0, generation: 0 };
+    let old = Touched { connection, session: SESSION, timeout_ms: 300, at_ms: 1200, is_copy: false };
+    let pipeline = fixture.alone();
+    pipeline.owners.local.insert(LocalSessions::new(true, 100)).track(SESSION, 4000, 1300);
+    pipeline.owners.sessions.connect_only(SESSION, asker(1).connection);
+    pipeline.submit(0, Submission::Touch(vec![old]));
+    pipeline.submit(0, Submission::Gone { connection, session: SESSION, heard: Some(old) });
+    let local = pipeline.owners.local.as_mut().expect("set above");
+    assert_eq!((0..9000).step_by(100).find(|now_ms| !local.expired(*now_ms).is_empty()), Some(5400));
+}
+
+/// S15. Danger: the request that makes a local session global takes two zxids, and there is one left: the leader ends.
+#[test]
+fn an_upgrade_may_take_the_last_zxid_of_an_epoch() {
+    let mut fixture = Fixture::new(1);
+    let pipeline = &mut fixture.pipeline;
+    pipeline.role = ServingRole::standalone();
+    pipeline.owners.replication = Replication::new(Node::alone(zxid(u32::MAX - 1)), Vec::new());
+    let mut local = LocalSessions::new(true, 100);
+    local.track(SessionId(5), 4000, 1);
+    pipeline.owners.local = Some(local);
+    let create = CreateRequest { path: "/e".into(), data: None, acl: None, flags: 1, ttl_ms: None };
+    let mut body = Vec::new();
+    Request::Create(OpCode::Create, create).write(Xid(1), &mut body);
+    // Without length, xid and type.
+    let body = bytes::Bytes::from(body.split_off(12));
+    let write =
+        Write { asker: asker(1), session: SessionId(5), op: OpCode::Create, body, identities: [].into() };
+    pipeline.submit(0, Submission::Write(write));
+    assert_eq!(pipeline.owners.replication.node().next_zxid(), None, "the session has it");
+    let held = pipeline.owners.held.make_contiguous();
+    assert!(matches!(held, [Question::Write(_)]), "{held:?}");
+}
