@@ -1,8 +1,8 @@
 //! What a member of an ensemble is told at its start: who the others are, how long to wait, what its disk holds.
 
-#[cfg(feature = "mutations")]
 #[doc(hidden)]
 pub use crate::deprecated::config::*;
+#[cfg(feature = "mutations")]
 use crate::mutation::Mutation;
 use crate::tail::Tail;
 use bytes::Bytes;
