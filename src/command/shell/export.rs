@@ -11,7 +11,7 @@ use super::{
 use serde_json::{Value, json};
 use std::{
     fs::File,
-    io::{self, BufWriter, Write},
+    io::{self, BufWriter, Seek, Write},
     path::Path,
 };
 use tempfile::NamedTempFile;
@@ -61,10 +61,12 @@ fn write_file(
         _ => {}
     }
     let directory = file.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."));
-    let mut out =
-        BufWriter::new(NamedTempFile::with_prefix_in(".zkfast-export-", directory).map_err(failed)?);
+    // Without a name during the walk, so that Ctrl-C or a kill leaves no hidden copy of the data.
+    let mut out = BufWriter::new(tempfile::tempfile_in(directory).map_err(failed)?);
     let counts = write(shell, root, |_, line| writeln!(out, "{line}").map_err(failed))?;
-    let written = out.into_inner().map_err(|error| failed(error.into_error()))?;
+    let mut nameless = out.into_inner().map_err(|error| failed(error.into_error()))?;
+    let mut written = NamedTempFile::with_prefix_in(".zkfast-export-", directory).map_err(failed)?;
+    nameless.rewind().and_then(|()| io::copy(&mut nameless, written.as_file_mut())).map_err(failed)?;
     written.as_file().sync_all().map_err(failed)?;
     let renamed = if may_replace { written.persist(file) } else { written.persist_noclobber(file) };
     renamed.map_err(|error| failed(error.error))?;

@@ -52,6 +52,15 @@ impl<'a> ExportReader<'a> {
         file.rewind().map_err(|error| unreadable(name, &error))?;
         let mut reader =
             Self { name, input: BufReader::new(file), line_number: 0, nodes: 0, lineage: Vec::new() };
+        let cure = match reader.input.fill_buf().map_err(|error| unreadable(name, &error))? {
+            [] => Some("is empty"),
+            [0x1f, 0x8b, ..] => Some("is compressed with gzip. Unpack it first"),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("is in UTF-16. Save it as UTF-8"),
+            _ => None,
+        };
+        if let Some(cure) = cure {
+            return Err(CommandError::invalid(format!("{name} {cure}.")));
+        }
         let header = reader.line().ok().flatten().filter(|header| header["format"] == FORMAT);
         match header.ok_or_else(|| CommandError::invalid(format!("{name} was not written by 'export'.")))? {
             header if header["version"] == VERSION => Ok(reader),
@@ -160,6 +169,14 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
                 return Err(CommandError::invalid(format!("Node already exists: {target}\n{advice}")));
             }
         }
+    }
+
+    // A parent that may not be read may still take children.
+    if let Some((parent, _)) = path::split(root)
+        && matches!(shell.client().exists(parent, false), Ok(None))
+    {
+        let advice = "Nothing was imported; create the parent first.";
+        return Err(CommandError::invalid(format!("Node does not exist: {parent}\n{advice}")));
     }
 
     let mut importer = Importer { root, overwrites, widened: Vec::new(), in_flight: Vec::new(), written: 0 };

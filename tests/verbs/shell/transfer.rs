@@ -1,8 +1,8 @@
 //! `export` and `import`, checked with the tests' own client.
 
-use super::{Bench, Ran};
-use crate::peers::{Client, Kind, Settings, client};
-use std::{fs, os::unix::fs::PermissionsExt};
+use super::{Bench, PROGRAM, Ran};
+use crate::peers::{Client, Kind, Settings, client, script};
+use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
 
 const LOGIN: &str = "addauth digest carol:pw\n";
@@ -99,12 +99,19 @@ fn what_would_lose_data_is_refused_before_the_first_write() {
     import(&whole.replace("/b/c", "/b/../../x")).fails(1, "relative paths not allowed");
     import(&whole.repeat(2)).fails(1, "follows the end");
     import("dataDir=/x\n").fails(1, "was not written by 'export'");
+    import("").fails(1, "is empty");
+    for (bytes, cause) in [(b"\x1f\x8b\x08\0", "gzip"), (b"\xff\xfe{\0", "UTF-16")] {
+        fs::write(bench.home.path().join("other"), bytes).expect("a file");
+        bench.run("import /new other").fails(1, cause);
+    }
     assert_eq!(bench.run("ls /").ok(), "[a, zookeeper]\n");
 
     bench.script("set /a/b changed\ndelete /a/b/c\ncreate /a/extra").ok();
     bench.run("import /a a.jsonl").fails(1, "Nothing was imported");
     bench.run("export /a a.jsonl").fails(1, "a.jsonl exists");
-    bench.run("import /no/parent a.jsonl").fails(1, "stopped after 0 nodes of 3");
+    bench.run("import /no/parent a.jsonl").fails(1, "/no\nNothing was imported; create the parent");
+    bench.run("create /closed x world:anyone:r").ok();
+    bench.run("import /closed/new a.jsonl").fails(1, "stopped after 0 nodes of 3");
     assert_eq!(bench.script("import -f /a a.jsonl\nget /a/b\nget /a/b/c\nls /a").ok(), "2\n3\n[b, extra]\n");
 
     bench.script(&format!("{LOGIN}setAcl /a/b auth::cdrwa,world:anyone:r")).ok();
@@ -112,4 +119,16 @@ fn what_would_lose_data_is_refused_before_the_first_write() {
     bench.script(&format!("{LOGIN}setAcl /a/b auth::cdrwa")).ok();
     bench.run("export -f /a a.jsonl").fails(1, "Insufficient permission : /a/b");
     assert_eq!(fs::read_to_string(bench.home.path().join("a.jsonl")).expect("the old export"), whole);
+}
+
+/// Danger: each export that is killed leaves a hidden file with data and password digests.
+#[test]
+fn a_killed_export_leaves_no_file() {
+    let (bench, out) = (Bench::new(), crate::peers::directory());
+    // SIGXFSZ ends it at its first write.
+    let mut command = Command::new("prlimit");
+    command.args(["--fsize=1", "--core=0", PROGRAM, "cli", "-server", &bench.server.address.to_string()]);
+    let ended = script::run(command.args(["export", "/", "all.jsonl"]).current_dir(out.path()));
+    assert_eq!(ended.status.code(), None, "{ended:?}");
+    assert_eq!(fs::read_dir(out.path()).expect("a directory").count(), 0);
 }
