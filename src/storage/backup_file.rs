@@ -14,6 +14,7 @@
 //! which readers ignore. A second span begins where no server had the transactions that continue the first.
 
 use super::{
+    compression::Compression,
     data_dirs::sync_names,
     records::{self, Record},
     segment::{checksum, push_record},
@@ -24,7 +25,7 @@ use bytes::{Buf, BufMut};
 use std::{
     fs::{self, File, TryLockError},
     io::{self, Read},
-    os::unix::fs::{FileExt, OpenOptionsExt},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 use zkfast_wire::{TxnHeader, Zxid};
@@ -55,6 +56,8 @@ pub(crate) struct BackupError {
 pub(crate) enum BackupFault {
     #[error("is not a zkfast backup")]
     Foreign,
+    #[error("is compressed with gzip: unpack it first")]
+    Gzipped,
     #[error("is a backup of format {0}, and this zkfast reads format {VERSION}: use a newer one")]
     Version(u16),
     #[error("is an interrupted backup: it was never finished")]
@@ -65,6 +68,8 @@ pub(crate) enum BackupFault {
     Damaged { offset: u64, what: &'static str },
     #[error("is being written by another zkfast backup")]
     Busy,
+    #[error("was deleted or overwritten while it was being written. The backup has ended: start a new one")]
+    Lost,
     #[error("cannot be read: {0}")]
     Read(io::Error),
     #[error("cannot be written: {0}")]
@@ -294,6 +299,9 @@ impl BackupReader {
 fn read_header(file: &File) -> Result<(u64, i64), BackupFault> {
     let mut bytes = [0; HEADER_BYTES];
     let read = file.read_at(&mut bytes, 0).map_err(BackupFault::Read)?;
+    if Compression::Gzip.looks_valid(&bytes) {
+        return Err(BackupFault::Gzipped);
+    }
     if read < HEADER_BYTES {
         let is_begun = MAGIC.starts_with(&bytes[..read.min(MAGIC.len())]);
         return Err(if is_begun { BackupFault::Interrupted } else { BackupFault::Foreign });
@@ -316,6 +324,8 @@ pub(crate) struct BackupWriter {
     file: File,
     /// Bytes that count, and the time that the header has.
     committed: (u64, i64),
+    /// The header that was written last.
+    header: Vec<u8>,
     /// Bytes that are written.
     length: u64,
     /// The payload of the next frame.
@@ -327,7 +337,7 @@ impl BackupWriter {
     /// Begins a backup at `path`, in place of whatever an interrupted one left there. Only its owner may read it.
     pub(crate) fn create(path: &Path, description: &str) -> Result<Self, BackupError> {
         let mut this = Self::lock(path, true)?;
-        let begun = this.file.set_len(0).and_then(|()| this.file.write_all_at(&header(0, 0), 0));
+        let begun = this.file.set_len(0).and_then(|()| this.file.write_all_at(&this.header, 0));
         begun.map_err(|error| this.failed(error))?;
         this.put(DESCRIPTION, description.as_bytes())?;
         this.write_frame().map_err(|error| this.failed(error))?;
@@ -342,20 +352,46 @@ impl BackupWriter {
         let mut index = reader.index(on_offset);
         index.damage.map_or(Ok(()), Err)?;
         this.committed = (reader.length, reader.time_ms);
+        this.header = header(reader.length, reader.time_ms);
         this.roll_back()?;
         Ok((this, index.spans.pop().expect("a whole backup has a span")))
     }
 
     fn lock(path: &Path, may_create: bool) -> Result<Self, BackupError> {
         let failed = |fault| BackupError { path: path.to_owned(), fault };
-        let opened = File::options().write(true).create(may_create).truncate(false).mode(0o600).open(path);
+        let opened =
+            File::options().read(true).write(true).create(may_create).truncate(false).mode(0o600).open(path);
         let file = opened.map_err(|error| failed(BackupFault::Write(error)))?;
         // A file system without locks goes without.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             return Err(failed(BackupFault::Busy));
         }
-        let length = HEADER_BYTES as u64;
-        Ok(Self { path: path.to_owned(), file, committed: (0, 0), length, kind: 0, payload: Vec::new() })
+        let (path, header, length) = (path.to_owned(), header(0, 0), HEADER_BYTES as u64);
+        Ok(Self { path, file, committed: (0, 0), header, length, kind: 0, payload: Vec::new() })
+    }
+
+    /// Keeps writers away from the file at `path`, if there is one, while the result lives. For a file that is to be replaced: its
+    /// writer would go on without a name.
+    pub(crate) fn exclude_writers(path: &Path) -> Result<Option<File>, BackupError> {
+        match File::open(path) {
+            Ok(file) if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) => {
+                Err(BackupError { path: path.to_owned(), fault: BackupFault::Busy })
+            }
+            opened => Ok(opened.ok()),
+        }
+    }
+
+    /// Whether somebody has deleted, emptied or overwritten the file. One that was only renamed is still a backup.
+    fn is_lost(&self) -> io::Result<bool> {
+        let own = self.file.metadata()?;
+        // Some file systems count no links.
+        let is_named = || fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino());
+        if (own.nlink() == 0 && !is_named()) || own.len() < self.length {
+            return Ok(true);
+        }
+        let mut found = [0; HEADER_BYTES];
+        self.file.read_exact_at(&mut found, 0)?;
+        Ok(found[..] != self.header)
     }
 
     fn failed(&self, error: io::Error) -> BackupError {
@@ -424,6 +460,9 @@ impl BackupWriter {
 
     /// Makes all that was put count, durably. The backup had all that was committed at `current_ms`, if that is given.
     pub(crate) fn commit(&mut self, current_ms: Option<i64>) -> Result<(), BackupError> {
+        if self.is_lost().map_err(|error| self.failed(error))? {
+            return Err(BackupError { path: self.path.clone(), fault: BackupFault::Lost });
+        }
         let time_ms = current_ms.unwrap_or(self.committed.1);
         let mut commit = || {
             self.write_frame()?;
@@ -431,7 +470,8 @@ impl BackupWriter {
             let has_grown = self.length != self.committed.0;
             let sync = || if has_grown { self.file.sync_data() } else { Ok(()) };
             sync()?;
-            self.file.write_all_at(&header(self.length, time_ms), 0)?;
+            self.header = header(self.length, time_ms);
+            self.file.write_all_at(&self.header, 0)?;
             sync()
         };
         commit().map_err(|error| self.failed(error))?;

@@ -2,10 +2,10 @@
 
 use crate::{
     authority::{self, Authority},
-    peers::{self, Client, Kind, Refusal, Server, Settings, client, server, tree},
+    peers::{self, Client, Kind, Refusal, Server, Settings, client, script, server, tree},
     tool::{Follower, await_that, flip, golden, names, serve, zkfast, zxid},
 };
-use std::{fs, os::unix::fs::PermissionsExt};
+use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 /// Creates `count` znodes below `/app`, and returns the zxid of the last.
@@ -55,6 +55,31 @@ fn a_restored_server_has_the_tree_no_sessions_and_higher_zxids() {
         });
         server.stop();
     }
+}
+
+/// Danger: `--follow` goes on writing to a file that nobody can read any more, and reports success.
+#[test]
+fn a_followed_backup_is_not_lost_silently() {
+    let home = peers::directory();
+    let (home, file) = (home.path(), home.path().join("backup"));
+    let (server, url) = serve(home, &[]);
+    let mut client = server.client(10_000);
+    let follower = Follower::start(home, &url);
+    for source in [format!("--server {url}"), "--from data".to_owned()] {
+        zkfast(home, &format!("backup backup --force {source}")).expect(1, &["being written by another"]);
+    }
+    fs::rename(&file, home.join("renamed")).expect("a file");
+    let last = write(&mut client, 3);
+    follower.stop();
+    assert_eq!(zxid(&zkfast(home, "verify renamed --output json").expect(0, &[]).json()["last"]), last);
+
+    let follower = Follower::start(home, &url);
+    fs::remove_file(&file).expect("a file");
+    assert!(follower.await_failure().contains("backup was deleted or overwritten"));
+
+    let follower = Follower::start(home, &url);
+    fs::write(&file, "").expect("emptied, as by logrotate");
+    assert!(follower.await_failure().contains("backup was deleted or overwritten"));
 }
 
 /// Danger: half of a backup, or one with a flipped bit, is restored as if it were whole.
@@ -261,6 +286,18 @@ fn incomplete_files_are_passed_over_or_named() {
         fs::remove_file(home.join("data/version-2").join(log)).expect("a file");
     }
     zkfast(home, "backup none --from data").expect(2, &["--data-log-dir"]);
+
+    // A young server with a dataLogDir has only the snapshot of the empty tree in its dataDir.
+    for snapshot in &names(home, "snapshot.")[1..] {
+        fs::remove_file(home.join("data/version-2").join(snapshot)).expect("a file");
+    }
+    zkfast(home, "backup none --from data").expect(2, &["--data-log-dir"]);
+    zkfast(home, "backup empty --from data --data-log-dir data")
+        .expect(0, &["only a snapshot", "through 0x0"]);
+
+    zkfast(home, "backup - --from data --data-log-dir data").expect(2, &["standard output"]);
+    script::transcript(Command::new("gzip").arg(home.join("backup")));
+    zkfast(home, "restore backup.gz --data-dir new").expect(1, &["backup.gz is compressed with gzip"]);
 
     let home = member.path();
     golden("zkfast-0da30ee/member-killed.tar.gz", home);

@@ -165,6 +165,12 @@ impl Follower {
         });
     }
 
+    /// Waits until it fails by itself, and returns what it said.
+    pub fn await_failure(mut self) -> String {
+        assert_eq!(server::wait(&mut self.child, DEADLINE).and_then(|status| status.code()), Some(1));
+        self.log()
+    }
+
     /// SIGTERM, which it must take well.
     pub fn stop(mut self) -> String {
         server::terminate(&self.child);

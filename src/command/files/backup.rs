@@ -33,6 +33,11 @@ use zkfast_wire::{Epoch, TxnHeader, Zxid};
 
 pub(super) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.backup;
+    if path == Path::new("-") {
+        return Err(ToolError::Usage(
+            "a backup cannot go to standard output: name the file to write".to_owned(),
+        ));
+    }
     let exists = path.symlink_metadata().is_ok();
     if exists && !path.is_file() {
         return Err(ToolError::Usage(format!(
@@ -89,6 +94,7 @@ fn create<T>(
 ) -> Result<(BackupWriter, T), ToolError> {
     let program = format!("zkfast {}", *version::FULL);
     let description = json!({"program": program, "source": source, "created": time_text(clock::wall_ms())});
+    let _replaced = BackupWriter::exclude_writers(path)?;
     let mut writer = BackupWriter::create(&path.with_added_extension("partial"), &description.to_string())?;
     match fill(&mut writer).and_then(|filled| Ok(writer.rename(path).map(|()| filled)?)) {
         Ok(filled) => Ok((writer, filled)),
@@ -110,11 +116,13 @@ fn copy_files(
     // Before the logs are listed, so that they hold all of it.
     let stored = proven::read(&dirs.snapshots);
     let (snapshots, logs) = place::files(dirs)?;
-    // One snapshot alone may be a directory that was just restored.
-    if logs.is_empty() && snapshots.len() > 1 && arguments.data_log_dir.is_none() {
+    // One snapshot alone may be a directory that was just restored, or one whose logs are elsewhere. Only a zoo.cfg tells which.
+    let is_configured = arguments.from.as_deref().is_some_and(Path::is_file);
+    if logs.is_empty() && snapshots.len() > usize::from(is_configured) && arguments.data_log_dir.is_none() {
         let directory = dirs.logs.display();
         return Err(ToolError::Usage(format!(
-            "there is no log in {directory}: name the server's dataLogDir with --data-log-dir"
+            "there is no log in {directory}: name the server's dataLogDir with --data-log-dir. If it has no logs, name this \
+             directory there"
         )));
     }
     if logs.is_empty() {
