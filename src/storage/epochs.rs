@@ -4,7 +4,7 @@
 //! crash there is the old number or the new one (ZOOKEEPER-1653, 2307: half-written epochs kept servers from
 //! starting). It blocks. What numbers mean that contradict one another or the log is decided by `zkfast_zab`.
 
-use super::data_dirs::{create_anew, sync_names};
+use super::small_file;
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -100,17 +100,11 @@ pub fn write(directory: &Path, file: EpochFile, epoch: Epoch) -> Result<(), Epoc
 }
 
 fn replace(directory: &Path, file: EpochFile, text: &str) -> Result<(), EpochError> {
-    let path = directory.join(file.name());
-    let temporary = directory.join(format!("{}.tmp", file.name()));
-    let io_error = |action| {
-        let path = path.clone();
-        move |source| EpochError::Io { action, path, source }
-    };
-    let mut out = create_anew(&temporary).map_err(io_error("write"))?;
-    out.write_all(text.as_bytes()).map_err(io_error("write"))?;
-    out.sync_all().map_err(io_error("sync"))?;
-    fs::rename(&temporary, &path).map_err(io_error("rename"))?;
-    sync_names(directory).map_err(io_error("sync the directory of"))
+    small_file::replace(directory, file.name(), text).map_err(|error| EpochError::Io {
+        action: error.action,
+        path: directory.join(file.name()),
+        source: error.source,
+    })
 }
 
 /// A full disk need not cost a server its vote: a number of as many digits is written over the old one. Both lie in one

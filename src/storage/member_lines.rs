@@ -4,12 +4,8 @@
 //! Apache's changes them too. Only who knows whether its lines are others than last time can tell. The `version` line names the
 //! configuration on the disk that these lines took the place of. It lies beside the epoch files; Apache's server passes it over.
 
-use super::data_dirs::{create_anew, sync_names};
-use std::{
-    fs,
-    io::{self, Write},
-    path::Path,
-};
+use super::small_file;
+use std::{fs, io, path::Path};
 use zkfast_wire::Ensemble;
 
 /// The name of the file.
@@ -25,10 +21,5 @@ pub fn read(directory: &Path) -> Option<Ensemble> {
 /// # Errors
 /// What the system says; the old file, or none, is there then.
 pub fn write(directory: &Path, lines: &Ensemble) -> io::Result<()> {
-    let temporary = directory.join(format!("{NAME}.tmp"));
-    let mut file = create_anew(&temporary)?;
-    writeln!(file, "{lines}")?;
-    file.sync_all()?;
-    fs::rename(&temporary, directory.join(NAME))?;
-    sync_names(directory)
+    small_file::replace(directory, NAME, &format!("{lines}\n")).map_err(|error| error.source)
 }

@@ -4,7 +4,7 @@
 //! older than what the server knew says less and nothing wrong, so it is stored now and then, and one that is missing or
 //! damaged counts as none. What it is for is told in `zkfast_zab::RecoveredHistory::proven`.
 
-use super::data_dirs::{create_anew, sync_names};
+use super::small_file;
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -54,12 +54,7 @@ pub fn write(directory: &Path, zxid: Zxid) -> io::Result<()> {
         file.write_all(text.as_bytes())?;
         return file.sync_data();
     }
-    let temporary = directory.join(format!("{NAME}.tmp"));
-    let mut file = create_anew(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, &path)?;
-    sync_names(directory)
+    small_file::replace(directory, NAME, &text).map_err(|error| error.source)
 }
 
 #[cfg(test)]
