@@ -34,11 +34,11 @@ pub fn serve_http(
     audit: Option<AuditSender>,
 ) -> Option<Admin> {
     // Never plain text in place of TLS.
-    let (server, credentials) = match credentials(cfg) {
+    let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
         Err(error) => {
             log::error!("no AdminServer, for it cannot speak TLS; clients are served without it: {error}");
-            (&None, None)
+            (&None, (None, None))
         }
     };
     super::expiry::report(&board, "admin", credentials.as_ref());
@@ -68,6 +68,7 @@ pub fn serve_http(
     };
     let context = Context {
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
+        quorum_trust,
         audit,
         own_hosts: own_hosts(cfg),
         is_restored: std::env::var_os(RESTORED).is_some(),
@@ -87,26 +88,30 @@ fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
 }
 
 /// With what the AdminServer speaks TLS, if it does. A certificate's subject is an identity in ACLs, so callers are verified as clients
-/// are, where clients have a trust store.
-fn credentials(cfg: &ZooCfg) -> Result<Option<Credentials>, ConfigError> {
+/// are, where clients have a trust store. The second credentials then have the quorum's, which lets in callers too.
+fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
     let asker = match (&cfg.admin.server, cfg.admin.https) {
-        (None, _) | (_, Https::Off) => return Ok(None),
+        (None, _) | (_, Https::Off) => return Ok((None, None)),
         (_, Https::Offered) => "admin.portUnification",
         (_, Https::Forced) => "admin.forceHttps",
     };
     let client_auth = if cfg.admin.needs_certificate { ClientAuth::Need } else { ClientAuth::None };
-    let clients = &cfg.tls.keys;
-    let keys = if clients.trust_store.is_some() && cfg.admin.accepts_clients {
-        let (trust_store, revocations) = (clients.trust_store.clone(), clients.revocations.clone());
-        TlsKeys { client_auth, trust_store, revocations, ..cfg.member.tls.keys_for(asker, ClientAuth::None)? }
-    } else {
-        cfg.member.tls.keys_for(asker, client_auth)?
+    let load = |keys: TlsKeys| {
+        // Jetty is given the stores alone: what servers speak with each other does not bind browsers and probes.
+        let keys = TlsKeys { client_auth, speaks_1_2: true, speaks_1_3: true, cipher_suites: None, ..keys };
+        if let Some(store) = keys.trust_store.as_ref().filter(|_| cfg.admin.needs_certificate) {
+            log::info!("The AdminServer accepts callers whose certificate {}.location trusts.", store.name);
+        }
+        Credentials::load(&keys)
     };
-    if let Some(store) = keys.trust_store.as_ref().filter(|_| cfg.admin.needs_certificate) {
-        log::info!("Callers of the AdminServer need a certificate that {}.location trusts.", store.name);
+    let clients = &cfg.tls.keys;
+    if !(cfg.admin.needs_certificate && cfg.admin.accepts_clients && clients.trust_store.is_some()) {
+        return Ok((Some(load(cfg.member.tls.keys_for(asker, client_auth)?)?), None));
     }
-    // Jetty is given the stores alone: what servers speak with each other does not bind browsers and probes.
-    Credentials::load(&TlsKeys { speaks_1_2: true, speaks_1_3: true, cipher_suites: None, ..keys }).map(Some)
+    let quorum = cfg.member.tls.keys_for(asker, ClientAuth::None)?;
+    let (trust_store, revocations) = (clients.trust_store.clone(), clients.revocations.clone());
+    let first = load(TlsKeys { trust_store, revocations, ..quorum.clone() })?;
+    Ok((Some(first), quorum.trust_store.is_some().then(|| load(quorum)).transpose()?))
 }
 
 /// The schemes of clients, as Apache's AdminServer takes them (`ServerAuthenticationProvider.handleAuthentication`).

@@ -48,7 +48,7 @@ pub struct AdminKeys {
     pub https: Https,
     /// `admin.needClientAuth`: who speaks TLS must show a certificate. Without it none is asked for.
     pub needs_certificate: bool,
-    /// `admin.acceptClientCertificates`: that certificate is verified by `ssl.trustStore.*`, where that is set.
+    /// `admin.acceptClientCertificates`: `ssl.trustStore.*` may vouch for that certificate, beside the quorum's store.
     pub(crate) accepts_clients: bool,
     /// `admin.console.writable`: nodes can be changed in the console.
     pub is_writable: bool,

@@ -4,6 +4,7 @@
 //! most; if they cannot be used, a log line says why, and what was good stays.
 
 use super::{
+    either::EitherStore,
     hosts::HostCheck,
     own_keys::OwnKeys,
     provider::provider,
@@ -23,7 +24,7 @@ use crate::{
 use rustls::{
     ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier,
     client::Resumption,
-    server::NoServerSessionStorage,
+    server::{NoServerSessionStorage, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
 };
 use std::{
@@ -114,6 +115,14 @@ impl Credentials {
         (self.server_config(&loaded, verifier.clone()), verifier)
     }
 
+    /// The same for one connection whose peer may also be one that `other` trusts; `None` unless both have a trust store.
+    pub(crate) fn or_trusted_by(&self, other: &Self) -> Option<(Arc<ServerConfig>, Arc<EitherStore>)> {
+        let loaded = self.loaded();
+        let either = EitherStore::new(self.verifier(&loaded, None)?, other.verifier(&other.loaded(), None)?);
+        let either = Arc::new(either);
+        Some((self.server_config(&loaded, Some(either.clone())), either))
+    }
+
     /// The same for one that this server opens; `None` without a trust store.
     pub(super) fn for_call(&self, host: Option<HostCheck>) -> Option<(Arc<ClientConfig>, Arc<Verifier>)> {
         let loaded = self.loaded();
@@ -129,7 +138,11 @@ impl Credentials {
         Some(Verifier { trust: loaded.trust.clone()?, is_needed, host, refusal: Some(OnceLock::new()) })
     }
 
-    fn server_config(&self, loaded: &Loaded, verifier: Option<Arc<Verifier>>) -> Arc<ServerConfig> {
+    fn server_config(
+        &self,
+        loaded: &Loaded,
+        verifier: Option<Arc<impl ClientCertVerifier + 'static>>,
+    ) -> Arc<ServerConfig> {
         let builder = match verifier.filter(|_| self.keys.client_auth != ClientAuth::None) {
             Some(verifier) => loaded.called.clone().with_client_cert_verifier(verifier),
             None => loaded.called.clone().with_no_client_auth(),

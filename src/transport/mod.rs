@@ -10,6 +10,7 @@ mod ask;
 mod channel;
 mod client;
 mod credentials;
+mod either;
 mod handshakes;
 mod hosts;
 mod own_keys;

@@ -30,7 +30,7 @@ const SIGNATURES_MAX: usize = 32;
 
 /// Bytes of the names of authorities that a client is sent. Java takes no handshake message above 32 KiB. Without any names, a client
 /// shows what it has.
-const HINT_BYTES_MAX: usize = 30_000;
+pub(super) const HINT_BYTES_MAX: usize = 30_000;
 
 /// Whose certificates are accepted.
 #[derive(Debug)]

@@ -103,7 +103,8 @@ fn without_a_store_only_the_admin_server_is_missing() {
     }
 }
 
-/// Danger: a certificate that the client port refuses is the super user here; one that it accepts cannot connect.
+/// Danger: a certificate that the client port refuses is the super user here; one that it accepts cannot connect, or a probe
+/// that only the quorum's store trusts.
 #[test]
 fn identities_come_from_the_trust_store_of_clients() {
     let home = peers::directory();
@@ -111,6 +112,7 @@ fn identities_come_from_the_trust_store_of_clients() {
     for name in ["root", "revoked"] {
         clients.issue_as("clients", name, "/CN=root", authority::CLIENT);
     }
+    Authority::named(home.path(), "others").issue_as("others", "stranger", "/CN=root", authority::CLIENT);
     clients.revoke("clients", &["revoked"], "-crldays 1");
     let stores = format!(
         "ssl.trustStore.location={0}/clients.pem\nssl.crl=true\nssl.crl.location={0}/clients.crl",
@@ -123,11 +125,13 @@ fn identities_come_from_the_trust_store_of_clients() {
         "X509AuthenticationProvider.superUser=CN=root",
         &stores,
     ];
-    let by_key = [("", [200, 200], [0, 0]), ("admin.acceptClientCertificates=false", [0, 0], [200, 401])];
+    let by_key = [("", [200, 200], [200, 401]), ("admin.acceptClientCertificates=false", [0, 0], [200, 401])];
     for (more, of_client, of_member) in by_key {
         let (_server, address, servers) = start(home.path(), &[&lines[..], &[more]].concat());
         servers.issue("member", "/CN=root", authority::CLIENT);
-        for (file, expected) in [("root.pem", of_client), ("member.pem", of_member), ("revoked.pem", [0, 0])]
+        let refused = [("revoked.pem", [0, 0]), ("stranger.pem", [0, 0])];
+        for (file, expected) in
+            [("root.pem", of_client), ("member.pem", of_member)].into_iter().chain(refused)
         {
             let found = ["/readyz", "/commands/snapshot"].map(|path| {
                 curl(
@@ -139,4 +143,26 @@ fn identities_come_from_the_trust_store_of_clients() {
             assert_eq!(found, expected, "{file} {more}");
         }
     }
+}
+
+/// Danger: a client whose certificate is revoked gets in because its authority stands in the quorum's store too.
+#[test]
+fn the_quorums_store_does_not_undo_a_revocation() {
+    let home = peers::directory();
+    let clients = Authority::named(home.path(), "clients");
+    for name in ["good", "revoked"] {
+        clients.issue_as("clients", name, "/CN=root", authority::CLIENT);
+    }
+    clients.revoke("clients", &["revoked"], "-crldays 1");
+    Authority::new(home.path()).issue("server", "/CN=localhost", authority::SERVER);
+    let stores = format!(
+        "ssl.quorum.keyStore.location={0}/server.pem\nssl.quorum.trustStore.location={0}/clients.pem\n\
+         ssl.trustStore.location={0}/clients.pem\nssl.crl=true\nssl.crl.location={0}/clients.crl",
+        home.path().display()
+    );
+    let (_server, address) =
+        crate::start(home.path(), &["admin.forceHttps=true", "admin.needClientAuth=true", &stores]);
+    let found = ["good.pem", "revoked.pem"]
+        .map(|file| curl(home.path(), &format!("https://{address}/readyz"), &["-E", file]));
+    assert_eq!(found, [200, 0]);
 }

@@ -81,8 +81,11 @@ async fn serve(
     };
     let mut first = [0];
     let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
+    let either = service.context.quorum_trust.as_ref().and_then(|quorum| credentials.or_trusted_by(quorum));
+    let (config, either) = either.unzip();
+    let config = || config.unwrap_or_else(|| credentials.current());
     let shaken = match (first, service.keys.https) {
-        ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(credentials.current()).accept(stream))
+        ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(config()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
         (_, Https::Offered) => return converse(stream, &plain, local, offer, &service, idle, &merit).await,
@@ -90,7 +93,9 @@ async fn serve(
     };
     match shaken {
         Ok(stream) => {
-            let chain = stream.get_ref().1.peer_certificates().filter(|_| !service.context.ignores_subjects);
+            let is_client =
+                !service.context.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
+            let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
             converse(
                 stream,

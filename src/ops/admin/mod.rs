@@ -96,6 +96,8 @@ pub(crate) struct Context {
     pub own_hosts: Vec<String>,
     /// Whether callers are verified by another trust store than clients are: their certificates prove no identity then.
     pub ignores_subjects: bool,
+    /// The quorum's trust store, where that of clients is the first one. Whom only this one trusts is let in without an identity.
+    pub quorum_trust: Option<Credentials>,
     /// Whether this start follows a restore.
     pub is_restored: bool,
 }

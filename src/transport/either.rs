@@ -1,0 +1,72 @@
+//! A verifier of clients for one connection that accepts what either of two trust stores accepts, and remembers which one did.
+
+use super::{
+    trust::HINT_BYTES_MAX,
+    verifier::{Verifier, handshake_signatures},
+};
+use rustls::{
+    CertificateError, DistinguishedName, Error,
+    pki_types::{CertificateDer, UnixTime},
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+#[derive(Debug)]
+pub(crate) struct EitherStore {
+    first: Verifier,
+    second: Verifier,
+    hints: Vec<DistinguishedName>,
+    first_has_accepted: AtomicBool,
+}
+
+impl EitherStore {
+    pub(super) fn new(first: Verifier, second: Verifier) -> Self {
+        let (one, other) = (&first.trust.hints, &second.trust.hints);
+        let mut hints = [one.as_slice(), other].concat();
+        let bytes: usize = hints.iter().map(|name| name.as_ref().len() + 2).sum();
+        // Given only some of the names, a client would hold back a good certificate. Given none, it shows what it has.
+        if one.is_empty() || other.is_empty() || bytes > HINT_BYTES_MAX {
+            hints.clear();
+        }
+        Self { first, second, hints, first_has_accepted: AtomicBool::new(false) }
+    }
+
+    /// Whether the first store trusts the peer, once the handshake is complete.
+    pub(crate) fn first_has_accepted(&self) -> bool {
+        self.first_has_accepted.load(Ordering::Relaxed)
+    }
+}
+
+impl ClientCertVerifier for EitherStore {
+    fn client_auth_mandatory(&self) -> bool {
+        self.first.is_needed
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let first = self.first.verify_client_cert(certificate, others, now);
+        self.first_has_accepted.store(first.is_ok(), Ordering::Relaxed);
+        let second = || self.second.verify_client_cert(certificate, others, now);
+        match first {
+            Ok(verified) => Ok(verified),
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                second().map_err(|error| self.second.explain(error))
+            }
+            // One authority may stand in both stores, and its list be named only for the first.
+            Err(error @ Error::InvalidCertificate(CertificateError::Revoked)) => {
+                Err(self.first.explain(error))
+            }
+            Err(error) => second().map_err(|_| self.first.explain(error)),
+        }
+    }
+
+    handshake_signatures!();
+}
