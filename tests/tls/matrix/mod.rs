@@ -1,7 +1,7 @@
 //! Keys, certificates and stores as people have them, given to Java's TLS stack and to zkfast: both must decide alike, or
 //! docs/differences.md says why not.
 //!
-//! A short run takes the stores, the cases that must be refused, and a sample of the others, most with one version of TLS and in one
+//! A short run takes all cases that must be refused, and a sample of the stores and of the others, most with one version of TLS and in one
 //! role. `ZKFAST_TLS_MATRIX=all` takes all in every way; any other value takes the cases that have it in their name.
 
 mod cases;
@@ -21,8 +21,10 @@ use zkfast::{
     transport::{Credentials, SharedStream},
 };
 
-/// Of the cases that are sampled, a short run takes one in so many.
-const SAMPLE: usize = 10;
+/// A short run takes every n-th case. Shapes, formats and key types repeat after 6, 7 and 5 cases, so this step meets them all.
+const STEP: usize = 19;
+/// The same for the stores.
+const STORE_STEP: usize = 4;
 
 /// `Peer.java`, running.
 struct Java {
@@ -179,7 +181,13 @@ fn has_debug_text(text: &str) -> bool {
 
 /// The case's certificate is shown in each of the `ways`, a version and a role: by Java to Java, by Java to zkfast, and by zkfast to Java. The
 /// other end shows a plain certificate, `usual`. What is wrong, if anything is.
+///
+/// A short run leaves out what a refusal by both makes needless: the other role, and zkfast showing the certificate.
 fn compare(java: &mut Java, case: &Case, made: &End, usual: &End, ways: &[(&str, &str)]) -> Option<String> {
+    let short_refusal = match case.verdict {
+        Verdict::Refused(words) if wanted().is_none() => Some(words),
+        _ => None,
+    };
     let shows = End { keys: made.keys.clone(), trust: usual.trust.clone() };
     let verifies = End { keys: usual.keys.clone(), trust: made.trust.clone() };
     let (showing, verifying) = (shows.load(), verifies.load());
@@ -190,17 +198,18 @@ fn compare(java: &mut Java, case: &Case, made: &End, usual: &End, ways: &[(&str,
             if *role == "client" { ("server", [&shows, &verifies]) } else { ("client", [&verifies, &shows]) };
         java.send(&format!("both\t{version}\t{}\t{}", ends[0].words(), ends[1].words()));
         let expected = java.answer();
-        let seen = [
-            shake(java, role, version, &shows, &verifying),
-            shake(java, other, version, &verifies, &showing),
-        ];
+        let mut seen = vec![shake(java, role, version, &shows, &verifying)];
+        if short_refusal.is_none() {
+            seen.push(shake(java, other, version, &verifies, &showing));
+        }
         java_refuses |= expected.is_err();
         differs |= seen.iter().any(|seen| seen.is_ok() != expected.is_ok());
         refusals.extend(seen.iter().filter_map(|seen| seen.as_ref().err()).map(|error| format!("{error}\n")));
-        table += &format!(
-            "  {version} {role}: Java {expected:?}\n    zkfast verifies {:?}\n    zkfast shows {:?}\n",
-            seen[0], seen[1]
-        );
+        table +=
+            &format!("  {version} {role}: Java {expected:?}\n    zkfast verifies, and shows: {seen:?}\n");
+        if java_refuses && short_refusal.is_some_and(|words| refusals.contains(words)) {
+            break;
+        }
     }
     let differences = fs::read_to_string(script::test_file("../docs/differences.md")).expect("the page");
     let is_right = match case.verdict {
@@ -212,19 +221,26 @@ fn compare(java: &mut Java, case: &Case, made: &End, usual: &End, ways: &[(&str,
         .then(|| format!("{}: expected {:?}\n{table}", case.name, case.verdict))
 }
 
+/// Which cases a long run takes.
+fn wanted() -> Option<String> {
+    std::env::var("ZKFAST_TLS_MATRIX").ok()
+}
+
 /// A24, A25, O64. Danger: somebody is let in whom Apache refuses; or stores that work with Apache stop the start or the election.
 #[test]
 fn zkfast_decides_as_java_does() {
-    let wanted = std::env::var("ZKFAST_TLS_MATRIX").ok();
+    let wanted = wanted();
     let seed = Dice::seed();
     println!("ZKFAST_SEED={seed}");
     let (mut dice, home) = (Dice::new(seed), peers::directory());
-    let mut cases = cases::generated();
-    cases.extend(cases::rules());
-    cases.retain(|case| {
-        wanted.is_some() || matches!(case.verdict, Verdict::Refused(_)) || dice.one_in(SAMPLE)
-    });
-    cases.extend(cases::stores());
+    let mut cases = Vec::new();
+    for (group, step) in [(cases::generated(), STEP), (cases::rules(), STEP), (cases::stores(), STORE_STEP)] {
+        let first = dice.below(step);
+        cases.extend(group.into_iter().enumerate().filter_map(|(index, case)| {
+            (wanted.is_some() || matches!(case.verdict, Verdict::Refused(_)) || index % step == first)
+                .then_some(case)
+        }));
+    }
     cases.retain(|case| wanted.as_ref().is_none_or(|wanted| wanted == "all" || case.name.contains(wanted)));
     let mut java = Java::start(home.path());
     let script = "cert usual usual \"$CA\"; cert leaf usual \"$LEAF\"; chain leaf; cp usual.crt root.crt";

@@ -3,7 +3,7 @@ set -e
 CA='basicConstraints=critical,CA:true\nkeyUsage=keyCertSign,cRLSign\n'
 LEAF='basicConstraints=CA:false\n'
 
-# key NAME TYPE makes NAME.key. TYPE is rsaBITS, pssBITS, a curve, ed25519 or ed448.
+# key NAME TYPE makes NAME.key and a request for it. TYPE is rsaBITS, pssBITS, a curve, ed25519 or ed448.
 key() {
     case $2 in
         rsa*) how="RSA -pkeyopt rsa_keygen_bits:${2#rsa} -quiet" ;;
@@ -11,8 +11,13 @@ key() {
         ed*) how=$2 ;;
         *) how="EC -pkeyopt ec_paramgen_curve:$2" ;;
     esac
-    [ -f "../$1-$2.key" ] || openssl genpkey -algorithm $how -out "../$1-$2.key"
-    cp "../$1-$2.key" "$1.key"
+    made=../$1-$2/$1
+    if [ ! -f "$made.key" ]; then
+        mkdir "../$1-$2"
+        openssl genpkey -algorithm $how -out "$made.key"
+        openssl req -new -key "$made.key" -subj "/CN=$1" -out "$made.request"
+    fi
+    cp "$made.key" "$made.request" .
 }
 
 # cert NAME ISSUER EXTENSIONS [OPTION...] makes NAME.crt, of version 1 without extensions. Its subject is $SUBJECT or
@@ -23,8 +28,7 @@ cert() {
     [ -f "$name.key" ] || key "$name" P-256
     [ -z "$extensions" ] || { printf "$extensions" > extensions; set -- -extfile extensions "$@"; }
     if [ "$issuer" = "$name" ]; then set -- -key "$name.key" "$@"; else set -- -CA "$issuer.crt" -CAkey "$issuer.key" "$@"; fi
-    openssl req -new -key "$name.key" -subj "${SUBJECT:-/CN=$name}" $REQUEST -out "$name.csr"
-    openssl x509 -req -in "$name.csr" -days 30 "$@" -out "$name.crt"
+    openssl x509 -req -in "$name.request" -subj "${SUBJECT:-/CN=$name}" -days 30 "$@" -out "$name.crt"
 }
 
 # chain NAME... says what is shown, the leaf first.
