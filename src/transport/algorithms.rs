@@ -167,6 +167,8 @@ impl<'a> PublicKey<'a> {
                 Some([0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07]) => Ok(Self::Ec(Curve::P256, key)),
                 Some([0x2b, 0x81, 0x04, 0x00, 0x22]) => Ok(Self::Ec(Curve::P384, key)),
                 Some([0x2b, 0x81, 0x04, 0x00, 0x23]) => Ok(Self::Ec(Curve::P521, key)),
+                Some([0x2b, 0x81, 0x04, 0x00, 0x0a]) => Err("a key on the curve secp256k1".to_owned()),
+                Some([0x2b, 0x24, 3, 3, 2, 8, 1, 1, _]) => Err("a key on a Brainpool curve".to_owned()),
                 Some(other) => Err(format!("a key on the curve {}", numbers(other))),
                 None => Err("a key on a curve without a name".to_owned()),
             },

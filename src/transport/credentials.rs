@@ -9,7 +9,7 @@ use super::{
     own_keys::OwnKeys,
     provider::provider,
     revocations::Revocations,
-    stores::{self, Store},
+    stores::{self, Store, StoreError},
     suites,
     trust::Trust,
     verifier::Verifier,
@@ -209,7 +209,8 @@ fn read(keys: &TlsKeys) -> Result<Loaded, ConfigError> {
         let (known, unknown) = suites::named(names);
         if !unknown.is_empty() {
             log::warn!(
-                "{prefix}ciphersuites: {} are left out: only suites with AES-GCM or CHACHA20, and in TLS 1.2 with ECDHE, are supported.",
+                "{prefix}ciphersuites: {} are left out: only suites with AES-GCM or CHACHA20, and in TLS 1.2 with ECDHE, are supported. \
+                 Write Java's names, such as TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384.",
                 unknown.join(", ")
             );
         }
@@ -231,10 +232,19 @@ fn read(keys: &TlsKeys) -> Result<Loaded, ConfigError> {
             "Remove the line, or add TLS_AES_256_GCM_SHA384 for TLSv1.3 and TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 for TLSv1.2.",
         )
     })?;
-    let calling = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+    let calling =
+        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
     let calling = calling.expect("the other side was made of the same");
     let key_store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
     let own = Arc::new(own_keys(key_store)?);
+    let mut enabled = provider.cipher_suites.iter().filter(|suite| versions.contains(&suite.version()));
+    if !enabled.any(|suite| own.fits(*suite)) {
+        log::error!(
+            "{prefix}ciphersuites names no suite for the key in {}, so no peer can connect with TLS. Add suites with ECDHE_RSA for \
+             an RSA key, and with ECDHE_ECDSA for any other.",
+            key_store.location.display()
+        );
+    }
     let store =
         keys.trust_store.as_ref().filter(|_| keys.client_auth != ClientAuth::None || keys.is_quorum());
     let trust = store.map(|store| trust(store, keys)).transpose()?.map(Arc::new);
@@ -318,7 +328,14 @@ fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
                 .at(Some(path), None)
         })?,
     };
-    stores::read(&store.location, &password).map_err(|error| error.of(store))
+    stores::read(&store.location, &password).map_err(|error| match error {
+        StoreError::WrongPassword if password.ends_with(char::is_whitespace) => {
+            let what = format!("the store of {}.location {error}, which ends in white space", store.name);
+            let cure = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
+            ConfigError::new(what, cure).at(Some(&store.location), None)
+        }
+        _ => error.of(store),
+    })
 }
 
 /// All of the file but the end of its last line (`SecretUtils.readSecret`).

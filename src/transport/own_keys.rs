@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use rustls::{
-    SignatureScheme,
+    SignatureScheme, SupportedCipherSuite,
     client::ResolvesClientCert,
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -98,6 +98,11 @@ impl OwnKeys {
         used
     }
 
+    /// Whether one of them can serve a handshake with this suite.
+    pub(super) fn fits(&self, suite: SupportedCipherSuite) -> bool {
+        self.0.iter().any(|key| suite.usable_for_signature_algorithm(key.certified.key.algorithm()))
+    }
+
     /// Whether this is the certificate of one of them.
     pub(super) fn has(&self, certificate: &[u8]) -> bool {
         self.0.iter().any(|key| *key.certified.cert[0] == *certificate)
@@ -114,7 +119,7 @@ impl OwnKey {
         let KeyEntry { alias, key, chain } = entry;
         let key = key.map_err(|error: StoreError| error.of(store))?;
         let Some(leaf) = chain.first() else {
-            let cure = "Import the certificate that its authority has made of it, under the same alias.";
+            let cure = "Add the certificate that its authority has made of it: to the same PEM file, or under the same alias.";
             return Err(ConfigError::new(format!("the key '{alias}' has no certificate"), cure));
         };
         let Some(certificate) = Certificate::parse(leaf) else {

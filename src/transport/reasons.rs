@@ -24,6 +24,16 @@ pub(super) fn reason(error: &Error) -> String {
         Error::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon) => {
             "it offers no cipher suite that is enabled here and fits this server's key: compare ciphersuites at both ends".to_owned()
         }
+        // What rustls misses first in a hello of TLS 1.1 or older.
+        Error::PeerIncompatible(PeerIncompatible::SignatureAlgorithmsExtensionRequired) => {
+            "it names no signature algorithms, as with TLS 1.1 and older: have it speak TLS 1.2 or 1.3".to_owned()
+        }
+        Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon) => {
+            "it offers no key exchange that is supported here: enable X25519 or P-256 there".to_owned()
+        }
+        Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
+            "it accepts no signature that this server's key can make: add a key of another type to the key store".to_owned()
+        }
         Error::PeerIncompatible(lack) => format!("its TLS settings do not fit this server's ({})", words(lack)),
         Error::PeerMisbehaved(fault) => format!("it broke the rules of TLS ({})", words(fault)),
         Error::InvalidMessage(fault) => format!("it sent a malformed TLS message ({})", words(fault)),
@@ -31,6 +41,11 @@ pub(super) fn reason(error: &Error) -> String {
             "it sent a TLS message out of order".to_owned()
         }
         Error::DecryptError => "it sent a record that cannot be decrypted".to_owned(),
+        Error::General(text) if text == "incompatible signing key" => {
+            "it speaks TLS 1.2, in which this server's key cannot sign for it: use TLS 1.3, or a usual RSA key in place of one of the \
+             type RSASSA-PSS"
+                .to_owned()
+        }
         Error::General(text) => text.clone(),
         other => format!("TLS failed ({})", words(other)),
     }

@@ -11,6 +11,7 @@ mod checks;
 mod identities;
 mod libraries;
 mod matrix;
+mod mismatches;
 mod records;
 mod renewal;
 mod stores;

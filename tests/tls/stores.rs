@@ -117,7 +117,7 @@ fn what_cannot_be_used_is_named_with_file_alias_and_cure() {
     for (key, words) in [
         ("absent.pem", &["absent.pem", "cannot be read", "path"][..]),
         ("mismatch.pem", &["mismatch.pem", "'PRIVATE KEY'", "does not belong to", "CN=other"]),
-        ("only-key.pem", &["only-key.pem", "has no certificate"]),
+        ("only-key.pem", &["only-key.pem", "has no certificate", "same PEM file"]),
         ("ca.pem", &["ca.pem", "no private key"]),
         ("empty.pem", &["empty.pem", "no PEM, PKCS12 or JKS store"]),
         ("cut.p12", &["cut.p12", "damaged"]),
@@ -129,6 +129,12 @@ fn what_cannot_be_used_is_named_with_file_alias_and_cure() {
         let error = judge(home.path(), &lines).expect_err(key);
         assert!(words.iter().all(|word| error.contains(word)), "{key}: {error}");
     }
+    here("openssl pkcs12 -export -inkey server.key -in server.crt -passout pass:secret1 -out server.p12");
+    fs::write(path("password"), "secret1\r\n").expect("a file");
+    let lines =
+        "ssl.clientAuth=none\nssl.keyStore.location=HERE/server.p12\nssl.keyStore.passwordPath=HERE/password";
+    let error = judge(home.path(), lines).expect_err("Apache keeps the carriage return too");
+    assert!(error.contains("carriage return") && !error.contains("secret1"), "{error}");
     authority.issue("client", "/CN=client", CLIENT);
     let unmarked = "ssl.keyStore.location=HERE/server.pem\nssl.trustStore.location=HERE/unmarked.p12\n";
     let error = judge(home.path(), unmarked).expect_err("Java trusts nobody there");

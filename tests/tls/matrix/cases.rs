@@ -192,7 +192,7 @@ pub fn rules() -> Vec<Case> {
         ("RSA 1024 leaf", r#"key leaf rsa1024; direct "$LEAF""#, Differs { page: "2048 bits", log: "RSA key of 1024 bits" }),
         ("RSA 1024 root", r#"key root rsa1024; direct "$LEAF""#, Differs { page: "2048 bits", log: "RSA key of 1024 bits" }),
         ("Ed448", r#"key leaf ed448; direct "$LEAF""#, Differs { page: "Ed448", log: "Ed448" }),
-        ("secp256k1", r#"key root secp256k1; direct "$LEAF""#, Refused("curve")),
+        ("secp256k1", r#"key root secp256k1; direct "$LEAF""#, Refused("curve secp256k1")),
     ].map(case));
     cases.extend([
         constrained("CN outside", "permitted;DNS:example.org", "/CN=admin", "", CONSTRAINT),
