@@ -36,16 +36,28 @@ chain() {
     for name; do cat "$name.crt"; done > chain.crt
 }
 
+# root makes root.crt. Without a root.key it is the same one for all cases.
+root() {
+    if [ -f root.key ]; then
+        SUBJECT= cert root root "$CA"
+    elif [ -f ../root-P-256/root.crt ]; then
+        cp ../root-P-256/root.* .
+    else
+        SUBJECT= cert root root "$CA"
+        cp root.crt ../root-P-256/
+    fi
+}
+
 # direct EXTENSIONS [OPTION...]: a root, and a leaf with these extensions.
 direct() {
-    cert root root "$CA"
+    root
     cert leaf root "$@"
     chain leaf
 }
 
 # through EXTENSIONS EXTENSIONS [OPTION...]: a root, an intermediate with the first extensions, and a leaf with the rest.
 through() {
-    SUBJECT= cert root root "$CA"
+    root
     SUBJECT= cert mid root "$1"
     shift
     cert leaf mid "$@"
