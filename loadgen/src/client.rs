@@ -51,7 +51,7 @@ impl Client {
         let stream =
             TcpStream::connect_timeout(&host.address, patience).map_err(|error| match error.kind() {
                 io::ErrorKind::ConnectionRefused => anyhow!(
-                    "nobody listens on {name}; start the server, or name another with --hosts host:port"
+                    "nothing listens on {name}; start the server, or name another with --hosts host:port"
                 ),
                 _ => {
                     anyhow!("cannot reach {name}: {error}; check the address and that no firewall is between")
@@ -82,7 +82,7 @@ impl Client {
         let pending = self.submit(op, body);
         let (code, body) = self.wait(op, pending)?;
         if code == ErrorCode::SESSION_CLOSED_REQUIRE_AUTH && op != OpCode::Sasl {
-            bail!("{} serves only who has authenticated; log in with --jaas, or show --tls-cert", self.name);
+            bail!("{} serves only authenticated clients; log in with --jaas, or show --tls-cert", self.name);
         }
         Ok((code, body))
     }
@@ -262,7 +262,7 @@ impl Client {
 fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Error {
     match error {
         ConnectionError::SessionExpired => anyhow!("{name} refused to open a session"),
-        ConnectionError::AuthFailed(reason) => anyhow!("cannot log in to {name} as --jaas says: {reason}"),
+        ConnectionError::AuthFailed(reason) => anyhow!("cannot log in to {name} with --jaas: {reason}"),
         ConnectionError::Io(..) | ConnectionError::Closed | ConnectionError::Timeout { .. } if is_secure => {
             anyhow!(
                 "no session over TLS with {name}: {error}; check that this is its secure port, that --tls-ca and \

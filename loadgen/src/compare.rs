@@ -150,8 +150,7 @@ pub fn budget(text: &str) -> Result<Budget, String> {
     let wrong = || {
         let names = Metric::ALL.map(Metric::name).join(", ");
         format!(
-            "`{text}` is not a budget; write what fails: a change such as p99>+10% or ops/s<-5%, or a figure such as \
-             p99>5ms, ops/s<40k or errors>0 (of {names})"
+            "`{text}` is not a budget; write what fails: a change such as p99>+10% or ops/s<-5%, or a limit such as p99>5ms, ops/s<40k or errors>0 (of {names})"
         )
     };
     let at = text.find(['<', '>']).ok_or_else(wrong)?;
@@ -474,7 +473,7 @@ pub fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<
     for budget in budgets {
         ensure!(
             !budget.relative,
-            "`{}` compares two runs; write a figure such as p99>5ms, or use loadgen compare",
+            "`{}` compares two runs; write a limit such as p99>5ms, or use loadgen compare",
             budget.text
         );
         ensure!(
@@ -495,7 +494,7 @@ pub fn exceeded_alone(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec
     for budget in budgets {
         ensure!(!budget.relative, "`{}` compares two runs; use loadgen compare", budget.text);
         let value = budget.metric.of(report).with_context(|| {
-            format!("`{}`: this run has no such figure; the server's CPU time needs --pid", budget.text)
+            format!("`{}`: this run has no such measurement; the server's CPU time needs --pid", budget.text)
         })?;
         let counts_failures = matches!(budget.metric, Metric::Errors | Metric::Reconnects);
         if report.total.succeeded == 0 && !counts_failures {
@@ -532,7 +531,7 @@ pub fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
     let mut failed = Vec::new();
     for budget in budgets {
         let Some(line) = lines.iter().find(|line| line.metric == budget.metric) else {
-            failed.push(format!("{}: the runs do not have this figure", budget.text));
+            failed.push(format!("{}: the runs do not have this measurement", budget.text));
             continue;
         };
         let value = if budget.relative { line.change() } else { line.after };

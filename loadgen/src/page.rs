@@ -309,7 +309,7 @@ fn server(report: &Report) -> Markup {
         };
     }
     let rows = rows.into_iter().map(|(name, before, after)| vec![name, before, after]);
-    table("What the server says (mntr)", &["figure", "before", "after"], rows)
+    table("Server metrics (mntr)", &["figure", "before", "after"], rows)
 }
 
 #[cfg(test)]

@@ -322,7 +322,7 @@ impl Report {
         let mut remarks = Vec::new();
         if self.interrupted {
             let ended = if self.total.succeeded + self.total.failed == 0 {
-                "The run was ended before its measured part: there are no figures."
+                "The run was ended before its measured part: there are no results."
             } else {
                 "The run was ended early."
             };
@@ -375,8 +375,7 @@ impl Report {
                 let seen = self.total.service_ns.mean * 1e-9 * self.total.rate;
                 if self.total.failed == 0 && (seen / expected - 1.0).abs() > 0.05 {
                     remarks.push(format!(
-                        "Latency x throughput is {} requests in flight where {expected} were: the figures do not fit \
-                         each other (Little's law).",
+                        "Latency x throughput is {} requests in flight where {expected} were: the measurements are inconsistent (Little's law).",
                         three_digits(seen)
                     ));
                 }

@@ -521,7 +521,7 @@ impl Load for Traffic {
             }
         }
         if let Loss::Protocol(what) = why {
-            self.recorder.note(format!("Connection {} was given up: {what}.", link.number));
+            self.recorder.note(format!("Connection {} was closed: {what}.", link.number));
         }
         if link.index < self.regular {
             if was_ready {

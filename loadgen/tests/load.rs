@@ -340,7 +340,7 @@ fn a_run_can_be_ended_in_its_warmup() {
         };
         let report = load_with(line, &fake.address, &mut calls, stop).unwrap();
         assert!(report.interrupted && report.total.succeeded == 0, "{:?}", report.total);
-        assert!(report.remarks.iter().any(|remark| remark.contains("no figures")), "{:?}", report.remarks);
+        assert!(report.remarks.iter().any(|remark| remark.contains("no results")), "{:?}", report.remarks);
         assert!(!report.remarks.iter().any(|remark| remark.contains("Latency x")), "{:?}", report.remarks);
         assert!(report.timeline.iter().all(|second| second.warmup) && !report.timeline.is_empty());
         assert!(page(&report).ends_with("</html>\n"), "a page of nothing is a page");

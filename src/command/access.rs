@@ -50,7 +50,7 @@ fn prepare(cfg: &ZooCfg) -> Result<Logins, ConfigError> {
         .map_err(|unfit| ConfigError::new(unfit.what, unfit.cure).at(file, None))?;
     if !keys.has_scheme {
         log::warn!(
-            "Access lists cannot name who has logged in, as with Apache, without authProvider.sasl={SASL_PROVIDER}."
+            "Access lists cannot name SASL users, as with Apache, without authProvider.sasl={SASL_PROVIDER}."
         );
     }
     let mut naming = keys.naming.clone()?;

@@ -37,7 +37,9 @@ pub fn serve_http(
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
         Err(error) => {
-            log::error!("no AdminServer, for it cannot speak TLS; clients are served without it: {error}");
+            log::error!(
+                "no AdminServer, because its TLS set-up failed; clients are served without it: {error}"
+            );
             (&None, (None, None))
         }
     };
@@ -166,12 +168,14 @@ fn open(cfg: &ZooCfg, wanted: &HttpAddress, what: &str, key: &str) -> Option<Tcp
             Some(listener)
         }
         Err(reason) if wanted.is_asked_for => {
-            log::error!("no {what}, for {reason}. Clients are served without it; {key} names another port");
+            log::error!(
+                "no {what}, because {reason}. Clients are served without it; {key} names another port"
+            );
             None
         }
         Err(reason) => {
             log::info!(
-                "no {what}, for {reason}; {key} names another port, admin.enableServer=false asks for none"
+                "no {what}, because {reason}; {key} names another port, admin.enableServer=false asks for none"
             );
             None
         }

@@ -176,7 +176,7 @@ fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
 /// The words that a server is started with.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Arguments {
-    /// Executors to run: one for the write pipeline, the rest for clients. With 1, one does both.
+    /// Cores to run: one for the write pipeline, the rest for clients. With 1, one does both.
     /// [default: the CPUs this process may use, at most 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub cores: Option<u16>,
@@ -202,11 +202,11 @@ pub struct Arguments {
     #[arg(long, value_name = "ADDRESS")]
     pub client_address: Option<IpAddr>,
 
-    /// Never bind cores to CPUs, and allow more cores than CPUs: for tests and laptops.
+    /// Never pin cores to CPUs, and allow more cores than CPUs: for tests and laptops.
     #[arg(long)]
     pub overprovisioned: bool,
 
-    /// Bind each core to a CPU, for nobody else uses these. [default: if the process may use as many as it has cores, and
+    /// Pin each core to a CPU; for CPUs that no other program uses. [default: if the process may use as many as it has cores, and
     /// the machine has more]
     #[arg(long, conflicts_with = "overprovisioned")]
     pub pinned: bool,

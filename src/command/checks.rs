@@ -62,7 +62,7 @@ fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<(), StartError>
         }
         Err(error) => {
             return Err(StartError::data_directory(
-                format!("cannot look at {key} {shown}: {error}"),
+                format!("cannot access {key} {shown}: {error}"),
                 cure_for(&error),
             ));
         }
@@ -95,9 +95,9 @@ fn cure_for(error: &io::Error) -> &'static str {
             "Its file system is mounted read-only: remount it, or name another."
         }
         io::ErrorKind::StorageFull => {
-            "Its file system is full: make room (zkCleanup.sh removes old snapshots)."
+            "Its file system is full: free space there (`zkfast cleanup` removes old snapshots)."
         }
-        io::ErrorKind::QuotaExceeded => "The disk quota of this user is used up: make room, or raise it.",
+        io::ErrorKind::QuotaExceeded => "The disk quota of this user is used up: free space, or raise it.",
         _ => "Check the path and the disk, or name another directory with --data-dir or in zoo.cfg.",
     }
 }
@@ -120,7 +120,7 @@ mod tests {
         let file = dir.path().join("file");
         fs::write(&file, "").expect("file");
         check(&file, true, "is not a directory");
-        check(&file.join("below"), true, "cannot look at");
+        check(&file.join("below"), true, "cannot access");
         check(Path::new("/proc/sys/zkfast"), true, "cannot create");
         check(Path::new("/proc/self"), true, "cannot write");
     }

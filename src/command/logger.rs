@@ -112,9 +112,9 @@ fn go_on_in_new(file: Option<&Path>) {
     let opened = OpenOptions::new().create(true).append(true).open(file);
     let outcome = opened.and_then(|new| Ok(rustix::stdio::dup2_stderr(new)?));
     match outcome {
-        Ok(()) => log::info!("went on in this file, as SIGHUP asks"),
+        Ok(()) => log::info!("reopened the log file on SIGHUP"),
         Err(error) => {
-            log::warn!("cannot go on in a new {}: {error}. The old file is written on", file.display())
+            log::warn!("cannot reopen {}: {error}. Still logging to the old file", file.display())
         }
     }
 }

@@ -62,7 +62,10 @@ fn committed(last: Zxid, dirs: &DataDirs) -> Zxid {
     if stored > last
         && let Err(error) = proven::write(&dirs.snapshots, committed)
     {
-        log::warn!("cannot store in {} what is committed: {error}", dirs.snapshots.display());
+        log::warn!(
+            "cannot store the last committed zxid in {}: {error}. No data is affected",
+            dirs.snapshots.display()
+        );
     }
     committed
 }
@@ -79,10 +82,7 @@ fn members(tree: &Tree, dirs: &DataDirs, own: &Ensemble) -> Option<Bytes> {
     if !is_same {
         let lines = Ensemble { version: replaced, ..own.clone() };
         if let Err(error) = member_lines::write(&dirs.snapshots, &lines) {
-            log::warn!(
-                "cannot store in {} which members this server goes by: {error}",
-                dirs.snapshots.display()
-            );
+            log::warn!("cannot store this server's membership in {}: {error}", dirs.snapshots.display());
         }
     }
     text.filter(|_| seen > replaced)

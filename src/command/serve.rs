@@ -96,7 +96,9 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     memory::keep_freed();
     // Without it the server is slower, not wrong.
     let growth = memory::ready_ahead()
-        .inspect_err(|error| log::warn!("cannot start a thread that finds memory ahead of need: {error}"))
+        .inspect_err(|error| {
+            log::warn!("cannot spawn the thread that pre-faults memory: {error}. Creates may be slower")
+        })
         .ok();
     let initialize = dirs.initialize_file();
     let is_vouched = cfg.create_database || initialize.try_exists().unwrap_or(false);
@@ -106,7 +108,10 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     if options.ensemble.is_none()
         && let Err(error) = proven::write(&dirs.snapshots, proven::ALL)
     {
-        log::warn!("cannot store in {} that all is committed: {error}", dirs.snapshots.display());
+        log::warn!(
+            "cannot store the last committed zxid in {}: {error}. No data is affected",
+            dirs.snapshots.display()
+        );
     }
     let is_blank = recovery.doubts_empty && recovered.is_empty();
 
@@ -305,7 +310,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let purging = purge::start(cfg, purges_unasked, &dirs, purged).map_err(StartError::thread)?;
     if purging.is_none() {
         log::info!(
-            "nothing is purged in {}: snapshots and logs pile up until somebody removes them. autopurge.purgeInterval=1 in \
+            "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
              zoo.cfg removes old ones every hour",
             dirs.snapshots.display()
         );
@@ -328,9 +333,9 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let cause = signals.await_stop();
     match &cause {
         StopCause::Signal(signal) => {
-            log::info!("signal {signal}: finishing what is in flight, then stopping")
+            log::info!("signal {signal}: finishing the requests in flight, then stopping")
         }
-        StopCause::Restored(_) => log::info!("finishing what is in flight, then beginning anew"),
+        StopCause::Restored(_) => log::info!("finishing the requests in flight, then restarting"),
     }
     board.set_serving(false);
     if let Some(audit) = &audit {
@@ -374,7 +379,10 @@ fn join(cores: Vec<JoinHandle<()>>) -> Result<(), StartError> {
                 std::thread::sleep(LOOK);
             }
             if !core.is_finished() {
-                log::warn!("{} does not run, and is left behind", core.thread().name().unwrap_or_default());
+                log::warn!(
+                    "{} does not respond; stopping without it",
+                    core.thread().name().unwrap_or_default()
+                );
                 continue;
             }
         }
@@ -499,7 +507,10 @@ fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
 fn take_away(initialize: &Path) -> Result<(), StartError> {
     match std::fs::remove_file(initialize) {
         Ok(()) => {
-            log::info!("found {}: an empty disk is no reason not to vote", initialize.display());
+            log::info!(
+                "found {}: this server votes although its data directory is empty",
+                initialize.display()
+            );
             Ok(())
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -63,7 +63,7 @@ impl SignalWatch {
                     SIGHUP if !has_terminal => {
                         logger::reopen();
                         if theirs.1.get().is_some_and(|audit| !audit.order(AuditOrder::Reopen)) {
-                            log::error!("the audit log takes nothing, and goes on in its old file");
+                            log::error!("the audit log is blocked and was not reopened: still logging to its old file. Check its disk");
                         }
                     }
                     _ => {

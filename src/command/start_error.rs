@@ -86,7 +86,7 @@ impl StartError {
         };
         let cure = match error.kind() {
             io::ErrorKind::AddrInUse => format!(
-                "See who it is with: ss -ltnp 'sport = :{port}'. Stop it, or choose another port with {port_key}."
+                "Find the process with: ss -ltnp 'sport = :{port}'. Stop it, or choose another port with {port_key}."
             ),
             io::ErrorKind::AddrNotAvailable => {
                 format!("Choose one of those that `ip address` shows, or 0.0.0.0 for all, with {host_key}.")

@@ -55,7 +55,7 @@ impl StatePage {
         };
         line(format!(
             "role      {role}{state}{}, epoch {}, last zxid {last}",
-            if self.board.is_serving() { "" } else { ", serving nobody" },
+            if self.board.is_serving() { "" } else { ", not serving clients" },
             last.epoch().0
         ));
         line(format!(

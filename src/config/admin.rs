@@ -93,7 +93,7 @@ impl AdminKeys {
         let needs_certificate = set.property_switch("admin.needClientAuth", false);
         if needs_certificate && https != Https::Forced && !is_off {
             set.warnings.push(
-                "admin.needClientAuth=true keeps nobody out: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
+                "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
             );
         }
         let allowed_hosts = set.text("admin.allowedHosts").unwrap_or_default().split([',', ' ']);
@@ -127,7 +127,7 @@ fn metrics(set: &mut Settings) -> Result<Option<HttpAddress>, ConfigError> {
         }
         Some(name) if !SILENT.contains(&name) => {
             set.warnings.push(format!(
-                "{key}={name}: there is no such provider here. The numbers are told by mntr and at /metrics of the AdminServer."
+                "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
             ));
             Ok(None)
         }

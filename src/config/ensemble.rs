@@ -239,7 +239,7 @@ pub(super) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
         }
         if voters.iter().all(|id| ensemble.weights.get(id) == Some(&0)) {
             return Err(ConfigError::new(
-                "every voter weighs 0, so nobody could ever be elected",
+                "every voter weighs 0, so no leader could ever be elected",
                 "Give at least one server a weight.<id> above 0.",
             ));
         }

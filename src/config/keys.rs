@@ -123,7 +123,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("snapshot.trust.empty", Obeyed),
     (
         "serializeLastProcessedZxid.enabled",
-        absent("false", "last zxid behind its snapshots; one that is there does no harm"),
+        absent("false", "last zxid after its snapshots; one that is there does no harm"),
     ),
     ("digest.enabled", Obeyed),
     (
@@ -236,7 +236,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("ssl.trustStore.passwordPath", Obeyed),
     ("ssl.trustStore.type", Obeyed),
     ("ssl.handshakeDetectionTimeoutMillis", Obeyed),
-    ("ssl.authProvider", absent("x509", "other way to judge certificates")),
+    ("ssl.authProvider", absent("x509", "other way to verify certificates")),
     ("ssl.crl", Obeyed),
     ("ssl.crl.location", Obeyed),
     ("ssl.hostnameVerification", Obeyed),

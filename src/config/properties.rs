@@ -59,7 +59,7 @@ pub(super) const NOT_MEANT: &str = "is taken for a part of the value, as with Ap
 pub(super) fn not_a_value(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {
-        Some("the comment behind it")
+        Some("the comment after it")
     } else if is_quoted('"') || is_quoted('\'') {
         Some("the pair of quotes")
     } else if value.ends_with(';') && !value.contains(':') {

@@ -237,7 +237,7 @@ fn enforced_schemes(set: &Settings, digest_enabled: bool) -> Result<Vec<String>,
     let schemes: Vec<String> =
         text.split(',').map(str::trim).filter(|scheme| !scheme.is_empty()).map(str::to_owned).collect();
     if schemes.is_empty() {
-        let what = "enforce.auth.enabled=true without enforce.auth.schemes would let nobody in";
+        let what = "enforce.auth.enabled=true without enforce.auth.schemes would reject every client";
         return Err(set.error("enforce.auth.enabled", what, cure));
     }
     for scheme in &schemes {

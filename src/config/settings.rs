@@ -212,7 +212,7 @@ impl Settings {
             Some(text) => text.parse().map_err(|_| {
                 let cure = match example(key, text, default) {
                     _ if !text.is_ascii() => {
-                        "It has a character that is not ASCII, maybe copied from a page: type the line anew."
+                        "It has a character that is not ASCII, maybe copied from a page: retype the line."
                             .to_owned()
                     }
                     Some(example) => {

@@ -327,7 +327,7 @@ impl ZooCfg {
         let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
         if !unknown.is_empty() {
             set.warnings.push(format!(
-                "4lw.commands.whitelist allows {}, which is no four-letter word. Write the words with commas between them and \
+                "4lw.commands.whitelist allows {}, which is not a four-letter command. Write the commands with commas between them and \
                  nothing around them, such as srvr,ruok,mntr.",
                 unknown.join(" and ")
             ));
@@ -587,7 +587,7 @@ fn read_ensemble(set: &Settings, standalone_enabled: bool) -> Result<Ensemble, C
         if dynamic.is_some() {
             return Err(set.error(
                 key,
-                format!("{key} stands beside dynamicConfigFile"),
+                format!("{key} is set together with dynamicConfigFile"),
                 "Move the server, group and weight lines into the dynamic file.",
             ));
         }

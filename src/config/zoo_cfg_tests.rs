@@ -78,7 +78,7 @@ fn fatal_lines_are_named_with_file_line_and_cure() {
     check("dataDir=/d\nserver.1=here:2888\n", &["zoo.cfg:2: ", "needed", "Write server.<id>"]);
     check("dataDir=/d\nsslQuorum=true\n", &["zoo.cfg:2: ", "ssl.quorum.keyStore.location"]);
     check("dataDir=/d\nsessionRequireClientSASLAuth=TRUE\n", &["zoo.cfg:2: ", "no JAAS file"]);
-    // A18: what would let nobody in stops the start, as in Apache.
+    // A18: what would reject every client stops the start, as in Apache.
     check("dataDir=/d\nenforce.auth.enabled=TRUE\n", &["zoo.cfg:2: ", "enforce.auth.schemes"]);
     let enforced = "dataDir=/d\nenforce.auth.enabled=true\nenforce.auth.schemes";
     check(&format!("{enforced}=digest, sasl\n"), &["zoo.cfg:3: ", "no JAAS file"]);

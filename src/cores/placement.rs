@@ -175,7 +175,7 @@ pub fn pin_to(cpu: usize) {
     let mut set = rustix::thread::CpuSet::new();
     set.set(cpu);
     if let Err(error) = rustix::thread::sched_setaffinity(None, &set) {
-        log::warn!("cannot bind a thread to CPU {cpu}: {error}");
+        log::warn!("cannot pin a thread to CPU {cpu}: {error}. It runs unpinned");
     }
 }
 

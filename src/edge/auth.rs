@@ -106,7 +106,7 @@ impl Core {
                     self.counters.ensemble_names_wrong.increment();
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
                     self.tell_of_stranger(format_args!(
-                        "Closing {}: it looks for the ensemble {:?}.",
+                        "Closing {}: it expects the ensemble {:?}.",
                         connection.name(),
                         beginning(&name)
                     ));

@@ -43,7 +43,7 @@ pub enum Refused {
     All(u32),
     /// R6.
     #[error(
-        "the limit on open files of this process leaves room for {0} connections; raise it (ulimit -n, or \
+        "the limit on open files of this process allows only {0} connections; raise it (ulimit -n, or \
          LimitNOFILE= of its service)"
     )]
     Files(u32),

@@ -48,7 +48,7 @@ impl Core {
             Visitor::FourLetterWord(word) => self.answer_word(connection, word, &bytes[word.len()..]),
             Visitor::Http => {
                 log::warn!(
-                    "{} speaks HTTP to the client port; closed. Answers over HTTP are given on admin.serverPort.",
+                    "{} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.",
                     connection.peer
                 );
                 let text =

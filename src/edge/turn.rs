@@ -273,7 +273,7 @@ impl ClientCore {
             self.queued.push_back(id);
         }
         if let Err(error) = watched {
-            log::warn!("Closing {peer}: the kernel does not watch one more socket: {error}.");
+            log::warn!("Closing {peer}: cannot add its socket to epoll: {error}.");
             self.close(id);
         }
     }

@@ -28,7 +28,7 @@ impl Core {
         if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask) && self.allows(Word::Stmk) {
             // Apache looks once for the eight bytes of the mask (O87).
             let Some(mask) = behind.first_chunk() else {
-                log::warn!("{} asks stmk without a mask of 8 bytes behind it; closed.", connection.peer);
+                log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
                 connection.kill();
                 return all;
             };
@@ -45,7 +45,7 @@ impl Core {
     fn answer_whole_word(&mut self, connection: &mut Connection, word: [u8; 4]) {
         let Some(word) = Word::parse(&word) else {
             log::warn!(
-                "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter word; closed.",
+                "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter command; closed.",
                 connection.peer,
                 String::from_utf8_lossy(&word)
             );

@@ -132,7 +132,7 @@ impl ElectionPort {
         let Some(Caller { opened: caller, .. }) = self.callers.get_mut(&token) else { return };
         let read = match (&*caller.stream).read(&mut context.scratch[..GREETING_BYTES_MAX]) {
             Ok(0) => {
-                log::debug!("{} called on the election port and said nothing", caller.address);
+                log::debug!("{} connected to the election port and sent nothing", caller.address);
                 return self.hang_up(token, context);
             }
             Ok(read) => read,
@@ -153,7 +153,7 @@ impl ElectionPort {
             }
             Err(error) => {
                 self.troubles.garbage += 1;
-                log::warn!("{} on the election port is no server of an ensemble: {error}", caller.address);
+                log::warn!("{} on the election port is not a ZooKeeper server: {error}", caller.address);
                 self.hang_up(token, context);
             }
         }

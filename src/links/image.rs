@@ -132,7 +132,7 @@ impl ImageReader {
     pub fn finish(mut self) -> io::Result<ImageEnd> {
         if !self.signed {
             if self.read(&mut [0])? > 0 {
-                return Err(self.broken("there is more of the image"));
+                return Err(self.broken("the snapshot has trailing bytes"));
             }
             assert!(self.signed, "the end of the image is told after its signature was seen");
         }
@@ -141,7 +141,7 @@ impl ImageReader {
     }
 
     fn broken(&mut self, reason: impl std::fmt::Display) -> io::Error {
-        self.hold.reason = format!("its image cannot be read: {reason}");
+        self.hold.reason = format!("its snapshot cannot be read: {reason}");
         io::Error::new(io::ErrorKind::InvalidData, self.hold.reason.clone())
     }
 
@@ -165,7 +165,7 @@ impl ImageReader {
             }
             Ok(_) => Ok(()),
             Err(error) => {
-                self.hold.reason = format!("reading its image failed: {error}");
+                self.hold.reason = format!("reading its snapshot failed: {error}");
                 Err(error)
             }
         }

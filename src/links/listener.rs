@@ -234,7 +234,7 @@ impl Listener {
         let (me, address, purpose) = (context.options.me, &self.address, self.port.purpose());
         log::warn!(
             "cannot listen on {address} for {purpose} yet: the host of this server's own line server.{me} has no address: \
-             {reason}; looking it up every second. Until then this server calls nobody. With quorumListenOnAllIPs=true \
+             {reason}; looking it up every second. Until then this server connects to no other. With quorumListenOnAllIPs=true \
              it does not need the name"
         );
     }

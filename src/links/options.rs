@@ -146,7 +146,7 @@ impl LinkError {
     pub const fn cure(&self) -> &'static str {
         match self {
             Self::Bind { .. } => {
-                "Stop whoever has it (ss -ltnp shows them), or change this server's server.<id> line on every server of \
+                "Stop the process that has it (ss -ltnp shows which), or change this server's server.<id> line on every server of \
                  the ensemble. The host of that line must be an address of this machine; behind NAT, set \
                  quorumListenOnAllIPs=true."
             }

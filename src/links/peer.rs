@@ -115,9 +115,7 @@ impl Peer {
                 log::warn!("the election connection with server {id} is lost: {reason}")
             }
             PeerState::Unreachable(reason) => {
-                log::warn!(
-                    "server {id} cannot be reached on its election port: {reason}; trying again and again"
-                );
+                log::warn!("server {id} cannot be reached on its election port: {reason}; retrying");
             }
         }
         self.standing = standing;

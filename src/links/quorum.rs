@@ -42,7 +42,7 @@ enum LinkTrouble {
     Ended,
     #[error("{0}")]
     Broken(io::Error),
-    #[error("what came is no packet: {0}")]
+    #[error("received bytes that are not a packet: {0}")]
     Garbage(Garbage),
     #[error(
         "{0} bytes are kept for packets of learners that are not whole yet, and most of them for this one"
@@ -50,7 +50,7 @@ enum LinkTrouble {
     Crowded(usize),
     #[error("{0} bytes wait to be sent to it, more than a link may hold: the other side reads too slowly")]
     Overflow(usize),
-    #[error("what it was to be sent could not be read: {0}")]
+    #[error("the history or snapshot for it could not be read: {0}")]
     Transfer(io::Error),
     #[error("{0}")]
     Image(String),

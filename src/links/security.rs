@@ -166,6 +166,6 @@ impl fmt::Display for LinkSecurity {
             SaslStage::Used => "; SASL used, not required",
             SaslStage::Required => "; SASL required",
         })?;
-        f.write_str(if is_open { "; whoever reaches the ports can take part" } else { "" })
+        f.write_str(if is_open { "; any host that reaches the ports can take part" } else { "" })
     }
 }

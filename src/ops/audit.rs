@@ -84,7 +84,7 @@ impl Drop for AuditLog {
         let is_over = self.sender.order(AuditOrder::Stop)
             && self.ended.recv_timeout(END_PATIENCE) == Err(RecvTimeoutError::Disconnected);
         if !is_over {
-            log::error!("the audit log takes no lines: its last ones are lost");
+            log::error!("the audit log is blocked: its last lines are lost. Check its disk");
         }
     }
 }
@@ -179,7 +179,7 @@ impl AuditWriter {
         match open(&self.path) {
             Ok(file) => self.file = file,
             Err(error) => {
-                log::error!("cannot open {} anew: {error}. The old file is written on", self.path.display());
+                log::error!("cannot reopen {}: {error}. Still logging to the old file", self.path.display());
             }
         }
     }

@@ -29,14 +29,14 @@ pub fn is_unasked(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
     let is_made_here = origin::note(dirs).and_then(|()| origin::is_made_here(dirs));
     if let Err(error) = &is_made_here {
         log::warn!(
-            "cannot tell who made {}: {error}. Nothing is purged there unasked",
+            "cannot tell whether zkfast created {}: {error}. Nothing is purged there unless autopurge.purgeInterval is set",
             dirs.snapshots.display()
         );
     }
     let is_unasked = is_made_here.unwrap_or(false) && !cfg.is_set.purging;
     if is_unasked {
         log::info!(
-            "zkfast made {}: it keeps the newest {KEPT_MIN} snapshots there and the logs behind them, and removes what is \
+            "zkfast made {}: it keeps the newest {KEPT_MIN} snapshots there and the logs after them, and removes what is \
              older. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
             dirs.snapshots.display()
         );
@@ -68,7 +68,10 @@ fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
     match purge(dirs, kept, mark) {
         Ok(purged) => {
             for invalid in &purged.invalid {
-                log::warn!("purge: {} is no valid snapshot and does not count; it stays", invalid.display());
+                log::warn!(
+                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain",
+                    invalid.display()
+                );
             }
             for removed in &purged.removed {
                 log::info!("purge: removed {}", removed.display());

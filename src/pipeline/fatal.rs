@@ -9,7 +9,7 @@ pub(super) fn end_process(what: &str, why: impl fmt::Display) -> ! {
         std::panic::resume_unwind(Box::new(format!("{what}: {why}")));
     }
     log::error!(
-        "{what}: {why}. The server stops now, so that it does not stand for a history that it may not have."
+        "{what}: {why}. The server stops now, so that it does not vote with a history that it may not have."
     );
     log::logger().flush();
     std::process::exit(1);

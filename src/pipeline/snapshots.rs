@@ -264,11 +264,14 @@ fn purge(purger: &Mutex<Purger>) {
     match purger.lock().unwrap_or_else(PoisonError::into_inner).purge() {
         Ok(purged) => {
             for invalid in &purged.invalid {
-                log::warn!("purge: {} is no valid snapshot and does not count; it stays", invalid.display());
+                log::warn!(
+                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain",
+                    invalid.display()
+                );
             }
             log::debug!("purge: removed {:?}", purged.removed);
         }
-        Err(error) => log::error!("purge: {error}. It is tried again behind the next snapshot."),
+        Err(error) => log::error!("purge: {error}. It is tried again after the next snapshot."),
     }
 }
 

@@ -72,12 +72,12 @@ impl Jaas {
             if sections.contains_key(&name) {
                 return Err(scanner.error("a name that no section above has"));
             }
-            scanner.expect('{', "'{' behind the name of the section")?;
+            scanner.expect('{', "'{' after the name of the section")?;
             let mut modules = Vec::new();
             while !scanner.take('}')? {
                 modules.push(scanner.module()?);
             }
-            scanner.expect(';', "';' behind '}'")?;
+            scanner.expect(';', "';' after '}'")?;
             if let Some(error) = scanner.unset.take() {
                 modules.clear();
                 unusable.insert(name.clone(), error);
@@ -156,7 +156,7 @@ struct Scanner<'a> {
 
 impl Scanner<'_> {
     fn module(&mut self) -> Result<LoginModule, JaasError> {
-        const FLAG: &str = "required, requisite, sufficient or optional behind the class (';' stands behind the last option only)";
+        const FLAG: &str = "required, requisite, sufficient or optional after the class (';' comes after the last option only)";
         let class = self.word("the class of a login module, or '}'")?;
         let flag = self.word(FLAG)?.to_ascii_lowercase();
         if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
@@ -164,8 +164,8 @@ impl Scanner<'_> {
         }
         let mut options = BTreeMap::new();
         while !self.take(';')? {
-            let key = self.word("an option, or ';' behind the last one")?;
-            self.expect('=', "'=' behind the name of an option")?;
+            let key = self.word("an option, or ';' after the last one")?;
+            self.expect('=', "'=' after the name of an option")?;
             let value = self.word("a value in straight quotes")?;
             match self.expand(&value) {
                 Ok(value) => drop(options.insert(key, value)),
@@ -306,7 +306,7 @@ mod tests {
             ("S {\rc required u=a;\rv=secret; };", "line 3: expected required"),
             ("S { c required u=\u{201c}secret\u{201d}; };", "line 1: expected a value in straight quotes"),
             ("S { c required u=\"${secret}\"; };", "line 1: expected a property"),
-            ("S { c required; }", "line 1: expected ';' behind '}'"),
+            ("S { c required; }", "line 1: expected ';' after '}'"),
             ("S {};\nS {};", "line 2: expected a name that no"),
             ("\n/* secret\n", "line 2: expected '*/'"),
         ] {

@@ -10,7 +10,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("certificate_expiry_days", "days until this certificate expires; negative if it has"),
     (
         "commit_propagation_latency",
-        "from the order of a transaction until a learner hears that it is committed, milliseconds",
+        "from the order of a transaction until a learner receives its commit, milliseconds",
     ),
     ("connection_drop_probability", "how likely a new connection is turned away, 0 to 1"),
     ("core_connections", "connections of this client core"),

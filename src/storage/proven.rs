@@ -26,14 +26,14 @@ pub fn read(directory: &Path) -> Zxid {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Zxid::ZERO,
         Err(error) => {
-            log::warn!("{} cannot be read and is passed over: {error}", path.display());
+            log::warn!("{} cannot be read and is ignored: {error}", path.display());
             return Zxid::ZERO;
         }
     };
     let digits = text.trim().trim_start_matches("0x");
     i64::from_str_radix(digits, 16).map_or_else(
         |_| {
-            log::warn!("{} does not hold a zxid and is passed over", path.display());
+            log::warn!("{} does not hold a zxid and is ignored", path.display());
             Zxid::ZERO
         },
         |zxid| Zxid(zxid.max(0)),

@@ -50,7 +50,7 @@ pub enum RecoveryError {
     },
     /// The newest snapshot is damaged, and the logs do not lead from an older one to its state.
     #[error(
-        "{} is damaged ({reason}), and the logs behind the next older snapshot do not lead to its state: they have \
+        "{} is damaged ({reason}), and the logs after the next older snapshot do not lead to its state: they have \
          nothing between {before} and {zxid}, so acknowledged transactions would be gone. Restore the file from a backup; or, in an \
          ensemble, check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
          server's version-2 directory aside and let it copy their state; or move only \
@@ -101,7 +101,7 @@ pub enum RecoveryError {
     /// The snapshot of the beginning cannot be written.
     #[error(
         "cannot {} {}, the snapshot of the empty state with which the logs begin: {}. Without it the next start could not \
-         tell them from logs whose snapshot was lost. Make room there (it needs less than 1 KiB), or give the directory to the \
+         tell them from logs whose snapshot was lost. Free space there (it needs less than 1 KiB), or give the directory to the \
          user that runs the server, and start again",
         .0.action, .0.path.display(), .0.source
     )]

@@ -33,7 +33,7 @@ use zkfast_wire::Zxid;
 pub enum ReplayError {
     /// Acknowledged records may be lost.
     #[error(
-        "{} is damaged at byte {offset}, behind zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
+        "{} is damaged at byte {offset}, after zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
          Restore the file from a backup; or, in an ensemble, \
          check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
          server's version-2 directory aside and let it copy their state; or let zkfast log repair cut the log there, and lose what follows",
@@ -59,7 +59,7 @@ pub enum ReplayError {
     },
     /// Transactions are missing between two files, or between the snapshot and the first one.
     #[error(
-        "transactions are missing: {found} in {} (byte {offset}) was logged behind {previous}, but what is there ends with \
+        "transactions are missing: {found} in {} (byte {offset}) was logged after {previous}, but what is there ends with \
          {after}; a log file is gone, or the end of the one before. Restore it from a backup; or, in an ensemble, \
          check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
          server's version-2 directory aside and let it copy their state",
@@ -151,7 +151,7 @@ impl fmt::Display for Gap {
         match &self.cause {
             GapCause::NeverLogged { count } => write!(
                 f,
-                "{path} has {zxids}: nobody ever logged it ({count} such gaps in the file). Apache's leader uses up a zxid \
+                "{path} has {zxids}: no server ever logged it ({count} such gaps in the file). Apache's leader uses up a zxid \
                  so when it cannot prepare a multi"
             ),
             GapCause::Unknown { before } => {
@@ -355,7 +355,7 @@ fn check_header(log: &NamedFile, bytes: &[u8]) -> Result<(), ReplayError> {
     let reason = match bytes.first_chunk::<4>() {
         // P5: version and dbid are not verified.
         Some(b"ZKLG") if bytes.len() >= LOG_HEADER.len() => return Ok(()),
-        None if bytes.is_empty() => "length 0, with newer logs behind it",
+        None if bytes.is_empty() => "length 0, with newer logs after it",
         _ => "its first bytes are not ZKLG",
     };
     Err(ReplayError::NotALog { path: log.path.clone(), reason })

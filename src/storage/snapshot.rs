@@ -320,7 +320,11 @@ pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
         let target = folder.join(path.file_name().unwrap_or_default());
         match fs::create_dir_all(&folder).and_then(|()| fs::rename(path, target)) {
             Err(error) if super::preparer::is_full(&error) => {
-                log::warn!("{} is removed: the disk has no room for {}", path.display(), folder.display());
+                log::warn!(
+                    "{} is removed: the disk has no free space for {}",
+                    path.display(),
+                    folder.display()
+                );
                 fs::remove_file(path)
             }
             outcome => outcome,
@@ -450,7 +454,7 @@ pub enum InvalidSnapshot {
     #[error("{0}")]
     Image(#[from] ImageError),
     /// There is something else where the seal belongs.
-    #[error("no seal behind the nodes")]
+    #[error("no checksum after the nodes")]
     Seal,
     /// Neither a name nor a trailer says of which transaction it is.
     #[error("it does not say of which transaction it is")]

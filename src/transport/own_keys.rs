@@ -125,7 +125,7 @@ impl OwnKey {
         let Some(certificate) = Certificate::parse(leaf) else {
             return Err(ConfigError::new(
                 format!("the certificate of '{alias}' cannot be read"),
-                "Import it anew.",
+                "Import it again.",
             ));
         };
         let subject = names::logged(certificate.subject);

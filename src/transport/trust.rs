@@ -55,7 +55,7 @@ impl Trust {
         for der in &trusted {
             let file = store.location.display();
             let Some(certificate) = Certificate::parse(der) else {
-                log::warn!("{file}: a trusted certificate cannot be read and is left out. Import it anew.");
+                log::warn!("{file}: a trusted certificate cannot be read and is left out. Import it again.");
                 continue;
             };
             let usable = Profile::of(&certificate).and_then(|profile| {
@@ -121,7 +121,7 @@ impl Trust {
 
 /// A certificate that a peer shows.
 pub(super) fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
-    let text = "its certificate cannot be read as X.509: issue it anew";
+    let text = "its certificate cannot be read as X.509: reissue it";
     Certificate::parse(der).ok_or_else(|| Rejection { defect: Defect::Other, text: text.to_owned() })
 }
 

@@ -263,7 +263,7 @@ pub struct EphemeralParent {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// They end early, or a field is impossible.
-    #[error("the image cannot be decoded: {0}")]
+    #[error("the snapshot cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
     /// A node came before its parent, or twice.
     #[error("node {path:?} at byte {offset} has no parent or came before")]

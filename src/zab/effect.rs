@@ -27,7 +27,7 @@ pub enum Service {
     Observing,
 }
 
-/// Why a server gave up a link or a role. Each has one line in the log and one counter.
+/// Why a server gave up a link or a role. Each has one line in the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum Trouble {
     /// The server has just started.
@@ -37,7 +37,7 @@ pub enum Trouble {
     #[error("the link is down")]
     LinkDown,
     /// Nothing was heard for the time that the phase allows.
-    #[error("nothing heard in time")]
+    #[error("nothing received in time (initLimit while syncing, then syncLimit)")]
     Silent,
     /// A proposal was not acknowledged within syncLimit.
     #[error("a proposal is unacknowledged for longer than syncLimit")]
@@ -46,10 +46,10 @@ pub enum Trouble {
     #[error("the leader cannot be reached")]
     Unreachable,
     /// The other side speaks a packet that has no place in this phase.
-    #[error("a packet that has no place in this phase")]
+    #[error("a packet that is not expected in this phase")]
     OutOfPhase,
     /// A transaction, or a commit, does not follow on the last one.
-    #[error("a gap in the order")]
+    #[error("a gap in the sequence of zxids")]
     Gap,
     /// The leader's epoch is older than one already accepted.
     #[error("the leader's epoch is older than one already accepted")]
@@ -64,25 +64,25 @@ pub enum Trouble {
     #[error("the follower's configuration is newer than the leader's")]
     ConfigAhead,
     /// TRUNC names a transaction that this log does not hold.
-    #[error("asked to cut the log at a transaction that it does not hold")]
+    #[error("asked to truncate the log at a transaction that it does not hold")]
     CutOutsideHistory,
     /// What is known of the ensemble's members has changed, and with it whether this server may count votes.
-    #[error("the members of the ensemble are not what this server took them for")]
+    #[error("the ensemble's membership differs from the one this server knew")]
     OtherMembers,
     /// Too few voters came, or acknowledged, within initLimit.
     #[error("no quorum within initLimit")]
     NoQuorum,
     /// Voters who had elected this server vote for another one, and too few are left.
-    #[error("its voters have changed their minds")]
+    #[error("its voters now vote for another server")]
     Outvoted,
     /// The server that this one was about to follow does not stand for that election any more.
-    #[error("its leader has changed its mind")]
+    #[error("its leader now votes for another server")]
     Withdrawn,
     /// Too few voters were heard from within syncLimit.
     #[error("a quorum of followers is lost")]
     QuorumLost,
     /// TRUNC names a transaction that only a snapshot could tell: the next attempt asks for an image.
-    #[error("asked to cut the log below its oldest snapshot")]
+    #[error("asked to truncate the log below its oldest snapshot")]
     CutBelowSnapshot,
     /// The leader's disk has no room for the log, and the others' may have (ZOOKEEPER-2247).
     #[error("this leader's disk is full")]

@@ -1,4 +1,4 @@
-//! What can happen to a server, as seen by the order. A closed list: each variant is counted by the driver.
+//! What can happen to a server, as seen by the order.
 
 pub use crate::effect::LinkId;
 use crate::effect::{EpochFile, Trouble};
@@ -31,7 +31,7 @@ pub enum Event {
     /// One event acknowledges a whole group commit. It may come late (`zxid` already known durable): then it is
     /// ignored.
     Durable {
-        /// [`Node::epoch`](crate::Node::epoch) when the flush was started.
+        /// [`Node::epoch`](crate::Node::epoch) now. Only a standalone server checks it; a member goes by `zxid` alone.
         epoch: Epoch,
         /// The last record that the flush covered.
         zxid: Zxid,

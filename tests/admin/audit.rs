@@ -98,7 +98,7 @@ fn logs_that_were_moved_away_are_followed_by_new_ones() {
         fs::rename(log, log.with_extension("old")).expect("moved away");
     }
     server.signal("HUP");
-    server.await_log(&["went on in this file"]);
+    server.await_log(&["reopened the log file"]);
     client.create("/after", b"", 0).expect("a node");
     client.close();
     server.stop();

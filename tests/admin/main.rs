@@ -360,5 +360,5 @@ fn a_port_that_is_taken_keeps_no_client_away() {
     let lines = vec!["admin.enableServer=true".to_owned(), format!("admin.serverPort={port}")];
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
     let log = server.log_text();
-    assert!(log.contains(&format!("no AdminServer, for 127.0.0.1:{port}: ")), "{log}");
+    assert!(log.contains(&format!("no AdminServer, because 127.0.0.1:{port}: ")), "{log}");
 }

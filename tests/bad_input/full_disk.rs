@@ -129,7 +129,7 @@ fn a_disk_runs_full(medium: Medium) {
         Err((status, text)) => {
             assert_eq!(status.code(), Some(DATA_DIRECTORY), "{text}");
             let said = text.lines().last().unwrap_or_default();
-            assert!(said.contains("is full") && said.contains("make room"), "{text}");
+            assert!(said.contains("is full") && said.contains("free space"), "{text}");
             assert!(said.contains(&home.path().join("data").display().to_string()), "{text}");
             assert!(!text.contains("panicked"), "{text}");
         }

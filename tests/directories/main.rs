@@ -204,6 +204,6 @@ fn a_directory_with_a_zxid_that_apache_used_up_is_taken_over() {
         }
         let server = Server::start(Kind::Zkfast, home.path(), &settings());
         assert!(server.client(10_000).exists("/b", false).is_ok());
-        server.await_log(&["nobody ever logged"]);
+        server.await_log(&["no server ever logged"]);
     }
 }

@@ -330,7 +330,7 @@ fn the_start_says_what_is_open() {
         ),
     ] {
         let told = papers.security(&lines).expect(&lines).to_string();
-        assert_eq!(told.contains("whoever reaches"), is_open, "{lines}: {told}");
+        assert_eq!(told.contains("any host that reaches"), is_open, "{lines}: {told}");
     }
     for lines in [tls("Lost"), format!("{SASL}quorum.auth.learner.saslLoginContext=Lost")] {
         assert!(papers.security(&lines).is_err_and(|error| error.contains("Lost")), "{lines}");

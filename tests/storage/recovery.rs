@@ -281,7 +281,7 @@ fn zxids_that_were_never_used_are_no_hole() {
     assert_eq!(gaps, [(2, 4, never(2)), (8, 10, never(2))]);
     let words = found.replayed.gaps[0].to_string();
     assert!(
-        words.contains("log.1 ") && words.contains("0x3") && words.contains("nobody ever logged"),
+        words.contains("log.1 ") && words.contains("0x3") && words.contains("no server ever logged"),
         "{words}"
     );
     // What a learner is sent crosses them, too.

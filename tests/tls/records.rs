@@ -371,7 +371,7 @@ fn no_records_harm_any_port_of_a_leader() {
     });
     let (leader, deadline) = (&servers[1], Instant::now() + DEADLINE);
     while leader.mode().as_deref() != Some("leader") {
-        assert!(Instant::now() < deadline, "nobody leads");
+        assert!(Instant::now() < deadline, "there is no leader");
         // Polled: nobody is told of an election.
         thread::sleep(PAUSE);
     }

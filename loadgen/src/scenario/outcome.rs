@@ -143,7 +143,7 @@ impl ScenarioOutcome {
             let _ = writeln!(out, "FAILED: {failure}");
         }
         if self.interrupted {
-            out.push_str("note: The scenario was ended early; these are the figures so far.\n");
+            out.push_str("note: The scenario was ended early; these are the results so far.\n");
         }
         out
     }

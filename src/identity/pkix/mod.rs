@@ -99,7 +99,7 @@ impl<'a> Profile<'a> {
         profile.extensions = certificate.extensions().ok_or_else(|| profile.malformed("an extension"))?;
         profile.extensions.sort_unstable_by_key(|extension| extension.name);
         if profile.extensions.windows(2).any(|pair| pair[0].name == pair[1].name) {
-            return Err(profile.refusal(Defect::Other, "has one extension twice: issue it anew"));
+            return Err(profile.refusal(Defect::Other, "has one extension twice: reissue it"));
         }
         match certificate.subject_name() {
             Some(_) => Ok(profile),
@@ -116,7 +116,7 @@ impl<'a> Profile<'a> {
     }
 
     fn malformed(&self, part: &str) -> Rejection {
-        self.refusal(Defect::Other, &format!("has {part} that cannot be read: issue it anew"))
+        self.refusal(Defect::Other, &format!("has {part} that cannot be read: reissue it"))
     }
 
     fn is_self_issued(&self) -> bool {

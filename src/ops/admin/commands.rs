@@ -267,7 +267,7 @@ fn last_snapshot(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
 
 fn leader(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
     let Some(quorum) = &facts.picture.quorum else { return Err("server is not initialized".to_owned()) };
-    let Some(leader) = quorum.led_by else { return Err("nobody leads".to_owned()) };
+    let Some(leader) = quorum.led_by else { return Err("there is no leader".to_owned()) };
     let members = members(quorum);
     let host =
         members.member(leader).and_then(|member| member.addresses.first()).map(|address| &address.host);

@@ -30,7 +30,7 @@ const PROOF_OF_ORIGIN: &str = "x-console";
 const SESSION_MS: i32 = 10_000;
 
 const UNKNOWN: Denial =
-    (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Look whether the change was made.");
+    (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Check whether the change was made.");
 const NO_NODE: Denial = (StatusCode::NOT_FOUND, "There is no such node.");
 
 impl Service {
@@ -146,7 +146,7 @@ fn in_words(code: ErrorCode) -> Result<(), Denial> {
         ErrorCode::NO_AUTH => (StatusCode::FORBIDDEN, "The ACL does not let you do this. Log in, perhaps."),
         ErrorCode::BAD_ARGUMENTS => (StatusCode::BAD_REQUEST, "That is no path that can be changed."),
         ErrorCode::BAD_VERSION => {
-            (StatusCode::CONFLICT, "Somebody has changed the node meanwhile. Open it again.")
+            (StatusCode::CONFLICT, "Another client has changed the node meanwhile. Open it again.")
         }
         ErrorCode::NODE_EXISTS => (StatusCode::CONFLICT, "There is such a node already."),
         ErrorCode::NOT_EMPTY => (StatusCode::CONFLICT, "The node has children. Delete them first."),

@@ -80,7 +80,7 @@ impl Service {
         }
         Err((
             StatusCode::UNAUTHORIZED,
-            "This server shows its tree only to who has authenticated as enforce.auth.schemes asks.",
+            "This server shows its tree only to callers that authenticated as enforce.auth.schemes requires.",
         ))
     }
 

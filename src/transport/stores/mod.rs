@@ -97,7 +97,7 @@ impl StoreError {
                 "Make a PKCS12 store of it: keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype PKCS12"
             }
             Self::UnknownPemCipher(_) => {
-                "Encrypt the key anew, and put it in the old one's place: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW"
+                "Encrypt the key again, and put it in the old one's place: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW"
             }
             Self::BareCertificate => "Make a PEM file of it: openssl x509 -inform DER -in OLD -out NEW.pem",
             Self::WrongPassword => "Check its password, or the file that passwordPath names.",

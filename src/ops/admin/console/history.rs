@@ -25,7 +25,7 @@ pub struct Sample {
     pub reads: f64,
     /// Writes answered, a second.
     pub writes: f64,
-    /// 99 of 100 reads took no longer, microseconds; `None` if there was none.
+    /// The p99 of reads, microseconds; `None` if there was none.
     pub read_us: Option<u64>,
     /// The same of writes.
     pub write_us: Option<u64>,

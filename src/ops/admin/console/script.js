@@ -55,7 +55,7 @@ async function ask(path, body) {
 
 const CHARTS = [
   ["Requests a second", number, [["reads", "reads"], ["writes", "writes"]]],
-  ["99 of 100 took no longer than", orNone(micro), [["read_us", "reads"], ["write_us", "writes"], ["flush_us", "flushes"]]],
+  ["p99 latency", orNone(micro), [["read_us", "reads"], ["write_us", "writes"], ["flush_us", "flushes"]]],
   ["Requests in the server", number, [["outstanding", "waiting"]]],
 ];
 const COLOURS = ["first", "second", "third"];

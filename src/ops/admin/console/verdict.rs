@@ -30,7 +30,7 @@ pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
         found.push("This server has no leader, and only answers reads.".to_owned());
     }
     if picture.log_space_low > 0 {
-        found.push("The disk of the log is full: writes are refused until there is room.".to_owned());
+        found.push("The disk of the log is full: writes are refused until it has free space.".to_owned());
     }
     if let (Mode::Leader, Some(quorum)) = (picture.mode, &picture.quorum) {
         found.extend(learners(picture, quorum));
@@ -52,7 +52,7 @@ pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
     let (open, most) = picture.files;
     if most > FILES_RESERVED && open >= most.saturating_sub(FILES_RESERVED) / 10 * 9 {
         found.push(format!(
-            "{} of {} files and connections are open: soon nobody can connect. Raise the limit on open files.",
+            "{} of {} files and connections are open: new connections will soon be refused. Raise the limit on open files.",
             thousands(open),
             thousands(most)
         ));

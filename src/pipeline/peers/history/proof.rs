@@ -64,6 +64,9 @@ pub(in crate::pipeline) fn store_committed(directory: &Path, zxid: Zxid) {
     if zxid > Zxid::ZERO
         && let Err(error) = proven::write(directory, zxid)
     {
-        log::warn!("cannot store in {} what is committed: {error}. No data is affected", directory.display());
+        log::warn!(
+            "cannot store the last committed zxid in {}: {error}. No data is affected",
+            directory.display()
+        );
     }
 }
