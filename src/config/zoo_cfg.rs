@@ -229,70 +229,13 @@ impl ZooCfg {
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let mut set = Settings::new(file, properties, flags);
-        let data_dir = match (data_dir, set.text("dataDir")) {
-            (Some(given), _) => given.to_path_buf(),
-            (None, Some(text)) if !text.is_empty() => PathBuf::from(text),
-            (None, _) => {
-                return Err(set.missing("dataDir", "Add a line such as dataDir=/var/lib/zookeeper."));
-            }
-        };
-        let data_log_dir =
-            set.text("dataLogDir").filter(|text| !text.is_empty()).map_or(data_dir.clone(), PathBuf::from);
-        for (key, dir) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
-            if dir.is_relative() && set.text(key).is_some() {
-                set.warnings.push(format!("{key}={} is relative to the working directory.", dir.display()));
-            }
-        }
+        let (data_dir, data_log_dir) = directories(&mut set, data_dir)?;
         check_treatments(&mut set);
 
-        let client_port = set.port("clientPort")?;
-        let client_host = set.text("clientPortAddress").filter(|text| !text.is_empty()).map(str::to_owned);
-        if client_host.is_some() && client_port.is_none() {
-            return Err(set.error(
-                "clientPortAddress",
-                "clientPortAddress is set but clientPort is not",
-                "Add clientPort=2181.",
-            ));
-        }
-        let tick_ms = set.count("tickTime", 3000)?;
-        if tick_ms == 0 || tick_ms > limits::TICK_MS_MAX {
-            return Err(set.error(
-                "tickTime",
-                format!("tickTime={tick_ms} is not from 1 to {} ms", limits::TICK_MS_MAX),
-                "Write the length of a tick in milliseconds, such as tickTime=2000.",
-            ));
-        }
-        let timeout = |key: &str, ticks: u32| -> Result<u32, ConfigError> {
-            match set.number(key, -1)? {
-                -1 => Ok(tick_ms * ticks),
-                _ => set.count(key, -1),
-            }
-        };
-        let session_timeout_ms_min = timeout("minSessionTimeout", 2)?;
-        let session_timeout_ms_max = timeout("maxSessionTimeout", 20)?;
-        if session_timeout_ms_min > session_timeout_ms_max {
-            let key = if set.text("minSessionTimeout").is_some() {
-                "minSessionTimeout"
-            } else {
-                "maxSessionTimeout"
-            };
-            return Err(set.error(
-                key,
-                format!(
-                    "minSessionTimeout is {session_timeout_ms_min} ms, more than maxSessionTimeout, which is \
-                     {session_timeout_ms_max} ms"
-                ),
-                format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
-            ));
-        }
-        let algorithm = set.number("electionAlg", 3)?;
-        if algorithm != 3 {
-            return Err(set.error(
-                "electionAlg",
-                format!("electionAlg={algorithm} is not supported"),
-                "Only 3, fast leader election, exists. Remove the line.",
-            ));
-        }
+        let (client_port, client_host) = client_address(&set)?;
+        let tick_ms = tick_ms(&set)?;
+        let (session_timeout_ms_min, session_timeout_ms_max) = session_timeouts_ms(&set, tick_ms)?;
+        check_election_algorithm(&set)?;
         let peer_type = match set.text("peerType") {
             None => PeerType::Participant,
             Some(text) => PeerType::parse(text).ok_or_else(|| {
@@ -310,28 +253,8 @@ impl ZooCfg {
             count => count.unsigned_abs(),
         };
         let member = MemberKeys::read(&mut set, tick_ms)?;
-        let frame_bytes_limit = set.property_number(
-            keys::FRAME_LIMIT,
-            limits::FRAME_BYTES_DEFAULT.into(),
-            limits::FRAME_BYTES_MIN.into(),
-            limits::FRAME_BYTES_MAX.into(),
-        ) as u32;
-        if set.origin(keys::FRAME_LIMIT).is_some_and(|origin| !origin.is_flag(keys::FRAME_LIMIT)) {
-            set.warnings.push(
-                "jute.maxbuffer: obeyed here, but Apache ignores it in zoo.cfg and takes it only as \
-                 -Djute.maxbuffer in JVMFLAGS; clients have a limit of their own."
-                    .to_owned(),
-            );
-        }
-        let whitelist = Whitelist::parse(set.text("4lw.commands.whitelist"), member.read_only_mode);
-        let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
-        if !unknown.is_empty() {
-            set.warnings.push(format!(
-                "4lw.commands.whitelist allows {}, which is not a four-letter command. Write the commands with commas between them and \
-                 nothing around them, such as srvr,ruok,mntr.",
-                unknown.join(" and ")
-            ));
-        }
+        let frame_bytes_limit = frame_bytes_limit(&mut set);
+        let whitelist = whitelist(&mut set, &member);
         let container = |set: &mut Settings, name: &str, default: i64, least: i64| {
             set.property_number(name, default, least, i64::from(u32::MAX))
         };
@@ -398,21 +321,8 @@ impl ZooCfg {
             container_never_used_ms_max: container(&mut set, "znode.container.maxNeverUsedIntervalMs", 0, 0),
             warnings: Vec::new(),
         };
-        let protocol = &cfg.member.protocol;
-        for (key, ticks) in
-            [("initLimit", protocol.init_limit_ticks), ("syncLimit", protocol.sync_limit_ticks)]
-        {
-            if cfg.is_distributed() && ticks == 0 {
-                let cure = "An ensemble needs it: add the line, such as initLimit=10 and syncLimit=5.";
-                return Err(set.missing(key, cure));
-            }
-        }
-        for (key, word) in [("forceSync", "no"), ("leaderServes", "no"), ("skipACL", "yes")] {
-            if let Some(text) = set.text(key).filter(|text| !["yes", "no"].contains(text)) {
-                let notice = format!("{key}={text} has no effect: only {key}={word} changes anything.");
-                set.warnings.push(notice);
-            }
-        }
+        check_ensemble_limits(&set, &cfg)?;
+        warn_of_ignored_values(&mut set);
         cfg.warnings = set.warnings;
         Ok(cfg)
     }
@@ -484,6 +394,140 @@ impl ZooCfg {
             self.client_host_too = own_host.filter(|_| own.is_none() || own != line);
         }
         Ok(())
+    }
+}
+
+/// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
+fn directories(set: &mut Settings, data_dir: Option<&Path>) -> Result<(PathBuf, PathBuf), ConfigError> {
+    let data_dir = match (data_dir, set.text("dataDir")) {
+        (Some(given), _) => given.to_path_buf(),
+        (None, Some(text)) if !text.is_empty() => PathBuf::from(text),
+        (None, _) => {
+            return Err(set.missing("dataDir", "Add a line such as dataDir=/var/lib/zookeeper."));
+        }
+    };
+    let data_log_dir =
+        set.text("dataLogDir").filter(|text| !text.is_empty()).map_or(data_dir.clone(), PathBuf::from);
+    for (key, dir) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
+        if dir.is_relative() && set.text(key).is_some() {
+            set.warnings.push(format!("{key}={} is relative to the working directory.", dir.display()));
+        }
+    }
+    Ok((data_dir, data_log_dir))
+}
+
+/// `clientPort` and `clientPortAddress`.
+fn client_address(set: &Settings) -> Result<(Option<u16>, Option<String>), ConfigError> {
+    let client_port = set.port("clientPort")?;
+    let client_host = set.text("clientPortAddress").filter(|text| !text.is_empty()).map(str::to_owned);
+    if client_host.is_some() && client_port.is_none() {
+        return Err(set.error(
+            "clientPortAddress",
+            "clientPortAddress is set but clientPort is not",
+            "Add clientPort=2181.",
+        ));
+    }
+    Ok((client_port, client_host))
+}
+
+fn tick_ms(set: &Settings) -> Result<u32, ConfigError> {
+    let tick_ms = set.count("tickTime", 3000)?;
+    if tick_ms == 0 || tick_ms > limits::TICK_MS_MAX {
+        return Err(set.error(
+            "tickTime",
+            format!("tickTime={tick_ms} is not from 1 to {} ms", limits::TICK_MS_MAX),
+            "Write the length of a tick in milliseconds, such as tickTime=2000.",
+        ));
+    }
+    Ok(tick_ms)
+}
+
+/// The shortest and the longest.
+fn session_timeouts_ms(set: &Settings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
+    let timeout = |key: &str, ticks: u32| -> Result<u32, ConfigError> {
+        match set.number(key, -1)? {
+            -1 => Ok(tick_ms * ticks),
+            _ => set.count(key, -1),
+        }
+    };
+    let session_timeout_ms_min = timeout("minSessionTimeout", 2)?;
+    let session_timeout_ms_max = timeout("maxSessionTimeout", 20)?;
+    if session_timeout_ms_min > session_timeout_ms_max {
+        let key =
+            if set.text("minSessionTimeout").is_some() { "minSessionTimeout" } else { "maxSessionTimeout" };
+        return Err(set.error(
+            key,
+            format!(
+                "minSessionTimeout is {session_timeout_ms_min} ms, more than maxSessionTimeout, which is \
+                     {session_timeout_ms_max} ms"
+            ),
+            format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
+        ));
+    }
+    Ok((session_timeout_ms_min, session_timeout_ms_max))
+}
+
+fn check_election_algorithm(set: &Settings) -> Result<(), ConfigError> {
+    let algorithm = set.number("electionAlg", 3)?;
+    if algorithm != 3 {
+        return Err(set.error(
+            "electionAlg",
+            format!("electionAlg={algorithm} is not supported"),
+            "Only 3, fast leader election, exists. Remove the line.",
+        ));
+    }
+    Ok(())
+}
+
+fn frame_bytes_limit(set: &mut Settings) -> u32 {
+    let frame_bytes_limit = set.property_number(
+        keys::FRAME_LIMIT,
+        limits::FRAME_BYTES_DEFAULT.into(),
+        limits::FRAME_BYTES_MIN.into(),
+        limits::FRAME_BYTES_MAX.into(),
+    ) as u32;
+    if set.origin(keys::FRAME_LIMIT).is_some_and(|origin| !origin.is_flag(keys::FRAME_LIMIT)) {
+        set.warnings.push(
+            "jute.maxbuffer: obeyed here, but Apache ignores it in zoo.cfg and takes it only as \
+                 -Djute.maxbuffer in JVMFLAGS; clients have a limit of their own."
+                .to_owned(),
+        );
+    }
+    frame_bytes_limit
+}
+
+fn whitelist(set: &mut Settings, member: &MemberKeys) -> Whitelist {
+    let whitelist = Whitelist::parse(set.text("4lw.commands.whitelist"), member.read_only_mode);
+    let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
+    if !unknown.is_empty() {
+        set.warnings.push(format!(
+                "4lw.commands.whitelist allows {}, which is not a four-letter command. Write the commands with commas between them and \
+                 nothing around them, such as srvr,ruok,mntr.",
+                unknown.join(" and ")
+            ));
+    }
+    whitelist
+}
+
+/// An ensemble has no default for `initLimit` and `syncLimit`.
+fn check_ensemble_limits(set: &Settings, cfg: &ZooCfg) -> Result<(), ConfigError> {
+    let protocol = &cfg.member.protocol;
+    for (key, ticks) in [("initLimit", protocol.init_limit_ticks), ("syncLimit", protocol.sync_limit_ticks)] {
+        if cfg.is_distributed() && ticks == 0 {
+            let cure = "An ensemble needs it: add the line, such as initLimit=10 and syncLimit=5.";
+            return Err(set.missing(key, cure));
+        }
+    }
+    Ok(())
+}
+
+/// Apache compares these keys with one exact word.
+fn warn_of_ignored_values(set: &mut Settings) {
+    for (key, word) in [("forceSync", "no"), ("leaderServes", "no"), ("skipACL", "yes")] {
+        if let Some(text) = set.text(key).filter(|text| !["yes", "no"].contains(text)) {
+            let notice = format!("{key}={text} has no effect: only {key}={word} changes anything.");
+            set.warnings.push(notice);
+        }
     }
 }
 

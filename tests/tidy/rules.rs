@@ -76,7 +76,7 @@ pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
     ("src/transport/credentials.rs", "whether a certificate is valid"),
     ("src/transport/own_keys.rs", "whether a certificate is valid"),
     ("src/command/secure/authority.rs", "from when a certificate is valid"),
-    ("src/command/serve.rs", "a seed"),
+    ("src/command/serve/data.rs", "a seed, and times of the node that holds the configuration"),
     ("src/command/logger.rs", "dates of lines"),
     ("src/ops/audit.rs", "dates of lines"),
     ("src/ops/admin/feed.rs", "until when a backup is current"),

@@ -1,0 +1,292 @@
+//! The start's work on the data directories: lock them, recover the tree, open the log.
+
+use super::{NOT_STARTED, refused};
+use crate::{
+    command::{member, options::ServeOptions, start_error::StartError},
+    config::{limits, zoo_cfg::ZooCfg},
+    cores::{clock, lanes::Doorbell, memory},
+    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
+    status::picture::StartPicture,
+    storage::{
+        DataDirs, LogConfig, TxnLog,
+        lock::{DirectoryLock, LockError, await_last_writes},
+        misnamed, proven,
+        recovery::{self, Recovered, RecoveryOptions},
+        replay::GapCause,
+        snapshot::SnapshotOptions,
+    },
+};
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use zkfast_tree::{GrowthListener, Tree, TreeConfig, acl::AclRules};
+use zkfast_wire::Zxid;
+use zkfast_zab::RecoveredHistory;
+
+/// What the disk held, and the log that continues it.
+pub(super) struct OpenedData {
+    pub(super) tree: Tree,
+    pub(super) log: TxnLog,
+    pub(super) log_config: LogConfig,
+    pub(super) snapshots: SnapshotPolicy,
+    pub(super) start: StartPicture,
+    /// `None` on a standalone server.
+    pub(super) member: Option<MemberData>,
+}
+
+/// What only a member needs of its disk: to vote, and to recover again after a truncation.
+pub(super) struct MemberData {
+    pub(super) history: RecoveredHistory,
+    pub(super) tree: TreeConfig,
+    pub(super) recovery: RecoveryOptions,
+    /// The disk is empty, and nothing says that this is a new ensemble.
+    pub(super) is_blank: bool,
+}
+
+/// Creates the directories if allowed, and takes them for this process.
+pub(super) fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
+    let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
+    dirs.prepare(cfg.create_data_dir)
+        .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
+    let locks = lock(&dirs)?;
+    misnamed::check(&dirs).map_err(|reason| StartError::data_directory(reason, NOT_STARTED))?;
+    await_last_writes(&dirs.logs);
+    Ok((dirs, locks))
+}
+
+/// Recovers the tree and opens the log after it. A completed flush rings `bell`.
+pub(super) fn open(
+    options: &ServeOptions,
+    dirs: &DataDirs,
+    bell: &Doorbell,
+) -> Result<OpenedData, StartError> {
+    let cfg = &options.cfg;
+    memory::keep_freed();
+    // Without it the server is slower, not wrong.
+    let growth = memory::ready_ahead()
+        .inspect_err(|error| {
+            log::warn!("cannot spawn the thread that pre-faults memory: {error}. Creates may be slower")
+        })
+        .ok();
+    let initialize = dirs.initialize_file();
+    let is_vouched = cfg.create_database || initialize.try_exists().unwrap_or(false);
+    let recovery = recovery_options(options, is_vouched);
+    let recovered = recover(options, dirs, &growth, &recovery)?;
+    take_away(&initialize)?;
+    if options.ensemble.is_none()
+        && let Err(error) = proven::write(&dirs.snapshots, proven::ALL)
+    {
+        log::warn!(
+            "cannot store the last committed zxid in {}: {error}. No data is affected",
+            dirs.snapshots.display()
+        );
+    }
+
+    let log_config = log_config(options, dirs);
+    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
+    let member = match &options.ensemble {
+        Some(settings) => Some(MemberData {
+            history: member::history(&recovered, dirs, &settings.ensemble, settings.keys.local_sessions)
+                .map_err(refused)?,
+            tree: tree_config(options, &growth),
+            is_blank: recovery.doubts_empty && recovered.is_empty(),
+            recovery,
+        }),
+        None => None,
+    };
+    let loaded = recovered.snapshot.as_ref();
+    let start = StartPicture {
+        whole_ms: recovered.elapsed.as_millis() as u64,
+        snapshot_ms: loaded.map_or(0, |used| used.elapsed.as_millis() as u64),
+        records: recovered.replayed.records,
+    };
+    let snapshots = SnapshotPolicy {
+        snapshot: paced_snapshot_options(cfg),
+        loaded_bytes: loaded.map_or(0, |used| used.bytes),
+        loaded_zxid: loaded.map_or(Zxid::ZERO, |used| used.zxid),
+        replayed: start.records,
+        ..when_to_snapshot(cfg, dirs)
+    };
+    let mut tree = recovered.tree;
+    if let (Some(settings), Some(member)) = (&options.ensemble, &member)
+        && member.history.members.is_none()
+    {
+        // The tree's membership is older than the server lines, and a snapshot would spread it.
+        let own = &settings.ensemble;
+        tree.set_config(&own.to_string(), Zxid(own.version), clock::wall_ms());
+    }
+    Ok(OpenedData { tree, log, log_config, snapshots, start, member })
+}
+
+fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
+    let cfg = &options.cfg;
+    LogConfig {
+        log_dir: dirs.logs.clone(),
+        prealloc_kib: match cfg.is_set.prealloc {
+            true => cfg.prealloc_kib.into(),
+            false => u64::from(cfg.prealloc_kib).min(part_of_disk(&dirs.logs) / 1024),
+        },
+        grows: !cfg.is_set.prealloc,
+        force_sync: cfg.force_sync,
+        writes: cfg.log_writes,
+        size_limit_kib: u64::try_from(cfg.log_file_kib_max).ok(),
+        // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
+        // turn's packets to its sockets before.
+        writes_in_place: options.has_own_pipeline_thread(),
+        gauges: Arc::default(),
+    }
+}
+
+/// For snapshots that are written while clients are served.
+pub(super) fn paced_snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
+    SnapshotOptions { is_paced: true, ..snapshot_options(cfg) }
+}
+
+fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
+    SnapshotOptions {
+        compression: cfg.snapshot_method.into(),
+        is_paced: false,
+        has_digest: cfg.digest_enabled,
+    }
+}
+
+/// Locks both directories, once if they are the same.
+fn lock(dirs: &DataDirs) -> Result<Vec<DirectoryLock>, StartError> {
+    let mut wanted = vec![&dirs.snapshots];
+    if !dirs.is_one() {
+        wanted.push(&dirs.logs);
+    }
+    let take = |directory: &PathBuf| {
+        DirectoryLock::take(directory).map_err(|error| match error {
+            LockError::Held { .. } => refused(error),
+            LockError::Io { .. } => StartError::data_directory(error.to_string(), NOT_STARTED),
+        })
+    };
+    wanted.into_iter().map(take).collect()
+}
+
+/// Recovers the tree and tells what was found.
+fn recover(
+    options: &ServeOptions,
+    dirs: &DataDirs,
+    growth: &Option<GrowthListener>,
+    recovery: &RecoveryOptions,
+) -> Result<Recovered, StartError> {
+    let recovered = recovery::recover(dirs, &tree_config(options, growth), recovery).map_err(refused)?;
+    if recovery.doubts_empty && recovered.is_empty() {
+        log::warn!(
+            "{} is empty, db.autocreate is false, and there is no file {}: this server does not vote until a leader has \
+             given it a history. If this is a new ensemble, make that file on each server and start again.",
+            dirs.logs.display(),
+            dirs.initialize_file().display()
+        );
+    }
+    for skipped in &recovered.skipped {
+        log::warn!("snapshot {} is not used: {}", skipped.path.display(), skipped.reason);
+    }
+    if let Some((file, bytes)) = recovered.cut() {
+        log::warn!(
+            "{}: the last write was torn when the server or the machine went down; what was not acknowledged is cut \
+             off, {bytes} bytes are good",
+            file.display()
+        );
+    }
+    for gap in &recovered.replayed.gaps {
+        match gap.cause {
+            GapCause::NeverLogged { .. } => log::info!("{gap}"),
+            GapCause::Unknown { .. } => log::error!("{gap}"),
+        }
+    }
+    if let (mismatches, Some(last)) = recovered.tree.digest_mismatches() {
+        log::error!(
+            "Digests are not matching. Value is Zxid. {last}: {mismatches} times in the files that were loaded; they \
+             were damaged, or written by a server whose tree differed"
+        );
+    }
+    let from = recovered.snapshot.as_ref().map_or_else(
+        || "an empty directory".to_owned(),
+        |used| format!("{} ({} bytes)", used.path.display(), used.bytes),
+    );
+    log::info!(
+        "recovered from {from} and {} transactions of the log in {} ms",
+        recovered.replayed.records,
+        recovered.elapsed.as_millis()
+    );
+    Ok(recovered)
+}
+
+/// `snapCount` and `snapSizeLimitInKb` where they are set, as Apache obeys them. Else a snapshot is taken when a restart would
+/// have some seconds to replay, or when the logs after the snapshots that are kept would take much of a small disk.
+fn when_to_snapshot(cfg: &ZooCfg, dirs: &DataDirs) -> SnapshotPolicy {
+    let is_set = cfg.is_set.snap_log || cfg.is_set.snap_count;
+    let log_bytes = if is_set {
+        u64::try_from(cfg.snap_log_kib).unwrap_or(0).saturating_mul(1024)
+    } else {
+        REPLAYED_BYTES.min(part_of_disk(&dirs.logs))
+    };
+    let transactions = if cfg.is_set.snap_count { cfg.snap_count.into() } else { REPLAYED_TRANSACTIONS };
+    SnapshotPolicy { transactions, log_bytes, awaits_growth: !is_set, ..SnapshotPolicy::default() }
+}
+
+/// Bytes that the log between two snapshots may take of its disk, and one file of it, unless zoo.cfg sets it: a
+/// sixteenth of it. Some four times as much lies there, and two files that are not full.
+fn part_of_disk(logs: &Path) -> u64 {
+    rustix::fs::statvfs(logs).map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize) / 16)
+}
+
+/// The file that vouches for one start has done so (P4), whatever the disk held.
+fn take_away(initialize: &Path) -> Result<(), StartError> {
+    match std::fs::remove_file(initialize) {
+        Ok(()) => {
+            log::info!(
+                "found {}: this server votes although its data directory is empty",
+                initialize.display()
+            );
+            Ok(())
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(StartError::new(
+            format!(
+                "cannot remove {}, which must not vouch for another start: {error}",
+                initialize.display()
+            ),
+            "Make its directory writable for the server.",
+        )),
+    }
+}
+
+fn recovery_options(options: &ServeOptions, is_vouched: bool) -> RecoveryOptions {
+    RecoveryOptions {
+        // A standalone server has nobody from whom it could get another history.
+        doubts_empty: !is_vouched && options.ensemble.is_some(),
+        trusts_empty: options.cfg.trust_empty_snapshot,
+        snapshot: snapshot_options(&options.cfg),
+        told_bytes_max: if options.ensemble.is_some() { limits::TOLD_LOG_BYTES } else { 0 },
+    }
+}
+
+pub(super) fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener>) -> TreeConfig {
+    TreeConfig {
+        hash_seed: u64::try_from(clock::wall_ms()).unwrap_or(0).rotate_left(32)
+            ^ u64::from(std::process::id()),
+        extended_types: options.cfg.extended_types,
+        skip_acl: options.cfg.skip_acl,
+        has_digests: options.cfg.digest_enabled,
+        record_bytes_max: 2 * options.cfg.frame_bytes_limit as usize,
+        acl_rules: AclRules {
+            without_digest: !options.cfg.protection.digest_enabled,
+            extra_schemes: [("x509", options.cfg.tls.has_x509), ("sasl", options.cfg.sasl.has_scheme)]
+                .into_iter()
+                .filter(|(_, exists)| *exists)
+                .map(|(scheme, _)| scheme.to_owned())
+                .collect(),
+            sasl_anybody: options.cfg.sasl.anybody.clone(),
+        },
+        local_sessions: options.ensemble.as_ref().is_some_and(|settings| settings.keys.local_sessions),
+        enforces_quotas: options.cfg.enforce_quota,
+        growth: growth.clone(),
+        ..TreeConfig::default()
+    }
+}
