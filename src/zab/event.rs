@@ -53,7 +53,7 @@ pub enum Event {
         /// Its zxid.
         zxid: Zxid,
     },
-    /// At the start: the disk records a divergence ([`Effect::Refused`](crate::Effect::Refused)).
+    /// At the start: the disk records a divergence ([`Effect::Refused`](crate::Effect::Refused)). The server does not vote.
     Diverged,
     /// The snapshot that followed SNAP contradicts what this server knows to be committed or, after a divergence, does not
     /// prove that it has it. It was dropped.

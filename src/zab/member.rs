@@ -63,6 +63,9 @@ pub(crate) struct Replica {
     pub(crate) refused: RefusedLeaders,
     /// A leader's history was found to lack what this server knows to be committed, and none has proved since that it has it.
     pub(crate) has_diverged: bool,
+    /// That leader had a quorum without this server, which therefore neither votes nor stands. Its vote would elect leaders that it
+    /// then refuses, and as a leader it would replace what that quorum has committed.
+    pub(crate) is_outsider: bool,
     /// The leader under which this process last served as a learner, and its epoch.
     pub(crate) followed: Option<(ServerId, Epoch)>,
     /// See [`Node::lease_ms`](crate::Node::lease_ms).
@@ -111,6 +114,7 @@ impl Replica {
             suspended_in: None,
             refused: RefusedLeaders::default(),
             has_diverged: false,
+            is_outsider: false,
             followed: None,
             lease_ms: None,
             stood_for: BTreeMap::new(),
@@ -145,9 +149,18 @@ impl Replica {
         let excused = if self.followed == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
         if self.refused.refuse(leader, now_ms) > excused {
             self.has_diverged = true;
+            // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that this server has just
+            // helped to elect may be the outsider itself.
+            self.is_outsider |= self.vote.peer_epoch == epoch;
             effects.push(Effect::Refused { leader, theirs, proven: self.proven });
         }
         Trouble::CommittedAtStake
+    }
+
+    /// The ensemble has this server's history.
+    pub(crate) const fn end_divergence(&mut self) {
+        self.has_diverged = false;
+        self.is_outsider = false;
     }
 
     /// Whether equal zxids may stand for different transactions here and at the leader, so that only a snapshot can be checked:
@@ -246,7 +259,7 @@ impl Replica {
         if self.place.is_none() {
             return Vote::NONE;
         }
-        let abstains = self.is_blank || self.members.are_uncertain(&self.quorum);
+        let abstains = self.is_blank || self.is_outsider || self.members.are_uncertain(&self.quorum);
         let zxid = if abstains { Zxid(-1) } else { self.tail.appended() };
         let mut own = Vote { leader: self.config.server, zxid, peer_epoch: self.current_epoch };
         #[cfg(feature = "mutations")]
@@ -327,7 +340,7 @@ impl Replica {
     pub(crate) fn install(&mut self, zxid: Zxid) {
         self.tail.replace(zxid);
         self.needs_snapshot = false;
-        self.has_diverged = false;
+        self.end_divergence();
         self.replayed = zxid;
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);

@@ -402,7 +402,9 @@ fn step_member(
         }
         Event::Diverged => {
             member.has_diverged = true;
-            Ok(())
+            member.is_outsider = true;
+            // Withdraws the vote of the first election.
+            Err(Trouble::CommittedAtStake)
         }
         Event::Cheaper { floor } => {
             member.cheap_from = floor;

@@ -258,7 +258,7 @@ impl Leading {
         member.vote.peer_epoch = self.epoch;
         member.suspended_in = None;
         // Its history is the ensemble's now.
-        member.has_diverged = false;
+        member.end_divergence();
         self.renew_leases(member, now_ms, effects);
         effects.push(Effect::Serve { service: Service::Leading, epoch: self.epoch });
         for link in self.links_at(Stage::Synced) {

@@ -230,6 +230,45 @@ fn after_a_divergence_only_a_checked_snapshot_ends_it() {
     assert!(!story.node.has_diverged());
 }
 
+/// Whether the server votes in the election that it has just opened.
+fn votes(story: &Story) -> bool {
+    let mut newest_first = story.effects.iter().rev();
+    let vote = newest_first.find_map(|effect| match effect {
+        Effect::Notify { notification, .. } => Some(notification.zxid),
+        _ => None,
+    });
+    vote.expect("a notification") != Zxid(-1)
+}
+
+/// Danger: a diverged server wins the next election and replaces the others' writes, or its vote elects leaders that it refuses.
+/// Or an outsider wins once, and the healthy servers that refuse it can no longer elect one another.
+#[test]
+fn only_a_server_that_refused_an_established_leader_stops_voting() {
+    for is_established in [true, false] {
+        let mut story = Story::start(&[z(1, 1), z(3, 1)], 3);
+        for _ in 0..2 {
+            // The leader of epoch 2 lacks all of epoch 3.
+            let announced = z(if is_established { 2 } else { 1 }, 9);
+            story.now_ms += 1000;
+            story.hears(ServerId(1), OTHER, announced, ServerState::Following);
+            story.hears(OTHER, OTHER, announced, ServerState::Leading);
+            story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
+            story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
+            assert!(story.looks());
+        }
+        assert!(story.node.has_diverged());
+        assert_eq!(votes(&story), !is_established);
+    }
+    let mut restarted = Story::start(&[z(1, 1)], 1);
+    assert!(votes(&restarted));
+    restarted.on(Event::Diverged);
+    assert!(!votes(&restarted));
+    restarted.hears_in(2, OTHER, OTHER, z(1, 9), ServerState::Looking);
+    restarted.now_ms += 1000;
+    restarted.on(Event::Tick);
+    assert!(restarted.looks(), "it makes no quorum with another server");
+}
+
 /// ZOOKEEPER-2872, 3642: an image that was interrupted leaves a tree that is neither the old nor the new one.
 #[test]
 fn zookeeper_2872_half_an_image_is_no_image() {

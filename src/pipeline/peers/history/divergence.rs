@@ -44,7 +44,7 @@ impl<L> Peers<L> {
     pub(in crate::pipeline) fn recall_divergence<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         if diverged::exists(&owners.context.options.dirs.snapshots) {
             log::warn!(
-                "{} records that this server's data has diverged from a leader's. It joins only a leader that has its newest write",
+                "{} records that this server's data has diverged from a leader's. It does not vote, and joins only a leader that has its newest write. The file says what to do",
                 owners.context.options.dirs.snapshots.join(diverged::NAME).display()
             );
             self.divergence.is_recorded = true;
@@ -110,7 +110,7 @@ impl<L> Peers<L> {
              installation. To tell which side is right: this server has {} znodes at zxid {}; compare that with `srvr` on server \
              {leader}, and look there for the znodes that your applications wrote last. If that side is right: stop this server, \
              move {}{logs} aside, and start it again. If this server is right: stop all servers, move the version-2 directories \
-             of the others aside, start this server and one of them together, then the rest. Keep what you moved until the \
+             of the others aside, remove the file `diverged` here, start this server and one of them together, then the rest. Keep what you moved until the \
              applications work",
             owners.state.tree().node_count(),
             owners.state.tree().last_applied(),
