@@ -106,6 +106,12 @@ pub fn status(
             ExitCode::SUCCESS
         }
         None => {
+            if answer.is_some_and(|text| text.contains("not currently serving")) {
+                eprintln!(
+                    "The server runs but serves no clients: it is starting or has no leader. Its log says why."
+                );
+            }
+            // Scripts look for Apache's words.
             println!("Error contacting service. It is probably not running.");
             ExitCode::FAILURE
         }

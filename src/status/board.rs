@@ -190,6 +190,7 @@ impl Board {
             sessions: self.pipeline.sessions.get(),
             local_sessions: self.pipeline.local_sessions.get(),
             log_space_low: self.pipeline.log_space_low.get(),
+            has_diverged: self.pipeline.diverged.get() != 0,
             connections_open: sum(|core| core.connections.get()),
             tls_handshakes: sum(|core| core.tls_handshakes.get()),
             outstanding: sum(|core| core.outstanding.get()),

@@ -247,6 +247,8 @@ pub struct PipelineCounters {
     pub local_sessions: Gauge,
     /// 1 while the disk has no room for the next log segment and writes are refused, else 0.
     pub log_space_low: Gauge,
+    /// 1 from when this member has met a leader that lacks its committed writes until it serves again, else 0.
+    pub(crate) diverged: Gauge,
     /// Writes and new sessions refused because of that.
     pub refused_for_space: Counter,
     /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).

@@ -38,6 +38,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("learners", "servers that follow or observe this leader"),
     ("local_sessions", "sessions that only this server knows"),
     ("log_space_low", "1: the disk is full, and writes are refused"),
+    ("diverged", "1: this member has committed writes that the leader lacks, and stays out"),
     ("looking_count", "searches for a leader"),
     ("max_client_response_size", "bytes of the largest answer, -1 before the first"),
     ("max_file_descriptor_count", "how many files and connections this process may have"),

@@ -339,6 +339,7 @@ fn gauges(picture: &Picture, metrics: &mut Metrics) {
     let Some(quorum) = &picture.quorum else { return };
     metrics.integer("quorum_size", quorum.quorum_size as i64);
     metrics.integer("synced_observers", quorum.synced_observers as i64);
+    metrics.integer("diverged", picture.has_diverged.into());
     metrics.count("looking_count", quorum.searches);
     metrics.count("diff_count", quorum.diffs_sent);
     metrics.count("snap_count", quorum.images_sent);

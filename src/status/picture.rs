@@ -68,6 +68,8 @@ pub struct Picture {
     pub local_sessions: u64,
     /// 1 while writes are refused because the log's disk is full, else 0.
     pub log_space_low: u64,
+    /// This member has met a leader that lacks its committed writes, and stays out.
+    pub has_diverged: bool,
     /// Connections open now.
     pub connections_open: u64,
     /// Clients that shake hands for TLS now.

@@ -297,3 +297,28 @@ fn each_alert_fires_on_its_fault_and_on_no_other() {
         SCENARIOS.iter().filter_map(|(alerts, run)| evaluate(&rules, &run()?, alerts).err()).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+/// Danger: a diverged member looks like one that is down, so the operator restarts it and learns nothing.
+#[test]
+fn a_diverged_member_says_so() {
+    let (mut cluster, _) = ensemble(0, 100);
+    (0..3).for_each(|index| cluster.stop(index));
+    let record = cluster.data_dir(0).join("version-2/diverged");
+    fs::write(&record, "").expect("a file");
+    cluster.launch(0);
+    cluster.server(0).await_log(&["looking for a leader; clients on"]);
+    let address = admin_address(&cluster.log_text(0));
+    await_sample(address, "diverged", |value| value == 1.0);
+
+    let config = cluster.home(0).join(format!("zoo-{}.cfg", cluster.server(0).address.port()));
+    let mut status = std::process::Command::new(env!("CARGO_BIN_EXE_zkfast"));
+    let status = status.arg("status").arg(config).output().expect("a program");
+    let hint = String::from_utf8_lossy(&status.stderr);
+    assert!(!status.status.success() && hint.contains("runs but serves no clients"), "{hint}");
+
+    // The others do have its data.
+    (1..3).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    await_sample(address, "diverged", |value| value == 0.0);
+    assert!(!record.exists());
+}

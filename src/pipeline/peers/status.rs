@@ -62,6 +62,7 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let (node, now_ms) = (owners.replication.node(), owners.context.clock.now_ms());
         let (role, is_served) = (node.role(), serving.is_established());
+        owners.context.counters.diverged.set(node.has_diverged().into());
         if !is_served && !self.metrics.is_looking {
             self.metrics.is_looking = true;
             self.metrics.looking_ms = now_ms;

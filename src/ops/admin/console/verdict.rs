@@ -15,8 +15,10 @@ const FLUSH_US_MAX: u64 = 100_000;
 /// Sentences for whoever looks at the console; none if all is well.
 pub fn problems(picture: &Picture, recent: Sample) -> Vec<String> {
     let mut found = Vec::new();
-    // With `leaderServes=no` a healthy leader serves no clients.
-    if !picture.serving && server_state(picture.mode, picture.quorum.as_ref()) != "leader" {
+    if picture.has_diverged {
+        found.push("This server has committed writes that the leader lacks, and stays out. The file version-2/diverged in its dataDir says what to do.".to_owned());
+    } else if !picture.serving && server_state(picture.mode, picture.quorum.as_ref()) != "leader" {
+        // With `leaderServes=no` a healthy leader serves no clients.
         found.push(match &picture.quorum {
             Some(quorum) => format!(
                 "This server has no leader and serves no clients. {} of the {} voters must run and reach each other.",
