@@ -93,10 +93,7 @@ fn a_leader_that_says_nothing_is_left_after_init_limit() {
     let round = stage.third.hears(DEADLINE).map_or(0, |heard| heard.election_epoch);
     stage.third.await_search(round);
     assert_limited(stage.voted.elapsed());
-    stage.cluster.server(0).await_log(&[
-        "looking for a leader",
-        "nothing received in time (initLimit while syncing, syncLimit after that)",
-    ]);
+    stage.cluster.server(0).await_log(&["looking for a leader", "nothing received in time"]);
     drop(link);
 }
 

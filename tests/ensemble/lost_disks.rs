@@ -51,6 +51,14 @@ fn await_refusal(cluster: &Cluster) {
     assert_eq!(cluster.modes()[2], None, "it serves nobody");
 }
 
+/// The operator decides that the third server's data is right.
+fn choose_third(cluster: &Cluster) {
+    if cluster.kind(2) == Kind::Zkfast {
+        fs::remove_file(cluster.data_dir(2).join("version-2/diverged"))
+            .expect("the record of the divergence");
+    }
+}
+
 /// Danger: two of three servers lose their disks and elect one another; the third, which has everything, comes last, and is
 /// told to cut its log behind nothing: the last copy of the data is gone.
 #[test]
@@ -70,6 +78,7 @@ fn the_last_copy_of_the_data_is_not_cut_away() {
         lose_disk(&cluster, index);
     }
     cluster.stop(2);
+    choose_third(&cluster);
     cluster.launch(2);
     cluster.launch(0);
     cluster.await_all();
@@ -116,6 +125,7 @@ fn neither_of_two_histories_eats_the_other() {
     cluster.stop(1);
     cluster.stop(2);
     lose_disk(&cluster, 0);
+    choose_third(&cluster);
     cluster.launch(2);
     cluster.launch(0);
     cluster.await_all();
