@@ -254,7 +254,10 @@ fn members_may_stand_in_a_dynamic_file_and_only_there() {
     let cfg = parse(&text("")).expect("good");
     assert_eq!((cfg.ensemble.members.len(), cfg.ensemble.version), (2, 0x1_0000_001a));
     assert!(
-        parse(&text("server.3=c:1:2\n")).expect_err("both").to_string().contains("beside dynamicConfigFile")
+        parse(&text("server.3=c:1:2\n"))
+            .expect_err("both")
+            .to_string()
+            .contains("together with dynamicConfigFile")
     );
     fs::write(&dynamic, "server.1=a:1:2\nclientPort=2181\n").expect("dynamic file");
     assert!(parse(&text("")).expect_err("foreign key").to_string().contains("10000001a:2: clientPort"));

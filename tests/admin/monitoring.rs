@@ -89,7 +89,8 @@ pub fn check(page: &str, conventional: &str) {
     let missing: Vec<&str> = wanted
         .iter()
         .flat_map(|expression| names(expression))
-        .filter(|name| *name != "up" && !there.contains(name))
+        // Prometheus adds the first. The second needs TLS, and `alerts` fires its rule on a server that has that.
+        .filter(|name| !["up", "certificate_expiry_days"].contains(name) && !there.contains(name))
         .collect();
     assert!(missing.is_empty(), "nobody tells {missing:?}");
 }
