@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr};
 /// The port of a server that is named without one.
 const DEFAULT_PORT: u16 = 2181;
 
-/// One server. Its name is resolved anew for each connection.
+/// One server. Its name is resolved again for each connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerAddress {
     /// A name or an address, without brackets.

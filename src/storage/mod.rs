@@ -18,7 +18,7 @@
 //! | `snapshot`, `compression` | writes, finds and verifies snapshots | a helper thread |
 //! | `recovery` | newest valid snapshot and the log behind it | before serving |
 //! | `purge`, `cut_off`, `epochs`, `proven`, `member_lines`, `origin`, `lock`, `data_dirs` | the rest of a data directory | helpers |
-//! | `small_file` | replaces a small file as a whole | whoever writes |
+//! | `small_file` | replaces a small file as a whole | the caller |
 //! | `misnamed` | files that hold data under a name which no server reads | before serving |
 //! | `log_scan`, `snapshot_scan` | read one file after the other in bounded memory, and change nothing | tools, purge |
 //! | `log_repair`, `backup_file`, `restore` | a repaired log; the format of backups; new data directories | tools |

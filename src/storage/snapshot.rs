@@ -362,7 +362,7 @@ pub fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     Ok(())
 }
 
-/// A snapshot on its way to whoever asked for it: its plain bytes, and behind it the last zxid (P26), which tells Apache's server and this
+/// A snapshot on its way to the caller that asked for it: its plain bytes, and after them the last zxid (P26), which tells Apache's server and this
 /// one what it is when its name is lost.
 pub struct Export {
     file: Unpacker<File>,

@@ -148,7 +148,7 @@ impl Credentials {
             None => loaded.called.clone().with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(loaded.own.clone());
-        // Nobody resumes a session of TLS: each connection proves anew who is at its ends.
+        // No TLS session resumption: each connection authenticates both ends again.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Arc::new(config)

@@ -1,7 +1,7 @@
 //! The certificate verifier that rustls calls during a handshake: the chain (`trust`), the host (`hosts`), and that the peer has the
 //! certificate's key. A peer that fails any of them is sent an alert.
 //!
-//! rustls derives the alert from an error that has no room for words. So each connection has a verifier of its own, which keeps them.
+//! rustls derives the alert from an error that cannot carry a message. So each connection has its own verifier, which keeps the message.
 
 use super::{
     algorithms::SCHEMES,

@@ -16,7 +16,7 @@ const DIRECTORY: u8 = 0xa4;
 /// The attribute emailAddress.
 const MAIL_ATTRIBUTE: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x01];
 
-/// Names times constraints, for one certificate: a handshake has room for enough of both to keep a thread busy for minutes.
+/// Names times constraints, for one certificate: a handshake can carry enough of both to keep a thread busy for minutes.
 const COMPARISONS_MAX: usize = 100_000;
 
 /// A name or a subtree of names: its tag, and its content. Of a directory name, its parts.

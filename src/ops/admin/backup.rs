@@ -282,7 +282,7 @@ impl Service {
             let mut fields = commands::success(NAME);
             fields.insert("last_zxid".to_owned(), restored.zxid.0.into());
             let mut answer = json(StatusCode::OK, &fields);
-            // Whoever waits for the end of the connections need not wait for long.
+            // A thread that waits for the end of the connections need not wait for long.
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             answer
         })
