@@ -93,6 +93,11 @@ pub mod keys {
     }
 }
 
+pub mod lapse {
+    #[deprecated = "use `zkfast_mutation::Mutation`"]
+    pub type Lapse = zkfast_mutation::Mutation;
+}
+
 pub mod picture {
     #[deprecated = "use `ConfPicture`"]
     pub type Settings = crate::status::picture::ConfPicture;

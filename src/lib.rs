@@ -8,10 +8,12 @@ pub mod cores;
 mod deprecated;
 pub mod edge;
 pub mod identity;
-pub mod lapse;
 pub mod links;
 pub mod ops;
 pub mod pipeline;
 pub mod status;
 pub mod storage;
 pub mod transport;
+
+#[doc(hidden)]
+pub use deprecated::lapse;

@@ -17,8 +17,8 @@ use super::{
 use crate::{
     config::limits,
     cores::messages::{Asker, CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission},
-    lapse::Lapse,
 };
+use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Reader};
 use zkfast_wire::SessionId;
 
@@ -28,7 +28,7 @@ impl Core {
         // Asked first: then the lane has all that anybody was told before the last bytes came.
         let is_whole = self.deliveries.is_whole();
         let has_any = self.take_deliveries();
-        self.is_behind = !is_whole && !Lapse::BehindUnnoticed.is_on();
+        self.is_behind = !is_whole && !Mutation::BehindUnnoticed.is_on();
         if has_any && !self.deliveries.is_whole() {
             self.uplink.tell_of_room();
         }
@@ -147,7 +147,7 @@ impl Core {
     fn live_through(&mut self, batch: &CommitBatch) {
         for step in &batch.steps {
             self.reader.set_view(step.zxid);
-            if !self.watches.is_empty() && !Lapse::EventsLast.is_on() {
+            if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
                 for change in step.changes.iter() {
                     self.fire_change(change, step.zxid);
                 }
@@ -161,7 +161,7 @@ impl Core {
                 let asked_by = step.answer.as_ref().map(|(asker, _)| asker.connection);
                 self.session_ended(session, asked_by);
             }
-            if Lapse::EventsLast.is_on() {
+            if Mutation::EventsLast.is_on() {
                 step.changes.iter().for_each(|change| self.fire_change(change, step.zxid));
             }
         }

@@ -5,7 +5,8 @@ use super::{
     connection::{Connection, Phase},
     core::Core,
 };
-use crate::{config::limits, cores::lease::Lease, lapse::Lapse};
+use crate::{config::limits, cores::lease::Lease};
+use zkfast_mutation::Mutation;
 use zkfast_wire::SessionId;
 
 /// Why a client is disconnected when the lease is over.
@@ -13,7 +14,7 @@ pub(super) const NO_LEASE: &str = "the ensemble has not confirmed this server fo
 
 /// Whether nobody else may expire a session with this timeout before its client has been disconnected.
 pub(super) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
-    !lease.is_over(now_ms, timeout_ms) || Lapse::PulseUnheard.is_on() || Lapse::DiskAwaited.is_on()
+    !lease.is_over(now_ms, timeout_ms) || Mutation::PulseUnheard.is_on() || Mutation::DiskAwaited.is_on()
 }
 
 impl Core {

@@ -4,8 +4,7 @@ use std::fmt;
 
 /// Ends the process: going on could acknowledge what is not there. The log of the start after it tells what was found.
 pub(super) fn end_process(what: &str, why: impl fmt::Display) -> ! {
-    #[cfg(feature = "mutations")]
-    if crate::lapse::is_simulated() {
+    if zkfast_mutation::is_simulated() {
         std::panic::resume_unwind(Box::new(format!("{what}: {why}")));
     }
     log::error!(

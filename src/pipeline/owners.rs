@@ -13,14 +13,12 @@ use super::{
     sessions::SessionTable,
     state::StateMachine,
 };
-use crate::{
-    cores::{
-        audit::{AuditEvent, AuditResult, Audited},
-        messages::{Asker, CloseReason, ConnectionId, Delivery, Step},
-    },
-    lapse::Lapse,
+use crate::cores::{
+    audit::{AuditEvent, AuditResult, Audited},
+    messages::{Asker, CloseReason, ConnectionId, Delivery, Step},
 };
 use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Applied, Changes};
 use zkfast_wire::{OpCode, SessionId};
 use zkfast_zab::Event;
@@ -91,7 +89,7 @@ impl<F: LogDisk> Owners<F> {
         self.context.is_member()
             && !self.state.tree().sessions().contains(session)
             && !self.sessions.has_ended(session)
-            && !Lapse::UnknownToldEnded.is_on()
+            && !Mutation::UnknownToldEnded.is_on()
     }
 
     /// Whether the session is one of the ensemble's as this server knows it, or a local one.
@@ -171,7 +169,7 @@ impl<F: LogDisk> Owners<F> {
                 Delivery::Resumed { connection, session, timeout_ms }
             }
             LaterAnswer::Ended { connection, session }
-                if self.is_known(session) && !Lapse::EndToldEarly.is_on() =>
+                if self.is_known(session) && !Mutation::EndToldEarly.is_on() =>
             {
                 Delivery::Close { connection, reason: CloseReason::Undecided }
             }

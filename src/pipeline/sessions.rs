@@ -4,11 +4,9 @@
 //! knows: the connection of each session and the bucket in which it runs out.
 
 use super::options::PipelineOptions;
-use crate::{
-    cores::messages::{ConnectionId, Touched},
-    lapse::Lapse,
-};
+use crate::cores::messages::{ConnectionId, Touched};
 use std::collections::{HashMap, HashSet, VecDeque};
+use zkfast_mutation::Mutation;
 use zkfast_tree::{
     Tree,
     session::{self, ExpiryQueue},
@@ -263,7 +261,7 @@ impl SessionTable {
         let tick_ms = self.tick_ms.cast_unsigned();
         let is_late = since_ms > tick_ms + (tick_ms / 4).max(LATE_MS);
         let was_put_off = std::mem::replace(&mut self.was_put_off, is_late);
-        if is_late && (!was_put_off || Lapse::ExpiryPutOff.is_on()) {
+        if is_late && (!was_put_off || Mutation::ExpiryPutOff.is_on()) {
             // The whole process was paused (SIGSTOP, a suspended machine). The pings of the meantime lie unread in
             // the sockets: read them first, decide at the next tick. But once only: a server that is paused again and
             // again would keep the locks of dead clients for ever.

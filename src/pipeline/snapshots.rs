@@ -6,7 +6,6 @@ use crate::{
         chore::{Chore, Chores},
         clock::Clock,
     },
-    lapse::Lapse,
     status::PipelineCounters,
     storage::{
         DataDirs,
@@ -22,6 +21,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
 
@@ -169,7 +169,7 @@ impl Snapshots {
         self.lacked_files.store(false, Ordering::Relaxed);
         let lacked_files = Arc::clone(&self.lacked_files);
         let image = tree.image();
-        let pinned = Lapse::SnapshotPins.is_on().then(|| tree.reader());
+        let pinned = Mutation::SnapshotPins.is_on().then(|| tree.reader());
         let dirs = self.dirs.clone();
         let counters = Arc::clone(&self.counters);
         let last_bytes = Arc::clone(&self.last_bytes);

@@ -28,11 +28,11 @@ use crate::{
         messages::Submission,
         trail::Milestone,
     },
-    lapse::Lapse,
     status::Doing,
     storage::LogFailure,
 };
 use std::time::{Duration, Instant};
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Zxid, jute::leading_buffer};
 use zkfast_zab::{Event, ROLLOVER_MARGIN};
 
@@ -145,7 +145,7 @@ impl<F: LogDisk> Pipeline<F> {
         if is_busy {
             self.flush_links();
         }
-        if Lapse::DiskAwaited.is_on() && self.is_writing() {
+        if Mutation::DiskAwaited.is_on() && self.is_writing() {
             return Ok(false);
         }
         let owners = &mut self.owners;
@@ -245,7 +245,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.log.is_backed_up()
             || self.awaits_reader()
             || self.role.is_backed_up(&self.owners)
-            || self.owners.fanout.has_overflow() && !Lapse::OverflowUnbounded.is_on()
+            || self.owners.fanout.has_overflow() && !Mutation::OverflowUnbounded.is_on()
     }
 
     /// Takes a bounded number of submissions from the lanes, from each core in turn; whether there were any.

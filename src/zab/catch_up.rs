@@ -12,13 +12,12 @@
 //! Every proposal is logged as it comes, committed or not, and known to the tail, so a COMMIT right after NEWLEADER
 //! finds it (ZOOKEEPER-4394) and nothing is left out of what this server may later hand on as leader (ZOOKEEPER-4925).
 
-#[cfg(feature = "mutations")]
-use crate::mutation::Mutation;
 use crate::{
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
 };
 use bytes::Bytes;
+use zkfast_mutation::Mutation;
 use zkfast_wire::Zxid;
 
 /// What has been taken in.
@@ -86,8 +85,7 @@ impl CatchUp {
 pub(crate) fn take_in(member: &mut Replica, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) -> Outcome {
     if !member.tail.follows(zxid) {
         // Nothing can follow where a cut was left out; what is there already is then taken for the same.
-        #[cfg(feature = "mutations")]
-        if member.mutated(Mutation::TruncSkipped) && zxid <= member.tail.appended() {
+        if Mutation::TruncSkipped.is_on() && zxid <= member.tail.appended() {
             return Ok(());
         }
         return Err(Trouble::Gap);

@@ -2,8 +2,6 @@
 
 #[doc(hidden)]
 pub use crate::deprecated::config::*;
-#[cfg(feature = "mutations")]
-use crate::mutation::Mutation;
 use crate::tail::Tail;
 use bytes::Bytes;
 use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
@@ -29,9 +27,10 @@ pub struct Config {
     /// A learner that misses at most so many records joins the live traffic, which queues behind them on its link;
     /// before that it is sent history only. This bounds the queue of a link.
     pub join_records_max: u64,
-    /// The precaution that this server leaves out.
+    /// Deprecated: call `Mutation::choose`, as `Node::member` does with this.
+    #[doc(hidden)]
     #[cfg(feature = "mutations")]
-    pub mutation: Option<Mutation>,
+    pub mutation: Option<zkfast_mutation::Mutation>,
 }
 
 impl Config {

@@ -12,3 +12,7 @@ pub mod node {
     #[deprecated = "use `zkfast_zab::Learners`"]
     pub type Learners = crate::Learners;
 }
+
+pub mod mutation {
+    pub use zkfast_mutation::Mutation;
+}

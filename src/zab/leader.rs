@@ -8,12 +8,12 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    precautions::{is_mutated, outlives},
     progress::{Progress, Stage},
     quorum::Voters,
     tally::Tally,
 };
 use std::collections::{BTreeMap, VecDeque};
+use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
     quorum::{LEASE_SESSION, LearnerInfo},
@@ -181,20 +181,20 @@ impl Leading {
     }
 
     pub(crate) fn down(&mut self, link: LinkId, member: &Replica) {
-        self.forget(link, member);
+        self.forget(link);
     }
 
     fn close(&mut self, link: LinkId, because: Trouble, member: &Replica, effects: &mut Vec<Effect>) {
-        if self.forget(link, member) {
+        if self.forget(link) {
             effects.push(Effect::Close { link, because });
         }
     }
 
     /// Drops everything that rests on a link, its acknowledgements above all: see `tally.rs`.
-    fn forget(&mut self, link: LinkId, member: &Replica) -> bool {
+    fn forget(&mut self, link: LinkId) -> bool {
         let Some(progress) = self.links.remove(&link) else { return false };
         if let Some(place) = progress.place
-            && !outlives(member)
+            && !Mutation::AcksOutliveLink.is_on()
         {
             self.tally.forget(place);
         }
@@ -287,7 +287,7 @@ impl Leading {
         if self.is_established() {
             assert!(
                 member.committed >= self.tally.agreed(&member.quorum).unwrap_or_default()
-                    || is_mutated(member)
+                    || Mutation::is_any_on()
             );
             assert!(member.current_epoch == self.epoch);
         }

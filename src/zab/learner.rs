@@ -1,17 +1,15 @@
 //! Following and observing (Q46, Q50, Q53-Q56; ZooKeeper's `Learner`, `Follower`, `Observer`): dial, promise, catch
 //! up, then log what is proposed and apply what is committed.
 
-#[cfg(feature = "mutations")]
-use crate::mutation::Mutation;
 use crate::{
     catch_up::{CatchUp, take_in},
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    precautions::{cuts_below_snapshot, gives_up_committed},
 };
 use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, SessionId, Zxid,
     quorum::{ForwardedRequest, LEASE_SESSION, LearnerInfo, ZKFAST_PROTOCOL_VERSION},
@@ -243,8 +241,7 @@ impl Learner {
         // Where it was accepted before it is stored again: the first attempt may still be on its way.
         let counts = epoch > member.accepted_epoch;
         self.stage = Stage::SavingAccepted { counts };
-        #[cfg(feature = "mutations")]
-        if member.mutated(Mutation::AcceptedEpochNotSaved) {
+        if Mutation::AcceptedEpochNotSaved.is_on() {
             member.accepted_epoch = epoch;
             self.accepted_saved(member, counts, effects);
             return Ok(());
@@ -282,7 +279,7 @@ impl Learner {
         match packet {
             // Whoever leads has all that is committed, unless disks were lost. Then this may be the last one that has it.
             Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
-                if member.is_at_stake(zxid) && !gives_up_committed(member) =>
+                if member.is_at_stake(zxid) && !Mutation::CommittedGivenUp.is_on() =>
             {
                 return Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects));
             }
@@ -297,7 +294,7 @@ impl Learner {
             }
             Packet::Diff { .. } => self.stage = Stage::CatchingUp(CatchUp::from(member.tail.appended())),
             // An image of a leader whose reign came to nothing holds what another leader lacks (ZOOKEEPER-1549).
-            Packet::Trunc { zxid } if zxid < member.tail.floor() && !cuts_below_snapshot(member) => {
+            Packet::Trunc { zxid } if zxid < member.tail.floor() && !Mutation::CutBelowSnapshot.is_on() => {
                 member.needs_snapshot = true;
                 return Err(Trouble::CutBelowSnapshot);
             }
@@ -309,8 +306,7 @@ impl Learner {
                     return Err(Trouble::CutOutsideHistory);
                 }
                 self.stage = Stage::Truncating { zxid };
-                #[cfg(feature = "mutations")]
-                if member.mutated(Mutation::TruncSkipped) {
+                if Mutation::TruncSkipped.is_on() {
                     self.stage = Stage::CatchingUp(CatchUp::from(zxid));
                     return Ok(());
                 }
@@ -410,14 +406,11 @@ impl Learner {
     fn new_leader(&mut self, member: &mut Replica, catch_up: CatchUp, effects: &mut Vec<Effect>) -> Outcome {
         let through = member.tail.appended();
         self.stage = Stage::Flushing { catch_up, through };
-        #[cfg(feature = "mutations")]
-        {
-            if member.mutated(Mutation::NewLeaderAckBeforeFlush) {
-                self.stage = Stage::SavingCurrent(catch_up);
-                member.save_current(self.epoch, effects);
-            } else if member.mutated(Mutation::EpochBeforeHistory) {
-                member.save_current(self.epoch, effects);
-            }
+        if Mutation::NewLeaderAckBeforeFlush.is_on() {
+            self.stage = Stage::SavingCurrent(catch_up);
+            member.save_current(self.epoch, effects);
+        } else if Mutation::EpochBeforeHistory.is_on() {
+            member.save_current(self.epoch, effects);
         }
         self.durable(member, effects);
         Ok(())
@@ -431,8 +424,7 @@ impl Learner {
             Stage::Flushing { catch_up, through } if durable >= *through => {
                 let catch_up = *catch_up;
                 self.stage = Stage::SavingCurrent(catch_up);
-                #[cfg(feature = "mutations")]
-                if member.mutated(Mutation::CurrentEpochNotSaved) {
+                if Mutation::CurrentEpochNotSaved.is_on() {
                     self.current_saved(catch_up, effects);
                     return;
                 }
@@ -508,7 +500,7 @@ impl Learner {
         // What was purged from the log meanwhile is committed, without this disk.
         while let Some(run) = member.tail.stretch(*acked, durable) {
             assert!(run.first.epoch() == self.epoch && run.last.epoch() == self.epoch, "{run:?}");
-            assert!(run.last <= member.tail.durable() || member_acks_early(member));
+            assert!(run.last <= member.tail.durable() || Mutation::is_any_on());
             *acked = run.last;
             effects.push(Effect::SendAcks { link, first: run.first, last: run.last });
         }
@@ -529,8 +521,7 @@ impl Learner {
             }
             Packet::Proposal { zxid, record } if !observer => {
                 take_in(member, zxid, record, effects)?;
-                #[cfg(feature = "mutations")]
-                if member.mutated(Mutation::AckBeforeFlush) {
+                if Mutation::AckBeforeFlush.is_on() {
                     self.acknowledge(member, zxid, effects);
                 }
                 Ok(())
@@ -571,8 +562,7 @@ impl Learner {
         if member.tail.after(member.committed) != Some(zxid) {
             return Err(Trouble::Gap);
         }
-        #[cfg(feature = "mutations")]
-        if member.mutated(Mutation::CommitBeyondLeader) {
+        if Mutation::CommitBeyondLeader.is_on() {
             member.commit(member.tail.appended(), effects);
             member.committed = zxid;
             return Ok(());
@@ -644,23 +634,9 @@ impl Learner {
     pub(crate) fn check(&self, member: &Replica) {
         if let Stage::Active { acked } = self.stage {
             let safe = acked <= member.tail.durable().max(member.committed);
-            assert!(
-                safe || member_acks_early(member),
-                "acknowledged {acked}, durable {}",
-                member.tail.durable()
-            );
-            assert!(member.current_epoch == self.epoch || member_acks_early(member));
+            assert!(safe || Mutation::is_any_on(), "acknowledged {acked}, durable {}", member.tail.durable());
+            assert!(member.current_epoch == self.epoch || Mutation::is_any_on());
         }
         assert!(self.link.is_some() || matches!(self.stage, Stage::Dialling { .. }));
     }
-}
-
-#[cfg(feature = "mutations")]
-fn member_acks_early(member: &Replica) -> bool {
-    member.config.mutation.is_some()
-}
-
-#[cfg(not(feature = "mutations"))]
-const fn member_acks_early(_: &Replica) -> bool {
-    false
 }

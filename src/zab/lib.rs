@@ -19,10 +19,7 @@ mod leader;
 mod learner;
 mod member;
 mod members;
-#[cfg(feature = "mutations")]
-pub mod mutation;
 pub mod node;
-mod precautions;
 mod progress;
 pub mod quorum;
 mod refused;
@@ -31,12 +28,12 @@ pub mod tail;
 pub mod tally;
 
 pub use config::{Config, ProtocolKeys, RecoveredHistory};
+#[doc(hidden)]
+pub use deprecated::{mutation, mutation::Mutation};
 pub use effect::{Effect, EpochFile, Service, Trouble};
 pub use event::{Event, LinkId};
 pub use leader::Learners;
 pub use members::counts_alike;
-#[cfg(feature = "mutations")]
-pub use mutation::Mutation;
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
 pub use tail::Tail;

@@ -1,7 +1,5 @@
 //! What a member of an ensemble is, whatever its role: its settings, its history, its promises, its vote.
 
-#[cfg(feature = "mutations")]
-use crate::mutation::Mutation;
 use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
@@ -14,6 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 
 /// The result of an act of a role: an error ends the role.
@@ -92,9 +91,7 @@ impl Replica {
         let quorum = Quorum::new(&config.ensemble)?;
         let (accepted_epoch, current_epoch) = recovered.epochs();
         let replayed = recovered.tail.appended();
-        let proven = recovered.proven();
-        #[cfg(feature = "mutations")]
-        let proven = if config.mutation == Some(Mutation::ProvenForgotten) { Zxid::ZERO } else { proven };
+        let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
         let is_blank = !config.votes_empty && replayed == Zxid::ZERO;
         Ok(Self {
             is_blank,
@@ -262,14 +259,11 @@ impl Replica {
         let abstains = self.is_blank || self.is_outsider || self.members.are_uncertain(&self.quorum);
         let zxid = if abstains { Zxid(-1) } else { self.tail.appended() };
         let mut own = Vote { leader: self.config.server, zxid, peer_epoch: self.current_epoch };
-        #[cfg(feature = "mutations")]
-        {
-            if self.mutated(Mutation::EpochNotCompared) {
-                own.peer_epoch = Epoch(0);
-            }
-            if self.mutated(Mutation::ZxidNotCompared) {
-                own.zxid = Zxid::ZERO;
-            }
+        if Mutation::EpochNotCompared.is_on() {
+            own.peer_epoch = Epoch(0);
+        }
+        if Mutation::ZxidNotCompared.is_on() {
+            own.zxid = Zxid::ZERO;
         }
         own.peer_epoch = own.peer_epoch.max(Epoch(0));
         own
@@ -344,12 +338,6 @@ impl Replica {
         self.replayed = zxid;
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);
-    }
-
-    /// Whether the test wants this precaution left out.
-    #[cfg(feature = "mutations")]
-    pub(crate) fn mutated(&self, mutation: Mutation) -> bool {
-        self.config.mutation == Some(mutation)
     }
 
     pub(crate) fn check(&self) {

@@ -96,6 +96,10 @@ impl Node {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
+        #[cfg(feature = "mutations")]
+        if config.mutation.is_some() {
+            zkfast_mutation::Mutation::choose(config.mutation);
+        }
         let mut member = Box::new(Replica::new(config, recovered)?);
         member.tell_uncounted(effects);
         let looking = look(&mut member, Trouble::Started, now_ms, effects);

@@ -45,7 +45,6 @@ impl Tally {
     }
 
     /// The last zxid that anybody holds: what a leader that does not count would commit.
-    #[cfg(feature = "mutations")]
     pub(crate) fn highest(&self) -> Option<Zxid> {
         self.acked.iter().copied().max().flatten()
     }

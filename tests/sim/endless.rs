@@ -28,7 +28,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
-use zkfast_zab::Mutation;
+use zkfast_mutation::Mutation;
 
 /// The server's own: a tenth of the time was the system's.
 #[global_allocator]
@@ -71,8 +71,8 @@ fn options() -> Result<Options, String> {
             "--lines" => options.lines = number()? as usize,
             "--seed" => (options.from, options.seeds, options.replay) = (number()?, 1, true),
             "--mutation" => {
-                let named = Mutation::ALL.into_iter().find(|mutation| format!("{mutation:?}") == value);
-                options.mutation = Some(named.ok_or(format!("mutations: {:?}", Mutation::ALL))?);
+                let named = Mutation::named(&value);
+                options.mutation = Some(named.ok_or(format!("mutations: {:?}", Mutation::OF_ZAB))?);
             }
             _ => return Err(format!("{word}: unknown\n\n{HELP}")),
         }

@@ -27,7 +27,7 @@ mod support {
 mod world;
 
 use crate::{plan::Plan, schedule::Figures};
-use zkfast_zab::Mutation;
+use zkfast_mutation::Mutation;
 
 /// Danger: everything that this simulator knows. A failure prints its seed; `cargo run --release --example sim --
 /// --seed S` tells the story.
@@ -51,7 +51,7 @@ fn every_mutation_is_caught() {
     // Chance seldom makes a snapshot of a state that is taken back: `scenarios` does. Nor does it bring a promise that is given
     // twice to bear: `a_promise_is_given_once` in `src/zab/tests/waits.rs` tells of that.
     let told = [Mutation::CutBelowSnapshot, Mutation::EpochAckedTwice];
-    for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
+    for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
             Mutation::EpochBeforeHistory => 1_430,

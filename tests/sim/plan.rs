@@ -2,7 +2,7 @@
 //! testing): a fault that always hides another would hide it only in some seeds.
 
 use crate::rng::Rng;
-use zkfast_zab::Mutation;
+use zkfast_mutation::Mutation;
 
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

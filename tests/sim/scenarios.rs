@@ -8,7 +8,8 @@ use crate::{
     schedule,
     world::{What, World},
 };
-use zkfast_zab::{Mutation, Node, Service};
+use zkfast_mutation::Mutation;
+use zkfast_zab::{Node, Service};
 
 /// More than any of these stories needs for one thing to come true.
 const PATIENCE_US: u64 = 20_000_000;

@@ -240,6 +240,7 @@ pub struct World {
 
 impl World {
     pub fn new(plan: Plan) -> Self {
+        zkfast_mutation::Mutation::choose(plan.mutation);
         let ensemble = Ensemble::parse(&plan.ensemble_text()).expect("a text of ours");
         let quorum = Quorum::new(&ensemble).expect("an ensemble of ours");
         let servers = plan.servers();
@@ -383,7 +384,6 @@ impl World {
             },
             finalize_wait_ms: 40,
             join_records_max: self.plan.join_records_max,
-            mutation: self.plan.mutation,
             ..Config::new(ServerId(server as i64 + 1), self.ensemble.clone())
         }
     }

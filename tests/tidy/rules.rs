@@ -10,10 +10,11 @@ pub type Finding = (usize, String);
 /// tree, zab, client > wire, sasl.
 pub const FLOORS: &[(&str, &[&str])] = &[
     ("wire", &[]),
+    ("mutation", &[]),
     ("sasl", &[]),
     ("client", &["wire", "sasl"]),
     ("tree", &["wire"]),
-    ("zab", &["wire"]),
+    ("zab", &["wire", "mutation"]),
     ("config", &["zab", "wire", "sasl"]),
     ("identity", &[]),
     ("transport", &["config", "identity"]),
@@ -21,8 +22,8 @@ pub const FLOORS: &[(&str, &[&str])] = &[
     ("storage", &["config", "tree", "wire"]),
     ("cores", &["status", "config", "tree", "wire"]),
     ("links", &["status", "transport", "config", "zab", "wire", "sasl"]),
-    ("pipeline", &["storage", "links", "cores", "status", "config", "tree", "zab", "wire"]),
-    ("edge", &["cores", "status", "transport", "config", "tree", "wire", "sasl"]),
+    ("pipeline", &["storage", "links", "cores", "status", "config", "tree", "zab", "wire", "mutation"]),
+    ("edge", &["cores", "status", "transport", "config", "tree", "wire", "sasl", "mutation"]),
     ("ops", &["storage", "cores", "status", "transport", "config", "identity", "tree", "client", "wire"]),
     (
         "command",
@@ -105,9 +106,8 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
         let head = before.rfind(|char: char| !is_word(char)).map_or(before, |end| &before[end + 1..]);
         let line = before.matches('\n').count() + 1;
         match head {
-            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" | "zkfast_client" => {
-                found.push((line, head["zkfast_".len()..].to_owned()))
-            }
+            "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" | "zkfast_client"
+            | "zkfast_mutation" => found.push((line, head["zkfast_".len()..].to_owned())),
             // In a crate of its own, `crate` is that room itself.
             "crate" if !in_own_crate(path) => {
                 found.extend(names_after(&code[at + 2..]).into_iter().map(|name| (line, name)));
@@ -128,7 +128,8 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
 }
 
 fn in_own_crate(path: &str) -> bool {
-    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl" | "client")) || path.starts_with("loadgen/")
+    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl" | "client" | "mutation"))
+        || path.starts_with("loadgen/")
 }
 
 fn is_room(name: &str) -> bool {

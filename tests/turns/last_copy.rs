@@ -1,11 +1,12 @@
 //! Two of three servers lose their disks and begin anew; then the third comes back, the only one with the data.
 
 use super::{
-    plan::{LeftOut, Plan},
+    plan::Plan,
     server::{Shape, TICK_MS},
     world::World,
     writer::Writer,
 };
+use zkfast_mutation::Mutation;
 
 /// Rounds of some ten milliseconds: an election and some writes.
 const ROUNDS: usize = 800;
@@ -21,7 +22,7 @@ fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
 }
 
 /// Whether the last copy is there in the end, to its last write.
-pub fn survives(seed: u64, left_out: Option<LeftOut>) -> bool {
+pub fn survives(seed: u64, left_out: Option<Mutation>) -> bool {
     let plan = Plan::from_seed(seed);
     let shape = Shape { servers: 3, tick_ms: TICK_MS, sends_images: seed % 2 == 1, ..plan.shape };
     let shape = if shape.sends_images { Shape { snapshot_every: 60, ..shape } } else { shape };

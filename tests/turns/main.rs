@@ -4,7 +4,7 @@
 //!
 //! `ZKFAST_TURNS_SEEDS=10000 cargo test --release --test turns` for longer runs. `ZKFAST_TURNS_SEED=n` repeats one seed; if it fails it
 //! is made as small as it can be, and told. `ZKFAST_TURNS_LEFT_OUT=name` leaves a precaution of the servers out, by its name in
-//! `src/lapse.rs` or `src/zab/mutation.rs`.
+//! `src/mutation/lib.rs`.
 
 #[path = "../support"]
 #[allow(dead_code, reason = "shared with the other simulators")]
@@ -28,7 +28,7 @@ mod story;
 mod world;
 mod writer;
 
-use plan::{LeftOut, Plan};
+use plan::Plan;
 use run::{Figures, run};
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -36,6 +36,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook},
     time::Instant,
 };
+use zkfast_mutation::Mutation;
 
 /// The server's own. The system's gives a run's memory back, and the next run waits for fresh pages.
 #[global_allocator]
@@ -55,9 +56,9 @@ fn seeds(one_in: u64) -> Range<u64> {
 }
 
 /// The precaution that is to be left out, if somebody asks for that.
-fn left_out() -> Option<LeftOut> {
+fn left_out() -> Option<Mutation> {
     let name = std::env::var("ZKFAST_TURNS_LEFT_OUT").ok()?;
-    Some(LeftOut::named(&name).unwrap_or_else(|| panic!("one of {:?}", LeftOut::all().collect::<Vec<_>>())))
+    Some(Mutation::named(&name).unwrap_or_else(|| panic!("one of {:?}", Mutation::ALL)))
 }
 
 /// What came of a plan, or what went wrong.

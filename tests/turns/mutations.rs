@@ -6,9 +6,10 @@
 
 use super::{
     caught, last_copy,
-    plan::{Lasting, LeftOut, Plan},
+    plan::{Lasting, Plan},
     setting, try_run,
 };
+use zkfast_mutation::Mutation;
 
 const SEEDS: u64 = 10_000;
 
@@ -61,17 +62,17 @@ const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
 
 /// Danger: a precaution can be left out, and nobody looks for it.
 #[test]
-fn each_lapse_is_listed() {
-    for name in zkfast::lapse::Lapse::ALL.map(|lapse| format!("{lapse:?}")) {
+fn each_mutation_is_listed() {
+    for name in Mutation::OF_SERVER.iter().map(|mutation| format!("{mutation:?}")) {
         let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name)
             || FOCUSED.iter().any(|(known, ..)| *known == name);
         assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
     }
 }
 
-fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<LeftOut>) -> Option<String>) {
+fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<Mutation>) -> Option<String>) {
     for (name, known) in known {
-        let left_out = Some(LeftOut::named(name).expect("a precaution"));
+        let left_out = Some(Mutation::named(name).expect("a precaution"));
         if crate::left_out().is_some_and(|chosen| Some(chosen) != left_out) {
             continue;
         }

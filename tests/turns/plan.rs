@@ -5,6 +5,7 @@ use super::{
     server::{Shape, TICK_MS},
     support::simulated_disk::Random,
 };
+use zkfast_mutation::Mutation;
 
 /// A pipeline that limps takes turns for so long, and none for so long.
 pub const LIMPS_MS: [u64; 2] = [200, 1500];
@@ -92,35 +93,10 @@ pub enum Lasting {
     LimpingPipeline,
 }
 
-/// A precaution that all servers of a run leave out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LeftOut {
-    /// One of the pipeline or the client cores.
-    Server(zkfast::lapse::Lapse),
-    /// One of the order.
-    Order(zkfast_zab::Mutation),
-}
-
-impl LeftOut {
-    /// All that a run can leave out.
-    pub fn all() -> impl Iterator<Item = Self> {
-        let of_order = zkfast_zab::Mutation::ALL.into_iter().map(Self::Order);
-        zkfast::lapse::Lapse::ALL.into_iter().map(Self::Server).chain(of_order)
-    }
-
-    /// By its name in the code.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::all().find(|left_out| match left_out {
-            Self::Server(mutation) => format!("{mutation:?}") == name,
-            Self::Order(mutation) => format!("{mutation:?}") == name,
-        })
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    pub left_out: Option<LeftOut>,
+    pub left_out: Option<Mutation>,
     pub shape: Shape,
     pub writers: usize,
     pub lockers: usize,
@@ -168,7 +144,6 @@ impl Plan {
             snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
             in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
             sends_images: false,
-            left_out: None,
         };
         let lasting = match random.below(12) {
             0 if servers > 1 => Some(Lasting::HangingDisk),

@@ -56,8 +56,6 @@ pub struct Shape {
     pub in_flight_max: usize,
     /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
     pub sends_images: bool,
-    /// What the order leaves out.
-    pub left_out: Option<zkfast_zab::Mutation>,
 }
 
 /// One life of a server, from a start to the next crash.
@@ -176,7 +174,6 @@ impl Server {
                     force_snapshot: shape.sends_images,
                     ..ProtocolKeys::default()
                 },
-                mutation: shape.left_out,
                 ..Config::new(id_of(index), Ensemble::parse(&lines).expect("good lines"))
             };
             let member = MemberOptions {

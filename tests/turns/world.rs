@@ -3,7 +3,7 @@
 
 use super::{
     network::Network,
-    plan::{Fault, LIMPS_MS, Lasting, LeftOut, Plan},
+    plan::{Fault, LIMPS_MS, Lasting, Plan},
     server::Server,
     store::{self, Disks, Room},
     story,
@@ -12,13 +12,13 @@ use super::{
 use std::{cell::RefCell, ops::Range, rc::Rc, time::Duration};
 use zkfast::{
     cores::messages::ConnectionId,
-    lapse::Lapse,
     pipeline::Backlog,
     storage::{
         DataDirs,
         epochs::{self, EpochFile},
     },
 };
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
 /// A client core may take nothing for a second before it is given up. Nobody writes more than this in a second here.
@@ -117,15 +117,8 @@ fn piece(bytes: usize, random: &mut Random) -> usize {
 }
 
 impl World {
-    pub fn new(mut plan: Plan) -> Self {
-        plan.shape.left_out = match plan.left_out {
-            Some(LeftOut::Order(mutation)) => Some(mutation),
-            _ => None,
-        };
-        Lapse::choose(match plan.left_out {
-            Some(LeftOut::Server(mutation)) => Some(mutation),
-            _ => None,
-        });
+    pub fn new(plan: Plan) -> Self {
+        Mutation::choose(plan.left_out);
         let mut random = Random::new(plan.seed);
         let servers = plan.shape.servers;
         let mut network = Network::new(servers, random.next());

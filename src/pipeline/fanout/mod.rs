@@ -10,12 +10,9 @@ use super::{
     options::CoreLanes,
     readers::{CHECK_BYTES, KEPT_BYTES},
 };
-use crate::{
-    cores::{
-        gather::{Gather, Inquirer, Rows},
-        messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched},
-    },
-    lapse::Lapse,
+use crate::cores::{
+    gather::{Gather, Inquirer, Rows},
+    messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched},
 };
 use port::CorePort;
 use std::{
@@ -25,6 +22,7 @@ use std::{
         atomic::{Ordering, fence},
     },
 };
+use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
 
@@ -139,7 +137,7 @@ impl Fanout {
     /// Has all connections closed. Until a core has confirmed that, its requests are dropped.
     pub(super) fn stop_serving(&mut self) {
         for core in &mut self.cores {
-            core.awaits_quiet = !Lapse::FormerRoleObeyed.is_on();
+            core.awaits_quiet = !Mutation::FormerRoleObeyed.is_on();
             core.push_and_wake(Delivery::StopServing);
         }
     }

@@ -11,10 +11,10 @@
 
 use crate::{
     cores::messages::Delivery,
-    lapse::Lapse,
     pipeline::{options::CoreLanes, readers::KEPT_BYTES},
 };
 use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 
 /// How long a core may take nothing from its lane, though it was rung, milliseconds. A core that is busy takes something
@@ -98,7 +98,7 @@ impl CorePort {
         if self.is_evicted() {
             return;
         }
-        if !self.overflow.is_empty() && !Lapse::LaneOvertaken.is_on() {
+        if !self.overflow.is_empty() && !Mutation::LaneOvertaken.is_on() {
             self.overflow.push_back(delivery);
         } else if let Err(delivery) = self.push_to_lane(delivery) {
             self.overflow.push_back(delivery);
@@ -162,7 +162,7 @@ impl CorePort {
             return false;
         }
         self.must_wake = true;
-        let is_tolerated = Lapse::CoreAwaited.is_on() || Lapse::OverflowUnbounded.is_on();
+        let is_tolerated = Mutation::CoreAwaited.is_on() || Mutation::OverflowUnbounded.is_on();
         let stalled_ms = self.stalled_ms.map_or(0, |before_ms| before_ms + elapsed_ms);
         self.stalled_ms = Some(stalled_ms);
         stalled_ms >= stall_timeout_ms(applied_bytes - self.taken_at_bytes) && !is_tolerated

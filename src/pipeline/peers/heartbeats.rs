@@ -2,11 +2,11 @@
 
 use super::Peers;
 use crate::{
-    lapse::Lapse,
     links::PeerLinks,
     pipeline::{context::TurnContext, options::LogDisk, owners::Owners, roles::ServingRole},
 };
 use bytes::BytesMut;
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, SessionId, Zxid, quorum::put_touch};
 use zkfast_zab::LinkId;
 
@@ -16,7 +16,7 @@ const TOUCHES_PER_PING: usize = 65_536;
 impl<L: PeerLinks> Peers<L> {
     /// Once a turn.
     pub(in crate::pipeline) fn is_heartbeat_due(&self, context: &TurnContext, role: &ServingRole) -> bool {
-        if role.is_leader() && Lapse::LeaseWithoutQuorum.is_on() {
+        if role.is_leader() && Mutation::LeaseWithoutQuorum.is_on() {
             context.options.pulse.renew(Some(context.now_ms));
         }
         context.now_ms >= self.timers.next_heartbeat_ms
@@ -24,7 +24,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// The next heartbeat is due after `retry_ms`, or else after the lease's interval.
     pub(in crate::pipeline) fn plan_heartbeat(&mut self, context: &TurnContext, retry_ms: Option<u64>) {
-        let interval_ms = match Lapse::HeartbeatsByTick.is_on() {
+        let interval_ms = match Mutation::HeartbeatsByTick.is_on() {
             false => context.options.pulse.heartbeat_interval_ms(context.options.tick_ms),
             true => u64::from(context.options.tick_ms / 2),
         };
@@ -33,7 +33,8 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Shows the client cores the lease, while a role is established.
     pub(in crate::pipeline) fn publish_lease<F: LogDisk>(&self, owners: &Owners<F>, role: &ServingRole) {
-        let assumed = if role.is_leader() { Lapse::LeaseWithoutQuorum } else { Lapse::LeaseWithoutReceipt };
+        let assumed =
+            if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
         if role.is_established() && !assumed.is_on() {
             owners.context.options.pulse.renew(owners.replication.node().lease_ms());
         }
@@ -47,7 +48,7 @@ impl<L: PeerLinks> Peers<L> {
         zxid: Zxid,
         touched: impl Iterator<Item = (SessionId, i32)>,
     ) {
-        if Lapse::LeaseWithoutReceipt.is_on() {
+        if Mutation::LeaseWithoutReceipt.is_on() {
             owners.context.options.pulse.renew(Some(owners.context.clock.now_ms()));
         }
         let mut touched = touched.peekable();

@@ -7,7 +7,6 @@
 use super::learners::{LearnerRequest, LearnersClients, Owner};
 use crate::{
     config::limits,
-    lapse::Lapse,
     pipeline::{
         options::LogDisk,
         owners::Owners,
@@ -17,6 +16,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid,
     quorum::{ForwardedRequest, touches},
@@ -100,7 +100,7 @@ impl LeaderRole {
 
     /// A learner's link is gone, and its queued requests with it.
     pub(in crate::pipeline) fn forget_learner(&mut self, link: LinkId) {
-        if !Lapse::LostLearnerObeyed.is_on() {
+        if !Mutation::LostLearnerObeyed.is_on() {
             self.learners.forget(link);
         }
     }
@@ -162,7 +162,7 @@ impl LeaderRole {
         session: SessionId,
         owner: Owner,
     ) -> bool {
-        if !owners.context.is_member() || Lapse::MovedSessionObeyed.is_on() {
+        if !owners.context.is_member() || Mutation::MovedSessionObeyed.is_on() {
             return true;
         }
         match (owners.state.tree().sessions().contains(session), &owners.local) {
@@ -225,7 +225,7 @@ impl LeaderRole {
             if self.learners.may_speak(session, Owner::Learner(link)) {
                 owners.sessions.track(session, timeout_ms, now_ms);
             } else if let Some(timeout_ms) = self.learners.timeout_ms(session)
-                && !Lapse::OwnerAloneHeard.is_on()
+                && !Mutation::OwnerAloneHeard.is_on()
             {
                 owners.sessions.track(session, timeout_ms, now_ms);
             }

@@ -26,10 +26,11 @@ mod suspended;
 mod tests;
 
 use super::{options::LogDisk, owners::Owners, questions::LaterAnswer};
-use crate::{config::limits, cores::messages::Delivery, lapse::Lapse};
+use crate::{config::limits, cores::messages::Delivery};
 use leader::LeaderRole;
 use learner::LearnerRole;
 use suspended::Suspension;
+use zkfast_mutation::Mutation;
 use zkfast_wire::Epoch;
 use zkfast_zab::{Event, Role, Service};
 
@@ -127,7 +128,7 @@ impl ServingRole {
         if leads {
             assert!(owners.state.pending_count() == 0, "a leader begins with its whole history applied");
             // S8: no session expires for what happened under another leader.
-            if !Lapse::DeadlinesForgotten.is_on() {
+            if !Mutation::DeadlinesForgotten.is_on() {
                 owners.sessions.track_all(owners.state.tree(), owners.context.clock.now_ms());
             }
         }

@@ -3,9 +3,9 @@
 use super::{ServingRole, leader::propose};
 use crate::{
     cores::messages::{CloseReason, ConnectionId},
-    lapse::Lapse,
     pipeline::{options::LogDisk, owners::Owners, questions::LaterAnswer, state::Proposal},
 };
+use zkfast_mutation::Mutation;
 use zkfast_wire::{ErrorCode, SessionId, Xid};
 
 impl ServingRole {
@@ -66,7 +66,7 @@ impl ServingRole {
         timeout_ms: i32,
     ) {
         let answer = LaterAnswer::Resumed { connection, session, timeout_ms };
-        if Lapse::WelcomedEarly.is_on() {
+        if Mutation::WelcomedEarly.is_on() {
             return owners.answer_now(answer);
         }
         self.answer_after_own(owners, session, answer);
@@ -95,7 +95,7 @@ impl ServingRole {
         // A local session that is being upgraded is in no table for a moment.
         let is_certain =
             !may_be_newer && !owners.state.tree().sessions().contains(session) && owners.local.is_none();
-        if is_certain || Lapse::EndToldEarly.is_on() {
+        if is_certain || Mutation::EndToldEarly.is_on() {
             owners.answer_now(answer);
         } else {
             self.answer_after_own(owners, session, answer);

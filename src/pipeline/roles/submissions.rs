@@ -7,7 +7,6 @@ use crate::{
         loan::{Eyes, EyesWanted, Loan},
         messages::{Delivery, Submission, Touched},
     },
-    lapse::Lapse,
     pipeline::{
         options::LogDisk,
         owners::Owners,
@@ -17,6 +16,7 @@ use crate::{
     status::{four_letter::Needs, picture::SessionsDump},
 };
 use std::sync::Arc;
+use zkfast_mutation::Mutation;
 use zkfast_tree::session;
 use zkfast_wire::ErrorCode;
 
@@ -24,7 +24,7 @@ use zkfast_wire::ErrorCode;
 /// what it asks for would land after what was asked since.
 fn is_abandoned(sessions: &SessionTable, submission: &Submission) -> bool {
     match submission {
-        _ if Lapse::LeftConnectionObeyed.is_on() => false,
+        _ if Mutation::LeftConnectionObeyed.is_on() => false,
         Submission::Write(write) => sessions.has_left(write.asker.connection),
         Submission::Sync { asker, .. } | Submission::GetEphemerals { asker, .. } => {
             sessions.has_left(asker.connection)
@@ -183,7 +183,7 @@ impl ServingRole {
             self.take_touches_of(owners, core);
             is_all &= is_whole || !owners.fanout.ask_for_touches(core, now_ms, tick_ms.into());
         }
-        is_all || Lapse::TouchesUnawaited.is_on()
+        is_all || Mutation::TouchesUnawaited.is_on()
     }
 
     // Messages between the cores

@@ -1,15 +1,13 @@
 //! Writes while the reign stands: proposed, acknowledged by a quorum, committed in their order.
 
 use super::Leading;
-#[cfg(feature = "mutations")]
-use crate::mutation::Mutation;
 use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    precautions::{answers_syncs_early, mutated_agreement},
 };
 use bytes::Bytes;
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid};
 
 /// Syncs that wait for a commit at once. Each belongs to a request of a learner's client, whose number in flight the
@@ -25,8 +23,7 @@ impl Leading {
         }
         let last = member.tail.appended();
         let next = if last.epoch() == self.epoch {
-            #[cfg(feature = "mutations")]
-            if member.mutated(Mutation::RolloverForgotten) {
+            if Mutation::RolloverForgotten.is_on() {
                 return Some(Zxid(last.0 + 1));
             }
             last.next()?
@@ -55,8 +52,7 @@ impl Leading {
             }
         }
         member.append(zxid, record, effects);
-        #[cfg(feature = "mutations")]
-        if member.mutated(Mutation::LeaderCountsItselfEarly) {
+        if Mutation::LeaderCountsItselfEarly.is_on() {
             self.tally.raise(self.own_place, zxid);
         }
     }
@@ -86,7 +82,11 @@ impl Leading {
     /// SYNC stands in it where it was asked: an Apache learner takes the answers to its clients' requests in the order
     /// of the requests, and answers no more if the commit of a later one comes before a SYNC.
     pub(super) fn try_commit(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
-        let agreed = mutated_agreement(member, &self.tally, self.tally.agreed(&member.quorum));
+        let agreed = if Mutation::CommitWithoutQuorum.is_on() {
+            self.tally.highest()
+        } else {
+            self.tally.agreed(&member.quorum)
+        };
         let Some(last) = agreed.filter(|agreed| *agreed > member.committed) else { return Ok(()) };
         let first = member.tail.after(member.committed).expect("what is acknowledged was appended");
         assert!(first.epoch() == self.epoch, "history was committed when the reign was established");
@@ -124,7 +124,7 @@ impl Leading {
         if !self.links.contains_key(&link) {
             return;
         }
-        if member.committed == member.tail.appended() || answers_syncs_early(member) {
+        if member.committed == member.tail.appended() || Mutation::SyncAnsweredEarly.is_on() {
             effects.push(Effect::Send { link, packet: Packet::Sync });
         } else if self.pending_syncs.len() < PENDING_SYNCS_MAX {
             self.pending_syncs.push_back((member.tail.appended(), link));

@@ -5,17 +5,17 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    precautions::{gap_after, mutated_plan, outstanding_end, tells_uncommitted},
     progress::{Progress, Stage, Transfer},
     sync_plan::{SyncInputs, SyncPlan, sync_plan},
 };
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid};
 
 impl Leading {
     /// Where the history ends that a learner is brought to: all of it before the reign stands, for a quorum will hold
     /// it before anything else; afterwards what is committed, the rest comes as proposals.
     pub(super) fn history_end(&self, member: &Replica) -> Zxid {
-        let is_open = self.is_established() && !tells_uncommitted(member);
+        let is_open = self.is_established() && !Mutation::SyncWithUncommitted.is_on();
         if is_open { member.committed } else { member.tail.appended() }
     }
 
@@ -37,7 +37,7 @@ impl Leading {
             diff_records_max: member.config.keys.diff_records_max,
             cheap_from: member.cheap_from,
         };
-        let plan = mutated_plan(member, &inputs, sync_plan(&inputs));
+        let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));
         let after = match plan {
             SyncPlan::Diff { after } => {
                 effects.push(Effect::Send { link, packet: Packet::Diff { zxid: end } });
@@ -127,7 +127,8 @@ impl Leading {
             self.close(link, Trouble::HistoryGone, member, effects);
             return;
         }
-        let after = gap_after(member, sent);
+        let after =
+            if Mutation::DiffWithGap.is_on() { member.tail.after(sent).unwrap_or(sent) } else { sent };
         if member.tail.records(after, committed) > member.config.join_records_max {
             if self.transferring(member, link, committed, Transfer::History, effects) {
                 effects.push(Effect::SendHistory { link, after, through: committed, committed });
@@ -135,7 +136,8 @@ impl Leading {
             return;
         }
         let progress = self.links.get_mut(&link).expect("a link of ours");
-        let through = if progress.is_follower() { outstanding_end(member, committed) } else { committed };
+        let gets_outstanding = progress.is_follower() && !Mutation::OutstandingForgotten.is_on();
+        let through = if gets_outstanding { member.tail.appended() } else { committed };
         if member.tail.after(after).is_some_and(|first| first <= through) {
             effects.push(Effect::SendHistory { link, after, through, committed });
         }
@@ -174,4 +176,15 @@ impl Leading {
         self.links.get_mut(&link).expect("a link of ours").stage = Stage::Active;
         effects.push(Effect::Send { link, packet: Packet::UpToDate });
     }
+}
+
+/// The wrong plan of an injected fault.
+fn mutated_plan(inputs: &SyncInputs<'_>) -> Option<SyncPlan> {
+    let after = if Mutation::DiffOverStrayTail.is_on() {
+        inputs.history.at_or_below(inputs.learner_last.min(inputs.end))
+    } else {
+        let is_cheap = inputs.learner_last >= inputs.cheap_from;
+        (Mutation::CheapIsEnough.is_on() && is_cheap).then_some(inputs.learner_last)
+    };
+    after.map(|after| SyncPlan::Diff { after })
 }

@@ -6,10 +6,10 @@ use crate::{
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    precautions::{ahead, counted, serves_early, shows_less, vouches_early},
     progress::Stage,
     quorum::Voters,
 };
+use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
     quorum::{LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
@@ -185,8 +185,8 @@ impl Leading {
             self.synchronise(member, link, last, now_ms, effects);
             return;
         }
-        if let Some(current_epoch) = counted(member, current_epoch) {
-            if ahead(member, StateSummary { current_epoch, last }) {
+        if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
+            if is_ahead(member, StateSummary { current_epoch, last }) {
                 // It may hold what is committed and this server lacks; whoever it elects will have it.
                 self.close(link, Trouble::FollowerAhead, member, effects);
                 return;
@@ -212,7 +212,7 @@ impl Leading {
         self.phase_since_ms = now_ms;
         // The whole log is the history that this reign begins with, and snapshots for learners must show all of it
         // (ZOOKEEPER-1319).
-        if !shows_less(member) {
+        if !Mutation::HistoryNotReplayed.is_on() {
             member.replay(member.tail.appended(), effects);
         }
         self.try_save_current(member, effects);
@@ -230,7 +230,8 @@ impl Leading {
     }
 
     pub(super) fn try_save_current(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
-        let is_durable = member.tail.durable() == member.tail.appended() || vouches_early(member);
+        let is_durable =
+            member.tail.durable() == member.tail.appended() || Mutation::LeaderVouchesEarly.is_on();
         if self.phase == Phase::Flushing && is_durable {
             self.phase = Phase::SavingCurrent;
             member.save_current(self.epoch, effects);
@@ -248,7 +249,7 @@ impl Leading {
                 holders = holders.with(place);
             }
         }
-        if !member.quorum.decides(holders) && !serves_early(member) {
+        if !member.quorum.decides(holders) && !Mutation::ServeBeforeQuorum.is_on() {
             return;
         }
         self.phase = Phase::Established;
@@ -265,4 +266,16 @@ impl Leading {
             self.up_to_date(link, effects);
         }
     }
+}
+
+/// Whether a follower's history is ahead of the leader's (`StateSummary.isMoreRecentThan`).
+fn is_ahead(member: &Replica, mut follower: StateSummary) -> bool {
+    let mut own = StateSummary { current_epoch: member.current_epoch, last: member.tail.appended() };
+    if Mutation::EpochNotCompared.is_on() {
+        (own.current_epoch, follower.current_epoch) = (Epoch(0), Epoch(0));
+    }
+    if Mutation::ZxidNotCompared.is_on() {
+        (own.last, follower.last) = (Zxid(0), Zxid(0));
+    }
+    follower > own
 }

@@ -5,9 +5,9 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
-    precautions::never_steps_down,
     quorum::Voters,
 };
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid, vote::ServerState};
 
 impl Leading {
@@ -60,7 +60,7 @@ impl Leading {
                 present = present.with(place);
             }
         }
-        if member.quorum.decides(present) || never_steps_down(member) {
+        if member.quorum.decides(present) || Mutation::NeverStepsDown.is_on() {
             Ok(())
         } else {
             Err(Trouble::QuorumLost)

@@ -4,10 +4,10 @@
 //! `zab` applies the rule to zxids. Here it is applied to snapshots, and the record is kept.
 
 use crate::{
-    lapse::Lapse,
     pipeline::{context::TurnContext, options::LogDisk, owners::Owners, peers::Peers},
     storage::diverged,
 };
+use zkfast_mutation::Mutation;
 use zkfast_tree::{Contradiction, Tree};
 use zkfast_wire::{ServerId, Zxid};
 use zkfast_zab::Event;
@@ -65,7 +65,7 @@ impl<L> Peers<L> {
             owners.replication.node().proven(),
             owners.replication.node().has_diverged(),
         );
-        let is_accepted = objection.is_none() || Lapse::ForeignImageTaken.is_on();
+        let is_accepted = objection.is_none() || Mutation::ForeignImageTaken.is_on();
         self.divergence.rejected = objection.map(|objection| (zxid, objection));
         is_accepted
     }

@@ -1,0 +1,179 @@
+//! Injected faults. A simulator leaves out one precaution of the server at a time, to prove that it notices.
+//!
+//! Code asks `Mutation::X.is_on()` where the precaution stands. Only `tests/simulators` has the feature `mutations`. In every
+//! other build the answer is the constant `false`, and the compiler removes the fault.
+#![forbid(unsafe_code)]
+
+/// Defines the enum, and the lists of its variants.
+macro_rules! mutations {
+    (zab { $($(#[$zab_doc:meta])* $zab:ident,)* } server { $($(#[$server_doc:meta])* $server:ident,)* }) => {
+        /// One precaution that is left out.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Mutation {
+            $($(#[$zab_doc])* $zab,)*
+            $($(#[$server_doc])* $server,)*
+        }
+
+        impl Mutation {
+            /// Those in `zab`.
+            pub const OF_ZAB: &[Self] = &[$(Self::$zab),*];
+            /// Those in the pipeline and the client cores.
+            pub const OF_SERVER: &[Self] = &[$(Self::$server),*];
+            /// All of them.
+            pub const ALL: [Self; Self::OF_ZAB.len() + Self::OF_SERVER.len()] = [$(Self::$zab,)* $(Self::$server),*];
+        }
+    };
+}
+
+mutations! {
+    zab {
+        /// A follower acknowledges a proposal when it is appended, not when it is durable.
+        AckBeforeFlush,
+        /// The leader counts itself when it appends, not when its disk has it.
+        LeaderCountsItselfEarly,
+        /// A learner stores currentEpoch and acknowledges NEWLEADER before the history is durable (ZOOKEEPER-3911, 4646).
+        NewLeaderAckBeforeFlush,
+        /// A learner stores currentEpoch before the history is durable (ZOOKEEPER-4643, 4785).
+        EpochBeforeHistory,
+        /// A learner acknowledges NEWLEADER without storing currentEpoch.
+        CurrentEpochNotSaved,
+        /// A learner answers LEADERINFO without storing acceptedEpoch.
+        AcceptedEpochNotSaved,
+        /// A learner that is asked to truncate its log keeps it (ZOOKEEPER-2845, 3701).
+        TruncSkipped,
+        /// The leader commits what one server less than a quorum holds.
+        CommitWithoutQuorum,
+        /// The first transaction of a DIFF is left out (ZOOKEEPER-4925).
+        DiffWithGap,
+        /// Elections and discovery compare zxids alone.
+        EpochNotCompared,
+        /// Elections and discovery compare epochs alone.
+        ZxidNotCompared,
+        /// The leader serves as soon as it is elected, before a quorum holds its history.
+        ServeBeforeQuorum,
+        /// Every server with a stray tail is sent DIFF (ZOOKEEPER-1154).
+        DiffOverStrayTail,
+        /// A follower that accepted this epoch before is counted again (two leaders share an epoch).
+        EpochAckedTwice,
+        /// Outstanding proposals are not sent to a learner that joins (Q52).
+        OutstandingForgotten,
+        /// The leader keeps counting the acknowledgements of links that are gone, even of proposals since cut off.
+        AcksOutliveLink,
+        /// An isolated leader never steps down.
+        NeverStepsDown,
+        /// A follower commits whatever it appended as soon as anything is committed.
+        CommitBeyondLeader,
+        /// A leader stores currentEpoch, and counts itself, before its own log is durable (ZOOKEEPER-1319).
+        LeaderVouchesEarly,
+        /// A leader does not apply its own history before it shows it to others (ZOOKEEPER-1319, 3104).
+        HistoryNotReplayed,
+        /// The counter of an epoch runs into the next one (ZOOKEEPER-1277).
+        RolloverForgotten,
+        /// A leader calls its whole log committed to a learner that joins its epoch (ZOOKEEPER-1154).
+        SyncWithUncommitted,
+        /// A leader answers a sync at once, whatever it has proposed.
+        SyncAnsweredEarly,
+        /// A learner that is asked to truncate below its oldest snapshot does not ask for a snapshot (ZOOKEEPER-1549).
+        CutBelowSnapshot,
+        /// The leader sends records because they are cheap, whether it has all of them or not.
+        CheapIsEnough,
+        /// A learner gives up what it knows to be committed at its leader's request.
+        CommittedGivenUp,
+        /// What a server knew to be committed is forgotten with each restart.
+        ProvenForgotten,
+    }
+    server {
+        /// What comes over a connection that its client has left is done (C12).
+        LeftConnectionObeyed,
+        /// The pipeline takes no turn while its disk writes, and the client cores answer as if it did.
+        DiskAwaited,
+        /// A leader's snapshot replaces any history (P14).
+        ForeignImageTaken,
+        /// No session expires in a tick that is late, however often that happens.
+        ExpiryPutOff,
+        /// A client core that does not run is waited for.
+        CoreAwaited,
+        /// Whatever does not fit into a client core's lane is kept, and more is taken.
+        OverflowUnbounded,
+        /// A snapshot holds on to whatever it could read, as long as it takes.
+        SnapshotPins,
+        /// Client cores answer after their lease has run out.
+        PulseUnheard,
+        /// A session is resumed before the outcome of its earlier requests is known.
+        WelcomedEarly,
+        /// A new leader does not know when the sessions of its ensemble expire (S8).
+        DeadlinesForgotten,
+        /// A session may write through a server that it has left for another one (S12).
+        MovedSessionObeyed,
+        /// A watch event is sent after the replies that show its change (W16).
+        EventsLast,
+        /// What the clients of a lost learner asked is done (Q45).
+        LostLearnerObeyed,
+        /// What was asked in a role that has ended is done in the next one.
+        FormerRoleObeyed,
+        /// A message to a client core overtakes what did not fit into its lane.
+        LaneOvertaken,
+        /// A client learns that its session is over before that is committed.
+        EndToldEarly,
+        /// Only the server that owns a session can keep it alive.
+        OwnerAloneHeard,
+        /// A client core answers reads while its lane lacks what other cores have answered.
+        BehindUnnoticed,
+        /// A leader that was replaced reports an unknown session as expired.
+        UnknownToldEnded,
+        /// Sessions expire while a client core has more touches than its lane took.
+        TouchesUnawaited,
+        /// A leader renews its lease with every turn, whether a quorum answers or not.
+        LeaseWithoutQuorum,
+        /// A learner renews its lease when it queues its touches, whether they arrive or not.
+        LeaseWithoutReceipt,
+        /// Heartbeats follow the tick, however short sessions are.
+        HeartbeatsByTick,
+    }
+}
+
+#[cfg(feature = "mutations")]
+thread_local! {
+    /// `None` on a thread that runs no simulation.
+    static INJECTED: std::cell::Cell<Option<Option<Mutation>>> = const { std::cell::Cell::new(None) };
+}
+
+/// `None` on a thread that runs no simulation.
+#[inline(always)]
+fn injected() -> Option<Option<Mutation>> {
+    #[cfg(feature = "mutations")]
+    return INJECTED.get();
+    #[cfg(not(feature = "mutations"))]
+    None
+}
+
+impl Mutation {
+    /// Whether the servers of this thread leave out this precaution.
+    #[inline(always)]
+    pub fn is_on(self) -> bool {
+        matches!(injected(), Some(Some(mutation)) if mutation as u8 == self as u8)
+    }
+
+    /// Whether they leave out any. Assertions that a mutation would trip before the simulator sees its harm ask this.
+    #[inline(always)]
+    pub fn is_any_on() -> bool {
+        matches!(injected(), Some(Some(_)))
+    }
+
+    /// From now on the servers of this thread are simulated, and leave out this precaution, or none.
+    #[cfg(feature = "mutations")]
+    pub fn choose(mutation: Option<Self>) {
+        INJECTED.set(Some(mutation));
+    }
+
+    /// The mutation with this name in the code.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mutation| format!("{mutation:?}") == name)
+    }
+}
+
+/// Whether the servers of this thread are simulated. One that cannot go on then panics, and leaves the process to the others.
+#[inline(always)]
+pub fn is_simulated() -> bool {
+    injected().is_some()
+}
