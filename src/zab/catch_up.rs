@@ -34,7 +34,7 @@ impl CatchUp {
         Self { base, committed: base }
     }
 
-    /// Everything through this one is committed once the leader's reign stands.
+    /// Everything through this one is committed once the leader's epoch is established.
     pub(crate) const fn committed(&self) -> Zxid {
         self.committed
     }
@@ -81,7 +81,7 @@ impl CatchUp {
 }
 
 /// Logs a proposal that must be above the last one. Where a leader of Apache's used up zxids without a proposal they are
-/// not the next (row Q50); the driver tells. Who is sent something older closes the link.
+/// not the next (row Q50); the driver logs that. An older zxid closes the link.
 pub(crate) fn take_in(member: &mut Replica, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) -> Outcome {
     if !member.tail.follows(zxid) {
         // Nothing can follow where a cut was left out; what is there already is then taken for the same.

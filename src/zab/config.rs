@@ -1,4 +1,4 @@
-//! What a member of an ensemble is told at its start: who the others are, how long to wait, what its disk holds.
+//! What a member of an ensemble starts with: the other servers, its timeouts, and what its disk holds.
 
 #[doc(hidden)]
 pub use crate::deprecated::config::*;
@@ -60,7 +60,7 @@ pub struct ProtocolKeys {
     pub init_limit_ticks: u64,
     /// `connectToLearnerMasterLimit`: ticks to reach a leader, all dials and the pauses between them (Q46).
     pub connect_limit_ticks: u64,
-    /// `syncLimit`: ticks of silence, or of lag, that are borne afterwards.
+    /// `syncLimit`: ticks of silence, or of lag, that are tolerated afterwards.
     pub sync_limit_ticks: u64,
     /// `fastleader.minNotificationInterval`, milliseconds (Q26).
     pub notification_interval_ms_min: u64,
@@ -70,14 +70,14 @@ pub struct ProtocolKeys {
     pub dial_retry_ms: u64,
     /// `forceSnapshotSync`: every learner is sent a snapshot (Q49).
     pub force_snapshot: bool,
-    /// `commitLogCount`, at least 500: a learner that misses more records than this is sent them only where the driver says that
+    /// `commitLogCount`, at least 500: a learner that misses more records than this is sent them only where the driver reports that
     /// they are cheaper than a snapshot ([`Event::Cheaper`](crate::Event::Cheaper)).
     pub diff_records_max: u64,
-    /// `leader.maxConcurrentSnapSyncs`: observers that are sent an image at once, from 1; another one is to come back later (Q78).
+    /// `leader.maxConcurrentSnapSyncs`: observers that are sent a snapshot at once, from 1; another one is to come back later (Q78).
     pub image_transfers_max: usize,
     /// `leader.maxConcurrentDiffSyncs`: the same for those that are sent records before live traffic.
     pub history_transfers_max: usize,
-    /// The counter of a reign's first transaction: 1, or the one behind `testingonly.initialZxid`, for tests of the end of an
+    /// The counter of an epoch's first transaction: 1, or the one after `testingonly.initialZxid`, for tests of the end of an
     /// epoch (S25).
     pub first_counter: u32,
 }
@@ -111,7 +111,7 @@ pub struct RecoveredHistory {
     /// `currentEpoch`; `None` where the file is missing.
     pub current_epoch: Option<Epoch>,
     /// Everything through this one is known to be committed; 0 where nothing is. It may be older than what the server
-    /// knew in the end: then it says less, and nothing wrong.
+    /// knew in the end, which is safe.
     pub committed: Zxid,
     /// The ensemble's configuration as the tree shows it, in `/zookeeper/config`: it may be newer than the server's file.
     pub members: Option<Bytes>,
@@ -124,7 +124,7 @@ impl RecoveredHistory {
     /// to start from are repaired, because a crash between two writes makes them and both readings are safe
     /// (ZOOKEEPER-1653, 2307):
     /// - A log whose end lies in a later epoch than currentEpoch. A learner logs before it stores currentEpoch, so
-    ///   whoever holds a transaction of epoch e holds all the history that e began with: e is what it stands for.
+    ///   a server that holds a transaction of epoch e holds all the history that e began with: e is what it stands for.
     /// - acceptedEpoch below currentEpoch. To hold a history is to have accepted its epoch.
     pub fn epochs(&self) -> (Epoch, Epoch) {
         let of_log = self.tail.appended().epoch();
@@ -133,12 +133,12 @@ impl RecoveredHistory {
         (accepted, current)
     }
 
-    /// Through which transaction this disk's history is known to be committed. Two things tell:
-    /// - What was stored. If the log ends before it, somebody else cut it since, who knew what he did.
-    /// - The log itself: a leader orders nothing before a quorum holds all that its reign began with, and a learner has that
-    ///   too before it is sent a proposal. So whoever holds a transaction of epoch e knows that all before e is committed.
+    /// Through which transaction this disk's history is known to be committed. There are two sources:
+    /// - What was stored. If the log ends before it, an operator has truncated it on purpose.
+    /// - The log itself: a leader orders nothing before a quorum holds all that its epoch began with, and a learner has that
+    ///   too before it is sent a proposal. So a server that holds a transaction of epoch e knows that all before e is committed.
     ///
-    /// A snapshot alone proves nothing: it may be the image of a reign that came to nothing (ZOOKEEPER-1549).
+    /// A snapshot alone proves nothing: it may be the snapshot of an epoch that was never established (ZOOKEEPER-1549).
     pub fn proven(&self) -> Zxid {
         self.committed.min(self.tail.appended()).max(self.tail.before_last_epoch())
     }

@@ -1,4 +1,4 @@
-//! Discovery on the leader's side (Q47): a quorum tells which epochs it accepted, the leader proposes one above them
+//! Discovery on the leader's side (Q47): a quorum reports which epochs it accepted, the leader proposes one above them
 //! all, and a quorum promises to follow nobody older. After that promise no older leader can commit anything, and the
 //! histories of a quorum are known not to be ahead of the leader's.
 

@@ -27,7 +27,7 @@ pub enum Service {
     Observing,
 }
 
-/// Why a server gave up a link or a role. Each has one line in the log.
+/// Why a server closed a link or left a role. Each has one line in the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub enum Trouble {
     /// The server has just started.
@@ -36,7 +36,7 @@ pub enum Trouble {
     /// The connection broke.
     #[error("the link is down")]
     LinkDown,
-    /// Nothing was heard for the time that the phase allows.
+    /// Nothing was received within the timeout of this phase.
     #[error("nothing received in time (initLimit while syncing, then syncLimit)")]
     Silent,
     /// A proposal was not acknowledged within syncLimit.
@@ -45,7 +45,7 @@ pub enum Trouble {
     /// The leader could not be reached.
     #[error("the leader cannot be reached")]
     Unreachable,
-    /// The other side speaks a packet that has no place in this phase.
+    /// The other side sent a packet that is not expected in this phase.
     #[error("a packet that is not expected in this phase")]
     OutOfPhase,
     /// A transaction, or a commit, does not follow on the last one.
@@ -54,7 +54,7 @@ pub enum Trouble {
     /// The leader's epoch is older than one already accepted.
     #[error("the leader's epoch is older than one already accepted")]
     OldEpoch,
-    /// An accepted epoch is the last one that zxids have room for, or none at all: no leader can follow on it.
+    /// An accepted epoch is the last one that fits into a zxid, or is invalid: no leader can follow on it.
     #[error("acceptedEpoch leaves no epoch for another leader")]
     EpochsUsedUp,
     /// The follower has a history that this prospective leader lacks (Q47).
@@ -72,19 +72,19 @@ pub enum Trouble {
     /// Too few voters came, or acknowledged, within initLimit.
     #[error("no quorum within initLimit")]
     NoQuorum,
-    /// Voters who had elected this server vote for another one, and too few are left.
+    /// Voters that had elected this server vote for another one, and too few are left.
     #[error("its voters now vote for another server")]
     Outvoted,
     /// The server that this one was about to follow does not stand for that election any more.
     #[error("its leader now votes for another server")]
     Withdrawn,
-    /// Too few voters were heard from within syncLimit.
+    /// Too few voters have sent anything within syncLimit.
     #[error("a quorum of followers is lost")]
     QuorumLost,
-    /// TRUNC names a transaction that only a snapshot could tell: the next attempt asks for an image.
+    /// TRUNC names a transaction below the oldest snapshot: the next attempt asks for a snapshot.
     #[error("asked to truncate the log below its oldest snapshot")]
     CutBelowSnapshot,
-    /// The leader's disk has no room for the log, and the others' may have (ZOOKEEPER-2247).
+    /// The leader's disk has no free space for the log, and the others' may have (ZOOKEEPER-2247).
     #[error("this leader's disk is full")]
     DiskFull,
     /// The leader's disk has not completed a write for syncLimit (ZOOKEEPER-2247).
@@ -151,13 +151,13 @@ pub enum Effect {
         /// The last record to keep.
         zxid: Zxid,
     },
-    /// An image follows raw on this link. Read it beside the tree that is there, writing it to a temporary snapshot
+    /// A snapshot follows raw on this link. Read it beside the tree that is there, writing it to a temporary snapshot
     /// file; if the link ends before the signature, drop it. When it is complete, let every other event wait, and:
     /// sync the temporary file; cut the log after `zxid`; rename the snapshot and sync the directory; delete snapshots
     /// above `zxid`; let it be the tree; deliver [`Event::Installed`](crate::Event::Installed). A crash in between leaves the old state or a prefix
     /// of it, never a mixture (ZOOKEEPER-2872, 3642).
     Install {
-        /// Where the image comes from.
+        /// Where the snapshot comes from.
         link: LinkId,
         /// Its zxid.
         zxid: Zxid,
@@ -172,9 +172,9 @@ pub enum Effect {
     },
 
     // Learner links.
-    /// Connect to this server's quorum port, resolving its name anew; answer with Up or DialFailed.
+    /// Connect to this server's quorum port, resolving its name again; answer with Up or DialFailed.
     Dial {
-        /// Whom.
+        /// The server to dial.
         leader: ServerId,
     },
     /// Close this link, what is queued for it included. Its Down may come, or not.
@@ -219,7 +219,7 @@ pub enum Effect {
         last: Zxid,
     },
     /// Queue, for each record above `after` and not above `through`: a PROPOSAL and, up to `committed`, its COMMIT.
-    /// Records not at hand are read from the log while the link drains; what is queued behind waits. Answer with
+    /// Records not at hand are read from the log while the link drains; what is queued after them waits. Answer with
     /// [`Event::Transferred`](crate::Event::Transferred) when the last one was handed to the socket.
     SendHistory {
         /// A learner's link.
@@ -231,7 +231,7 @@ pub enum Effect {
         /// The last one to commit.
         committed: Zxid,
     },
-    /// Queue SNAP and an image of the tree, which shows exactly `zxid` at this moment, and the signature. Answer with
+    /// Queue SNAP and a snapshot of the tree, which shows exactly `zxid` at this moment, and the signature. Answer with
     /// [`Event::Transferred`](crate::Event::Transferred).
     SendSnapshot {
         /// A learner's link.
@@ -244,7 +244,7 @@ pub enum Effect {
     /// Queue this for a peer's election connection, in place of what may be queued there (Q16); dial if there is
     /// none.
     Notify {
-        /// Whom.
+        /// The recipient.
         to: ServerId,
         /// What.
         notification: Notification,
@@ -255,23 +255,23 @@ pub enum Effect {
     Serve {
         /// As what.
         service: Service,
-        /// In which reign.
+        /// In which epoch.
         epoch: Epoch,
     },
     /// Serve nobody any more: forget what clients asked and was not answered, discard what was prepared and not
     /// committed.
     StopServing,
     /// In place of [`Effect::StopServing`] when the counter of the epoch is used up (S25): serve nobody, but let clients
-    /// keep their connections, and what they asked wait. What is replayed from here on tells which of it was ordered;
+    /// keep their connections, and what they asked wait. What is replayed from here on shows which of it was ordered;
     /// with [`Effect::Serve`] the rest is asked again, in its order. A [`Effect::Truncate`] or [`Effect::Install`] that
-    /// comes before ends that: then the clients are told as with `StopServing`. A `StopServing` that comes before, because
+    /// comes before ends that: then the clients are disconnected as with `StopServing`. A `StopServing` that comes before, because
     /// it was not the end of the epoch after all, ends it too.
     Suspend,
-    /// This server stays out: to follow this leader it would have to give up committed history, which happens only after
-    /// others have lost theirs. Its data stays as it is, and an operator must hear of it. It tries again now and then.
+    /// This server stays out: to follow this leader it would have to discard committed history, which happens only after
+    /// others have lost theirs. Its data stays as it is, and an operator must be alerted. It tries again now and then.
     /// The driver records the divergence durably, for as long as [`Node::has_diverged`](crate::Node::has_diverged).
     Refused {
-        /// Whom it refuses.
+        /// The refused leader.
         leader: ServerId,
         /// The end of that one's history, as far as it is known: the start of its epoch, or where it would cut.
         theirs: Zxid,
@@ -316,7 +316,7 @@ pub enum Effect {
         /// The timeout it asks for.
         timeout_ms: i32,
     },
-    /// On a learner: the leader's word about a session.
+    /// On a learner: the leader's answer about a session.
     Revalidated {
         /// The session.
         session: SessionId,
@@ -326,7 +326,7 @@ pub enum Effect {
     /// On a learner: its oldest pending sync is complete.
     SyncDone,
     /// This server's file has other members than the ensemble, so that it would count votes wrongly: it takes no part in
-    /// elections until it is started with the same lines as the others. An operator must hear of it.
+    /// elections until it is started with the same lines as the others. An operator must be alerted.
     Uncounted,
     /// The leader's configuration text, as last seen (Q39, Q55).
     ConfigSeen {

@@ -1,10 +1,10 @@
 //! Fast leader election (Q20-Q28, `FastLeaderElection`): votes, a logical clock, and three ways out of it.
 //!
-//! A round is a shared counter. Within a round every server adopts the best vote that it hears of, and tells everybody
+//! A round is a shared counter. Within a round every server adopts the best vote that it receives, and notifies all voters
 //! when it changed its mind; when a quorum names the same candidate and no better vote can still come, the round is
-//! over. Servers that come late find a leader from what the others, who are not looking, answer.
+//! over. A server that joins late finds the leader from the replies of those that are not looking.
 //!
-//! An election decides nothing that matters for safety: whoever wins must still win a quorum's promise in discovery
+//! An election decides nothing that matters for safety: the winner must still win a quorum's promise in discovery
 //! and a quorum's disks in synchronisation. It decides how soon.
 
 use crate::{
@@ -20,7 +20,7 @@ use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 /// A candidate and its credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
-    /// Whom.
+    /// The candidate.
     pub leader: ServerId,
     /// The candidate's last logged zxid, committed or not.
     pub zxid: Zxid,
@@ -29,7 +29,7 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// The vote of a server that has none, before it has heard of a candidate (Q21: `Long.MIN_VALUE`, thrice).
+    /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE`, thrice).
     pub const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
 
@@ -41,16 +41,16 @@ impl Vote {
     }
 }
 
-/// What a server said, and as what.
+/// A vote that a server sent, and that server's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Heard {
+struct ReceivedVote {
     vote: Vote,
     election_epoch: i64,
     state: ServerState,
     version: i32,
 }
 
-impl Heard {
+impl ReceivedVote {
     fn of(notification: &Notification) -> Self {
         let vote = Vote {
             leader: notification.leader,
@@ -95,14 +95,14 @@ pub(crate) struct Pauses {
 }
 
 /// What a round rests on, whatever its state.
-pub(crate) struct Ground<'a> {
+pub(crate) struct ElectionContext<'a> {
     pub(crate) config: &'a Config,
     pub(crate) quorum: &'a Quorum,
     /// The text that travels with each notification.
     pub(crate) config_text: &'a Bytes,
     /// Peers with a live election link.
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
-    /// Whom this server would not follow: it does not vote for them.
+    /// Leaders that this server would not follow: it does not vote for them.
     pub(crate) refused: &'a RefusedLeaders,
 }
 
@@ -113,34 +113,34 @@ pub(crate) struct Election {
     /// What this server stands for itself; [`Vote::NONE`] if it does not vote.
     own: Vote,
     proposal: Vote,
-    heard: BTreeMap<ServerId, Heard>,
-    out_of_election: BTreeMap<ServerId, Heard>,
+    received: BTreeMap<ServerId, ReceivedVote>,
+    out_of_election: BTreeMap<ServerId, ReceivedVote>,
     /// A quorum agrees: until when a better vote may still come.
     finalize_at_ms: Option<u64>,
     /// Nothing is concluded before: the last leaders that this server found led nowhere.
     hold_until_ms: u64,
-    /// Nothing is said before: this server gave its leadership up, and the others elect among themselves.
+    /// Nothing is sent before: this server has stepped down, and the others elect among themselves.
     silent_until_ms: u64,
     resend_at_ms: u64,
     resend_interval_ms: u64,
 }
 
 impl Election {
-    /// Opens the round after `clock` with a vote for `own`, and tells everybody. It ends when `pauses` allow.
+    /// Opens the round after `clock` with a vote for `own`, and broadcasts it. It ends when `pauses` allow.
     pub(crate) fn start(
         clock: i64,
         own: Vote,
         pauses: Pauses,
         now_ms: u64,
-        ground: &Ground<'_>,
+        context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Self {
-        let resend_interval_ms = ground.config.keys.notification_interval_ms_min;
+        let resend_interval_ms = context.config.keys.notification_interval_ms_min;
         let mut election = Self {
             clock: clock.wrapping_add(1),
             own,
             proposal: own,
-            heard: BTreeMap::new(),
+            received: BTreeMap::new(),
             out_of_election: BTreeMap::new(),
             finalize_at_ms: None,
             hold_until_ms: pauses.hold_until_ms,
@@ -149,7 +149,7 @@ impl Election {
             resend_interval_ms,
         };
         if !election.is_silent(now_ms) {
-            election.propose(own, ground, effects);
+            election.propose(own, context, effects);
         }
         election
     }
@@ -163,16 +163,16 @@ impl Election {
         now_ms < self.silent_until_ms
     }
 
-    /// The silence is over: a round of its own, later than all that were heard of, so that who is still looking answers.
-    fn break_silence(&mut self, now_ms: u64, ground: &Ground<'_>, effects: &mut Vec<Effect>) {
+    /// The silence is over: opens a round later than all that were seen, so that servers that are still looking reply.
+    fn break_silence(&mut self, now_ms: u64, context: &ElectionContext<'_>, effects: &mut Vec<Effect>) {
         self.silent_until_ms = 0;
         self.clock = self.clock.wrapping_add(1);
-        self.heard.clear();
+        self.received.clear();
         self.resend_at_ms = now_ms + self.resend_interval_ms;
-        self.propose(self.own, ground, effects);
+        self.propose(self.own, context, effects);
     }
 
-    pub(crate) fn notification(&self, ground: &Ground<'_>) -> Notification {
+    pub(crate) fn notification(&self, context: &ElectionContext<'_>) -> Notification {
         Notification {
             state: ServerState::Looking,
             leader: self.proposal.leader,
@@ -180,29 +180,29 @@ impl Election {
             election_epoch: self.clock,
             peer_epoch: self.proposal.peer_epoch,
             version: Notification::VERSION,
-            config: Some(ground.config_text.clone()),
+            config: Some(context.config_text.clone()),
         }
     }
 
-    /// Adopts a vote, counts it as this server's own word, and tells everybody.
-    fn propose(&mut self, vote: Vote, ground: &Ground<'_>, effects: &mut Vec<Effect>) {
+    /// Adopts a vote, counts it as this server's own, and broadcasts it.
+    fn propose(&mut self, vote: Vote, context: &ElectionContext<'_>, effects: &mut Vec<Effect>) {
         self.proposal = vote;
         self.finalize_at_ms = None;
-        let own_word = Heard {
+        let own_vote = ReceivedVote {
             vote,
             election_epoch: self.clock,
             state: ServerState::Looking,
             version: Notification::VERSION,
         };
-        if ground.quorum.place(ground.config.server).is_some() {
-            self.heard.insert(ground.config.server, own_word);
+        if context.quorum.place(context.config.server).is_some() {
+            self.received.insert(context.config.server, own_vote);
         }
-        self.tell_everybody(ground, effects);
+        self.broadcast(context, effects);
     }
 
-    fn tell_everybody(&self, ground: &Ground<'_>, effects: &mut Vec<Effect>) {
-        for &to in ground.quorum.voters().iter().filter(|voter| **voter != ground.config.server) {
-            effects.push(Effect::Notify { to, notification: self.notification(ground) });
+    fn broadcast(&self, context: &ElectionContext<'_>, effects: &mut Vec<Effect>) {
+        for &to in context.quorum.voters().iter().filter(|voter| **voter != context.config.server) {
+            effects.push(Effect::Notify { to, notification: self.notification(context) });
         }
     }
 
@@ -210,110 +210,110 @@ impl Election {
     pub(crate) fn tick(
         &mut self,
         now_ms: u64,
-        ground: &Ground<'_>,
+        context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
         if self.is_silent(now_ms) {
             return None;
         }
         if self.silent_until_ms != 0 {
-            self.break_silence(now_ms, ground, effects);
+            self.break_silence(now_ms, context, effects);
         }
         if now_ms >= self.resend_at_ms {
-            self.tell_everybody(ground, effects);
-            let longest_ms = ground.config.keys.notification_interval_ms_max;
+            self.broadcast(context, effects);
+            let longest_ms = context.config.keys.notification_interval_ms_max;
             self.resend_interval_ms = self.resend_interval_ms.saturating_mul(2).min(longest_ms);
             self.resend_at_ms = now_ms + self.resend_interval_ms;
         }
-        self.conclude(now_ms, ground).or_else(|| self.settle(now_ms, ground))
+        self.conclude(now_ms, context).or_else(|| self.settle(now_ms, context))
     }
 
     /// A message of a server, voter or not.
-    pub(crate) fn hear(
+    pub(crate) fn receive(
         &mut self,
         from: ServerId,
         notification: &Notification,
         now_ms: u64,
-        ground: &Ground<'_>,
+        context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
         if self.is_silent(now_ms) {
-            if ground.quorum.place(from).is_some() && notification.state == ServerState::Looking {
+            if context.quorum.place(from).is_some() && notification.state == ServerState::Looking {
                 self.clock = self.clock.max(notification.election_epoch);
             }
             return None;
         }
-        if ground.quorum.place(from).is_none() {
-            // Who does not vote only wants to know (Q25); who has found a leader does not even that.
+        if context.quorum.place(from).is_none() {
+            // A non-voter only asks for the leader (Q25), and needs no reply once it has found one.
             if notification.state == ServerState::Looking {
-                effects.push(Effect::Notify { to: from, notification: self.notification(ground) });
+                effects.push(Effect::Notify { to: from, notification: self.notification(context) });
             }
             return None;
         }
-        let heard = Heard::of(notification);
-        match heard.state {
+        let received = ReceivedVote::of(notification);
+        match received.state {
             ServerState::Looking => {
-                if heard.election_epoch < self.clock {
-                    // It catches up with the round; an observer's word would only be answered in turn.
-                    if ground.quorum.place(ground.config.server).is_some() {
-                        effects.push(Effect::Notify { to: from, notification: self.notification(ground) });
+                if received.election_epoch < self.clock {
+                    // It catches up with the round; an observer's vote would only be answered in turn.
+                    if context.quorum.place(context.config.server).is_some() {
+                        effects.push(Effect::Notify { to: from, notification: self.notification(context) });
                     }
                     return None;
                 }
-                ground.quorum.place(heard.vote.leader)?;
-                self.hear_looking(from, heard, now_ms, ground, effects)
+                context.quorum.place(received.vote.leader)?;
+                self.receive_looking(from, received, now_ms, context, effects)
             }
             ServerState::Following | ServerState::Leading => {
-                ground.quorum.place(heard.vote.leader)?;
-                self.hear_settled(from, heard, now_ms, ground)
+                context.quorum.place(received.vote.leader)?;
+                self.receive_settled(from, received, now_ms, context)
             }
             ServerState::Observing => None,
         }
     }
 
-    fn hear_looking(
+    fn receive_looking(
         &mut self,
         from: ServerId,
-        heard: Heard,
+        received: ReceivedVote,
         now_ms: u64,
-        ground: &Ground<'_>,
+        context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
         // Zxid -1: an empty disk that the operator does not vouch for takes no part (Q23).
-        if heard.vote.zxid == Zxid(-1) || self.own.zxid == Zxid(-1) {
+        if received.vote.zxid == Zxid(-1) || self.own.zxid == Zxid(-1) {
             return None;
         }
-        let is_followed = !ground.refused.has(heard.vote.leader, now_ms);
-        let is_first_word = self.heard.get(&from).is_none_or(|last| last.state != ServerState::Looking);
-        if heard.election_epoch > self.clock {
-            self.clock = heard.election_epoch;
-            self.heard.clear();
-            let is_better = is_followed && heard.vote.beats(&self.own, ground.quorum);
-            self.propose(if is_better { heard.vote } else { self.own }, ground, effects);
-        } else if is_followed && heard.vote.beats(&self.proposal, ground.quorum) {
-            self.propose(heard.vote, ground, effects);
-        } else if is_first_word && heard.vote != self.proposal && self.own != Vote::NONE {
-            // It may have followed the old leader still when it was told, and kept nothing of that.
-            effects.push(Effect::Notify { to: from, notification: self.notification(ground) });
+        let is_followed = !context.refused.has(received.vote.leader, now_ms);
+        let is_first_vote = self.received.get(&from).is_none_or(|last| last.state != ServerState::Looking);
+        if received.election_epoch > self.clock {
+            self.clock = received.election_epoch;
+            self.received.clear();
+            let is_better = is_followed && received.vote.beats(&self.own, context.quorum);
+            self.propose(if is_better { received.vote } else { self.own }, context, effects);
+        } else if is_followed && received.vote.beats(&self.proposal, context.quorum) {
+            self.propose(received.vote, context, effects);
+        } else if is_first_vote && received.vote != self.proposal && self.own != Vote::NONE {
+            // It may still have followed the old leader when the first notification arrived, and dropped it.
+            effects.push(Effect::Notify { to: from, notification: self.notification(context) });
         }
-        self.heard.insert(from, heard);
-        self.conclude(now_ms, ground)
+        self.received.insert(from, received);
+        self.conclude(now_ms, context)
     }
 
-    /// The three answers: wait, wait a little for better, done. Done early when every voter that could still speak has
-    /// said the same: a voter without a live link has nothing to say that a dead server would not.
-    fn conclude(&mut self, now_ms: u64, ground: &Ground<'_>) -> Option<Elected> {
+    /// Waits, waits a little for a better vote, or ends the round. The round ends early when every voter with a live link has
+    /// sent the same vote: one without a link is treated as dead.
+    fn conclude(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
         if self.own.zxid == Zxid(-1) {
             return None;
         }
-        let agreeing = self.supporters(ground);
-        if !ground.quorum.decides(agreeing) {
+        let agreeing = self.supporters(context);
+        if !context.quorum.decides(agreeing) {
             self.finalize_at_ms = None;
             return None;
         }
-        let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + ground.config.finalize_wait_ms);
-        let unanimous = ground.quorum.voters().iter().enumerate().all(|(place, voter)| {
-            agreeing.has(place) || (*voter != ground.config.server && !ground.peers_up.contains(voter))
+        let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
+        let unanimous = context.quorum.voters().iter().enumerate().all(|(place, voter)| {
+            agreeing.has(place) || (*voter != context.config.server && !context.peers_up.contains(voter))
         });
         if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
             return Some(Elected { vote: self.proposal, election_epoch: self.clock });
@@ -321,12 +321,12 @@ impl Election {
         None
     }
 
-    fn supporters(&self, ground: &Ground<'_>) -> Voters {
+    fn supporters(&self, context: &ElectionContext<'_>) -> Voters {
         let mut set = Voters::NONE;
-        for (voter, heard) in &self.heard {
-            if heard.vote == self.proposal
-                && heard.election_epoch == self.clock
-                && let Some(place) = ground.quorum.place(*voter)
+        for (voter, received) in &self.received {
+            if received.vote == self.proposal
+                && received.election_epoch == self.clock
+                && let Some(place) = context.quorum.place(*voter)
             {
                 set = set.with(place);
             }
@@ -334,58 +334,64 @@ impl Election {
         set
     }
 
-    /// A voter that is not looking names its leader. Join if a quorum does, and the leader itself says that it leads:
+    /// A voter that is not looking names its leader. Join if a quorum does, and the leader itself confirms that it leads:
     /// of this round (the others were faster), or of whatever round made it (this server comes late).
-    fn hear_settled(
+    fn receive_settled(
         &mut self,
         from: ServerId,
-        heard: Heard,
+        received: ReceivedVote,
         now_ms: u64,
-        ground: &Ground<'_>,
+        context: &ElectionContext<'_>,
     ) -> Option<Elected> {
-        if ground.refused.has(heard.vote.leader, now_ms) {
+        if context.refused.has(received.vote.leader, now_ms) {
             return None;
         }
         let is_held = now_ms < self.hold_until_ms;
-        if heard.election_epoch == self.clock {
-            self.heard.insert(from, heard);
-            if !is_held && self.settled(&self.heard, heard, ground) {
-                return Some(Elected { vote: heard.vote, election_epoch: heard.election_epoch });
+        if received.election_epoch == self.clock {
+            self.received.insert(from, received);
+            if !is_held && self.settled(&self.received, received, context) {
+                return Some(Elected { vote: received.vote, election_epoch: received.election_epoch });
             }
         }
-        self.out_of_election.insert(from, heard);
-        if !is_held && self.settled(&self.out_of_election, heard, ground) {
-            self.clock = heard.election_epoch;
-            return Some(Elected { vote: heard.vote, election_epoch: heard.election_epoch });
+        self.out_of_election.insert(from, received);
+        if !is_held && self.settled(&self.out_of_election, received, context) {
+            self.clock = received.election_epoch;
+            return Some(Elected { vote: received.vote, election_epoch: received.election_epoch });
         }
         None
     }
 
-    /// What was heard of a settled ensemble while the end was held up.
-    fn settle(&mut self, now_ms: u64, ground: &Ground<'_>) -> Option<Elected> {
+    /// Counts the votes of a settled ensemble that arrived during the pause.
+    fn settle(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
         if self.hold_until_ms == 0 || now_ms < self.hold_until_ms {
             return None;
         }
         self.hold_until_ms = 0;
-        let settled: Vec<_> = self.out_of_election.iter().map(|(from, heard)| (*from, *heard)).collect();
-        settled.into_iter().find_map(|(from, heard)| self.hear_settled(from, heard, now_ms, ground))
+        let settled: Vec<_> =
+            self.out_of_election.iter().map(|(from, received)| (*from, *received)).collect();
+        settled.into_iter().find_map(|(from, received)| self.receive_settled(from, received, now_ms, context))
     }
 
-    fn settled(&self, votes: &BTreeMap<ServerId, Heard>, heard: Heard, ground: &Ground<'_>) -> bool {
+    fn settled(
+        &self,
+        votes: &BTreeMap<ServerId, ReceivedVote>,
+        received: ReceivedVote,
+        context: &ElectionContext<'_>,
+    ) -> bool {
         let mut set = Voters::NONE;
         for (voter, vote) in votes {
-            if heard.agrees(vote)
-                && let Some(place) = ground.quorum.place(*voter)
+            if received.agrees(vote)
+                && let Some(place) = context.quorum.place(*voter)
             {
                 set = set.with(place);
             }
         }
-        let leader_says_so = if heard.vote.leader == ground.config.server {
-            self.clock == heard.election_epoch
+        let leader_confirms = if received.vote.leader == context.config.server {
+            self.clock == received.election_epoch
         } else {
-            votes.get(&heard.vote.leader).is_some_and(|vote| vote.state == ServerState::Leading)
+            votes.get(&received.vote.leader).is_some_and(|vote| vote.state == ServerState::Leading)
         };
-        ground.quorum.decides(set) && leader_says_so
+        context.quorum.decides(set) && leader_confirms
     }
 }
 
@@ -417,40 +423,40 @@ mod tests {
             }
         }
 
-        fn with<R>(&mut self, act: impl FnOnce(&Ground<'_>, &mut Vec<Effect>) -> R) -> R {
-            let ground = Ground {
+        fn with<R>(&mut self, act: impl FnOnce(&ElectionContext<'_>, &mut Vec<Effect>) -> R) -> R {
+            let context = ElectionContext {
                 config: &self.config,
                 quorum: &self.quorum,
                 config_text: &self.text,
                 peers_up: &self.peers_up,
                 refused: &self.refused,
             };
-            act(&ground, &mut self.effects)
+            act(&context, &mut self.effects)
         }
 
         fn start(&mut self, own: Vote) -> Election {
-            self.with(|ground, effects| Election::start(0, own, Pauses::default(), 0, ground, effects))
+            self.with(|context, effects| Election::start(0, own, Pauses::default(), 0, context, effects))
         }
 
-        /// Who was told of which vote, in which round, since the effects were cleared.
-        fn told(&self) -> Vec<(i64, Vote, i64)> {
-            let told = self.effects.iter().map(|effect| match effect {
+        /// Recipient, vote and round of each notification since the effects were cleared.
+        fn sent(&self) -> Vec<(i64, Vote, i64)> {
+            let sent = self.effects.iter().map(|effect| match effect {
                 Effect::Notify { to, notification } => {
-                    (to.0, Heard::of(notification).vote, notification.election_epoch)
+                    (to.0, ReceivedVote::of(notification).vote, notification.election_epoch)
                 }
                 other => panic!("{other:?} in an election"),
             });
-            told.collect()
+            sent.collect()
         }
 
-        fn hear(
+        fn receive(
             &mut self,
             election: &mut Election,
             from: i64,
             n: &Notification,
             now_ms: u64,
         ) -> Option<Elected> {
-            self.with(|ground, effects| election.hear(ServerId(from), n, now_ms, ground, effects))
+            self.with(|context, effects| election.receive(ServerId(from), n, now_ms, context, effects))
         }
     }
 
@@ -458,7 +464,7 @@ mod tests {
         Vote { leader: ServerId(leader), zxid: Zxid(zxid), peer_epoch: Epoch(epoch) }
     }
 
-    fn says(vote: Vote, round: i64, state: ServerState) -> Notification {
+    fn notification_of(vote: Vote, round: i64, state: ServerState) -> Notification {
         Notification {
             state,
             leader: vote.leader,
@@ -472,7 +478,7 @@ mod tests {
 
     use ServerState::{Following, Leading, Looking};
 
-    /// Q20. Danger: who has less history leads, and what others have more is cut off; or one leads that may not.
+    /// Q20. Danger: a server with less history leads, and what others have more is cut off; or one leads that may not.
     #[test]
     fn epoch_counts_before_zxid_and_zxid_before_id() {
         let fixture = Fixture::new(1, 3);
@@ -492,43 +498,43 @@ mod tests {
 
     /// Danger: the finalize wait of 200 ms is most of what a failover costs.
     #[test]
-    fn a_round_ends_at_once_when_all_that_can_speak_agree() {
+    fn a_round_ends_at_once_when_all_connected_voters_agree() {
         let mut fixture = Fixture::new(1, 3);
         let best = vote(3, 5, 1);
         let mut election = fixture.start(vote(1, 4, 1));
         // Server 2 is down; 1 and 3 agree.
         fixture.peers_up.remove(&ServerId(2));
-        let elected = fixture.hear(&mut election, 3, &says(best, 1, Looking), 10);
+        let elected = fixture.receive(&mut election, 3, &notification_of(best, 1, Looking), 10);
         assert_eq!(elected, Some(Elected { vote: best, election_epoch: 1 }));
     }
 
-    /// Danger: the better candidate misses its leader first, and the other one hears of it only when the vote is sent again, 200 ms
+    /// Danger: the better candidate misses its leader first, and the other one learns of it only when the vote is sent again, 200 ms
     /// later; or two that cannot agree answer one another for ever.
     #[test]
-    fn who_comes_late_to_a_round_is_told_once() {
+    fn a_voter_that_joins_a_round_late_is_notified_once() {
         let mut fixture = Fixture::new(2, 3);
         let own = vote(2, 4, 1);
         let mut election = fixture.start(own);
         fixture.effects.clear();
-        fixture.hear(&mut election, 1, &says(vote(3, 0, 1), 0, Following), 1);
+        fixture.receive(&mut election, 1, &notification_of(vote(3, 0, 1), 0, Following), 1);
         for now_ms in 2..5 {
-            fixture.hear(&mut election, 1, &says(vote(1, 4, 1), 1, Looking), now_ms);
-            assert_eq!(fixture.told(), [(1, own, 1)]);
+            fixture.receive(&mut election, 1, &notification_of(vote(1, 4, 1), 1, Looking), now_ms);
+            assert_eq!(fixture.sent(), [(1, own, 1)]);
         }
     }
 
-    /// Q22. Danger: a round ends before the best vote is heard, or never.
+    /// Q22. Danger: a round ends before the best vote is received, or never.
     #[test]
-    fn a_round_waits_for_a_live_voter_that_has_not_spoken() {
+    fn a_round_waits_for_a_live_voter_that_has_not_voted() {
         let mut fixture = Fixture::new(1, 3);
         let best = vote(3, 5, 1);
         let mut election = fixture.start(vote(1, 4, 1));
-        assert_eq!(fixture.hear(&mut election, 3, &says(best, 1, Looking), 10), None);
-        // A better vote restarts the wait, and is told to everybody.
+        assert_eq!(fixture.receive(&mut election, 3, &notification_of(best, 1, Looking), 10), None);
+        // A better vote restarts the wait, and is broadcast.
         let better = vote(2, 6, 1);
         fixture.effects.clear();
-        assert_eq!(fixture.hear(&mut election, 2, &says(better, 1, Looking), 100), None);
-        assert_eq!(fixture.told(), [(2, better, 1), (3, better, 1)]);
+        assert_eq!(fixture.receive(&mut election, 2, &notification_of(better, 1, Looking), 100), None);
+        assert_eq!(fixture.sent(), [(2, better, 1), (3, better, 1)]);
         assert_eq!(fixture.with(|g, e| election.tick(299, g, e)), None);
         let elected = fixture.with(|g, e| election.tick(300, g, e));
         assert_eq!(elected.map(|elected| elected.vote), Some(better));
@@ -541,19 +547,19 @@ mod tests {
         let (own, better) = (vote(2, 4, 1), vote(3, 5, 1));
         let mut election = fixture.start(own);
         fixture.effects.clear();
-        assert_eq!(fixture.hear(&mut election, 3, &says(vote(3, 9, 9), 0, Looking), 10), None);
-        assert_eq!(fixture.told(), [(3, own, 1)]);
+        assert_eq!(fixture.receive(&mut election, 3, &notification_of(vote(3, 9, 9), 0, Looking), 10), None);
+        assert_eq!(fixture.sent(), [(3, own, 1)]);
         assert_eq!(election.proposal, own);
-        fixture.hear(&mut election, 4, &says(better, 1, Looking), 10);
-        assert_eq!(election.heard.len(), 2);
-        // The newer round begins with the own vote again, and forgets what was said in the older one.
+        fixture.receive(&mut election, 4, &notification_of(better, 1, Looking), 10);
+        assert_eq!(election.received.len(), 2);
+        // The newer round begins with the own vote again, and forgets the votes of the older one.
         fixture.effects.clear();
-        fixture.hear(&mut election, 1, &says(vote(1, 1, 1), 7, Looking), 10);
+        fixture.receive(&mut election, 1, &notification_of(vote(1, 1, 1), 7, Looking), 10);
         assert_eq!((election.clock(), election.proposal), (7, own));
-        assert_eq!(fixture.told(), [1, 3, 4, 5].map(|voter| (voter, own, 7)));
-        assert!(election.heard.keys().eq(&[ServerId(1), ServerId(2)]));
+        assert_eq!(fixture.sent(), [1, 3, 4, 5].map(|voter| (voter, own, 7)));
+        assert!(election.received.keys().eq(&[ServerId(1), ServerId(2)]));
         // One that comes with a better vote is followed at once.
-        fixture.hear(&mut election, 1, &says(better, 8, Looking), 10);
+        fixture.receive(&mut election, 1, &notification_of(better, 8, Looking), 10);
         assert_eq!((election.clock(), election.proposal), (8, better));
     }
 
@@ -563,44 +569,47 @@ mod tests {
         let mut fixture = Fixture::new(1, 3);
         let mut election = fixture.start(vote(1, 9, 1));
         let leader = vote(3, 5, 2);
-        assert_eq!(fixture.hear(&mut election, 2, &says(leader, 40, Following), 10), None);
-        // The leader remembers another zxid of the same reign (ZOOKEEPER-1805).
-        let elected = fixture.hear(&mut election, 3, &says(vote(3, 7, 2), 40, Leading), 10);
+        assert_eq!(fixture.receive(&mut election, 2, &notification_of(leader, 40, Following), 10), None);
+        // The leader remembers another zxid of the same epoch (ZOOKEEPER-1805).
+        let elected = fixture.receive(&mut election, 3, &notification_of(vote(3, 7, 2), 40, Leading), 10);
         assert_eq!(elected.map(|elected| elected.vote.leader), Some(ServerId(3)));
         assert_eq!(election.clock(), 40);
     }
 
-    /// Q24. Danger: the others remember a leader that is gone, and who comes follows nobody.
+    /// Q24. Danger: the others remember a leader that is gone, and a new server follows nobody.
     #[test]
     fn followers_alone_do_not_make_a_leader() {
         let mut fixture = Fixture::new(1, 5);
         let mut election = fixture.start(vote(1, 9, 1));
         let leader = vote(5, 5, 2);
         for from in [2, 3, 4] {
-            assert_eq!(fixture.hear(&mut election, from, &says(leader, 40, Following), 10), None);
+            assert_eq!(
+                fixture.receive(&mut election, from, &notification_of(leader, 40, Following), 10),
+                None
+            );
         }
-        assert!(fixture.hear(&mut election, 5, &says(leader, 40, Leading), 10).is_some());
+        assert!(fixture.receive(&mut election, 5, &notification_of(leader, 40, Leading), 10).is_some());
     }
 
-    /// Q24. Of two reigns of one server each is counted by itself; who speaks the format of before 3.4.6 may remember the
-    /// epoch before this reign's (ZOOKEEPER-1732).
+    /// Q24. Of two epochs of one server each is counted by itself; a server that uses the format of before 3.4.6 may remember the
+    /// epoch before this epoch's (ZOOKEEPER-1732).
     #[test]
-    fn a_leader_of_another_reign_is_another_leader() {
+    fn a_leader_of_another_epoch_is_another_leader() {
         for (version, is_joined) in [(2, false), (1, false), (0, true)] {
             let mut fixture = Fixture::new(1, 3);
             let mut election = fixture.start(vote(1, 9, 1));
-            let older = Notification { version, ..says(vote(3, 5, 1), 40, Following) };
-            assert_eq!(fixture.hear(&mut election, 2, &older, 10), None);
-            let elected = fixture.hear(&mut election, 3, &says(vote(3, 5, 2), 40, Leading), 10);
+            let older = Notification { version, ..notification_of(vote(3, 5, 1), 40, Following) };
+            assert_eq!(fixture.receive(&mut election, 2, &older, 10), None);
+            let elected = fixture.receive(&mut election, 3, &notification_of(vote(3, 5, 2), 40, Leading), 10);
             assert_eq!(elected.is_some(), is_joined, "version {version}");
         }
         // In the own round a quorum is enough if the leader is one of it.
         let mut fixture = Fixture::new(1, 5);
         let mut election = fixture.start(vote(1, 4, 1));
         let leader = vote(5, 5, 2);
-        assert_eq!(fixture.hear(&mut election, 5, &says(leader, 1, Leading), 10), None);
-        assert_eq!(fixture.hear(&mut election, 2, &says(leader, 1, Following), 10), None);
-        let elected = fixture.hear(&mut election, 3, &says(leader, 1, Following), 10);
+        assert_eq!(fixture.receive(&mut election, 5, &notification_of(leader, 1, Leading), 10), None);
+        assert_eq!(fixture.receive(&mut election, 2, &notification_of(leader, 1, Following), 10), None);
+        let elected = fixture.receive(&mut election, 3, &notification_of(leader, 1, Following), 10);
         assert_eq!(elected, Some(Elected { vote: leader, election_epoch: 1 }));
     }
 
@@ -609,12 +618,15 @@ mod tests {
         let mut fixture = Fixture::new(1, 3);
         let mut election = fixture.start(vote(1, 9, 1));
         fixture.effects.clear();
-        assert_eq!(fixture.hear(&mut election, 9, &says(vote(9, 99, 99), 99, Looking), 1), None);
+        assert_eq!(
+            fixture.receive(&mut election, 9, &notification_of(vote(9, 99, 99), 99, Looking), 1),
+            None
+        );
         assert!(matches!(&fixture.effects[..], [Effect::Notify { to: ServerId(9), .. }]));
         assert_eq!((election.clock(), election.proposal), (1, vote(1, 9, 1)));
     }
 
-    /// Q26. Danger: servers that are up and cannot hear each other yet find each other minutes later; or fill the network.
+    /// Q26. Danger: servers that are up and cannot reach each other yet find each other minutes later; or fill the network.
     #[test]
     fn silence_is_met_with_rarer_and_rarer_messages() {
         let mut fixture = Fixture::new(1, 3);

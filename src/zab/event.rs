@@ -26,7 +26,7 @@ pub enum Event {
         /// `TxnHeader`, body and digest, encoded once; opaque here.
         record: Bytes,
     },
-    /// The log tells that every record appended so far through `zxid` survives a loss of power.
+    /// The log reports that every record appended so far through `zxid` survives a loss of power.
     ///
     /// One event acknowledges a whole group commit. It may come late (`zxid` already known durable): then it is
     /// ignored.
@@ -48,7 +48,7 @@ pub enum Event {
         /// The last record that is left.
         zxid: Zxid,
     },
-    /// The image that followed SNAP is on disk and is the tree now.
+    /// The snapshot that followed SNAP is on disk and is the tree now.
     Installed {
         /// Its zxid.
         zxid: Zxid,
@@ -66,10 +66,10 @@ pub enum Event {
         /// The configuration that it makes (Q60).
         text: Bytes,
     },
-    /// To send the records above `floor` is cheaper than to send an image (`snapshotSizeFactor`, Q49). Before the first
-    /// word of it only the number of the missing records decides.
+    /// To send the records above `floor` is cheaper than to send a snapshot (`snapshotSizeFactor`, Q49). Before the first
+    /// such event only the number of the missing records decides.
     Cheaper {
-        /// Whose last record lies below is sent an image, unless it misses only few.
+        /// Whose last record lies below is sent a snapshot, unless it misses only few.
         floor: Zxid,
     },
     /// Records through `floor` are no longer in the log.
@@ -83,24 +83,24 @@ pub enum Event {
     Up {
         /// Its number.
         link: LinkId,
-        /// Whom this server dialled; `None` where the other side did.
+        /// The server that this server dialled; `None` where the other side did.
         dialled: Option<ServerId>,
     },
-    /// A connection is gone, whoever closed it. Nothing more comes from it.
+    /// A connection is gone, whichever side closed it. Nothing more comes from it.
     Down {
         /// Its number.
         link: LinkId,
     },
     /// The leader's quorum port could not be reached.
     DialFailed {
-        /// Who was dialled.
+        /// The server that was dialled.
         leader: ServerId,
     },
     /// A packet of a learner link.
     Packet {
         /// Where it came from.
         link: LinkId,
-        /// What it says.
+        /// The packet.
         packet: Packet,
     },
     /// What [`SendHistory`](crate::Effect::SendHistory) or [`SendSnapshot`](crate::Effect::SendSnapshot) asked for
@@ -115,19 +115,19 @@ pub enum Event {
     // Election links.
     /// The election connection with this server is up.
     PeerUp {
-        /// Who.
+        /// The other server.
         peer: ServerId,
     },
     /// It is gone.
     PeerDown {
-        /// Who.
+        /// The other server.
         peer: ServerId,
     },
     /// A message of the election port.
     Notification {
-        /// Who sent it.
+        /// The sender.
         from: ServerId,
-        /// What it says.
+        /// The message.
         notification: Notification,
     },
 
@@ -146,7 +146,7 @@ pub enum Event {
     },
     /// On the leader: the answer to [`RevalidateAsked`](crate::Effect::RevalidateAsked).
     RevalidateAnswer {
-        /// Who asked.
+        /// The learner's link.
         link: LinkId,
         /// The session.
         session: SessionId,
@@ -161,7 +161,7 @@ pub enum Event {
     },
     /// On the leader: a learner's sync has come to the head of that learner's forwarded requests.
     Sync {
-        /// Who asked.
+        /// The learner's link.
         link: LinkId,
     },
 }

@@ -21,10 +21,10 @@ use zkfast_wire::{
 };
 
 mod broadcast;
+mod establish;
 mod learners;
 mod lease;
-mod reign;
-mod watch;
+mod timeouts;
 
 /// Links that a leader holds at once: every voter twice over (one link dying, one coming) and hundreds of observers.
 pub(crate) const LINKS_MAX: usize = 1024;
@@ -38,7 +38,7 @@ enum Phase {
     SavingCurrent,
     /// A quorum of histories is counted; this server's own is among them.
     Synchronising,
-    /// The reign stands: writes are ordered.
+    /// The epoch is established: writes are ordered.
     Established,
 }
 
@@ -59,10 +59,10 @@ pub struct Learners {
 pub(crate) struct Leading {
     phase: Phase,
     phase_since_ms: u64,
-    /// The reign; 0 until discovery has found it.
+    /// The epoch; 0 until discovery has found it.
     epoch: Epoch,
     own_place: usize,
-    /// Voters whose last word was for another leader or a later round, and who did not come since.
+    /// Voters whose last vote was for another leader or a later round, and that have not connected since.
     elsewhere: Voters,
     links: BTreeMap<LinkId, Progress>,
     tally: Tally,
@@ -140,17 +140,23 @@ impl Leading {
         active.filter_map(|progress| Some((progress.server?, progress.acked)))
     }
 
-    /// A voter says whom it means. Whether too few are left who may yet come to this leader, before any quorum has: then
+    /// Notes a voter's vote. Whether too few voters are left to complete discovery with this leader: then
     /// the others have elected somebody else meanwhile. It happens where this server's election ended early because
-    /// somebody's link was not up yet, and the others heard of a better vote; to wait for them would take initLimit.
-    pub(crate) fn is_outvoted(&mut self, member: &Replica, from: ServerId, word: &Notification) -> bool {
+    /// somebody's link was not up yet, and the others received a better vote; to wait for them would take initLimit.
+    pub(crate) fn is_outvoted(
+        &mut self,
+        member: &Replica,
+        from: ServerId,
+        notification: &Notification,
+    ) -> bool {
         let Some(place) = member.quorum.place(from) else { return false };
         if place == self.own_place {
             return false;
         }
-        // Who looks in a later round does not count this server's vote.
-        let has_gone_on = word.state == ServerState::Looking && word.election_epoch > member.election_epoch;
-        let is_elsewhere = word.leader != member.config.server || has_gone_on;
+        // A server that looks in a later round does not count this server's vote.
+        let has_gone_on =
+            notification.state == ServerState::Looking && notification.election_epoch > member.election_epoch;
+        let is_elsewhere = notification.leader != member.config.server || has_gone_on;
         self.elsewhere =
             if is_elsewhere { self.elsewhere.with(place) } else { self.elsewhere.without(place) };
         let voters = member.quorum.voters();
@@ -159,14 +165,14 @@ impl Leading {
             !has_gone_on
                 || place == self.own_place
                 || member.peers_up.contains(&voters[place])
-                || self.has_come(place)
+                || self.is_connected(place)
         };
         let places = (0..voters.len()).filter(|place| !self.elsewhere.has(*place) && is_alive(*place));
         let left = places.fold(Voters::NONE, Voters::with);
         is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.quorum.decides(left)
     }
 
-    fn has_come(&self, place: usize) -> bool {
+    fn is_connected(&self, place: usize) -> bool {
         self.links.values().any(|progress| progress.place == Some(place))
     }
 
@@ -217,7 +223,7 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         let Some(progress) = self.links.get_mut(&link) else { return Ok(()) };
-        progress.heard(now_ms);
+        progress.note_received(now_ms);
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.learner_info(member, link, info, now_ms, effects);
@@ -229,8 +235,8 @@ impl Leading {
                 return self.new_leader_acked(member, link, committed, now_ms, effects);
             }
             // Apache's followers log what came before NEWLEADER in a thread of their own and acknowledge each record of
-            // it, before or after NEWLEADER (ZOOKEEPER-4685). What earlier reigns left is counted with NEWLEADER alone;
-            // a proposal of this reign may be acknowledged only this once, so it is kept until NEWLEADER is.
+            // it, before or after NEWLEADER (ZOOKEEPER-4685). What earlier epochs left is counted with NEWLEADER alone;
+            // a proposal of this epoch may be acknowledged only this once, so it is kept until NEWLEADER is.
             (Stage::AwaitAck { .. } | Stage::Synced | Stage::Active, Packet::Ack { zxid })
                 if zxid.epoch() < self.epoch => {}
             (Stage::AwaitAck { .. }, Packet::Ack { zxid })
@@ -238,7 +244,7 @@ impl Leading {
             {
                 progress.acked = progress.acked.max(zxid);
             }
-            // The learner's answer to UPTODATE says nothing new.
+            // The learner's answer to UPTODATE carries nothing new.
             (Stage::Active, Packet::Ack { zxid }) if zxid.counter() == 0 => {}
             (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, now_ms, effects),
             (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
@@ -254,7 +260,7 @@ impl Leading {
             (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {
                 effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
             }
-            // Whatever else a learner says here, it is not where this server believes it to be.
+            // Any other packet means that the learner is in another phase than this server believes.
             _ => self.close(link, Trouble::OutOfPhase, member, effects),
         }
         Ok(())

@@ -32,7 +32,7 @@ enum Stage {
     AwaitPlan,
     /// The log is being cut. The driver reads nothing from the link meanwhile.
     Truncating { zxid: Zxid },
-    /// The image is being read and stored.
+    /// The snapshot is being read and stored.
     Installing { zxid: Zxid },
     /// History comes.
     CatchingUp(CatchUp),
@@ -51,10 +51,10 @@ pub(crate) struct Learner {
     leader: ServerId,
     link: Option<LinkId>,
     stage: Stage,
-    /// The leader's epoch, once it said so.
+    /// The leader's epoch, once LEADERINFO has arrived.
     epoch: Epoch,
     started_ms: u64,
-    heard_ms: u64,
+    received_ms: u64,
     /// From when each unanswered lease request would count, oldest first.
     lease_requests: VecDeque<u64>,
 }
@@ -68,7 +68,7 @@ impl Learner {
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),
             started_ms: now_ms,
-            heard_ms: now_ms,
+            received_ms: now_ms,
             lease_requests: VecDeque::new(),
         }
     }
@@ -105,13 +105,13 @@ impl Learner {
             return;
         }
         self.link = Some(link);
-        self.heard_ms = now_ms;
+        self.received_ms = now_ms;
         self.stage = Stage::AwaitLeaderInfo;
         let packet = Packet::LearnerInfo(LearnerInfo {
             server: Some(member.config.server),
             protocol_version: ZKFAST_PROTOCOL_VERSION,
-            // Of the own file: a leader of Apache's refuses who says more than it goes by itself. What else this server has
-            // seen may be a change, or a reign, that came to nothing.
+            // Of the own file: a leader of Apache's refuses a version above its own. What else this server has
+            // seen may be a change, or an epoch, that was never committed.
             config_version: member.config.ensemble.version,
             observer: member.place.is_none(),
             accepted_epoch: member.accepted_epoch,
@@ -119,14 +119,19 @@ impl Learner {
         effects.push(Effect::Send { link, packet });
     }
 
-    /// Whether the chosen leader, which has not answered yet, says that it means another one, or is in another round: it was
-    /// started again, perhaps. It would keep the link without a word, and counts no follower's vote, until initLimit.
-    pub(crate) fn is_deserted(&self, member: &Replica, from: ServerId, word: &Notification) -> bool {
-        let is_other_round =
-            word.state == ServerState::Looking && word.election_epoch != member.election_epoch;
+    /// Whether the chosen leader, which has not answered yet, votes for another server, or is in another round: it was
+    /// started again, perhaps. It would keep the link without a reply, and counts no follower's vote, until initLimit.
+    pub(crate) fn has_leader_withdrawn(
+        &self,
+        member: &Replica,
+        from: ServerId,
+        notification: &Notification,
+    ) -> bool {
+        let is_other_round = notification.state == ServerState::Looking
+            && notification.election_epoch != member.election_epoch;
         from == self.leader
             && matches!(self.stage, Stage::Dialling { .. } | Stage::AwaitLeaderInfo)
-            && (word.leader != from || is_other_round)
+            && (notification.leader != from || is_other_round)
     }
 
     /// The leader may not know yet that it is one: try again for a while.
@@ -148,15 +153,15 @@ impl Learner {
         }
         self.link = None;
         if matches!(self.stage, Stage::AwaitLeaderInfo) {
-            // Closed before a word: the server behind it does not lead, or does not know it yet.
+            // Closed before any reply: that server does not lead, or does not know it yet.
             let tries =
                 ((now_ms.saturating_sub(self.started_ms)) / member.config.keys.dial_retry_ms.max(1)) + 1;
             self.stage = Stage::Dialling { tries: tries.min(u64::from(u32::MAX)) as u32, retry_at_ms: None };
             return self.unreachable(member, self.leader, now_ms);
         }
         if matches!(self.stage, Stage::AwaitPlan) {
-            // A leader of the same current epoch refuses whoever claims to have more than it has. Such a one has all that
-            // this server has: next time it hears what that is.
+            // A leader of the same current epoch refuses a learner that claims to have more than it has. Such a one has all that
+            // this server has: next time it is sent the real last zxid.
             member.needs_snapshot = false;
         }
         Err(Trouble::LinkDown)
@@ -175,7 +180,7 @@ impl Learner {
         if self.link != Some(link) {
             return Ok(());
         }
-        self.heard_ms = now_ms;
+        self.received_ms = now_ms;
         match &mut self.stage {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, .. } => self.leader_info(member, epoch, now_ms, effects),
@@ -232,7 +237,7 @@ impl Learner {
                 return Err(Trouble::OldEpoch);
             }
             // Nobody counts on an observer's promise (deviation: Apache's stays outside until an epoch overtakes it). The
-            // leader of the epoch that it accepted may have come to nothing, and this one reigns for years.
+            // leader of the epoch that it accepted may never have been established, and this one leads for years.
             self.epoch = epoch;
             self.accepted_saved(member, false, effects);
             return Ok(());
@@ -253,13 +258,13 @@ impl Learner {
     fn accepted_saved(&mut self, member: &Replica, counts: bool, effects: &mut Vec<Effect>) {
         self.stage = Stage::AwaitPlan;
         let last = match (member.needs_snapshot, counts) {
-            // It has nothing, which says little of its promise. With records alone its disk would hold a log without the
+            // It has nothing, which does not weaken its promise. With records alone its disk would hold a log without the
             // snapshot that vouches for its beginning.
             _ if member.is_blank => Zxid(-1),
             (false, _) => member.tail.appended(),
-            // Who asks for an image overstates its history, so that its promise counts: whoever leads in spite of that has
+            // A learner that asks for a snapshot overstates its history, so that its promise counts: a leader elected in spite of that has
             // all of it that counts. A state "at the start of an epoch" is cut by nobody, and a leader that does not serve
-            // yet answers it with an image. (Without its promise two of three might never come to a quorum.) One that
+            // yet answers it with a snapshot. (Without its promise two of three might never come to a quorum.) One that
             // serves may think that there is nothing to send: then it is asked again, for everything.
             (true, true) => Zxid::new(self.epoch, 0),
             (true, false) => Zxid(-1),
@@ -277,23 +282,23 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         match packet {
-            // Whoever leads has all that is committed, unless disks were lost. Then this may be the last one that has it.
+            // Every leader has all that is committed, unless disks were lost. Then this may be the last one that has it.
             Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
                 if member.is_at_stake(zxid) && !Mutation::CommittedGivenUp.is_on() =>
             {
                 return Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects));
             }
-            // A zkfast leader says where the histories part; SNAP follows.
+            // A zkfast leader announces where the histories part; SNAP follows.
             Packet::Ping { .. } => {}
             Packet::Diff { .. } | Packet::Trunc { .. } if member.distrusts_zxids() => {
                 return self.ask_for_snapshot(member, now_ms, effects);
             }
-            // Not an image after all: next time it says that it has nothing.
+            // Not a snapshot after all: next time it reports an empty history.
             Packet::Diff { .. } if member.needs_snapshot || member.is_blank => {
                 return Err(Trouble::CutBelowSnapshot);
             }
             Packet::Diff { .. } => self.stage = Stage::CatchingUp(CatchUp::from(member.tail.appended())),
-            // An image of a leader whose reign came to nothing holds what another leader lacks (ZOOKEEPER-1549).
+            // A snapshot of a leader whose epoch was never established holds what another leader lacks (ZOOKEEPER-1549).
             Packet::Trunc { zxid } if zxid < member.tail.floor() && !Mutation::CutBelowSnapshot.is_on() => {
                 member.needs_snapshot = true;
                 return Err(Trouble::CutBelowSnapshot);
@@ -301,7 +306,7 @@ impl Learner {
             Packet::Trunc { zxid } => {
                 if !member.tail.contains(zxid) {
                     // To cut there would leave out what lies between (ZOOKEEPER-1154, 1156). The two histories do not meet at
-                    // all, perhaps: then every leader would say the same, and without an image there would never be a quorum.
+                    // all, perhaps: then every leader would send the same, and without a snapshot there would never be a quorum.
                     member.needs_snapshot = true;
                     return Err(Trouble::CutOutsideHistory);
                 }
@@ -338,7 +343,7 @@ impl Learner {
         if let Stage::Truncating { zxid } = self.stage
             && zxid == done
         {
-            self.heard_ms = now_ms;
+            self.received_ms = now_ms;
             member.cut(zxid);
             self.stage = Stage::CatchingUp(CatchUp::from(zxid));
         }
@@ -348,7 +353,7 @@ impl Learner {
         if let Stage::Installing { zxid } = self.stage
             && zxid == done
         {
-            self.heard_ms = now_ms;
+            self.received_ms = now_ms;
             member.install(zxid);
             self.stage = Stage::CatchingUp(CatchUp::from(zxid));
         }
@@ -385,7 +390,7 @@ impl Learner {
             {
                 Err(Trouble::OutOfPhase)
             }
-            // What observers are told is committed needs no quorum: a voter must not hear it.
+            // INFORM commits without a quorum's acknowledgement: a voter must not accept it.
             Packet::Inform { .. } | Packet::InformAndActivate { .. } if member.place.is_some() => {
                 Err(Trouble::OutOfPhase)
             }
@@ -448,11 +453,11 @@ impl Learner {
         }
         match (self.stage, file) {
             (Stage::SavingAccepted { counts }, EpochFile::Accepted) => {
-                self.heard_ms = now_ms;
+                self.received_ms = now_ms;
                 self.accepted_saved(member, counts, effects);
             }
             (Stage::SavingCurrent(catch_up), EpochFile::Current) => {
-                self.heard_ms = now_ms;
+                self.received_ms = now_ms;
                 self.current_saved(catch_up, effects);
             }
             _ => {}
@@ -474,7 +479,7 @@ impl Learner {
         }
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
         member.commit(committed, effects);
-        // Who asks from now on hears of this reign, not of the last one (ZOOKEEPER-1732).
+        // Notifications carry this epoch from now on, not the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
         member.followed = Some((self.leader, self.epoch));
         let service = if member.place.is_some() { Service::Following } else { Service::Observing };
@@ -573,7 +578,7 @@ impl Learner {
 
     // Clients
 
-    /// A request whose server is not following any more has no one to go to: its clients were told.
+    /// Without an active leader the request is dropped: the driver has disconnected its client, or sends it again.
     pub(crate) fn forward(&self, request: Box<ForwardedRequest>, effects: &mut Vec<Effect>) {
         if self.is_active() {
             self.send(Packet::Request(request), effects);
@@ -608,7 +613,7 @@ impl Learner {
         }
         let (since_ms, limit_ms) = match self.stage {
             Stage::Dialling { .. } => (self.started_ms, member.deadlines.connect),
-            // The own disk is slow, or the image long: the socket tells whether it still moves.
+            // The own disk is slow, or the snapshot long: the socket shows whether it still moves.
             Stage::Truncating { .. } | Stage::Installing { .. } | Stage::SavingAccepted { .. } => {
                 return Ok(());
             }
@@ -617,8 +622,8 @@ impl Learner {
             | Stage::CatchingUp(_)
             | Stage::Flushing { .. }
             | Stage::SavingCurrent(_)
-            | Stage::AwaitUpToDate(_) => (self.heard_ms, member.deadlines.init),
-            Stage::Active { .. } => (self.heard_ms, member.deadlines.sync),
+            | Stage::AwaitUpToDate(_) => (self.received_ms, member.deadlines.init),
+            Stage::Active { .. } => (self.received_ms, member.deadlines.sync),
         };
         if overdue(now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
     }

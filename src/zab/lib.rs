@@ -1,8 +1,8 @@
 //! The order: Zab, ZooKeeper's atomic broadcast, as a pure state machine.
 //!
-//! [`Node::step`] takes what happened (an [`Event`]) and says what must be done about it (a list of [`Effect`]s). This
+//! [`Node::step`] takes what happened (an [`Event`]) and returns what must be done about it (a list of [`Effect`]s). This
 //! crate knows no socket, file, clock, thread or random number, and it never decodes a transaction: it orders bytes.
-//! Durability is an event, not an assumption: nothing is acknowledged before [`Event::Durable`] told so. That is why
+//! Durability is an event, not an assumption: nothing is acknowledged before [`Event::Durable`] reports it. That is why
 //! the simulator can run this very code through years of crashes in minutes.
 #![forbid(unsafe_code)]
 

@@ -4,7 +4,7 @@ use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
     effect::{Effect, EpochFile, Trouble},
-    election::{Ground, Pauses, Vote},
+    election::{ElectionContext, Pauses, Vote},
     members::Members,
     quorum::{Quorum, QuorumError},
     refused::RefusedLeaders,
@@ -41,24 +41,24 @@ pub(crate) struct Replica {
     /// This server's place among the voters; `None` observes.
     pub(crate) place: Option<usize>,
     pub(crate) tail: Tail,
-    /// As handed to the disk; nothing is said to anybody before the disk has it.
+    /// As handed to the disk; nothing is sent before the disk has it.
     pub(crate) accepted_epoch: Epoch,
     /// As handed to the disk.
     pub(crate) current_epoch: Epoch,
     /// The last transaction known to be committed; 0 after a restart.
     pub(crate) committed: Zxid,
-    /// The last transaction known to be committed, over restarts too. A learner gives nothing of that up, whoever leads: what
+    /// The last transaction known to be committed, over restarts too. A learner never discards that, under any leader: what
     /// a quorum acknowledged is in the history of every leader, unless disks were lost, and then it may be nowhere else.
     pub(crate) proven: Zxid,
-    /// The last transaction that the driver was told to apply.
+    /// The last transaction that the driver was asked to apply.
     pub(crate) replayed: Zxid,
-    /// What was to be cut off lies in a snapshot alone: only an image of the leader's helps.
+    /// What was to be cut off lies in a snapshot alone: only a snapshot of the leader's helps.
     pub(crate) needs_snapshot: bool,
-    /// Records above this one are cheaper to send than an image is.
+    /// Records above this one are cheaper to send than a snapshot is.
     pub(crate) cheap_from: Zxid,
     /// The epoch whose end clients wait over, if they do.
     pub(crate) suspended_in: Option<Epoch>,
-    /// Leaders that would have this server give up what is committed.
+    /// Leaders that would have this server discard what is committed.
     pub(crate) refused: RefusedLeaders,
     /// A leader's history was found to lack what this server knows to be committed, and none has proved since that it has it.
     pub(crate) has_diverged: bool,
@@ -70,15 +70,15 @@ pub(crate) struct Replica {
     /// See [`Node::lease_ms`](crate::Node::lease_ms).
     pub(crate) lease_ms: Option<u64>,
     /// The currentEpoch with which each voter stood for itself last.
-    pub(crate) stood_for: BTreeMap<ServerId, Epoch>,
-    /// Whom this server follows, or is, when it is not looking.
+    pub(crate) candidate_epochs: BTreeMap<ServerId, Epoch>,
+    /// The leader that this server follows, or is, when it is not looking.
     pub(crate) vote: Vote,
     /// The election round of that vote (logical clock).
     pub(crate) election_epoch: i64,
     /// Peers with a live election link.
     pub(crate) peers_up: BTreeSet<ServerId>,
     /// Roles taken since clients were served last, and when the last of them began.
-    fruitless: (u32, u64),
+    failed_roles: (u32, u64),
     /// The disk was empty at the start, nobody vouches for that, and no leader has given this server a history since.
     pub(crate) is_blank: bool,
     /// Until then it keeps out of elections.
@@ -114,27 +114,27 @@ impl Replica {
             is_outsider: false,
             followed: None,
             lease_ms: None,
-            stood_for: BTreeMap::new(),
+            candidate_epochs: BTreeMap::new(),
             vote: Vote::NONE,
             election_epoch: 0,
             peers_up: BTreeSet::new(),
-            fruitless: (0, 0),
+            failed_roles: (0, 0),
             silent_until_ms: 0,
         })
     }
 
     /// A role begins.
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
-        self.fruitless = (self.fruitless.0.saturating_add(1), now_ms);
+        self.failed_roles = (self.failed_roles.0.saturating_add(1), now_ms);
     }
 
     /// The role that ends served clients.
-    pub(crate) fn was_fruitful(&mut self) {
-        self.fruitless.0 = 0;
+    pub(crate) fn note_served(&mut self) {
+        self.failed_roles.0 = 0;
         self.refused.forget();
     }
 
-    /// The leader of this epoch cannot be followed: for its history, which is `theirs`, this server would have to give up what it
+    /// The leader of this epoch cannot be followed: for its history, which is `theirs`, this server would have to discard what it
     /// knows to be committed. If that happens again, the histories have diverged.
     pub(crate) fn refuse(
         &mut self,
@@ -168,23 +168,23 @@ impl Replica {
 
     /// Whether a history that ends at `zxid` lacks what this server knows to be committed.
     ///
-    /// A snapshot "at the start of an epoch" (counter 0: the image of a leader of Apache's that had ordered nothing yet) shows
-    /// what that epoch began with, whose last zxid is an older one. So a zxid of before that epoch says nothing; the snapshot does
+    /// A snapshot "at the start of an epoch" (counter 0: the snapshot of a leader of Apache's that had ordered nothing yet) shows
+    /// what that epoch began with, whose last zxid is an older one. So a zxid of before that epoch proves nothing; the snapshot does
     /// (`Event::Foreign`), and a cut below a snapshot comes to one.
     pub(crate) fn is_at_stake(&self, zxid: Zxid) -> bool {
         let is_epoch_start = self.proven.counter() == 0 && self.proven <= self.tail.floor();
         zxid < self.proven && !(is_epoch_start && zxid.epoch() < self.proven.epoch())
     }
 
-    /// A voter's own candidature tells which reign's history it holds.
+    /// A voter's own candidature shows which epoch's history it holds.
     pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
         let stands = notification.state == ServerState::Looking && notification.leader == from;
         if stands && self.quorum.place(from).is_some() {
-            self.stood_for.insert(from, notification.peer_epoch);
+            self.candidate_epochs.insert(from, notification.peer_epoch);
         }
     }
 
-    /// The leadership was given up for the good of the others: they have a moment to elect among themselves, or this server,
+    /// This server has stepped down in favour of the others: they have a moment to elect among themselves, or this server,
     /// whose history is the longest, would be elected again.
     pub(crate) const fn keep_silent(&mut self, now_ms: u64) {
         self.silent_until_ms = now_ms + SILENCE_MS;
@@ -196,15 +196,15 @@ impl Replica {
     /// asked: without a pause that is thousands of elections and dials a second on both sides. (Apache's observers
     /// wait 200 ms before each search.) The first new attempt is free: a leader that has just died is replaced by one.
     pub(crate) fn pauses(&self) -> Pauses {
-        let hold_until_ms = match self.fruitless {
+        let hold_until_ms = match self.failed_roles {
             (0 | 1, _) => 0,
             (count, began_ms) => began_ms + (ROLE_PAUSE_MS_MIN << (count - 2).min(16)).min(ROLE_PAUSE_MS_MAX),
         };
         Pauses { hold_until_ms, silent_until_ms: self.silent_until_ms }
     }
 
-    pub(crate) fn ground(&self) -> Ground<'_> {
-        Ground {
+    pub(crate) fn election_context(&self) -> ElectionContext<'_> {
+        ElectionContext {
             config: &self.config,
             quorum: &self.quorum,
             config_text: self.members.text(),
@@ -217,13 +217,13 @@ impl Replica {
         &self.members
     }
 
-    /// A configuration that the leader reigns with, or has ordered.
+    /// A configuration that the leader leads with, or has ordered.
     pub(crate) fn see_members(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
         self.update_members(|members| members.take(text), effects);
     }
 
-    /// What a voter says of the configuration that it goes by. Whether this server begins to vote by that, or ends to.
-    pub(crate) fn hear_members(
+    /// Notes the configuration in a voter's notification. Whether this server begins or ceases to vote because of it.
+    pub(crate) fn receive_members(
         &mut self,
         from: ServerId,
         notification: &Notification,
@@ -231,11 +231,11 @@ impl Replica {
     ) -> bool {
         let place = self.quorum.place(from).filter(|place| Some(*place) != self.place);
         let (Some(place), Some(text)) = (place, &notification.config) else { return false };
-        self.update_members(|members| members.hear(place, text), effects)
+        self.update_members(|members| members.receive(place, text), effects)
     }
 
-    /// At the start: the disk may say so already.
-    pub(crate) fn tell_uncounted(&self, effects: &mut Vec<Effect>) {
+    /// At the start: the disk may already show other members.
+    pub(crate) fn report_abstention(&self, effects: &mut Vec<Effect>) {
         if self.members.are_uncertain(&self.quorum) {
             effects.push(Effect::Uncounted);
         }
@@ -269,7 +269,7 @@ impl Replica {
         own
     }
 
-    /// What this server tells of its vote while it is not looking (Q25).
+    /// This server's notification while it is not looking (Q25).
     pub(crate) fn settled_notification(&self, state: ServerState) -> Notification {
         Notification {
             state,

@@ -1,4 +1,4 @@
-//! Whom the ensemble consists of, where this server's own file may be behind the others.
+//! The ensemble's members, where this server's own file may be older than the others'.
 //!
 //! 1. Server 1, of Apache's, leads 2 and 3, and an administrator has it grow the ensemble to five. Most of the old members
 //!    and most of the new ones have the change in their logs when it is committed.
@@ -6,8 +6,8 @@
 //! 3. If they elected one of them, there would be two leaders: 1, 4 and 5 are a quorum of five.
 //!
 //! This server does not change its members by itself. So where it knows of a newer configuration in which votes are counted
-//! otherwise, it takes no part in elections until its own file says the same: it follows whom the others elect. Whoever
-//! could decide by the old count has somebody among them who knows. A configuration that is merely newer is taken over.
+//! otherwise, it takes no part in elections until its own file says the same: it follows the leader that the others elect. Any set that
+//! could decide by the old count has a server that knows. A configuration that is merely newer is taken over.
 //!
 //! Lines that an operator changes by hand, server by server, are no such change: nobody is bound by the ones before, as long as
 //! there cannot be two quorums. That is so with one voter more or fewer.
@@ -28,7 +28,7 @@ pub(crate) struct Members {
     version: i64,
     /// It counts votes otherwise than `own`.
     differs: bool,
-    /// Voters that go by a newer one which counts otherwise, by their own word.
+    /// Voters that go by a newer one which counts otherwise, according to their notifications.
     ahead: Voters,
 }
 
@@ -57,7 +57,7 @@ impl Members {
         self.version
     }
 
-    /// A configuration that a leader reigns with, or has ordered.
+    /// A configuration that a leader leads with, or has ordered.
     pub(crate) fn take(&mut self, text: &Bytes) {
         let Some(newer) = self.newer(text) else { return };
         let differs = !counts_alike(&newer, &self.own);
@@ -69,7 +69,7 @@ impl Members {
     }
 
     /// The configuration that the voter at `place` goes by. It may have been written by hand, so that alone binds nobody.
-    pub(crate) fn hear(&mut self, place: usize, text: &Bytes) {
+    pub(crate) fn receive(&mut self, place: usize, text: &Bytes) {
         self.ahead = self.ahead.without(place);
         match self.newer(text) {
             Some(newer) if counts_alike(&newer, &self.own) => self.take(text),
@@ -137,20 +137,20 @@ mod tests {
     /// Danger: servers with an older file elect a leader beside the one that there is; or one whose file is merely older
     /// refuses everybody; or one wrong file stops all the others.
     #[test]
-    fn who_may_count_votes() {
+    fn only_a_server_with_the_current_members_counts_votes() {
         let own = ensemble(&text(3, 0));
         let quorum = Quorum::new(&own).unwrap();
         let check = |members: &Members, version, is_uncertain| {
             assert_eq!((members.version(), members.are_uncertain(&quorum)), (version, is_uncertain));
         };
         let mut members = Members::new(&own, 0, None);
-        members.hear(1, &text(3, 7));
+        members.receive(1, &text(3, 7));
         check(&members, 7, false);
-        members.hear(1, &text(5, 8));
+        members.receive(1, &text(5, 8));
         check(&members, 7, false);
-        members.hear(2, &text(5, 8));
+        members.receive(2, &text(5, 8));
         check(&members, 7, true);
-        members.hear(2, &text(3, 7));
+        members.receive(2, &text(3, 7));
         check(&members, 7, false);
         members.take(&text(5, 8));
         check(&members, 8, true);
@@ -158,7 +158,7 @@ mod tests {
         check(&members, 8, true);
         members.take(&text(3, 9));
         check(&members, 9, false);
-        // After a restart the disk tells, unless the file has the new members.
+        // After a restart the disk decides, unless the file has the new members.
         check(&Members::new(&own, 0, Some(&text(5, 8))), 8, true);
         check(&Members::new(&ensemble(&text(5, 0)), 0, Some(&text(5, 8))), 8, false);
         // Changed by hand, while the leader has its old lines still.

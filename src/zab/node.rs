@@ -1,7 +1,7 @@
 //! A server of the ensemble, or a server alone: one value, one entrance, no I/O.
 //!
 //! Lives on the pipeline core. Promises, asserted in release builds too: acked <= durable <= appended; committed <=
-//! acked by a quorum; commits are in zxid order; within an epoch each zxid is the previous + 1; nothing is said to a
+//! acked by a quorum; commits are in zxid order; within an epoch each zxid is the previous + 1; nothing is sent to a
 //! peer that the own disk could forget.
 
 #[doc(hidden)]
@@ -33,21 +33,21 @@ pub enum Role {
     Looking,
     /// Elected. `established`: a quorum holds its history and writes are ordered.
     Leading {
-        /// Whether the reign stands.
+        /// Whether the epoch is established.
         established: bool,
         /// Voters that follow and are up to date.
         synced_followers: usize,
     },
     /// Learning, with a vote.
     Following {
-        /// Whom.
+        /// The leader.
         leader: ServerId,
         /// Whether it is up to date and serves.
         active: bool,
     },
     /// Learning, without a vote.
     Observing {
-        /// Whom.
+        /// The leader.
         leader: ServerId,
         /// Whether it is up to date and serves.
         active: bool,
@@ -101,7 +101,7 @@ impl Node {
             zkfast_mutation::Mutation::choose(config.mutation);
         }
         let mut member = Box::new(Replica::new(config, recovered)?);
-        member.tell_uncounted(effects);
+        member.report_abstention(effects);
         let looking = look(&mut member, Trouble::Started, now_ms, effects);
         Ok(Self { state: State::Member(member, looking) })
     }
@@ -272,7 +272,7 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
         Event::Durable { epoch, zxid } if epoch == alone.tail().appended().epoch() => {
             alone.durable(zxid, effects)
         }
-        // Nobody else speaks to a standalone server.
+        // A standalone server has no peers.
         _ => {}
     }
 }
@@ -283,11 +283,17 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
 fn look(member: &mut Replica, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) -> MemberState {
     effects.push(Effect::Look { because });
     let own = member.own_vote();
-    let election =
-        Election::start(member.election_epoch, own, member.pauses(), now_ms, &member.ground(), effects);
+    let election = Election::start(
+        member.election_epoch,
+        own,
+        member.pauses(),
+        now_ms,
+        &member.election_context(),
+        effects,
+    );
     let mut looking = Looking { election, parked: Vec::new() };
-    // A single voter needs no other word.
-    match looking.election.tick(now_ms, &member.ground(), effects) {
+    // A single voter needs no other vote.
+    match looking.election.tick(now_ms, &member.election_context(), effects) {
         Some(elected) => take_role(member, &mut looking, elected, now_ms, effects),
         None => MemberState::Looking(looking),
     }
@@ -301,7 +307,7 @@ fn leave(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) {
-    // A learner is not told why its leader is gone. Where it was wrong about the reason its clients wait for a moment in
+    // A learner does not learn why its leader is gone. Where it was wrong about the reason its clients wait for a moment in
     // vain.
     let (served, rolls_over, epoch) = match state {
         MemberState::Looking(looking) => {
@@ -323,7 +329,7 @@ fn leave(
         }
     };
     if served {
-        member.was_fruitful();
+        member.note_served();
         member.suspended_in = rolls_over.then_some(epoch);
         effects.push(if rolls_over { Effect::Suspend } else { Effect::StopServing });
     }
@@ -370,7 +376,7 @@ fn step_member(
         Event::Tick => tick(member, state, now_ms, effects),
         Event::Notification { from, notification } => {
             member.note_candidate(from, &notification);
-            let is_other = member.hear_members(from, &notification, effects);
+            let is_other = member.receive_members(from, &notification, effects);
             let may_vote = match state {
                 MemberState::Looking(_) => true,
                 MemberState::Leading(leading) => !leading.is_established(),
@@ -379,13 +385,13 @@ fn step_member(
             if is_other && may_vote {
                 return Err(Trouble::OtherMembers);
             }
-            hear(member, state, from, &notification, now_ms, effects)
+            receive(member, state, from, &notification, now_ms, effects)
         }
         Event::PeerUp { peer } => {
             member.peers_up.insert(peer);
-            // What was said over the last connection, or waits for this one, may be long over: a server that has just started
+            // What was sent over the last connection, or waits for this one, may be long over: a server that has just started
             // would take an old vote for it for a new one, and lead nobody until initLimit.
-            if let Some(notification) = word(member, state, now_ms) {
+            if let Some(notification) = current_vote(member, state, now_ms) {
                 effects.push(Effect::Notify { to: peer, notification });
             }
             Ok(())
@@ -490,7 +496,7 @@ fn step_learning(
 fn tick(member: &mut Replica, state: &mut MemberState, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
     match state {
         MemberState::Looking(looking) => {
-            if let Some(elected) = looking.election.tick(now_ms, &member.ground(), effects) {
+            if let Some(elected) = looking.election.tick(now_ms, &member.election_context(), effects) {
                 *state = take_role(member, looking, elected, now_ms, effects);
             }
             Ok(())
@@ -500,19 +506,18 @@ fn tick(member: &mut Replica, state: &mut MemberState, now_ms: u64, effects: &mu
     }
 }
 
-/// What this server says of its vote now; `None` if it keeps out.
-fn word(member: &Replica, state: &MemberState, now_ms: u64) -> Option<Notification> {
+/// This server's notification now; `None` if it keeps out of the election.
+fn current_vote(member: &Replica, state: &MemberState, now_ms: u64) -> Option<Notification> {
     match state {
-        MemberState::Looking(looking) => {
-            (!looking.election.is_silent(now_ms)).then(|| looking.election.notification(&member.ground()))
-        }
+        MemberState::Looking(looking) => (!looking.election.is_silent(now_ms))
+            .then(|| looking.election.notification(&member.election_context())),
         MemberState::Leading(_) => Some(member.settled_notification(ServerState::Leading)),
         MemberState::Learning(_) => member.place.map(|_| member.settled_notification(ServerState::Following)),
     }
 }
 
 /// Election messages are answered in every role (Q25).
-fn hear(
+fn receive(
     member: &mut Replica,
     state: &mut MemberState,
     from: ServerId,
@@ -522,9 +527,10 @@ fn hear(
 ) -> Outcome {
     let own_state = match state {
         MemberState::Looking(looking) => {
-            let heard = looking.election.hear(from, notification, now_ms, &member.ground(), effects);
+            let outcome =
+                looking.election.receive(from, notification, now_ms, &member.election_context(), effects);
             member.election_epoch = looking.election.clock();
-            if let Some(elected) = heard {
+            if let Some(elected) = outcome {
                 *state = take_role(member, looking, elected, now_ms, effects);
             }
             return Ok(());
@@ -535,11 +541,11 @@ fn hear(
             }
             ServerState::Leading
         }
-        MemberState::Learning(learner) if learner.is_deserted(member, from, notification) => {
+        MemberState::Learning(learner) if learner.has_leader_withdrawn(member, from, notification) => {
             return Err(Trouble::Withdrawn);
         }
         MemberState::Learning(_) if member.place.is_some() => ServerState::Following,
-        // Nobody counts what an observer says. Apache's observers answer all the same, and its voters answer
+        // Nobody counts an observer's vote. Apache's observers answer all the same, and its voters answer
         // every message of an observer: each answer is answered, as fast as the network allows.
         MemberState::Learning(_) => return Ok(()),
     };
@@ -637,7 +643,7 @@ mod tests {
     }
 
     fn submit(node: &mut Node, effects: &mut Vec<Effect>) -> Zxid {
-        let zxid = node.next_zxid().expect("room in the epoch");
+        let zxid = node.next_zxid().expect("a free zxid");
         node.step(0, Event::Submit { zxid, record: Bytes::from_static(b"record") }, effects);
         zxid
     }

@@ -10,7 +10,7 @@ use zkfast_wire::{ServerId, Zxid};
 /// Where the conversation stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
-    /// Nothing was said.
+    /// Nothing was received.
     Greeting,
     /// It introduced itself; the epoch is not decided.
     AwaitEpoch,
@@ -22,7 +22,7 @@ pub(crate) enum Stage {
     Transferring { through: Zxid, by: Transfer },
     /// NEWLEADER was sent; live traffic follows. Everything through `committed` was sent as committed.
     AwaitAck { committed: Zxid },
-    /// It holds the history; the reign is not established.
+    /// It holds the history; the epoch is not established.
     Synced,
     /// UPTODATE was sent.
     Active,
@@ -34,7 +34,7 @@ pub(crate) enum Transfer {
     /// Records of the log.
     History,
     /// The whole tree.
-    Image,
+    Snapshot,
 }
 
 /// A proposal whose acknowledgement is watched (`SyncLimitCheck`).
@@ -49,7 +49,7 @@ struct Watched {
 pub(crate) struct Progress {
     pub(crate) stage: Stage,
     pub(crate) server: Option<ServerId>,
-    /// Whether it said that it only observes.
+    /// Whether it introduced itself as an observer.
     pub(crate) observer: bool,
     /// Its place among the voters; `None` for observers and for followers that are not in the configuration.
     pub(crate) place: Option<usize>,
@@ -62,7 +62,7 @@ pub(crate) struct Progress {
     pub(crate) followed_ms: Option<u64>,
     /// When its unanswered requests for a lease arrived, oldest first.
     pub(crate) lease_requests: VecDeque<u64>,
-    heard_ms: u64,
+    received_ms: u64,
     watched: Option<Watched>,
 }
 
@@ -78,13 +78,13 @@ impl Progress {
             new_leader_ms: now_ms,
             followed_ms: None,
             lease_requests: VecDeque::new(),
-            heard_ms: now_ms,
+            received_ms: now_ms,
             watched: None,
         }
     }
 
-    pub(crate) const fn heard(&mut self, now_ms: u64) {
-        self.heard_ms = now_ms;
+    pub(crate) const fn note_received(&mut self, now_ms: u64) {
+        self.received_ms = now_ms;
     }
 
     /// Whether live traffic goes to it.
@@ -111,16 +111,16 @@ impl Progress {
         }
     }
 
-    /// Whether it was heard from within syncLimit. Apache counts a learner that catches up for initLimit longer; a
+    /// Whether it has sent anything within syncLimit. Apache counts a learner that catches up for initLimit longer; a
     /// leader that is cut off would then serve for that much longer too.
     pub(crate) const fn is_present(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
-        !overdue(now_ms, self.heard_ms, deadlines.sync)
+        !overdue(now_ms, self.received_ms, deadlines.sync)
     }
 
     /// What is overdue on this link (Q58).
     pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<Trouble> {
         let silence_ms = match self.stage {
-            // The socket tells whether the transfer still moves.
+            // The socket shows whether the transfer still moves.
             Stage::Transferring { .. } => return None,
             Stage::Active => deadlines.sync,
             Stage::Greeting
@@ -130,7 +130,7 @@ impl Progress {
             | Stage::AwaitAck { .. }
             | Stage::Synced => deadlines.init,
         };
-        if overdue(now_ms, self.heard_ms, silence_ms) {
+        if overdue(now_ms, self.received_ms, silence_ms) {
             return Some(Trouble::Silent);
         }
         let lags = self.watched.is_some_and(|watched| overdue(now_ms, watched.since_ms, deadlines.sync));

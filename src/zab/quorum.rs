@@ -192,7 +192,7 @@ mod tests {
         }
     }
 
-    /// A second implementation, after the words of row Q7 alone.
+    /// A second implementation, from the text of row Q7 alone.
     fn naive(ensemble: &Ensemble, set: &[ServerId]) -> bool {
         let mut groups = BTreeMap::<i64, (u64, u64)>::new();
         for member in ensemble.members.iter().filter(|member| !member.observer) {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_decide_as_the_words_say() {
+    fn groups_decide_as_specified() {
         let text = servers(7) + "group.1=1:2:3\ngroup.2=4:5\ngroup.3=6:7\nweight.1=5\nweight.7=0\nweight.4=3";
         let ensemble = ensemble(&text);
         let quorum = Quorum::new(&ensemble).unwrap();

@@ -1,17 +1,17 @@
 //! Leaders that this server refused because their history lacks what it knows to be committed.
 //!
-//! 1. A, B and C hold 1..9. A and B lose their disks, begin anew with an empty history, and elect one another.
+//! 1. A, B and C hold 1..9. A and B lose their disks, restart empty, and elect one another.
 //! 2. C comes. To follow them it would cut off 1..9, which are nowhere else by now.
 //! 3. So it refuses, and stays out. If it went on to vote for them and to dial them, or had them elect it where their new
 //!    history refuses C's, it would cost them their service; and one that was refused for a moment's reason must get in.
 //!
 //! Hence pauses of which the first is none and the last is minutes, for each leader by itself: a vote for it is passed
-//! over meanwhile, whoever says so.
+//! over meanwhile, from any sender.
 
 use std::collections::BTreeMap;
 use zkfast_wire::ServerId;
 
-/// From the second refusal in a row on this long, then twice as long each time, up to the most. A leader may send an image
+/// From the second refusal in a row on this long, then twice as long each time, up to the most. A leader may send a snapshot
 /// each time, which costs it something.
 const PAUSE_MS_MIN: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 300_000;

@@ -262,7 +262,7 @@ mod tests {
         check(z(1, 9), SyncPlan::Snapshot);
     }
 
-    /// Danger: a learner that missed much is sent a log that is larger than the image, or an image for one record (Q49,
+    /// Danger: a learner that missed much is sent a log that is larger than the snapshot, or a snapshot for one record (Q49,
     /// Q51).
     #[test]
     fn many_missing_records_are_sent_only_where_they_are_cheaper() {

@@ -2,7 +2,7 @@
 //!
 //! Within an epoch zxids are consecutive, but for those that an Apache leader uses up without a proposal, so a log of a
 //! million records over three epochs is three runs and few more. From them alone a leader plans how a learner catches
-//! up, and a learner checks what it is told: no disk is asked. `appended` is the end that was handed to the log,
+//! up, and a learner checks what it receives: no disk is asked. `appended` is the end that was handed to the log,
 //! `durable` the end that survives a crash. The records themselves are the log's.
 
 use std::collections::VecDeque;
@@ -57,7 +57,7 @@ impl Tail {
         tail
     }
 
-    /// The zxid from which on this history can be told.
+    /// The zxid from which on this history can be sent to learners.
     pub const fn floor(&self) -> Zxid {
         self.floor
     }
@@ -116,7 +116,7 @@ impl Tail {
         news
     }
 
-    /// Whether this very transaction is part of the history, as far back as it can be told.
+    /// Whether this very transaction is part of the history, as far back as the log reaches.
     pub fn contains(&self, zxid: Zxid) -> bool {
         self.at_or_below(zxid) == Some(zxid)
     }
@@ -163,7 +163,7 @@ impl Tail {
         self.runs.iter().map(cut).sum()
     }
 
-    /// The history ends at `zxid` from now on, durably: who cuts a log syncs it.
+    /// The history ends at `zxid` from now on, durably: the driver syncs it.
     ///
     /// # Panics
     /// If `zxid` is not part of the history: what lies between would be missing (ZOOKEEPER-1154).
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_epoch_tells_where_the_one_before_ended() {
+    fn a_later_epoch_shows_where_the_one_before_ended() {
         let check = |tail: Tail, expected| assert_eq!(tail.before_last_epoch(), expected, "{tail:?}");
         check(tail(), z(4, 2));
         check(Tail::with_records(z(1, 2), [z(1, 3)]), Zxid::ZERO);

@@ -1,9 +1,9 @@
-//! Who holds how much: the last acknowledged zxid of each voter, and from that the zxid that a quorum holds.
+//! The last acknowledged zxid of each voter, and from that the zxid that a quorum holds.
 //!
 //! An acknowledgement covers everything before it, because links are FIFO and logs are written in order. A voter's
 //! entry lives exactly as long as its link:
 //! 1. F logs 7 and acknowledges it; its link breaks before a quorum has 7.
-//! 2. F comes back. 7 is not committed, so F is told to cut it off (`TRUNC`) and to log it anew.
+//! 2. F comes back. 7 is not committed, so F is asked to cut it off (`TRUNC`) and to log it again.
 //! 3. F loses power between the cut and the new flush: it does not hold 7 any more.
 //! 4. Had the leader kept the acknowledgement of step 1, one more voter would commit 7 with F counted in.
 
@@ -28,7 +28,7 @@ impl Tally {
         *acked = (*acked).max(Some(zxid));
     }
 
-    /// The voter's link is gone; what it said counts no more.
+    /// The voter's link is gone; its acknowledgements count no more.
     pub fn forget(&mut self, place: usize) {
         self.acked[place] = None;
     }

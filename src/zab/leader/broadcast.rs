@@ -1,4 +1,4 @@
-//! Writes while the reign stands: proposed, acknowledged by a quorum, committed in their order.
+//! Writes while the epoch is established: proposed, acknowledged by a quorum, committed in their order.
 
 use super::Leading;
 use crate::{
@@ -15,7 +15,7 @@ use zkfast_wire::{Packet, Zxid};
 const PENDING_SYNCS_MAX: usize = 65_536;
 
 impl Leading {
-    /// The place of the next proposal: e:1 opens the reign. The last counter of an epoch is never used (S25,
+    /// The place of the next proposal: e:1 opens the epoch. The last counter of an epoch is never used (S25,
     /// `Leader.propose`).
     pub(crate) fn next_zxid(&self, member: &Replica) -> Option<Zxid> {
         if !self.is_established() {
@@ -89,12 +89,12 @@ impl Leading {
         };
         let Some(last) = agreed.filter(|agreed| *agreed > member.committed) else { return Ok(()) };
         let first = member.tail.after(member.committed).expect("what is acknowledged was appended");
-        assert!(first.epoch() == self.epoch, "history was committed when the reign was established");
+        assert!(first.epoch() == self.epoch, "history was committed when the epoch was established");
         let mut next = first;
-        while let Some((behind, link)) = self.pending_syncs.pop_front_if(|(behind, _)| *behind <= last) {
-            if behind >= next {
-                self.send_commits(next, behind, effects);
-                next = Zxid(behind.0 + 1);
+        while let Some((after, link)) = self.pending_syncs.pop_front_if(|(after, _)| *after <= last) {
+            if after >= next {
+                self.send_commits(next, after, effects);
+                next = Zxid(after.0 + 1);
             }
             effects.push(Effect::Send { link, packet: Packet::Sync });
         }

@@ -1,4 +1,4 @@
-//! How a learner is brought to the history of the reign: by the records that it lacks, or by an image of the tree.
+//! How a learner is brought to the history of the epoch: by the records that it lacks, or by a snapshot of the tree.
 
 use super::Leading;
 use crate::{
@@ -12,7 +12,7 @@ use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid};
 
 impl Leading {
-    /// Where the history ends that a learner is brought to: all of it before the reign stands, for a quorum will hold
+    /// Where the history ends that a learner is brought to: all of it before the epoch is established, for a quorum will hold
     /// it before anything else; afterwards what is committed, the rest comes as proposals.
     pub(super) fn history_end(&self, member: &Replica) -> Zxid {
         let is_open = self.is_established() && !Mutation::SyncWithUncommitted.is_on();
@@ -49,8 +49,8 @@ impl Leading {
             }
             SyncPlan::Snapshot => {
                 assert!(member.replayed == end, "the tree shows {}, not {end}", member.replayed);
-                if self.transferring(member, link, end, Transfer::Image, effects) {
-                    self.tell_common_end(member, link, last, effects);
+                if self.transferring(member, link, end, Transfer::Snapshot, effects) {
+                    self.send_common_end(member, link, last, effects);
                     effects.push(Effect::SendSnapshot { link, zxid: end });
                 }
                 return;
@@ -61,7 +61,7 @@ impl Leading {
 
     /// A SNAP hides from a learner that its last transactions are not this leader's. So a zkfast learner is first sent a PING
     /// with the last zxid that both have, and can refuse as it would refuse a TRUNC.
-    fn tell_common_end(&self, member: &Replica, link: LinkId, last: Zxid, effects: &mut Vec<Effect>) {
+    fn send_common_end(&self, member: &Replica, link: LinkId, last: Zxid, effects: &mut Vec<Effect>) {
         // A zxid with counter 0 is no transaction.
         let common = member.tail.at_or_below(last).filter(|common| *common < last && last.counter() != 0);
         if let Some(zxid) = common
@@ -83,12 +83,12 @@ impl Leading {
     ) -> bool {
         let most = match by {
             Transfer::History => member.config.keys.history_transfers_max,
-            Transfer::Image => member.config.keys.image_transfers_max,
+            Transfer::Snapshot => member.config.keys.image_transfers_max,
         };
         let is_such = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
         let progress = &self.links[&link];
-        let has_place = progress.is_follower() || matches!(progress.stage, Stage::Transferring { .. });
-        if !has_place && self.links.values().filter(|progress| is_such(progress)).count() >= most {
+        let is_admitted = progress.is_follower() || matches!(progress.stage, Stage::Transferring { .. });
+        if !is_admitted && self.links.values().filter(|progress| is_such(progress)).count() >= most {
             self.close(link, Trouble::TooManyTransfers, member, effects);
             return false;
         }
@@ -106,13 +106,13 @@ impl Leading {
     ) {
         let Some(progress) = self.links.get_mut(&link) else { return };
         if matches!(progress.stage, Stage::Transferring { through: expected, .. } if expected == through) {
-            progress.heard(now_ms);
+            progress.note_received(now_ms);
             self.advance(member, link, through, now_ms, effects);
         }
     }
 
     /// The learner has everything through `sent`. Far behind: another stretch of history, while live traffic goes to
-    /// the others. Near: the rest, the outstanding proposals (whoever is asked for an ACK of NEWLEADER is sent
+    /// the others. Near: the rest, the outstanding proposals (a learner that is asked for an ACK of NEWLEADER is sent
     /// every proposal from here on, Q52), NEWLEADER, and live traffic, in one step.
     pub(super) fn advance(
         &mut self,
@@ -145,7 +145,7 @@ impl Leading {
         effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
         progress.stage = Stage::AwaitAck { committed };
         progress.new_leader_ms = now_ms;
-        progress.heard(now_ms);
+        progress.note_received(now_ms);
     }
 
     /// `LeaderProcessACKLD`.

@@ -1,4 +1,4 @@
-//! What is said when nothing goes wrong, packet by packet: by a server that looks, by a learner, and by a leader with a
+//! What is sent when nothing goes wrong, packet by packet: by a server that looks, by a learner, and by a leader with a
 //! follower and an observer.
 
 #![allow(missing_docs, reason = "a test")]
@@ -23,11 +23,11 @@ const TEXT: &str =
     "server.1=a:1:2:participant\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\nversion=0";
 
 fn notified(effects: &[Effect]) -> Vec<(i64, Notification)> {
-    let told = effects.iter().filter_map(|effect| match effect {
+    let sent = effects.iter().filter_map(|effect| match effect {
         Effect::Notify { to, notification } => Some((to.0, notification.clone())),
         _ => None,
     });
-    told.collect()
+    sent.collect()
 }
 
 fn sent(story: &Story) -> Vec<Packet> {
@@ -108,37 +108,37 @@ fn a_round_opens_with_a_vote_for_the_whole_log() {
     assert_eq!(rounds, [(1, 2), (3, 2)]);
 }
 
-/// Q25, Q28. Danger: a server that comes late never hears of the reign that there is, or hears of the one before it
+/// Q25, Q28. Danger: a server that comes late never learns of the epoch that there is, or learns of the one before it
 /// (ZOOKEEPER-1732), and looks for ever.
 #[test]
-fn who_looks_is_told_of_the_reign_that_there_is() {
-    let told = |story: &mut Story, from: i64| {
-        story.hears(ServerId(from), ServerId(from), z(1, 1), ServerState::Looking);
-        let told = notified(&story.effects);
-        let [(to, vote)] = &told[..] else { panic!("{told:?}") };
+fn a_looking_server_is_sent_the_current_epoch() {
+    let sent = |story: &mut Story, from: i64| {
+        story.receives(ServerId(from), ServerId(from), z(1, 1), ServerState::Looking);
+        let sent = notified(&story.effects);
+        let [(to, vote)] = &sent[..] else { panic!("{sent:?}") };
         assert_eq!((*to, vote.election_epoch), (from, 1));
         assert_eq!(vote.config.as_deref(), Some(TEXT.as_bytes()));
         (vote.state, vote.leader, vote.peer_epoch)
     };
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
-    assert_eq!(told(&mut story, 1), (ServerState::Following, OTHER, Epoch(1)), "it is not up to date yet");
+    assert_eq!(sent(&mut story, 1), (ServerState::Following, OTHER, Epoch(1)), "it is not up to date yet");
     let mut story = following();
     for from in [1, OBSERVER.0] {
-        assert_eq!(told(&mut story, from), (ServerState::Following, OTHER, Epoch(2)));
+        assert_eq!(sent(&mut story, from), (ServerState::Following, OTHER, Epoch(2)));
     }
     let mut story = leading();
     for from in [3, OBSERVER.0] {
-        assert_eq!(told(&mut story, from), (ServerState::Leading, ME, Epoch(2)));
+        assert_eq!(sent(&mut story, from), (ServerState::Leading, ME, Epoch(2)));
     }
 }
 
-/// Q40, Q47. Danger: a learner does not say what it accepted, and is led in an epoch that was promised to somebody else; or
-/// is led by who knows an older configuration than its own.
+/// Q40, Q47. Danger: a learner does not report what it accepted, and is led in an epoch that was promised to somebody else; or
+/// is led by a server with an older configuration than its own.
 #[test]
-fn who_comes_says_what_it_accepted_and_decides_the_epoch() {
+fn a_learner_reports_what_it_accepted_and_decides_the_epoch() {
     let mut story = Story::start(&[z(1, 1)], 6);
-    story.hears(ServerId(1), OTHER, z(1, 9), ServerState::Following);
-    story.hears(OTHER, OTHER, z(1, 9), ServerState::Leading);
+    story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
+    story.receives(OTHER, OTHER, z(1, 9), ServerState::Leading);
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
     assert_eq!(sent(&story), [Packet::LearnerInfo(info(ME, false, 0, 6))]);
 
@@ -155,9 +155,9 @@ fn who_comes_says_what_it_accepted_and_decides_the_epoch() {
     assert_eq!(sent(&story), [Packet::LeaderInfo { epoch: Epoch(7), protocol_version: 0x10000 }]);
 }
 
-/// Q39, Q42, Q43. Danger: what the leader says that it will send is not what the learner lacks.
+/// Q39, Q42, Q43. Danger: what the leader announces is not what the learner lacks.
 #[test]
-fn a_learner_is_told_what_it_is_sent() {
+fn a_learner_is_sent_the_plan_first() {
     let config = Some(Bytes::from_static(TEXT.as_bytes()));
     let new_leader = Packet::NewLeader { epoch: Epoch(4), config };
     let end = z(3, 2);
@@ -185,7 +185,7 @@ fn a_learner_is_told_what_it_is_sent() {
 }
 
 /// Q31, Q37, Q57. Danger: something is committed that a quorum has not on its disks, or out of order; an observer is asked,
-/// or counted, or not told.
+/// or counted, or not informed.
 #[test]
 fn what_a_quorum_has_on_its_disks_is_committed_in_order() {
     let mut story = leading();
@@ -205,7 +205,7 @@ fn what_a_quorum_has_on_its_disks_is_committed_in_order() {
             [Effect::Send { link: LINK, packet: proposal }, Effect::Append { zxid, record: record() }];
         assert_eq!(story.on(Event::Submit { zxid, record: record() }), expected);
     }
-    let told = |first, last| {
+    let sent = |first, last| {
         let (first, last) = (z(2, first), z(2, last));
         [
             Effect::SendCommits { link: LINK, first, last },
@@ -214,16 +214,16 @@ fn what_a_quorum_has_on_its_disks_is_committed_in_order() {
         ]
     };
     assert_eq!(story.packet(Packet::Ack { zxid: z(2, 1) }), [], "one disk of three, and not the own one");
-    assert_eq!(story.durable(z(2, 2)), told(1, 1));
+    assert_eq!(story.durable(z(2, 2)), sent(1, 1));
     assert_eq!(
         story.on(Event::Packet { link: observer, packet: Packet::Ping { zxid: z(2, 3), touched: None } }),
         []
     );
-    assert_eq!(story.packet(Packet::Ack { zxid: z(2, 3) }), told(2, 2));
-    assert_eq!(story.durable(z(2, 3)), told(3, 3));
+    assert_eq!(story.packet(Packet::Ack { zxid: z(2, 3) }), sent(2, 2));
+    assert_eq!(story.durable(z(2, 3)), sent(3, 3));
 }
 
-/// Q34. Danger: learners are taken for dead between two words, or the sessions that a learner tells of are lost.
+/// Q34. Danger: learners are taken for dead between two packets, or the sessions that a learner reports are lost.
 #[test]
 fn a_leader_pings_each_half_tick_and_is_answered() {
     let mut story = leading();

@@ -23,7 +23,7 @@ fn zookeeper_3911_and_4643_history_then_epoch_then_ack() {
     assert_eq!(story.saved(2), [ack(z(2, 0))]);
 }
 
-/// ZOOKEEPER-4685: the ACK of a proposal precedes that of NEWLEADER, and the leader gives up on its follower.
+/// ZOOKEEPER-4685: the ACK of a proposal precedes that of NEWLEADER, and the leader disconnects its follower.
 /// ZOOKEEPER-4394: a COMMIT right after the ACK of NEWLEADER finds no proposal.
 /// ZOOKEEPER-4925: and what was received so is missing when it is handed on. Q32, Q56: what is acknowledged, and when.
 #[test]
@@ -73,7 +73,7 @@ fn zxids_that_a_leader_left_out_are_followed_and_not_acknowledged() {
     assert_eq!(story.node.appended(), z(2, 5));
 }
 
-/// ZOOKEEPER-4925: a COMMIT for what was never proposed. Who sees that closes the link.
+/// ZOOKEEPER-4925: a COMMIT for what was never proposed. A follower that sees that closes the link.
 #[test]
 fn zookeeper_4925_a_commit_without_its_proposal_closes_the_link() {
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
@@ -84,7 +84,7 @@ fn zookeeper_4925_a_commit_without_its_proposal_closes_the_link() {
     assert!(story.looks());
 }
 
-/// Q33, ZOOKEEPER-4925. Danger: a follower that serves is told of a later commit first, and takes the ones before it for
+/// Q33, ZOOKEEPER-4925. Danger: a follower that serves receives a later commit first, and takes the ones before it for
 /// committed; or its leader skips one, and nobody ever knows.
 #[test]
 fn zookeeper_4925_a_commit_out_of_order_closes_the_link_of_a_follower_that_serves() {
@@ -115,10 +115,10 @@ fn zookeeper_2845_and_1549_an_uncommitted_tail_is_cut() {
     assert_eq!(story.new_leader(2), [save_current(2)]);
 }
 
-/// ZOOKEEPER-1549: what must go is in a snapshot alone. The server asks for an image, and claims more than it has, so
+/// ZOOKEEPER-1549: what must go is in a snapshot alone. The server asks for a snapshot, and claims more than it has, so
 /// that its promise counts (`waits`).
 #[test]
-fn zookeeper_1549_a_cut_below_the_snapshot_asks_for_an_image() {
+fn zookeeper_1549_a_cut_below_the_snapshot_asks_for_the_leaders() {
     let mut story = Story::start(&[], 1).follow(2);
     story.packet(Packet::Snap { zxid: z(1, 9) });
     story.on(Event::Installed { zxid: z(1, 9) });
@@ -126,7 +126,7 @@ fn zookeeper_1549_a_cut_below_the_snapshot_asks_for_an_image() {
     let mut story = story.follow(3);
     story.packet(Packet::Trunc { zxid: z(1, 7) });
     assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
-    assert_eq!(story.node.appended(), z(1, 9), "nothing is thrown away before the image is there");
+    assert_eq!(story.node.appended(), z(1, 9), "nothing is thrown away before the snapshot is there");
     let story = story.follow(4);
     let packet = Packet::AckEpoch { last: z(4, 0), current_epoch: Some(Epoch(1)) };
     assert!(story.asks(&Effect::Send { link: LINK, packet }));
@@ -149,7 +149,7 @@ fn zookeeper_4712_a_late_completion_is_no_news() {
     assert_eq!(story.durable(z(2, 1)), [save_current(3)]);
 }
 
-/// ZOOKEEPER-1154, 1156: TRUNC to a transaction that this log never had takes away too much, or too little. An image helps; one
+/// ZOOKEEPER-1154, 1156: TRUNC to a transaction that this log never had takes away too much, or too little. A snapshot helps; one
 /// that only refused would elect leader after leader for ever, where two of three lost their disks.
 #[test]
 fn zookeeper_1154_a_cut_outside_the_history_is_refused() {
@@ -162,10 +162,10 @@ fn zookeeper_1154_a_cut_outside_the_history_is_refused() {
     assert!(story.asks(&Effect::Send { link: LINK, packet }));
 }
 
-/// Danger: two of three lost their disks, and the third is told to cut off what is nowhere else by now. It refuses, keeps what
-/// it has, tells the operator from the second time on, and goes on to look for a leader, with pauses.
+/// Danger: two of three lost their disks, and the third is asked to cut off what is nowhere else by now. It refuses, keeps what
+/// it has, alerts the operator from the second time on, and goes on to look for a leader, with pauses.
 #[test]
-fn what_is_known_to_be_committed_is_given_up_for_nobody() {
+fn what_is_known_to_be_committed_is_never_discarded() {
     let (known, last) = (z(2, 5), z(3, 1));
     let server = |committed| {
         let mut story = Story::start(&[z(1, 1), known, last], 3);
@@ -194,12 +194,12 @@ fn what_is_known_to_be_committed_is_given_up_for_nobody() {
         assert!(story.asks(&Effect::Refused { leader: OTHER, theirs, proven }));
         assert_eq!((story.node.appended(), proven), (last, known.max(committed.min(last))));
         story.now_ms += 900;
-        story.hears(ServerId(1), OTHER, z(5, 9), ServerState::Following);
-        story.hears(OTHER, OTHER, z(5, 9), ServerState::Leading);
+        story.receives(ServerId(1), OTHER, z(5, 9), ServerState::Following);
+        story.receives(OTHER, OTHER, z(5, 9), ServerState::Leading);
         assert!(story.looks(), "it is passed over for a while");
         story.now_ms += 200;
-        story.hears(OTHER, OTHER, z(5, 9), ServerState::Leading);
-        story.hears(ServerId(1), OTHER, z(5, 9), ServerState::Following);
+        story.receives(OTHER, OTHER, z(5, 9), ServerState::Leading);
+        story.receives(ServerId(1), OTHER, z(5, 9), ServerState::Following);
         assert!(!story.looks());
     }
     // What is not known to be committed goes as ever.
@@ -250,8 +250,8 @@ fn only_a_server_that_refused_an_established_leader_stops_voting() {
             // The leader of epoch 2 lacks all of epoch 3.
             let announced = z(if is_established { 2 } else { 1 }, 9);
             story.now_ms += 1000;
-            story.hears(ServerId(1), OTHER, announced, ServerState::Following);
-            story.hears(OTHER, OTHER, announced, ServerState::Leading);
+            story.receives(ServerId(1), OTHER, announced, ServerState::Following);
+            story.receives(OTHER, OTHER, announced, ServerState::Leading);
             story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
             story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
             assert!(story.looks());
@@ -263,15 +263,15 @@ fn only_a_server_that_refused_an_established_leader_stops_voting() {
     assert!(votes(&restarted));
     restarted.on(Event::Diverged);
     assert!(!votes(&restarted));
-    restarted.hears_in(2, OTHER, OTHER, z(1, 9), ServerState::Looking);
+    restarted.receives_in(2, OTHER, OTHER, z(1, 9), ServerState::Looking);
     restarted.now_ms += 1000;
     restarted.on(Event::Tick);
     assert!(restarted.looks(), "it makes no quorum with another server");
 }
 
-/// ZOOKEEPER-2872, 3642: an image that was interrupted leaves a tree that is neither the old nor the new one.
+/// ZOOKEEPER-2872, 3642: a snapshot that was interrupted leaves a tree that is neither the old nor the new one.
 #[test]
-fn zookeeper_2872_half_an_image_is_no_image() {
+fn zookeeper_2872_half_a_snapshot_is_no_snapshot() {
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     let install = Effect::Install { link: LINK, zxid: z(1, 9) };
     assert_eq!(story.packet(Packet::Snap { zxid: z(1, 9) }), [install]);
@@ -347,7 +347,7 @@ fn zookeeper_1319_and_3104_the_leader_logs_first_and_newleader_comes_last() {
         ),
         "{sent:?}"
     );
-    // The follower is faster than the own disk: the reign does not stand before currentEpoch is saved.
+    // The follower is faster than the own disk: the epoch does not stand before currentEpoch is saved.
     story.packet(Packet::Ack { zxid: z(2, 0) });
     assert_eq!(story.effects, []);
     assert_eq!(story.node.next_zxid(), None);
@@ -372,7 +372,7 @@ fn zookeeper_4685_a_follower_that_acknowledges_the_history_record_by_record_is_l
     assert_eq!(story.packet(Packet::Ack { zxid: z(1, 2) }), []);
     assert_eq!(story.packet(Packet::Ack { zxid: z(2, 0) }), []);
 
-    // A proposal of this reign that another follower finds outstanding when it joins is acknowledged only once.
+    // A proposal of this epoch that another follower finds outstanding when it joins is acknowledged only once.
     story.on(Event::Submit { zxid: z(2, 1), record: record() });
     story.durable(z(2, 1));
     assert_eq!(story.node.committed(), z(1, 2), "one of three has it");
@@ -385,7 +385,7 @@ fn zookeeper_4685_a_follower_that_acknowledges_the_history_record_by_record_is_l
     assert!(story.asks(&Effect::Commit { through: z(2, 1) }), "{:?}", story.effects);
 }
 
-/// Danger: SYNC comes behind the commit of a request that was sent after it. Apache's `CommitProcessor` has the learner's
+/// Danger: SYNC comes after the commit of a request that was sent after it. Apache's `CommitProcessor` has the learner's
 /// requests in one queue, syncs among them: it takes that commit for somebody else's, and answers no write ever after.
 #[test]
 fn a_sync_is_answered_between_the_commits_where_it_was_asked() {
@@ -473,8 +473,8 @@ fn clients_wait_for_a_new_epoch_and_not_for_the_same_one_again() {
         story.on(Event::Down { link: LINK });
         assert!(story.asks(&Effect::Suspend));
 
-        story.hears(ServerId(1), OTHER, last, ServerState::Following);
-        story.hears(OTHER, OTHER, last, ServerState::Leading);
+        story.receives(ServerId(1), OTHER, last, ServerState::Following);
+        story.receives(OTHER, OTHER, last, ServerState::Leading);
         story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
         story.packet(Packet::LeaderInfo { epoch: Epoch(epoch), protocol_version: 0x10000 });
         story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(epoch) });
@@ -483,8 +483,8 @@ fn clients_wait_for_a_new_epoch_and_not_for_the_same_one_again() {
         story.saved(epoch);
         story.packet(Packet::UpToDate);
         let served = story.effects.iter().position(|effect| matches!(effect, Effect::Serve { .. }));
-        let told = story.effects.iter().position(|effect| *effect == Effect::StopServing);
-        assert_eq!(told.is_some(), epoch == 2, "{:?}", story.effects);
-        assert!(told < served, "{:?}", story.effects);
+        let sent = story.effects.iter().position(|effect| *effect == Effect::StopServing);
+        assert_eq!(sent.is_some(), epoch == 2, "{:?}", story.effects);
+        assert!(sent < served, "{:?}", story.effects);
     }
 }

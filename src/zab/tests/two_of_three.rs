@@ -77,7 +77,7 @@ fn epochs_until_served(follower: Node, leader: Node, now_ms: u64) -> Option<u32>
     None
 }
 
-/// This server with 1:5 in a snapshot alone, whom the leader of epoch 2 told to cut behind 1:3, and who looks again.
+/// This server with 1:5 in a snapshot alone. The leader of epoch 2 asked it to cut after 1:3, and it looks again.
 fn in_need() -> Story {
     let mut story = Story::start(&[z(1, 1)], 1);
     story.node = member(ME, z(1, 5), 1, 1);
@@ -87,10 +87,10 @@ fn in_need() -> Story {
     story
 }
 
-/// Danger: a server that needed an image goes on to claim more than it has after it has led itself; every leader that has
+/// Danger: a server that needed a snapshot goes on to claim more than it has after it has led itself; every leader that has
 /// what it has refuses it.
 #[test]
-fn a_need_ends_with_a_reign_of_ones_own() {
+fn a_need_ends_with_an_epoch_of_ones_own() {
     let mut story = in_need();
     story.now_ms += 2000;
     story.on(Event::PeerUp { peer: ServerId(1) });
@@ -119,23 +119,23 @@ fn a_need_ends_with_a_reign_of_ones_own() {
     story.on(Event::Tick);
     assert!(story.looks());
     let other = || member(OTHER, z(1, 5), 3, 3);
-    assert_eq!(epochs_until_served(member(ME, z(1, 5), 3, 3), other(), 0), Some(1), "started anew");
+    assert_eq!(epochs_until_served(member(ME, z(1, 5), 3, 3), other(), 0), Some(1), "restarted");
     assert_eq!(epochs_until_served(story.node, other(), story.now_ms), Some(1));
 }
 
-/// Danger: the same where the leader that asked for the cut came to nothing, and one of the old epoch has more than this
+/// Danger: the same where the leader that asked for the cut was never established, and one of the old epoch has more than this
 /// server.
 #[test]
 fn a_need_ends_when_its_claim_is_refused() {
     let story = in_need();
     let other = || member(OTHER, z(1, 7), 1, 1);
-    assert_eq!(epochs_until_served(member(ME, z(1, 5), 2, 1), other(), 0), Some(1), "started anew");
+    assert_eq!(epochs_until_served(member(ME, z(1, 5), 2, 1), other(), 0), Some(1), "restarted");
     assert_eq!(epochs_until_served(story.node, other(), story.now_ms + 3000), Some(2), "one is refused");
 }
 
-/// 1. A leader of Apache's sends this server an image at the start of epoch 3, before any transaction of it: 3:0 (Q49). The others
+/// 1. A leader of Apache's sends this server a snapshot at the start of epoch 3, before any transaction of it: 3:0 (Q49). The others
 ///    end at 2:5, which is the same state.
-/// 2. This server is away; the others have a reign 4 in which nothing is written. Then server 1 dies.
+/// 2. This server is away; the others have an epoch 4 in which nothing is written. Then server 1 dies.
 ///
 /// Danger: this server takes 2:5 for less than it knows to be committed, and two of three never serve.
 #[test]
@@ -146,9 +146,9 @@ fn the_start_of_an_epoch_is_no_transaction_that_a_leader_could_lack() {
     assert_eq!(epochs_until_served(knows, other(), 0), Some(1));
 }
 
-/// Danger: a server whose disk knows of other members than its file does not vote after a new start, and nobody is told why.
+/// Danger: a server whose disk knows of other members than its file does not vote after a new start, and does not log why.
 #[test]
-fn who_does_not_vote_says_so_after_each_start() {
+fn a_server_that_abstains_reports_it_after_each_start() {
     let recovered = RecoveredHistory {
         tail: Tail::recovered(z(7, 5)),
         accepted_epoch: Some(Epoch(7)),

@@ -12,13 +12,13 @@ use zkfast_zab::{
 };
 
 impl Story {
-    /// The longest time after which nothing is given up yet, in ticks of the server; `None` if it is never given up.
-    fn patience_ticks(&mut self, given_up: impl Fn(&[Effect]) -> bool) -> Option<u64> {
+    /// The ticks of the server until a timeout fires; `None` if it never does.
+    fn timeout_ticks(&mut self, has_fired: impl Fn(&[Effect]) -> bool) -> Option<u64> {
         let begun_ms = self.now_ms;
         for _ in 0..400 {
             self.now_ms += 99;
             self.on(Event::Tick);
-            if given_up(&self.effects) {
+            if has_fired(&self.effects) {
                 return Some((self.now_ms - begun_ms) / 2000);
             }
         }
@@ -47,7 +47,7 @@ fn refuses(observer: bool) -> Story {
 /// Danger: a server that cannot follow the leader that there is finds it again as soon as it asks, and both do nothing
 /// else: thousands of elections a second, a line in the log for each.
 #[test]
-fn who_refuses_its_leader_asks_again_after_a_pause() {
+fn a_learner_that_refuses_its_leader_asks_again_after_a_pause() {
     let mut story = refuses(false);
     let (mut dials, mut notified) = (Vec::new(), true);
     while story.now_ms < 20_000 {
@@ -55,7 +55,7 @@ fn who_refuses_its_leader_asks_again_after_a_pause() {
         if std::mem::take(&mut notified) && story.looks() {
             for from in [1, 4, 3] {
                 let state = if from == 3 { ServerState::Leading } else { ServerState::Following };
-                story.hears(ServerId(from), OTHER, z(7, 1), state);
+                story.receives(ServerId(from), OTHER, z(7, 1), state);
             }
         }
         if !story.looks() && story.effects.contains(&Effect::Dial { leader: OTHER }) {
@@ -73,15 +73,15 @@ fn who_refuses_its_leader_asks_again_after_a_pause() {
     assert!(dials[1] < dials[0] + 20, "one more attempt is free: {dials:?}");
 }
 
-/// Danger: an observer accepted the epoch of a leader that came to nothing, and stays outside for the whole of the reign
-/// that came instead. Nobody counts its promise; but it never goes behind a history that it holds.
+/// Danger: an observer accepted the epoch of a leader that was never established, and stays outside for the whole of the epoch
+/// that came instead. Nobody counts its promise; but it never goes back before a history that it holds.
 #[test]
 fn an_observer_follows_an_older_leader_that_it_holds_nothing_against() {
     let mut story = refuses(true);
     for (epoch, is_followed) in [(8, true), (6, false)] {
         for from in [1, 4, 3] {
             let state = if from == 3 { ServerState::Leading } else { ServerState::Following };
-            story.hears(ServerId(from), OTHER, z(7, 1), state);
+            story.receives(ServerId(from), OTHER, z(7, 1), state);
         }
         story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
         story.packet(Packet::LeaderInfo { epoch: Epoch(epoch), protocol_version: 0x10000 });
@@ -105,19 +105,23 @@ fn an_observer_follows_an_older_leader_that_it_holds_nothing_against() {
 /// Danger: two of three lost their disks and elected one another; the third steps their leader down again and again, for it has
 /// accepted a later epoch. One that merely promised a later epoch needs that new election, or it stays outside.
 #[test]
-fn a_leader_reigns_on_where_a_voter_has_another_history() {
-    for (stood_for, steps_down) in [(9, false), (1, true)] {
+fn a_leader_epochs_on_where_a_voter_has_another_history() {
+    for (candidate_epochs, steps_down) in [(9, false), (1, true)] {
         let mut story = established();
-        story.hears(OTHER, OTHER, z(stood_for, 7), ServerState::Looking);
+        story.receives(OTHER, OTHER, z(candidate_epochs, 7), ServerState::Looking);
         let link = LinkId(30);
         greet(&mut story, link, OTHER.0, 9);
-        assert_eq!(story.asks(&Effect::Look { because: Trouble::OldEpoch }), steps_down, "{stood_for}");
+        assert_eq!(
+            story.asks(&Effect::Look { because: Trouble::OldEpoch }),
+            steps_down,
+            "{candidate_epochs}"
+        );
         let info = Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 };
         assert_eq!(story.asks(&Effect::Send { link, packet: info }), !steps_down);
     }
 }
 
-/// Danger: somebody at the quorum port says that it accepted the last epoch of all, and nobody can ever lead again.
+/// Danger: a server at the quorum port claims that it accepted the last epoch of all, and nobody can ever lead again.
 #[test]
 fn nobody_uses_up_the_epochs() {
     for accepted in [Epoch::LAST.0, Epoch::LAST.0 + 1, Epoch::LAST.0 - 1, 1 << 25, i64::from(i32::MIN), -1] {
@@ -127,7 +131,7 @@ fn nobody_uses_up_the_epochs() {
         greet(&mut story, LinkId(LINK.0 + 1), 3, 1);
         assert!(story.asks(&Effect::SaveEpoch { file: EpochFile::Accepted, epoch: Epoch(2) }));
     }
-    // A server that has accepted it itself leads nobody, and says why.
+    // A server that has accepted it itself leads nobody, and reports why.
     let mut story = Story::start(&[z(1, 1)], 1);
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
     let tail = Tail::with_records(Zxid::ZERO, [z(1, 1)]);
@@ -141,19 +145,19 @@ fn nobody_uses_up_the_epochs() {
     let config = Config::new(ME, Ensemble::parse(text).unwrap());
     story.node = Node::member(config, recovered, 0, &mut story.effects).unwrap();
     story.on(Event::PeerUp { peer: ServerId(1) });
-    story.hears(ServerId(1), ME, z(1, 1), ServerState::Looking);
+    story.receives(ServerId(1), ME, z(1, 1), ServerState::Looking);
     assert!(matches!(story.node.role(), Role::Leading { .. }));
     greet(&mut story, LINK, 1, 1);
     assert!(story.asks(&Effect::Look { because: Trouble::EpochsUsedUp }));
 }
 
-/// Danger: a server's election ends early, for the link of a third one is not up yet; the others hear of a better vote and
+/// Danger: a server's election ends early, for the link of a third one is not up yet; the others receive a better vote and
 /// elect that one; and this one waits for followers as long as initLimit allows, with its clients.
 #[test]
 fn a_leader_whom_its_voters_left_looks_again_at_once() {
     let (one, three) = (ServerId(1), ServerId(3));
     let votes_for = |story: &mut Story, from, leader| {
-        story.hears(from, leader, z(1, 1), ServerState::Looking);
+        story.receives(from, leader, z(1, 1), ServerState::Looking);
     };
     let outvoted = Effect::Look { because: Trouble::Outvoted };
     let mut story = elected(&[z(1, 1)], 1);
@@ -161,7 +165,7 @@ fn a_leader_whom_its_voters_left_looks_again_at_once() {
     assert!(!story.looks(), "one of three does not matter");
     votes_for(&mut story, one, three);
     assert!(story.asks(&outvoted) && story.looks());
-    // Who changes its mind once more, or comes, is counted again.
+    // A voter that changes its vote once more, or connects, is counted again.
     let mut story = elected(&[z(1, 1)], 1);
     votes_for(&mut story, one, three);
     votes_for(&mut story, one, ME);
@@ -172,12 +176,12 @@ fn a_leader_whom_its_voters_left_looks_again_at_once() {
     greet(&mut story, LINK, 1, 1);
     votes_for(&mut story, three, three);
     assert!(!story.looks());
-    // What is settled is told as well.
+    // A settled vote counts as well.
     let mut story = elected(&[z(1, 1)], 1);
-    story.hears(three, three, z(1, 1), ServerState::Leading);
-    story.hears(one, three, z(1, 1), ServerState::Following);
+    story.receives(three, three, z(1, 1), ServerState::Leading);
+    story.receives(one, three, z(1, 1), ServerState::Following);
     assert!(story.asks(&outvoted));
-    // Nobody's vote ends a reign: whoever comes back votes for itself first.
+    // Nobody's vote ends an epoch: a server that restarts votes for itself first.
     let mut story = elected(&[z(1, 1)], 1);
     greet(&mut story, LINK, 1, 1);
     story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
@@ -190,51 +194,51 @@ fn a_leader_whom_its_voters_left_looks_again_at_once() {
     assert!(!story.looks());
 }
 
-/// Whom this server told of its vote since the effects were cleared, and as what.
-fn told(story: &Story) -> Vec<(i64, ServerState, ServerId)> {
-    let told = story.effects.iter().filter_map(|effect| match effect {
+/// The servers that were notified since the effects were cleared, and the state that was sent.
+fn sent(story: &Story) -> Vec<(i64, ServerState, ServerId)> {
+    let sent = story.effects.iter().filter_map(|effect| match effect {
         Effect::Notify { to, notification } => Some((to.0, notification.state, notification.leader)),
         _ => None,
     });
-    told.collect()
+    sent.collect()
 }
 
-/// Danger: a server is replaced, and somebody's last word to the one before it was a vote for it: with that and its own it
+/// Danger: a server is replaced, and a peer's last notification to the one before it was a vote for it: with that and its own it
 /// is elected, while the others have a leader, and serves nobody until initLimit is over.
-/// 1. Servers 1 and 2 are started again; 1 hears of 2 first, and votes for it. Both then find that 3 leads, and follow.
+/// 1. Servers 1 and 2 are started again; 1 connects to 2 first, and votes for it. Both then find that 3 leads, and follow.
 /// 2. Server 2 is replaced. Nothing was written since, so it stands for the same history with the same vote.
-/// 3. Its connection with 1 comes up before that with 3, and brings the old word of 1.
+/// 3. Its connection with 1 comes up before that with 3, and brings the old vote of 1.
 #[test]
-fn who_is_elected_by_an_old_word_asks_and_finds_the_leader() {
+fn a_server_elected_by_a_stale_vote_asks_and_finds_the_leader() {
     let (one, three) = (ServerId(1), ServerId(3));
     let mut story = elected(&[z(1, 1)], 1);
     story.now_ms += 1000;
     story.on(Event::Tick);
     let asked = |to| (to, ServerState::Looking, ME);
-    assert_eq!(told(&story), [asked(1), asked(3)]);
-    story.hears(one, three, z(1, 1), ServerState::Following);
-    story.hears(three, three, z(1, 1), ServerState::Leading);
+    assert_eq!(sent(&story), [asked(1), asked(3)]);
+    story.receives(one, three, z(1, 1), ServerState::Following);
+    story.receives(three, three, z(1, 1), ServerState::Leading);
     assert!(story.asks(&Effect::Look { because: Trouble::Outvoted }));
-    // Who has come is not asked, and nobody is once a quorum has promised.
+    // A connected voter is not polled, and none is once a quorum has promised.
     let mut story = elected(&[z(1, 1)], 1);
     greet(&mut story, LINK, 1, 1);
     story.now_ms += 1000;
     story.on(Event::Tick);
-    assert_eq!(told(&story), [asked(3)]);
+    assert_eq!(sent(&story), [asked(3)]);
     let mut story = established();
     story.now_ms += 1000;
     story.on(Event::Tick);
-    assert_eq!(told(&story), []);
+    assert_eq!(sent(&story), []);
 }
 
 /// Danger: two of three live, and serve nobody until initLimit: one has taken its role by a vote that the other stands for no more.
 #[test]
-fn a_role_that_rests_on_an_old_vote_ends_with_the_next_word() {
+fn a_role_that_rests_on_an_old_vote_ends_with_the_next_notification() {
     for (round, because) in [(1, None), (5, Some(Trouble::Withdrawn))] {
         let mut story = Story::start(&[z(1, 1)], 1);
-        story.hears(OTHER, OTHER, z(1, 2), ServerState::Looking);
+        story.receives(OTHER, OTHER, z(1, 2), ServerState::Looking);
         story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
-        story.hears_in(round, OTHER, OTHER, z(1, 2), ServerState::Looking);
+        story.receives_in(round, OTHER, OTHER, z(1, 2), ServerState::Looking);
         assert!(
             because.map_or(!story.looks(), |because| story.asks(&Effect::Look { because })),
             "round {round}"
@@ -245,32 +249,32 @@ fn a_role_that_rests_on_an_old_vote_ends_with_the_next_word() {
         if is_third_dead {
             story.on(Event::PeerDown { peer: ServerId(3) });
         }
-        story.hears_in(round, ServerId(1), ME, z(1, 1), ServerState::Looking);
+        story.receives_in(round, ServerId(1), ME, z(1, 1), ServerState::Looking);
         assert_eq!(story.looks(), looks, "round {round}");
     }
-    // The link of its voter is being replaced, while the third says its first word.
+    // The link of its voter is being replaced, while the third sends its first vote.
     let mut story = elected(&[z(1, 1)], 1);
     story.on(Event::PeerDown { peer: ServerId(1) });
-    story.hears(ServerId(3), ServerId(3), z(1, 1), ServerState::Leading);
+    story.receives(ServerId(3), ServerId(3), z(1, 1), ServerState::Leading);
     assert!(!story.looks());
 }
 
-/// Danger: what was said before a role was taken is all that a new connection brings.
+/// Danger: what was sent before a role was taken is all that a new connection brings.
 #[test]
-fn over_a_new_connection_a_server_says_what_it_is_now() {
-    let says = |mut story: Story| {
+fn over_a_new_connection_a_server_sends_its_current_state() {
+    let sends = |mut story: Story| {
         story.on(Event::PeerUp { peer: ServerId(1) });
-        told(&story)
+        sent(&story)
     };
-    assert_eq!(says(Story::start(&[z(1, 1)], 1)), [(1, ServerState::Looking, ME)]);
-    assert_eq!(says(Story::start(&[z(1, 1)], 1).follow(2)), [(1, ServerState::Following, OTHER)]);
-    assert_eq!(says(established()), [(1, ServerState::Leading, ME)]);
+    assert_eq!(sends(Story::start(&[z(1, 1)], 1)), [(1, ServerState::Looking, ME)]);
+    assert_eq!(sends(Story::start(&[z(1, 1)], 1).follow(2)), [(1, ServerState::Following, OTHER)]);
+    assert_eq!(sends(established()), [(1, ServerState::Leading, ME)]);
 }
 
 /// ZOOKEEPER-2247. Danger: a leader whose disk takes nothing leads for ever and serves nobody; or, having the longest
 /// history, is elected again as soon as it steps down; or steps down where nobody can take its place.
 #[test]
-fn zookeeper_2247_a_leader_gives_up_for_others_and_lets_them_elect() {
+fn zookeeper_2247_a_leader_steps_down_for_others_and_lets_them_elect() {
     let mut story = elected(&[z(1, 1)], 1);
     let third = LinkId(LINK.0 + 1);
     let give_up = || Event::GiveUp { because: Trouble::DiskFull };
@@ -292,7 +296,7 @@ fn zookeeper_2247_a_leader_gives_up_for_others_and_lets_them_elect() {
     assert!(is_silent(&story));
     let begun_ms = story.now_ms;
     for round in 0..19 {
-        story.hears(OTHER, OTHER, z(1, 1), ServerState::Looking);
+        story.receives(OTHER, OTHER, z(1, 1), ServerState::Looking);
         assert!(is_silent(&story) && story.looks(), "round {round}");
         story.on(Event::PeerUp { peer: ServerId(3) });
         assert!(is_silent(&story));
@@ -311,7 +315,7 @@ fn zookeeper_2247_a_leader_gives_up_for_others_and_lets_them_elect() {
         })
         .collect();
     assert_eq!(rounds.len(), 2, "then it takes part again: {:?}", story.effects);
-    // Whoever is still looking, in whatever round, answers a later one.
+    // A server that is still looking, in whatever round, answers a later one.
     assert!(rounds[0] > 1);
     story.on(Event::Tick);
     assert!(is_silent(&story), "once");
@@ -325,7 +329,7 @@ fn closes_because(because: Trouble) -> impl Fn(&[Effect]) -> bool {
     move |effects| effects.contains(&Effect::Close { link: LINK, because })
 }
 
-/// Q46. Danger: a learner dials a leader that is gone for all of initLimit, though it was told to give up sooner.
+/// Q46. Danger: a learner dials a leader that is gone for all of initLimit, though its connect limit is shorter.
 #[test]
 fn a_leader_is_dialled_within_its_own_limit() {
     for ticks in [3, 10, 14] {
@@ -342,32 +346,32 @@ fn a_leader_is_dialled_within_its_own_limit() {
             members: None,
         };
         story.node = Node::member(config, recovered, 0, &mut story.effects).unwrap();
-        story.hears(ServerId(1), OTHER, z(1, 9), ServerState::Following);
-        story.hears(OTHER, OTHER, z(1, 9), ServerState::Leading);
+        story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
+        story.receives(OTHER, OTHER, z(1, 9), ServerState::Leading);
         assert!(story.asks(&Effect::Dial { leader: OTHER }));
-        assert_eq!(story.patience_ticks(looks_because(Trouble::Silent)), Some(ticks));
+        assert_eq!(story.timeout_ticks(looks_because(Trouble::Silent)), Some(ticks));
     }
 }
 
-/// Q46, Q58. Danger: a leader that says nothing any more holds its learners for ever.
+/// Q46, Q58. Danger: a leader that sends nothing any more holds its learners for ever.
 #[test]
 fn a_silent_leader_is_left() {
     let silent = || looks_because(Trouble::Silent);
-    // It took the connection and said nothing at all.
+    // It took the connection and sent nothing at all.
     let mut story = Story::start(&[z(1, 1)], 1);
-    story.hears(ServerId(1), OTHER, z(1, 9), ServerState::Following);
-    story.hears(OTHER, OTHER, z(1, 9), ServerState::Leading);
+    story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
+    story.receives(OTHER, OTHER, z(1, 9), ServerState::Leading);
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
-    assert_eq!(story.patience_ticks(silent()), Some(10));
+    assert_eq!(story.timeout_ticks(silent()), Some(10));
 
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
-    assert_eq!(story.patience_ticks(silent()), Some(10), "it promised, and was told no plan");
+    assert_eq!(story.timeout_ticks(silent()), Some(10), "it promised, and was sent no plan");
 
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     story.packet(Packet::Diff { zxid: z(1, 1) });
     story.new_leader(2);
     story.saved(2);
-    assert_eq!(story.patience_ticks(silent()), Some(10), "no UPTODATE");
+    assert_eq!(story.timeout_ticks(silent()), Some(10), "no UPTODATE");
 
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     story.packet(Packet::Diff { zxid: z(1, 1) });
@@ -377,9 +381,9 @@ fn a_silent_leader_is_left() {
     story.now_ms += 9_000;
     story.packet(Packet::Ping { zxid: z(2, 0), touched: None });
     assert_eq!(
-        story.patience_ticks(silent()),
+        story.timeout_ticks(silent()),
         Some(5),
-        "an active learner counts in syncLimit, from the last word"
+        "an active learner counts in syncLimit, from the last packet"
     );
 }
 
@@ -387,7 +391,7 @@ fn a_silent_leader_is_left() {
 #[test]
 fn a_silent_or_lagging_learner_is_closed() {
     let third = LinkId(LINK.0 + 1);
-    let reigns = || {
+    let epochs = || {
         let mut story = elected(&[z(1, 1)], 1);
         greet(&mut story, third, 3, 1);
         story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
@@ -396,8 +400,8 @@ fn a_silent_or_lagging_learner_is_closed() {
         story.on(Event::Packet { link: third, packet: Packet::Ack { zxid: z(2, 0) } });
         story
     };
-    // The other follower answers pings all the time, so that the reign stands.
-    let patience = |story: &mut Story, says: &[Packet], because| {
+    // The other follower answers pings all the time, so that the epoch is established.
+    let timeout = |story: &mut Story, sends: &[Packet], because| {
         let begun_ms = story.now_ms;
         for _ in 0..400 {
             story.now_ms += 99;
@@ -406,7 +410,7 @@ fn a_silent_or_lagging_learner_is_closed() {
                 return Some((story.now_ms - begun_ms) / 2000);
             }
             story.on(Event::Packet { link: third, packet: Packet::Ping { zxid: z(2, 0), touched: None } });
-            for packet in says {
+            for packet in sends {
                 story.packet(packet.clone());
             }
         }
@@ -414,33 +418,33 @@ fn a_silent_or_lagging_learner_is_closed() {
     };
     let ping = Packet::Ping { zxid: z(2, 0), touched: None };
 
-    let mut story = reigns();
+    let mut story = epochs();
     story.on(Event::Up { link: LINK, dialled: None });
-    assert_eq!(patience(&mut story, &[], Trouble::Silent), Some(10), "it connected and said nothing");
+    assert_eq!(timeout(&mut story, &[], Trouble::Silent), Some(10), "it connected and sent nothing");
 
-    let mut story = reigns();
+    let mut story = epochs();
     greet(&mut story, LINK, 1, 1);
     promise(&mut story, LINK, z(1, 1), 1);
-    assert_eq!(patience(&mut story, &[], Trouble::Silent), Some(10), "it never acknowledges NEWLEADER");
+    assert_eq!(timeout(&mut story, &[], Trouble::Silent), Some(10), "it never acknowledges NEWLEADER");
 
     let active = || {
-        let mut story = reigns();
+        let mut story = epochs();
         greet(&mut story, LINK, 1, 1);
         promise(&mut story, LINK, z(1, 1), 1);
         story.packet(Packet::Ack { zxid: z(2, 0) });
         assert!(story.asks(&Effect::Send { link: LINK, packet: Packet::UpToDate }));
         story
     };
-    assert_eq!(patience(&mut active(), &[], Trouble::Silent), Some(5), "an active one has syncLimit");
-    assert_eq!(patience(&mut active(), std::slice::from_ref(&ping), Trouble::Silent), None, "it is there");
+    assert_eq!(timeout(&mut active(), &[], Trouble::Silent), Some(5), "an active one has syncLimit");
+    assert_eq!(timeout(&mut active(), std::slice::from_ref(&ping), Trouble::Silent), None, "it is there");
 
     let mut story = active();
     story.on(Event::Submit { zxid: z(2, 1), record: record() });
-    let lags = patience(&mut story, &[ping], Trouble::Lagging);
+    let lags = timeout(&mut story, &[ping], Trouble::Lagging);
     assert_eq!(lags, Some(5), "it answers, and stores nothing");
 }
 
-/// Q13, Q47. Danger: a server that comes in anew has lost its older link without this side noticing; both count, or the dead
+/// Q13, Q47. Danger: a server that reconnects has lost its older link without this side noticing; both count, or the dead
 /// one keeps the place.
 #[test]
 fn a_newer_link_of_a_server_takes_the_place_of_the_older() {
@@ -455,7 +459,7 @@ fn a_newer_link_of_a_server_takes_the_place_of_the_older() {
     assert_eq!(story.node.learners().connected, 1);
 }
 
-/// Danger: two servers have one myid, and the word of the other is taken for this one's own.
+/// Danger: two servers have one myid, and the other's acknowledgement is taken for this one's own.
 #[test]
 fn a_server_with_this_number_is_shown_the_door() {
     let mut story = elected(&[z(1, 1)], 1);
@@ -468,8 +472,8 @@ fn a_server_with_this_number_is_shown_the_door() {
 #[test]
 fn a_leader_is_dialled_five_times() {
     let mut story = Story::start(&[z(1, 1)], 1);
-    story.hears(ServerId(1), OTHER, z(1, 9), ServerState::Following);
-    story.hears(OTHER, OTHER, z(1, 9), ServerState::Leading);
+    story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
+    story.receives(OTHER, OTHER, z(1, 9), ServerState::Leading);
     for dial in 1..=5 {
         assert!(story.asks(&Effect::Dial { leader: OTHER }), "dial {dial}: {:?}", story.effects);
         story.on(Event::DialFailed { leader: ServerId(1) });
@@ -484,8 +488,8 @@ fn a_leader_is_dialled_five_times() {
     assert!(story.asks(&Effect::Look { because: Trouble::Unreachable }), "{:?}", story.effects);
 }
 
-/// Danger: a voter that promised a later epoch to a leader that came to nothing may follow nobody older, and stays outside
-/// for the whole of this reign. An observer may.
+/// Danger: a voter that promised a later epoch to a leader that was never established may follow nobody older, and stays outside
+/// for the whole of this epoch. An observer may.
 #[test]
 fn a_leader_makes_way_for_a_voter_that_promised_a_later_epoch() {
     for (decided, is_voter) in [(false, true), (true, true), (true, false)] {
@@ -519,10 +523,10 @@ fn a_promise_is_given_once() {
     assert_eq!(promised(&story), Some((z(1, 1), None)), "it counts for nobody now");
 }
 
-/// Danger: a voter that needs an image makes no promise that counts: two of three never come to a quorum. What it says
+/// Danger: a voter that needs a snapshot makes no promise that counts: two of three never come to a quorum. What it reports
 /// instead of its history must be more than that, or a leader that lacks a part of it would lead.
 #[test]
-fn who_needs_an_image_promises_all_the_same() {
+fn a_voter_that_needs_a_snapshot_promises_all_the_same() {
     let mut story = Story::start(&[z(1, 1)], 1);
     let tail = Tail::recovered(z(1, 5));
     let recovered = RecoveredHistory {
@@ -541,7 +545,7 @@ fn who_needs_an_image_promises_all_the_same() {
     let mut story = story.follow(4);
     let overstated = Packet::AckEpoch { last: z(4, 0), current_epoch: Some(Epoch(1)) };
     assert!(story.asks(&Effect::Send { link: LINK, packet: overstated }));
-    // No image after all: then it says that it has nothing, and does not count.
+    // No snapshot after all: then it reports an empty history, and does not count.
     story.packet(Packet::Diff { zxid: z(4, 0) });
     assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
     let story = story.follow(4);
@@ -550,13 +554,13 @@ fn who_needs_an_image_promises_all_the_same() {
 }
 
 /// Danger: a broken leader proposes in an epoch that it does not lead: it is logged, the learner ends, and stands for that
-/// epoch when it starts again. Or it tells a voter what only observers are told: that is committed without a quorum.
+/// epoch when it starts again. Or it sends a voter what only observers are sent: that is committed without a quorum.
 #[test]
 fn what_a_leader_proposes_is_of_its_epoch() {
     let foreign = z(9, 1);
     let inform = |zxid| Packet::Inform { zxid, record: record() };
     let activate = |zxid| Packet::InformAndActivate { zxid, designated: OTHER, record: record() };
-    for phase in ["history", "behind NEWLEADER", "serving"] {
+    for phase in ["history", "after NEWLEADER", "serving"] {
         for packet in [
             Packet::Proposal { zxid: foreign, record: record() },
             inform(foreign),
@@ -582,13 +586,13 @@ fn what_a_leader_proposes_is_of_its_epoch() {
     }
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     story.packet(Packet::Snap { zxid: foreign });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OutOfPhase }), "an image");
+    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OutOfPhase }), "a snapshot");
 }
 
 /// Q23. Danger: two servers that lost their directories elect one of them, and what the third holds is cut off. One alone
 /// takes the history of the leader that the others have, and votes from then on.
 #[test]
-fn who_is_empty_without_being_vouched_for_does_not_vote() {
+fn an_empty_server_that_nobody_vouches_for_does_not_vote() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
     let config = Config { votes_empty: false, ..Config::new(ME, Ensemble::parse(text).unwrap()) };
     let recovered = RecoveredHistory {
@@ -611,11 +615,11 @@ fn who_is_empty_without_being_vouched_for_does_not_vote() {
     let mut story = Story { node, effects, now_ms: 0 };
     for peer in [1, 3] {
         story.on(Event::PeerUp { peer: ServerId(peer) });
-        story.hears(ServerId(peer), ME, Zxid(0), ServerState::Looking);
+        story.receives(ServerId(peer), ME, Zxid(0), ServerState::Looking);
     }
     story.now_ms += 60_000;
     story.on(Event::Tick);
-    assert!(story.looks(), "nobody is elected by who has nothing");
+    assert!(story.looks(), "nobody is elected by an empty server");
     // Records alone would leave a log without the snapshot before it: such a disk is none to start from.
     let mut story = story.follow(2);
     let nothing = Packet::AckEpoch { last: Zxid(-1), current_epoch: Some(Epoch(0)) };
@@ -639,7 +643,7 @@ fn who_is_empty_without_being_vouched_for_does_not_vote() {
 /// Danger: this server introduces itself with the version of the change, and is refused as ahead of its leader, for ever: the change
 /// is in its log, so a new start does not help.
 #[test]
-fn a_change_of_members_that_came_to_nothing_keeps_nobody_out() {
+fn a_change_of_members_that_was_not_committed_keeps_nobody_out() {
     let own = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
     let grown =
         "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nversion=100000002";
@@ -654,12 +658,12 @@ fn a_change_of_members_that_came_to_nothing_keeps_nobody_out() {
     let node =
         Node::member(Config::new(ME, Ensemble::parse(own).unwrap()), recovered, 0, &mut effects).unwrap();
     let mut story = Story { node, effects, now_ms: 0 };
-    story.hears(ServerId(1), OTHER, z(1, 1), ServerState::Following);
-    story.hears(OTHER, OTHER, z(1, 1), ServerState::Leading);
+    story.receives(ServerId(1), OTHER, z(1, 1), ServerState::Following);
+    story.receives(OTHER, OTHER, z(1, 1), ServerState::Leading);
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
-    let said = story.effects.iter().find_map(|effect| match effect {
+    let reported = story.effects.iter().find_map(|effect| match effect {
         Effect::Send { packet: Packet::LearnerInfo(info), .. } => Some(info.config_version),
         _ => None,
     });
-    assert_eq!(said, Some(0), "the leader goes by version 0, and refuses who says more");
+    assert_eq!(reported, Some(0), "the leader goes by version 0, and refuses a higher one");
 }

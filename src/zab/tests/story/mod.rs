@@ -1,4 +1,4 @@
-//! One server under a test, told packet by packet what happens.
+//! One server under test, driven packet by packet.
 
 #![allow(missing_docs, dead_code, reason = "a test, of which each file uses a part")]
 
@@ -56,11 +56,18 @@ impl Story {
         self.on(Event::Packet { link: LINK, packet })
     }
 
-    pub fn hears(&mut self, from: ServerId, leader: ServerId, zxid: Zxid, state: ServerState) {
-        self.hears_in(1, from, leader, zxid, state);
+    pub fn receives(&mut self, from: ServerId, leader: ServerId, zxid: Zxid, state: ServerState) {
+        self.receives_in(1, from, leader, zxid, state);
     }
 
-    pub fn hears_in(&mut self, round: i64, from: ServerId, leader: ServerId, zxid: Zxid, state: ServerState) {
+    pub fn receives_in(
+        &mut self,
+        round: i64,
+        from: ServerId,
+        leader: ServerId,
+        zxid: Zxid,
+        state: ServerState,
+    ) {
         let notification = Notification {
             state,
             leader,
@@ -75,10 +82,10 @@ impl Story {
 
     /// Follows server 3, up to the plan of its leader.
     pub fn follow(mut self, epoch: i64) -> Self {
-        self.hears(ServerId(1), OTHER, z(epoch - 1, 9), ServerState::Following);
-        self.hears(OTHER, OTHER, z(epoch - 1, 9), ServerState::Leading);
+        self.receives(ServerId(1), OTHER, z(epoch - 1, 9), ServerState::Following);
+        self.receives(OTHER, OTHER, z(epoch - 1, 9), ServerState::Leading);
         if self.looks() {
-            // It came to nothing before, and waits a moment.
+            // Its last role failed, so it waits a moment.
             self.now_ms += 1000;
             self.on(Event::Tick);
         }
@@ -132,7 +139,7 @@ pub fn elected(zxids: &[Zxid], epoch: i64) -> Story {
     let mut story = Story::start(zxids, epoch);
     let last = story.node.appended();
     story.on(Event::PeerUp { peer: ServerId(1) });
-    story.hears(ServerId(1), ME, last, ServerState::Looking);
+    story.receives(ServerId(1), ME, last, ServerState::Looking);
     assert!(matches!(story.node.role(), Role::Leading { established: false, .. }), "{:?}", story.node.role());
     story.on(Event::PeerUp { peer: ServerId(3) });
     story

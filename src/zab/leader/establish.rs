@@ -1,4 +1,4 @@
-//! How a reign comes to stand: a quorum promises its epoch, the own disk vouches for the history, and a quorum holds it.
+//! How an epoch comes to stand: a quorum promises its epoch, the own disk vouches for the history, and a quorum holds it.
 
 use super::{Leading, Phase};
 use crate::{
@@ -44,7 +44,7 @@ impl Leading {
         }
         let plausible = 0..=member.accepted_epoch.0.saturating_add(EPOCH_LEAP_MAX).min(Epoch::LAST.0 - 2);
         if !plausible.contains(&info.accepted_epoch.0) {
-            // To lead it would take the last epochs that zxids have room for: whoever says so must not end the ensemble.
+            // To lead it would use up the last epochs that fit into a zxid: one packet must not end the ensemble.
             self.close(link, Trouble::EpochsUsedUp, member, effects);
             return Ok(());
         }
@@ -66,8 +66,8 @@ impl Leading {
         if decided || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
             if place.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)
             {
-                // It promised a later epoch to a leader that came to nothing and may not follow this one: without a
-                // new election it would stay outside for as long as this reign lasts.
+                // It promised a later epoch to a leader that was never established and may not follow this one: without a
+                // new election it would stay outside for as long as this epoch lasts.
                 return Err(Trouble::OldEpoch);
             }
             if decided {
@@ -78,17 +78,17 @@ impl Leading {
         self.introduced(member, place, info.accepted_epoch, now_ms, effects)
     }
 
-    /// Whether a voter holds the history of a later reign than this one.
+    /// Whether a voter holds the history of a later epoch than this one.
     ///
-    /// A quorum promised that reign's epoch before anybody held its history, so somebody of every quorum knew of it, and this
-    /// epoch would be later: but for disks that were lost. No new election brings the two histories together, so this reign
-    /// goes on. The voter hears which epoch it is, as from a leader of Apache's, and refuses.
+    /// A quorum promised that epoch before anybody held its history, so somebody of every quorum knew of it, and this
+    /// epoch would be later: but for disks that were lost. No new election brings the two histories together, so this epoch
+    /// goes on. The voter is sent the epoch, as from a leader of Apache's, and refuses.
     pub(super) fn has_diverged(&self, member: &Replica, server: Option<ServerId>) -> bool {
-        let stood_for = server.and_then(|server| member.stood_for.get(&server));
-        stood_for.is_some_and(|epoch| *epoch > self.epoch)
+        let candidate_epochs = server.and_then(|server| member.candidate_epochs.get(&server));
+        candidate_epochs.is_some_and(|epoch| *epoch > self.epoch)
     }
 
-    /// A server that comes in anew has lost its older link, even if this side has not noticed.
+    /// A server that reconnects has lost its older link, even if this side has not noticed.
     pub(super) fn supersede(
         &mut self,
         link: LinkId,
@@ -145,7 +145,7 @@ impl Leading {
                 self.tally.raise(self.own_place, member.tail.durable());
                 self.try_establish(member, now_ms, effects);
             }
-            // A completion that a former reign asked for.
+            // A completion that a former epoch asked for.
             EpochFile::Current => {}
         }
     }
@@ -187,7 +187,7 @@ impl Leading {
         }
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
             if is_ahead(member, StateSummary { current_epoch, last }) {
-                // It may hold what is committed and this server lacks; whoever it elects will have it.
+                // It may hold what is committed and this server lacks; any leader that it elects will have it.
                 self.close(link, Trouble::FollowerAhead, member, effects);
                 return;
             }
@@ -210,7 +210,7 @@ impl Leading {
         }
         self.phase = Phase::Flushing;
         self.phase_since_ms = now_ms;
-        // The whole log is the history that this reign begins with, and snapshots for learners must show all of it
+        // The whole log is the history that this epoch begins with, and snapshots for learners must show all of it
         // (ZOOKEEPER-1319).
         if !Mutation::HistoryNotReplayed.is_on() {
             member.replay(member.tail.appended(), effects);
@@ -238,7 +238,7 @@ impl Leading {
         }
     }
 
-    /// A quorum, this server in it, holds the history of the reign: all of it is committed.
+    /// A quorum, this server in it, holds the history of the epoch: all of it is committed.
     pub(super) fn try_establish(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
         if self.phase != Phase::Synchronising {
             return;
@@ -255,7 +255,7 @@ impl Leading {
         self.phase = Phase::Established;
         self.phase_since_ms = now_ms;
         member.commit(member.tail.appended(), effects);
-        // Who asks from now on hears of this reign, not of the last one (ZOOKEEPER-1732).
+        // Notifications carry this epoch from now on, not the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
         member.suspended_in = None;
         // Its history is the ensemble's now.

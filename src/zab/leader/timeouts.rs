@@ -1,4 +1,4 @@
-//! What a leader does as time passes: it gives up links and roles that are overdue, and asks after voters that do not come.
+//! A leader's timeouts: it closes overdue links, steps down without a quorum, and polls voters that do not connect.
 
 use super::{Leading, Phase, Stage};
 use crate::{
@@ -29,7 +29,7 @@ impl Leading {
         } else if overdue(now_ms, self.phase_since_ms, member.deadlines.init) {
             return Err(Trouble::NoQuorum);
         }
-        self.ask_who_comes(member, effects);
+        self.poll_absent_voters(member, effects);
         let zxid = member.tail.appended().max(Zxid::new(self.epoch, 0));
         for link in self.links_at(Stage::Active) {
             effects.push(Effect::Send { link, packet: Packet::Ping { zxid, touched: None } });
@@ -37,22 +37,22 @@ impl Leading {
         Ok(())
     }
 
-    /// Asks the voters that have not come whom they mean, as long as a quorum is waited for: one whose old word elected this
-    /// server says nothing by itself. (Apache's servers say their last word again to whoever connects.) They answer only who
-    /// looks, and one that looks itself hears a vote that this server does stand for. See `is_outvoted`.
-    fn ask_who_comes(&self, member: &Replica, effects: &mut Vec<Effect>) {
+    /// During discovery, asks the voters that have not connected for their votes. One whose stale vote elected this server sends
+    /// nothing by itself (Apache's servers repeat their last notification on each new connection). Servers reply only to LOOKING,
+    /// and one that is looking itself receives a vote that this server does stand for. See `is_outvoted`.
+    fn poll_absent_voters(&self, member: &Replica, effects: &mut Vec<Effect>) {
         if !matches!(self.phase, Phase::Discovery(_)) {
             return;
         }
         for (place, voter) in member.quorum.voters().iter().enumerate() {
-            if place != self.own_place && !self.has_come(place) {
+            if place != self.own_place && !self.is_connected(place) {
                 let notification = member.settled_notification(ServerState::Looking);
                 effects.push(Effect::Notify { to: *voter, notification });
             }
         }
     }
 
-    /// Without a quorum of voters that were heard in time, another leader may reign already: stop (Q58, Q59).
+    /// Without a quorum of voters that have replied in time, another leader may lead already: stop (Q58, Q59).
     fn hold_quorum(&self, member: &Replica, now_ms: u64) -> Outcome {
         let mut present = Voters::NONE.with(self.own_place);
         for progress in self.links.values().filter(|link| link.is_present(now_ms, &member.deadlines)) {
