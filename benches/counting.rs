@@ -7,7 +7,7 @@
 
 use std::{hint::black_box, time::Instant};
 use zkfast::{
-    cores::trail::{Milestone, Trail},
+    cores::stage_times::{Milestone, StageTimes},
     status::{CoreCounters, PipelineCounters},
 };
 use zkfast_wire::{OpCode, SessionId, Zxid, jute};
@@ -28,10 +28,11 @@ fn fastest_ns(request: impl Fn(u64)) -> f64 {
 }
 
 fn main() {
-    let (core, pipeline, trail) = (CoreCounters::default(), PipelineCounters::default(), Trail::default());
+    let (core, pipeline, stage_times) =
+        (CoreCounters::default(), PipelineCounters::default(), StageTimes::default());
     let (core, pipeline) = black_box((&core, &pipeline));
     for ms in 1..=100 {
-        MILESTONES.iter().for_each(|milestone| trail.note(*milestone, Zxid(ms), ms.cast_unsigned()));
+        MILESTONES.iter().for_each(|milestone| stage_times.note(*milestone, Zxid(ms), ms.cast_unsigned()));
     }
     let mut body = Vec::new();
     jute::put_text(&mut body, "/loadgen/keys/k000000123");
@@ -53,7 +54,7 @@ fn main() {
         any(OpCode::SetData, latency_ns);
         if core.write_picker.picks() {
             for (stage, milestone) in core.stages.iter().zip(MILESTONES) {
-                stage.record(trail.age_ms(milestone, Zxid(95), 100).unwrap_or(0));
+                stage.record(stage_times.age_ms(milestone, Zxid(95), 100).unwrap_or(0));
             }
         }
     };

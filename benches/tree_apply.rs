@@ -1,5 +1,5 @@
 //! What the tree costs on 1,000,000 znodes (24-byte path, 100 bytes of data): set, create, delete, get, create under a
-//! parent with 100,000 children, image and load, and bytes of memory per znode. Figures: tuning.md, "The tree".
+//! parent with 100,000 children, snapshot and load, and bytes of memory per znode. Figures: tuning.md, "The tree".
 //!
 //! Writes go through prepare and apply in batches of 64, as the pipeline runs them; a reader follows and publishes after
 //! each batch, so that superseded versions are freed on the way. Times are the thread's CPU time: other processes on
@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use std::{hint::black_box, time::Duration};
-use zkfast_tree::{Ask, Reader, Tree, TreeConfig, image};
+use zkfast_tree::{Ask, Reader, Tree, TreeConfig, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -229,14 +229,14 @@ fn tree_apply(criterion: &mut Criterion) {
 
     world.walks();
     let start = cpu_time();
-    let mut image = world.tree.image();
+    let mut snapshot = world.tree.snapshot();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
+    while snapshot.next_chunk(&mut bytes) {}
     let written = cpu_time() - start;
-    let count = image.node_count() as u32;
-    drop(image);
+    let count = snapshot.node_count() as u32;
+    drop(snapshot);
     let start = cpu_time();
-    let (loaded, _) = image::load(TreeConfig::default(), &bytes).expect("just written");
+    let (loaded, _) = snapshot::load(TreeConfig::default(), &bytes).expect("just written");
     let load = cpu_time() - start;
     assert_eq!(loaded.digest(), world.tree.digest());
     println!(

@@ -1,14 +1,26 @@
 //! Public names of earlier releases that have moved or were renamed. New code uses none of them.
 //!
 //! Each module here is re-exported where its names used to be. `tests/tidy/released.txt` lists the released names.
-#![allow(deprecated, missing_docs)]
+#![allow(deprecated, missing_docs, unused_qualifications)]
 
 use crate::{
     config::{environment::Environment, java_flags::JavaFlags},
-    cores::{chore::BACKGROUND_NICE, lease::Lease, placement::Everywhere},
+    cores::{background::BACKGROUND_NICE, lease::Lease, placement::Everywhere},
     storage::disk::{Durability, LogDirectory, writes_through},
 };
 use std::{fs::File, io, os::fd::AsRawFd, path::Path, thread::JoinHandle};
+
+pub mod asker {
+    pub use crate::cores::reply_address::*;
+    #[deprecated = "use `cores::reply_address::ReplyAddress`"]
+    pub type Asker = crate::cores::reply_address::ReplyAddress;
+}
+
+pub mod board {
+    pub use crate::status::registry::*;
+    #[deprecated = "use `status::registry::MetricsRegistry`"]
+    pub type Board = crate::status::registry::MetricsRegistry;
+}
 
 pub mod calendar {
     use std::fmt;
@@ -51,6 +63,13 @@ pub mod calendar {
             write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
         }
     }
+}
+
+pub mod chore {
+    #[deprecated = "use `cores::background::BackgroundTask`"]
+    pub type Chore = crate::cores::background::BackgroundTask;
+    #[deprecated = "use `cores::background::BackgroundTasks`"]
+    pub type Chores = crate::cores::background::BackgroundTasks;
 }
 
 pub mod clock {
@@ -98,9 +117,55 @@ pub mod lapse {
     pub type Lapse = zkfast_mutation::Mutation;
 }
 
+pub mod link_metrics {
+    #[deprecated = "use `status::links::LinkMetrics`"]
+    pub type LinkFigures = crate::status::links::LinkMetrics;
+    #[deprecated = "use `status::links::LinksMetrics`"]
+    pub type LinksFigures = crate::status::links::LinksMetrics;
+    #[deprecated = "use `status::links::PeerMetrics`"]
+    pub type PeerFigures = crate::status::links::PeerMetrics;
+}
+
+pub mod links {
+    #[deprecated = "use `links::SnapshotEnd`"]
+    pub type ImageEnd = crate::links::SnapshotEnd;
+    #[deprecated = "use `links::SnapshotReader`"]
+    pub type ImageReader = crate::links::SnapshotReader;
+}
+
+pub mod loan {
+    #[deprecated = "use `cores::read_handle::ReadHandle`"]
+    pub type Eyes = crate::cores::read_handle::ReadHandle;
+    #[deprecated = "use `cores::read_handle::ReadHandleKind`"]
+    pub type EyesWanted = crate::cores::read_handle::ReadHandleKind;
+    #[deprecated = "use `cores::read_handle::ReadHandleRequest`"]
+    pub type Loan = crate::cores::read_handle::ReadHandleRequest;
+}
+
 pub mod picture {
-    #[deprecated = "use `ConfPicture`"]
-    pub type Settings = crate::status::picture::ConfPicture;
+    pub use crate::status::snapshot::*;
+    #[deprecated = "use `status::snapshot::StatusSnapshot`"]
+    pub type Picture = crate::status::snapshot::StatusSnapshot;
+    #[deprecated = "use `status::snapshot::ConfStatus`"]
+    pub type Settings = crate::status::snapshot::ConfStatus;
+    #[deprecated = "use `status::snapshot::ConfStatus`"]
+    pub type ConfPicture = crate::status::snapshot::ConfStatus;
+    #[deprecated = "use `status::snapshot::ConnectionStatus`"]
+    pub type ConnectionPicture = crate::status::snapshot::ConnectionStatus;
+    #[deprecated = "use `status::snapshot::CoreStatus`"]
+    pub type CorePicture = crate::status::snapshot::CoreStatus;
+    #[deprecated = "use `status::snapshot::LeaderStatus`"]
+    pub type LeaderPicture = crate::status::snapshot::LeaderStatus;
+    #[deprecated = "use `status::snapshot::LearnerStatus`"]
+    pub type LearnerPicture = crate::status::snapshot::LearnerStatus;
+    #[deprecated = "use `status::snapshot::QuorumStatus`"]
+    pub type QuorumPicture = crate::status::snapshot::QuorumStatus;
+    #[deprecated = "use `status::snapshot::QuotaStatus`"]
+    pub type QuotaPicture = crate::status::snapshot::QuotaStatus;
+    #[deprecated = "use `status::snapshot::SessionStatus`"]
+    pub type SessionPicture = crate::status::snapshot::SessionStatus;
+    #[deprecated = "use `status::snapshot::StartStatus`"]
+    pub type StartPicture = crate::status::snapshot::StartStatus;
 }
 
 pub mod preparer {
@@ -116,6 +181,27 @@ pub mod pulse {
 pub mod ring {
     #[deprecated = "use `storage::device::IN_PLACE_BYTES_MAX`"]
     pub const IN_PLACE_BYTES_MAX: usize = crate::storage::device::IN_PLACE_BYTES_MAX;
+}
+
+pub mod snapshot {
+    #[deprecated = "use `storage::snapshot::IncomingSnapshot`"]
+    pub type ForeignImage = crate::storage::snapshot::IncomingSnapshot;
+    #[deprecated = "use `storage::snapshot::StoredSnapshot`"]
+    pub type StoredImage = crate::storage::snapshot::StoredSnapshot;
+}
+
+pub mod status {
+    pub use super::{
+        board::Board,
+        link_metrics::{LinkFigures, LinksFigures},
+        picture::Picture,
+    };
+}
+
+pub mod trail {
+    pub use crate::cores::stage_times::*;
+    #[deprecated = "use `cores::stage_times::StageTimes`"]
+    pub type Trail = crate::cores::stage_times::StageTimes;
 }
 
 pub mod txnlog {
@@ -134,7 +220,7 @@ impl Durability {
 
 #[doc(hidden)]
 impl Everywhere {
-    #[deprecated = "use `cores::chore::Chores::start_in_background`"]
+    #[deprecated = "use `cores::background::BackgroundTasks::start_in_background`"]
     pub fn spawn_in_background<T: Send + 'static>(
         self,
         name: &str,
@@ -171,13 +257,21 @@ impl LogDirectory {
     }
 }
 
+#[doc(hidden)]
+impl crate::status::MetricsRegistry {
+    #[deprecated = "use `status`"]
+    pub fn picture(&self, word: crate::status::four_letter::Word) -> crate::status::StatusSnapshot {
+        self.status(word)
+    }
+}
+
 /// Methods of `Links` that moved to the trait `PeerLinks`. They hide the trait's methods, so they have no `#[deprecated]`: it
 /// would warn callers that import the trait, too. The crate's own tests call the trait.
 #[cfg(not(test))]
 mod link_methods {
     use crate::{
-        links::{ImageEnd, ImageReader, LinkError, Links, PeerLinks, Source, Waker},
-        status::picture::LearnerPicture,
+        links::{LinkError, Links, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
+        status::snapshot::LearnerStatus,
     };
     use bytes::Bytes;
     use std::{io, time::Duration};
@@ -209,11 +303,11 @@ mod link_methods {
         send_commits(self: &mut Self, link: LinkId, first: Zxid, last: Zxid);
         stream(self: &mut Self, link: LinkId, through: Zxid, source: Source) -> io::Result<()>;
         mark_transferred(self: &mut Self, link: LinkId, through: Zxid);
-        take_image(self: &mut Self, link: LinkId) -> Option<ImageReader>;
-        resume(self: &mut Self, end: ImageEnd);
+        take_image(self: &mut Self, link: LinkId) -> Option<SnapshotReader>;
+        resume(self: &mut Self, end: SnapshotEnd);
         flush(self: &mut Self);
         waker(self: &Self) -> Waker;
         server_at(self: &Self, link: LinkId) -> Option<ServerId>;
-        learner_queues(self: &Self) -> Vec<LearnerPicture>;
+        learner_queues(self: &Self) -> Vec<LearnerStatus>;
     }
 }

@@ -1,6 +1,6 @@
 //! The servers that one side of a comparison consists of: one alone, or an ensemble of three on loopback.
 
-use crate::servers::{ANSWER_PATIENCE, Make, Member, Place, Server, free_ports};
+use crate::servers::{ANSWER_TIMEOUT, Make, Member, Place, Server, free_ports};
 use anyhow::{Context, anyhow, ensure};
 use loadgen::{
     client::{Client, four_letter_word},
@@ -18,7 +18,7 @@ use std::{
 use zkfast_wire::OpCode;
 
 /// How long an ensemble may take to serve again after the loss of its leader, or to take a member back.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One server or three.
 #[derive(Debug)]
@@ -138,9 +138,9 @@ impl Group {
         for survivor in survivors {
             let (host, report) = (self.hosts.list[survivor].clone(), report.clone());
             thread::spawn(move || {
-                while killed.elapsed() < PATIENCE {
+                while killed.elapsed() < TIMEOUT {
                     // Refused, closed or cut off: ask again at once, as a client in a hurry does.
-                    if let Ok(mut client) = Client::connect_within(&host, 30_000, ANSWER_PATIENCE) {
+                    if let Ok(mut client) = Client::connect_within(&host, 30_000, ANSWER_TIMEOUT) {
                         let path = format!("/after-{round}-{survivor}");
                         let created = client.call(OpCode::Create, |out| {
                             put_create(
@@ -162,7 +162,7 @@ impl Group {
             });
         }
         drop(report);
-        let first = reports.recv().map_err(|_| anyhow!("no survivor accepts a write within {PATIENCE:?}"))?;
+        let first = reports.recv().map_err(|_| anyhow!("no survivor accepts a write within {TIMEOUT:?}"))?;
         self.revive(leader)?;
         Ok(first)
     }

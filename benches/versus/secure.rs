@@ -15,7 +15,7 @@ use std::{
 };
 
 /// How much later than its plain port a server may open the secure one.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes certificates in `directory`, and starts a server with them.
 ///
@@ -48,7 +48,7 @@ pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
     let hosts = Hosts::parse(&format!("127.0.0.1:{}", ports[1]))?.secured(&options)?;
     let began = Instant::now();
     while let Err(error) = Client::connect(&hosts.list[0], 30_000).map(Client::close) {
-        ensure!(began.elapsed() < PATIENCE, error);
+        ensure!(began.elapsed() < TIMEOUT, error);
         thread::sleep(Duration::from_millis(50));
     }
     Ok(Group::of(server, hosts))

@@ -11,11 +11,11 @@ use std::{
 };
 
 /// How long a server may take to serve, with a million nodes to load.
-const START_PATIENCE: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one try at a handshake may take: a server that loads its data accepts connections and forgets some of them.
-pub const ANSWER_PATIENCE: Duration = Duration::from_millis(250);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long it may take to stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Memory of the Java heap of a server alone, as in the published tables.
 const JAVA_HEAP: &str = "2g";
 /// The same of each of three servers on one machine.
@@ -186,14 +186,14 @@ impl Server {
             if let Some(status) = self.child.try_wait()? {
                 bail!("{} ended with {status}: {}", self.make.name(), tail(&self.place.log()));
             }
-            if let Ok(client) = Client::connect_within(&self.hosts.list[0], 30_000, ANSWER_PATIENCE) {
+            if let Ok(client) = Client::connect_within(&self.hosts.list[0], 30_000, ANSWER_TIMEOUT) {
                 self.start_time = self.began.elapsed();
                 client.close();
                 return Ok(());
             }
-            if waiting.elapsed() > START_PATIENCE {
+            if waiting.elapsed() > START_TIMEOUT {
                 bail!(
-                    "{} does not serve after {START_PATIENCE:?}: {}",
+                    "{} does not serve after {START_TIMEOUT:?}: {}",
                     self.make.name(),
                     tail(&self.place.log())
                 );
@@ -255,7 +255,7 @@ impl Server {
         self.signal(rustix::process::Signal::TERM);
         let began = Instant::now();
         while self.child.try_wait()?.is_none() {
-            if began.elapsed() > STOP_PATIENCE {
+            if began.elapsed() > STOP_TIMEOUT {
                 bail!("{} does not stop", self.make.name());
             }
             thread::sleep(Duration::from_millis(5));

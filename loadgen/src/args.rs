@@ -202,7 +202,7 @@ pub struct RunArgs {
     /// Write the results as JSON to this file; - is standard output
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub json: Option<PathBuf>,
-    /// Write a report with pictures to this file
+    /// Write a report with status snapshots to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub html: Option<PathBuf>,
     /// Write response times per second as an HdrHistogram log to this file

@@ -12,11 +12,11 @@ use zkfast_wire::{ErrorCode, OpCode, RequestHeader, Stat, frame, handshake::Conn
 /// Largest request that a server takes unless it was told otherwise: jute.maxbuffer.
 pub const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
 /// How long a server may take to answer a request before it counts as dead.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it may take to accept and to answer the handshake.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a four-letter word: its answer is worth a line in a report, not a wait.
-const WORD_PATIENCE: Duration = Duration::from_secs(2);
+const WORD_TIMEOUT: Duration = Duration::from_secs(2);
 /// What to write instead of a port that is not one for clients.
 const RIGHT_PORT: &str = "give the client port without TLS with --hosts host:port (clientPort in zoo.cfg, usually 2181), or the \
      secure one with --tls";
@@ -38,18 +38,18 @@ impl Client {
     /// # Errors
     /// That say what to do where nobody listens, nobody answers, or somebody answers who is not a ZooKeeper server.
     pub fn connect(host: &Host, timeout_ms: i32) -> anyhow::Result<Self> {
-        Self::connect_within(host, timeout_ms, HANDSHAKE_PATIENCE)
+        Self::connect_within(host, timeout_ms, HANDSHAKE_TIMEOUT)
     }
 
     /// The same for a server that is being started, which may accept and never answer: waits for each step of the
-    /// handshake no longer than `patience`.
+    /// handshake no longer than `timeout`.
     ///
     /// # Errors
     /// As [`Client::connect`].
-    pub fn connect_within(host: &Host, timeout_ms: i32, patience: Duration) -> anyhow::Result<Self> {
+    pub fn connect_within(host: &Host, timeout_ms: i32, timeout: Duration) -> anyhow::Result<Self> {
         let name = &host.name;
         let stream =
-            TcpStream::connect_timeout(&host.address, patience).map_err(|error| match error.kind() {
+            TcpStream::connect_timeout(&host.address, timeout).map_err(|error| match error.kind() {
                 io::ErrorKind::ConnectionRefused => anyhow!(
                     "nothing listens on {name}; start the server, or name another with --hosts host:port"
                 ),
@@ -60,8 +60,8 @@ impl Client {
         stream.set_nodelay(true)?;
         let options = host.access.client_options(SessionOptions {
             timeout_ms,
-            connect_timeout: patience,
-            reply_timeout: Some(PATIENCE),
+            connect_timeout: timeout,
+            reply_timeout: Some(TIMEOUT),
             ..SessionOptions::default()
         });
         let is_secure = options.tls.is_some();
@@ -239,7 +239,7 @@ impl Client {
         let lost = match error {
             ClientError::Connection(ConnectionError::Timeout { .. }) => {
                 return anyhow!(
-                    "{name} did not answer a request ({op:?}) within {PATIENCE:?}: it hangs or is overloaded"
+                    "{name} did not answer a request ({op:?}) within {TIMEOUT:?}: it hangs or is overloaded"
                 );
             }
             ClientError::Connection(ConnectionError::Protocol(reason)) => {
@@ -297,8 +297,8 @@ pub fn too_large() -> &'static str {
 /// # Errors
 /// If the server cannot be reached.
 pub fn four_letter_word(host: &Host, word: &str) -> anyhow::Result<String> {
-    let socket = TcpStream::connect_timeout(&host.address, WORD_PATIENCE)?;
-    Ok(four_letter_command_over(socket, host.access.tls()?, word, WORD_PATIENCE, 4 << 20).unwrap_or_default())
+    let socket = TcpStream::connect_timeout(&host.address, WORD_TIMEOUT)?;
+    Ok(four_letter_command_over(socket, host.access.tls()?, word, WORD_TIMEOUT, 4 << 20).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -239,7 +239,7 @@ impl<L: Load> Engine<L> {
                 self.scan(now);
                 self.next_scan = now + SCAN_EVERY;
             }
-            let (until, is_deaf) = match self.load.turn(&mut self.links, now) {
+            let (until, are_reads_paused) = match self.load.turn(&mut self.links, now) {
                 Turn::Until(until) => (until, false),
                 Turn::Gather(until) => (until, true),
                 Turn::Done => return Ok(self.load),
@@ -247,7 +247,7 @@ impl<L: Load> Engine<L> {
             self.open_wanted(now)?;
             self.flush_dirty();
             let mut wait = until.min(self.next_scan).saturating_sub(self.clock.now());
-            if is_deaf {
+            if are_reads_paused {
                 thread::sleep(Duration::from_nanos(wait));
                 wait = 0;
             }

@@ -8,7 +8,7 @@ use crate::{
     engine::{Links, Load, Loss, Turn},
     gathering::Gathering,
     link::{Ask, InFlight, Link, Phase},
-    missing::{EVENT_PATIENCE, MissingEvents},
+    missing::{EVENT_TIMEOUT, MissingEvents},
     operation::{Mode, Operation, put_create, put_delete, put_read, put_set},
     record::histogram,
     reply::RawReply,
@@ -24,7 +24,7 @@ use std::{
 use zkfast_wire::{OpCode, Zxid, watch::WatcherEvent};
 
 /// How long connecting, one round, or leaving may take.
-const PATIENCE: Nanos = 120 * SECOND;
+const TIMEOUT: Nanos = 120 * SECOND;
 
 /// Reads sent before the sockets are looked at again: an event counts from its arrival, and while a thousand reads are
 /// sent, at 5 to 10 us each, the next thousand events would wait for the generator.
@@ -32,9 +32,9 @@ const READS_PER_TURN: usize = 64;
 
 /// While more events than this are awaited the sockets are looked at after pauses. A generator that sleeps is woken by
 /// the server's `send`; one that is faster than the server would be woken for each event, and the wake-ups be measured.
-const EVENTS_GATHERED: usize = 512;
+const EVENTS_PER_BATCH: usize = 512;
 /// The pause: what it adds to a round is a small part of what so many events take.
-const GATHERING: Nanos = MILLISECOND / 5;
+const BATCH_WINDOW: Nanos = MILLISECOND / 5;
 
 /// Rounds before the first that is measured. Linux acknowledges each of the first 16 packets that a new connection
 /// receives by itself (TCP_MAX_QUICKACKS), two a round, which makes an event a third dearer; sessions are older than that.
@@ -153,7 +153,7 @@ impl FanOut {
             events_awaited: 0,
             reads_pending: 0,
             last_event: 0,
-            deadline: PATIENCE,
+            deadline: TIMEOUT,
             to_arm: VecDeque::new(),
             on_connected: Some(on_connected),
             stop,
@@ -265,11 +265,11 @@ impl Load for FanOut {
                         self.arm(links.to_write(index), now);
                     }
                     self.stage = Stage::Arming;
-                    self.deadline = now + PATIENCE;
+                    self.deadline = now + TIMEOUT;
                 }
             }
             Stage::Arming if self.reads_pending == 0 => {
-                self.deadline = now + PATIENCE;
+                self.deadline = now + TIMEOUT;
                 self.change(links.to_write(0), now);
             }
             Stage::Arming => {}
@@ -283,7 +283,7 @@ impl Load for FanOut {
                     return Turn::Until(now);
                 }
                 if self.events_awaited > 0
-                    && answered.is_some_and(|answered| now.saturating_sub(answered) > EVENT_PATIENCE)
+                    && answered.is_some_and(|answered| now.saturating_sub(answered) > EVENT_TIMEOUT)
                 {
                     self.give_up_events(links);
                     self.round_is_whole = false;
@@ -298,10 +298,10 @@ impl Load for FanOut {
                     if self.was_last(now) {
                         return self.leave(links, now);
                     }
-                    self.deadline = now + PATIENCE;
+                    self.deadline = now + TIMEOUT;
                     self.change(links.to_write(0), now);
-                } else if self.events_awaited > EVENTS_GATHERED {
-                    return Turn::Gather(now + GATHERING);
+                } else if self.events_awaited > EVENTS_PER_BATCH {
+                    return Turn::Gather(now + BATCH_WINDOW);
                 }
             }
             Stage::Leaving => {

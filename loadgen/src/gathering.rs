@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// How long all sessions together may take to come up.
-const PATIENCE: Nanos = 120 * SECOND;
+const TIMEOUT: Nanos = 120 * SECOND;
 /// How long none may come up while the server turns connections away: the rest will not come up either.
 const STANDSTILL: Nanos = 5 * SECOND;
 
@@ -44,7 +44,7 @@ impl Gathering {
     /// Why there is no point in waiting for the rest of `all`, if there is none.
     pub fn hopeless(&self, all: usize, now: Nanos) -> Option<String> {
         let stands_still = self.turned_away > 0 && now.saturating_sub(self.progress_at) > STANDSTILL;
-        if self.ready == all || !(stands_still || now > PATIENCE) {
+        if self.ready == all || !(stands_still || now > TIMEOUT) {
             return None;
         }
         let why = self.last.as_ref().map_or("no answer".into(), Loss::description);
@@ -75,6 +75,6 @@ mod tests {
             words.contains("60 of 64") && words.contains("maxClientCnxns") && words.contains("-c"),
             "{words}"
         );
-        assert!(Gathering::default().hopeless(1, PATIENCE + 1).is_some());
+        assert!(Gathering::default().hopeless(1, TIMEOUT + 1).is_some());
     }
 }

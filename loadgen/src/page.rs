@@ -190,7 +190,7 @@ fn charts(report: &Report) -> Markup {
         line("max", &answered, &|s| s.response_ns.max as f64),
     ];
     let in_flight = draw(&[line("in flight", &all, &|s| s.in_flight as f64)], &count_axes("requests"));
-    // All of them: errors come last of all, when the patience with a server is over.
+    // All of them: errors come last of all, when the timeout with a server is over.
     let errors = draw(&[line("errors", &all, &|s| a_second(s.failed, s))], &count_axes("errors a second"));
     html! {
         (section("Throughput over time", throughput))
@@ -353,7 +353,7 @@ mod tests {
         points.map(|points| points.split_whitespace().count()).max().unwrap()
     }
 
-    /// Danger: the errors of the last second, when patience ends, are not in the picture; throughput seems to fall where
+    /// Danger: the errors of the last second, when timeout ends, are not in the status snapshot; throughput seems to fall where
     /// only the run ends.
     #[test]
     fn each_chart_has_the_seconds_that_it_can_show() {

@@ -6,7 +6,7 @@ use crate::{
     engine::{Links, Load, Loss, Turn},
     gathering::Gathering,
     link::{Ask, InFlight, Link, Phase},
-    missing::{EVENT_PATIENCE, MissingEvents},
+    missing::{EVENT_TIMEOUT, MissingEvents},
     operation::{Mode, Operation, put_create, put_delete, put_read},
     record::histogram,
     reply::RawReply,
@@ -164,13 +164,13 @@ impl Recipe {
         }
     }
 
-    /// Lets everyone look again who has waited for an event for `patience`.
-    fn look_again(&mut self, links: &mut Links, patience: Nanos, now: Nanos) {
+    /// Lets everyone look again who has waited for an event for `timeout`.
+    fn look_again(&mut self, links: &mut Links, timeout: Nanos, now: Nanos) {
         for index in 0..self.contenders.len() {
             let Contender { watch: Some(watch), looking: false, .. } = &self.contenders[index] else {
                 continue;
             };
-            if watch.is_left && now.saturating_sub(watch.since) >= patience && links.all[index].is_ready() {
+            if watch.is_left && now.saturating_sub(watch.since) >= timeout && links.all[index].is_ready() {
                 self.look(links.to_write(index), now);
             }
         }
@@ -236,11 +236,11 @@ impl Load for Recipe {
                 }
                 if now >= self.next_check {
                     self.next_check = now + CHECK_EVERY;
-                    self.look_again(links, EVENT_PATIENCE, now);
+                    self.look_again(links, EVENT_TIMEOUT, now);
                 }
                 if now >= until || stopped {
                     self.ran = now - self.began;
-                    self.stage = Stage::Settling { until: now + EVENT_PATIENCE };
+                    self.stage = Stage::Settling { until: now + EVENT_TIMEOUT };
                     self.look_again(links, 0, now);
                 }
             }

@@ -1,4 +1,4 @@
-//! The results of a run as values: what the table, the JSON and the pictures show.
+//! The results of a run as values: what the table, the JSON and the status snapshots show.
 
 use crate::{
     client::{REQUEST_BYTES_USUAL, too_large},

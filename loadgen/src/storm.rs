@@ -17,7 +17,7 @@ use std::sync::{
 use zkfast_wire::{OpCode, SessionId, Zxid, watch::WatcherEvent};
 
 /// How long connecting or coming back may take.
-const PATIENCE: Nanos = 120 * SECOND;
+const TIMEOUT: Nanos = 120 * SECOND;
 
 /// What follows the cut.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -151,7 +151,7 @@ impl Load for Storm {
                 }
             }
         }
-        if now > PATIENCE {
+        if now > TIMEOUT {
             self.failure.get_or_insert_with(|| {
                 format!("gave up: {} of {all} sessions are up", self.gathering.ready())
             });

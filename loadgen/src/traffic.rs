@@ -40,7 +40,7 @@ pub use watching::cycles_of;
 use watching::{WATCHED_FROM, Watches};
 
 /// How long sessions may take to be closed at the end.
-const LEAVE_PATIENCE: Nanos = 5 * SECOND;
+const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
 
 /// Bytes of requests, of all connections together, that may wait for room in the sockets.
 const UNSENT_BYTES_LIMIT: usize = 128 << 20;
@@ -395,7 +395,7 @@ impl Traffic {
         }
         self.leave_watches(now);
         links.close_all(now);
-        self.stage = Stage::Leaving { until: now + LEAVE_PATIENCE };
+        self.stage = Stage::Leaving { until: now + LEAVE_TIMEOUT };
     }
 }
 

@@ -448,7 +448,7 @@ impl Witness {
         let show = |what: &str| format!("{path}: expected no node, found one of {what} {owner}");
         match self.sessions.get(&owner) {
             Some(false) => {
-                // Its session was lost, not ended: it lives until the server's patience is over.
+                // Its session was lost, not ended: it lives until the server's timeout is over.
             }
             Some(true) => self
                 .findings

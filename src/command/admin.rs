@@ -10,7 +10,7 @@ use crate::{
     cores::{audit::AuditSender, inquiry::Inquiry, lanes::Doorbell},
     edge::{Arrivals, digest_identity},
     ops::admin::{Admin, BackupOptions, Context, Identify, Offer, Sources, start_in},
-    status::Board,
+    status::MetricsRegistry,
     storage::DataDirs,
     transport::Credentials,
 };
@@ -27,7 +27,7 @@ pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 /// Starts to answer over HTTP, as the configuration says. What cannot be had is told in the log: clients are served without it.
 pub fn serve_http(
     cfg: &ZooCfg,
-    board: Arc<Board>,
+    registry: Arc<MetricsRegistry>,
     cores: Vec<(Arrivals, Doorbell)>,
     dirs: &DataDirs,
     backup: BackupOptions,
@@ -43,7 +43,7 @@ pub fn serve_http(
             (&None, (None, None))
         }
     };
-    super::expiry::report(&board, "admin", credentials.as_ref());
+    super::expiry::report(&registry, "admin", credentials.as_ref());
     let wanted = [
         (server, "AdminServer", "admin.serverPort", Offer::Everything),
         (&cfg.admin.metrics, "metrics for Prometheus", "metricsProvider.httpPort", Offer::Metrics),
@@ -57,7 +57,7 @@ pub fn serve_http(
     }
     let file = cfg.file.as_ref().and_then(|file| std::fs::read(file).ok());
     let sources = Sources {
-        board,
+        board: registry,
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),

@@ -1,23 +1,25 @@
 //! Keeps the gauge `certificate_expiry_days` current, on a thread of its own: renewed files must be read for it, also while nobody
 //! connects.
 
-use crate::{status::Board, transport::Credentials};
+use crate::{status::MetricsRegistry, transport::Credentials};
 use std::{collections::BTreeMap, sync::Arc, thread, time::Duration};
 
 /// Between two updates.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Reports the certificates of one kind of `port` for as long as there is the board.
-pub(super) fn report(board: &Arc<Board>, port: &'static str, credentials: Option<&Credentials>) {
+/// Reports the certificates of one kind of `port` for as long as there is the metrics registry.
+pub(super) fn report(registry: &Arc<MetricsRegistry>, port: &'static str, credentials: Option<&Credentials>) {
     let Some(credentials) = credentials.cloned() else { return };
-    let update = move |board: &Board| board.set_certificate_days(port, by_key(port, credentials.days_left()));
-    update(board);
-    let board = Arc::downgrade(board);
+    let update = move |registry: &MetricsRegistry| {
+        registry.set_certificate_days(port, by_key(port, credentials.days_left()))
+    };
+    update(registry);
+    let registry = Arc::downgrade(registry);
     let started = thread::Builder::new().name("certificates".to_owned()).spawn(move || {
         loop {
             thread::sleep(PERIOD);
-            let Some(board) = board.upgrade() else { return };
-            update(&board);
+            let Some(registry) = registry.upgrade() else { return };
+            update(&registry);
         }
     });
     if let Err(error) = started {

@@ -26,7 +26,7 @@ use crate::cores::memory;
 use crate::status::calendar::date_time;
 
 /// How long an error line, or a flush, may wait for standard error.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 enum Message {
     Line(String),
@@ -96,7 +96,7 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
 /// Goes on in a new file, if standard error is one: whoever moved the old one away asks for it.
 pub fn reopen() {
     if let Some(lines) = LINES.get() {
-        let _ = lines.send_timeout(Message::Reopen, PATIENCE);
+        let _ = lines.send_timeout(Message::Reopen, TIMEOUT);
     }
 }
 
@@ -173,7 +173,7 @@ impl Log for Logger {
         }
         let line = format_line(SystemTime::now(), &self.my_id, self.shape, record);
         if record.level() == Level::Error {
-            if self.lines.send_timeout(Message::Line(line), PATIENCE).is_ok() {
+            if self.lines.send_timeout(Message::Line(line), TIMEOUT).is_ok() {
                 self.flush();
             }
         } else if let Err(TrySendError::Full(_)) = self.lines.try_send(Message::Line(line)) {
@@ -183,8 +183,8 @@ impl Log for Logger {
 
     fn flush(&self) {
         let (done, finished) = bounded(1);
-        if self.lines.send_timeout(Message::Flush(done), PATIENCE).is_ok() {
-            let _ = finished.recv_timeout(PATIENCE);
+        if self.lines.send_timeout(Message::Flush(done), TIMEOUT).is_ok() {
+            let _ = finished.recv_timeout(TIMEOUT);
         }
     }
 }

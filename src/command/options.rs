@@ -126,10 +126,10 @@ struct Cores {
 
 fn cores(wanted: Option<usize>, overprovisioned: bool) -> Result<Cores, StartError> {
     let (allowed, usable) = (placement::allowed_cpus().len(), placement::usable_cpus());
-    judge_cores(wanted, overprovisioned, allowed, usable)
+    check_cores(wanted, overprovisioned, allowed, usable)
 }
 
-fn judge_cores(
+fn check_cores(
     wanted: Option<usize>,
     overprovisioned: bool,
     allowed: usize,
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn with_fewer_cpus_than_cores_it_starts_with_what_there_is_and_says_so() {
         let judge = |wanted, overprovisioned, allowed, usable| {
-            let cores = judge_cores(wanted, overprovisioned, allowed, usable);
+            let cores = check_cores(wanted, overprovisioned, allowed, usable);
             let cores = cores.map_err(|error| error.to_string())?;
             Ok((cores.count, cores.overprovisioned, cores.notice))
         };

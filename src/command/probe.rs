@@ -16,7 +16,7 @@ use crate::config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
 use crate::transport;
 
 /// How long the server may take to accept, and to answer (`FourLetterWordMain`: 5 s each).
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of an answer that are read at most: `srvr` has some 300.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
@@ -181,9 +181,9 @@ fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<Stri
     let mut failure = None;
     // A name may stand for several addresses, of which the server listens on one.
     let answer = (host, port).to_socket_addrs().into_iter().flatten().find_map(|address| {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).ok()?;
-        stream.set_write_timeout(Some(PATIENCE)).ok()?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
         if let Some(identity) = identity {
             let explain = |error| {
                 format!(
@@ -199,7 +199,7 @@ fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<Stri
 }
 
 fn srvr(socket: TcpStream, tls: Option<ClientConnection>) -> io::Result<String> {
-    four_letter_command_over(socket, tls, "srvr", PATIENCE, ANSWER_BYTES_MAX as usize)
+    four_letter_command_over(socket, tls, "srvr", TIMEOUT, ANSWER_BYTES_MAX as usize)
 }
 
 #[cfg(test)]

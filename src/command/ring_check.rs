@@ -11,7 +11,7 @@ use std::{fs, io, path::Path};
 /// # Errors
 /// What is in the way.
 pub(super) fn ring_works() -> Result<(), StartError> {
-    judge_memlock(raise_to_hard(Resource::Memlock))?;
+    check_memlock(raise_to_hard(Resource::Memlock))?;
     io_uring_works()
 }
 
@@ -25,7 +25,7 @@ pub(super) fn raise_to_hard(resource: Resource) -> u64 {
     getrlimit(resource).current.unwrap_or(u64::MAX)
 }
 
-fn judge_memlock(bytes: u64) -> Result<(), StartError> {
+fn check_memlock(bytes: u64) -> Result<(), StartError> {
     if bytes >= limits::MEMLOCK_BYTES_MIN {
         return Ok(());
     }
@@ -42,8 +42,8 @@ fn judge_memlock(bytes: u64) -> Result<(), StartError> {
 
 /// Opens a small ring and asks it for the operations that the log needs.
 fn io_uring_works() -> Result<(), StartError> {
-    let ring =
-        IoUring::new(8).map_err(|error| judge_io_uring(&error, &kernel("io_uring_disabled"), &release()))?;
+    let ring = IoUring::new(8)
+        .map_err(|error| explain_io_uring(&error, &kernel("io_uring_disabled"), &release()))?;
     let mut probe = Probe::new();
     let known = ring.submitter().register_probe(&mut probe).is_ok()
         && [opcode::Write::CODE, opcode::WriteFixed::CODE, opcode::Fsync::CODE]
@@ -69,7 +69,7 @@ fn kernel_too_old(release: &str) -> StartError {
 }
 
 /// Why a ring cannot be had. `disabled` is the value of kernel.io_uring_disabled, empty before Linux 6.6.
-fn judge_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartError {
+fn explain_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartError {
     const ENOSYS: i32 = rustix::io::Errno::NOSYS.raw_os_error();
     const EPERM: i32 = rustix::io::Errno::PERM.raw_os_error();
     const EACCES: i32 = rustix::io::Errno::ACCESS.raw_os_error();
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn each_way_to_lack_io_uring_has_its_own_words() {
         let check = |errno: Errno, disabled: &str, release: &str, words: &[&str]| {
-            let error = judge_io_uring(&io::Error::from(errno), disabled, release).to_string();
+            let error = explain_io_uring(&io::Error::from(errno), disabled, release).to_string();
             assert!(words.iter().all(|word| error.contains(word)), "{errno:?}: {error}");
         };
         check(Errno::PERM, "2", "6.18.0", &["switched off", "sysctl -w kernel.io_uring_disabled=0"]);
@@ -130,8 +130,8 @@ mod tests {
         check(Errno::NOSYS, "", "6.1.0-18-amd64", &["sandbox", "seccomp"]);
         check(Errno::NOMEM, "", "5.10.0", &["locked memory", "LimitMEMLOCK"]);
         check(Errno::INVAL, "", "6.1.0", &["does not work"]);
-        assert!(judge_memlock(64 << 10).expect_err("too small").to_string().contains("only 64 KiB"));
-        assert!(judge_memlock(512 << 10).is_ok());
+        assert!(check_memlock(64 << 10).expect_err("too small").to_string().contains("only 64 KiB"));
+        assert!(check_memlock(512 << 10).is_ok());
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::{
     links::LinkSecurity,
     ops::{admin::BackupOptions, audit::AuditLog, purge},
     pipeline::StopFlag,
-    status::Board,
+    status::MetricsRegistry,
     storage::{DataDirs, purge::PurgeMark},
     transport::{Credentials, Opening},
 };
@@ -84,8 +84,14 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         // The send fails only when the process ends anyway.
         begin_anew: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
     };
-    let mut admin =
-        admin::serve_http(cfg, Arc::clone(&cores.board), cores.inboxes.clone(), &dirs, backup, audit_sender);
+    let mut admin = admin::serve_http(
+        cfg,
+        Arc::clone(&cores.registry),
+        cores.inboxes.clone(),
+        &dirs,
+        backup,
+        audit_sender,
+    );
     let purging =
         purge::start(cfg, purges_unasked, &dirs, Arc::clone(&cores.purged)).map_err(StartError::thread)?;
     if purging.is_none() {
@@ -108,7 +114,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         }
         StopCause::Restored(_) => log::info!("finishing the requests in flight, then restarting"),
     }
-    cores.board.set_serving(false);
+    cores.registry.set_serving(false);
     if let Some(audit) = &audit {
         audit.stops();
     }
@@ -143,9 +149,9 @@ impl Authentication {
     }
 
     /// Starts the gauges of when the certificates expire.
-    fn report_expiry(&self, board: &Arc<Board>) {
-        expiry::report(board, "client", self.credentials.as_ref());
-        expiry::report(board, "quorum", self.between_servers.credentials());
+    fn report_expiry(&self, registry: &Arc<MetricsRegistry>) {
+        expiry::report(registry, "client", self.credentials.as_ref());
+        expiry::report(registry, "quorum", self.between_servers.credentials());
     }
 }
 
@@ -155,7 +161,7 @@ struct Cores {
     acceptor: Option<JoinHandle<()>>,
     entrances: Vec<Entrance>,
     inboxes: Vec<(Arrivals, Doorbell)>,
-    board: Arc<Board>,
+    registry: Arc<MetricsRegistry>,
     purged: Arc<PurgeMark>,
     stop: Arc<StopFlag>,
     bell: Doorbell,
@@ -186,27 +192,27 @@ impl Cores {
         data.snapshots.purges = purges_unasked.then(|| Arc::clone(&purged));
 
         let count = wiring::client_core_count(options);
-        let board = Arc::new(Board::new(count, cfg, plain_port(&entrances)));
-        board.set_start(data.start);
-        authentication.report_expiry(&board);
+        let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port(&entrances)));
+        registry.set_start(data.start);
+        authentication.report_expiry(&registry);
         let clock = Clock::start();
         let lease = Arc::new(Lease::new(cfg.session_timeout_ms_min));
-        let trail = (cfg.reports.slow_request_ms > 0).then(Arc::default);
+        let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
         let throttle = cfg.protection.connection_throttle.clone();
-        let shared = Arc::new(EdgeShared::new(Arc::clone(&board), throttle, Arc::clone(&lease)));
+        let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let edge_options = Arc::new(EdgeOptions {
             audit: audit.clone(),
-            trail: trail.clone(),
+            trail: stage_times.clone(),
             logins: authentication.logins,
             ..EdgeOptions::new(cfg, count, wiring::busy_polls(options), clock)
         });
-        let wiring = Wiring { options, dirs, board, clock, lease, trail, audit, bell, purged };
+        let wiring = Wiring { options, dirs, registry, clock, lease, stage_times, audit, bell, purged };
         let mut clients = wiring.client_cores(&edge_options, &shared, &mut data.tree, &mut bell_end)?;
         let pipeline =
             wiring.pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref())?;
-        let Wiring { board, bell, purged, .. } = wiring;
+        let Wiring { registry, bell, purged, .. } = wiring;
         signals.show(StatePage {
-            board: Arc::clone(&board),
+            registry: Arc::clone(&registry),
             clock,
             log: gauges,
             lanes: clients.lane_lengths,
@@ -214,7 +220,7 @@ impl Cores {
         });
 
         let inboxes = clients.inboxes;
-        let door = Door::new(edge_options, shared, board.reception());
+        let door = Door::new(edge_options, shared, registry.reception());
         // Before any thread is pinned, so that the acceptor may run on any CPU.
         let acceptor = Reception::open(
             entrances.clone(),
@@ -232,14 +238,14 @@ impl Cores {
         let threads = threads::start_cores(options, &placement, pipeline, clients.cores, bell_end, &stop)?;
         if options.ensemble.is_none() {
             // A member serves when it has a role.
-            board.set_serving(true);
+            registry.set_serving(true);
         }
         Ok(Self {
             threads,
             acceptor,
             entrances,
             inboxes,
-            board,
+            registry,
             purged,
             stop,
             bell,

@@ -28,7 +28,7 @@ use crate::cores::{
 pub enum StopCause {
     /// SIGTERM or SIGINT, by its number.
     Signal(i32),
-    /// It has another state now, and begins anew; this is called when it has stopped.
+    /// It has another state now, and starts over; this is called when it has stopped.
     Restored(Box<dyn FnOnce() + Send>),
 }
 

@@ -6,7 +6,7 @@ use std::{fmt::Write as _, fs, sync::Arc};
 
 use crate::{
     cores::clock::Clock,
-    status::{Board, Doing, activity::Activity, picture::Mode},
+    status::{Doing, MetricsRegistry, activity::Activity, snapshot::Mode},
     storage::LogGauges,
 };
 use zkfast_wire::Zxid;
@@ -20,7 +20,7 @@ pub type LaneLength = Box<dyn Fn() -> usize + Send + Sync>;
 /// Where the page finds its numbers.
 pub struct StatePage {
     /// Counters of all cores.
-    pub board: Arc<Board>,
+    pub registry: Arc<MetricsRegistry>,
     /// The clock by which cores say when they were last seen.
     pub clock: Clock,
     /// The log's.
@@ -39,12 +39,12 @@ impl StatePage {
 
     /// The page as it is now.
     pub fn render(&self) -> String {
-        let (pipeline, cores) = (self.board.pipeline(), self.board.cores());
+        let (pipeline, cores) = (self.registry.pipeline(), self.registry.cores());
         let now_ms = self.clock.now_ms();
         let last = Zxid(pipeline.last_applied.get().cast_signed());
-        let quorum = self.board.quorum_now();
+        let quorum = self.registry.quorum_now();
         let mode = quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode);
-        let role = crate::status::picture::server_state(mode, quorum.as_ref().map(|(_, quorum)| quorum));
+        let role = crate::status::snapshot::server_state(mode, quorum.as_ref().map(|(_, quorum)| quorum));
         let state = quorum.map_or(String::new(), |(_, quorum)| format!(" ({})", quorum.peer_state));
         let sum = |number: fn(&crate::status::CoreCounters) -> u64| -> u64 {
             cores.iter().map(|core| number(core)).sum()
@@ -55,7 +55,7 @@ impl StatePage {
         };
         line(format!(
             "role      {role}{state}{}, epoch {}, last zxid {last}",
-            if self.board.is_serving() { "" } else { ", not serving clients" },
+            if self.registry.is_serving() { "" } else { ", not serving clients" },
             last.epoch().0
         ));
         line(format!(

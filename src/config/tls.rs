@@ -212,7 +212,7 @@ impl TlsKeys {
         self.prefix == QUORUM_PREFIX
     }
 
-    /// The key `asker` wants TLS, for which the server needs a certificate.
+    /// The key `reply_address` wants TLS, for which the server needs a certificate.
     pub(super) fn check_key_store(&self, asker: &str) -> Result<(), ConfigError> {
         if self.key_store.is_some() {
             return Ok(());

@@ -4,7 +4,7 @@
 //! there is no [`AuditSender`], and a core that asks for it finds `None`.
 //!
 //! An ordinary log line may be dropped, an audited one not: whoever finds the queue full waits for room. But not for ever.
-//! 1. The disk of the audit log hangs, and the queue fills. 2. A core waits for [`PATIENCE`], and its line is counted as lost.
+//! 1. The disk of the audit log hangs, and the queue fills. 2. A core waits for [`TIMEOUT`], and its line is counted as lost.
 //! 3. Until the writer moves again nobody else waits. 4. The log then says how many lines are missing where.
 
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
@@ -19,7 +19,7 @@ use std::{
 use zkfast_wire::{Id, SessionId};
 
 /// How long a core waits for room while nothing is written: less than the shortest tick that anybody uses.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An operation by Apache's name (`AuditConstants`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,14 +153,14 @@ impl AuditSender {
             Ok(()) => return,
             Err(TrySendError::Full(order) | TrySendError::Disconnected(order)) => order,
         };
-        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, PATIENCE).is_err() {
+        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, TIMEOUT).is_err() {
             self.lost.fetch_add(1, Relaxed);
         }
     }
 
     /// Asks for something else than a line; false if the log does not move.
     pub fn order(&self, order: AuditOrder) -> bool {
-        self.orders.send_timeout(order, PATIENCE).is_ok()
+        self.orders.send_timeout(order, TIMEOUT).is_ok()
     }
 }
 
@@ -202,7 +202,7 @@ mod tests {
         let (sender, receiver) = audit_lane(1);
         let begun = Instant::now();
         (0..1000).for_each(|_| sender.tell(start()));
-        assert!(begun.elapsed() < 10 * PATIENCE, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < 10 * TIMEOUT, "{:?}", begun.elapsed());
         assert_eq!(receiver.take_lost(), 999);
         assert!(receiver.orders.try_recv().is_ok());
         sender.tell(start());

@@ -5,10 +5,10 @@
 //! gives it to a client core. The pipeline adds what it alone knows and hands it to every core, each adds its rows, and
 //! whoever finds that none is missing sends it back. No core ever reads another's tables.
 
-use super::asker::ConnectionId;
+use super::reply_address::ConnectionId;
 use crate::status::{
     four_letter::Word,
-    picture::{ConnectionPicture, Picture, QuotaPicture, SessionsDump},
+    snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
 };
 use std::fmt;
 use std::sync::{
@@ -21,7 +21,7 @@ use zkfast_wire::{SessionId, Zxid};
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
     /// Its connections.
-    pub connections: Vec<ConnectionPicture>,
+    pub connections: Vec<ConnectionStatus>,
     /// What each of its sessions watches through the data table (W25).
     pub watches: Vec<(SessionId, Vec<String>)>,
     /// What the pipeline knows of sessions.
@@ -29,7 +29,7 @@ pub struct Rows {
     /// The digests that the pipeline remembers.
     pub digests: Vec<(Zxid, i64)>,
     /// Quotas by the first name of their paths.
-    pub quotas: Vec<QuotaPicture>,
+    pub quotas: Vec<QuotaStatus>,
 }
 
 /// Who gets the rows.
@@ -84,7 +84,7 @@ impl Gather {
     }
 
     /// Adds what quotas allow and count, for `mntr`, as the core sees them that was asked.
-    pub fn add_quotas(&self, quotas: Vec<QuotaPicture>) {
+    pub fn add_quotas(&self, quotas: Vec<QuotaStatus>) {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner).quotas = quotas;
     }
 
@@ -103,14 +103,14 @@ impl Gather {
         self.missing.fetch_sub(1, Ordering::AcqRel) == 1
     }
 
-    /// Moves the rows into a picture. Called once, when the collector has come back.
-    pub fn fill(&self, picture: &mut Picture) {
+    /// Moves the rows into a status snapshot. Called once, when the collector has come back.
+    pub fn fill(&self, status: &mut StatusSnapshot) {
         let rows = std::mem::take(&mut *self.rows.lock().unwrap_or_else(PoisonError::into_inner));
-        picture.connections = rows.connections;
-        picture.watches = rows.watches;
-        picture.sessions_dump = rows.sessions_dump;
-        picture.digests = rows.digests;
-        picture.quotas = rows.quotas;
+        status.connections = rows.connections;
+        status.watches = rows.watches;
+        status.sessions_dump = rows.sessions_dump;
+        status.digests = rows.digests;
+        status.quotas = rows.quotas;
     }
 }
 
@@ -126,9 +126,9 @@ mod tests {
             let rows = Rows { watches: vec![(SessionId(session), vec!["/a".into()])], ..Rows::default() };
             assert_eq!(gather.add(rows), session == 3);
         }
-        let mut picture = Picture::default();
-        gather.fill(&mut picture);
-        assert_eq!(picture.watches.len(), 3);
+        let mut status = StatusSnapshot::default();
+        gather.fill(&mut status);
+        assert_eq!(status.watches.len(), 3);
         assert!(matches!(gather.inquirer(), Inquirer::Connection(connection) if *connection == origin));
     }
 }

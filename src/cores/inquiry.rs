@@ -1,6 +1,6 @@
 //! What a thread that serves no clients may ask, through whichever client core takes it.
 
-use super::{gather::Gather, loan::Loan};
+use super::{gather::Gather, read_handle::ReadHandleRequest};
 use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
 /// A question.
@@ -9,7 +9,7 @@ pub enum Inquiry {
     /// What the cores know, as a four-letter word tells it.
     Rows(Arc<Gather>),
     /// Eyes on the tree.
-    Tree(Arc<Loan>),
+    Tree(Arc<ReadHandleRequest>),
     /// A place as a client, for somebody who came over HTTP.
     Connection(Arc<LocalConnection>),
 }

@@ -4,8 +4,11 @@
 //! Both lanes keep their order, and that order is what makes session order and "watch before data" hold: a
 //! client core does what it is told in the order in which it is told.
 
-pub use super::asker::{Asker, ConnectionId};
-use super::{gather::Gather, loan::Loan};
+pub use super::reply_address::{ConnectionId, ReplyAddress};
+use super::{gather::Gather, read_handle::ReadHandleRequest};
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::asker::Asker;
 use bytes::Bytes;
 use std::sync::Arc;
 use zkfast_tree::{Answer, Changes, MultiAnswer, Reader};
@@ -38,14 +41,14 @@ pub enum Submission {
     /// `sync`: answered by [`Delivery::Synced`] behind everything proposed before it (S23).
     Sync {
         /// Who asks.
-        asker: Asker,
+        asker: ReplyAddress,
         /// On behalf of which session.
         session: SessionId,
     },
     /// `getEphemerals` (OP25): answered by [`Delivery::Ephemerals`].
     GetEphemerals {
         /// Who asks.
-        asker: Asker,
+        asker: ReplyAddress,
         /// Whose nodes.
         session: SessionId,
         /// Plain string prefix; empty for all.
@@ -72,7 +75,7 @@ pub enum Submission {
     /// The last core has added its rows.
     Gathered(Arc<Gather>),
     /// Somebody wants to look at the tree.
-    Lend(Arc<Loan>),
+    Lend(Arc<ReadHandleRequest>),
     /// The core has closed its clients' connections, as [`Delivery::StopServing`] told it: what comes behind this was
     /// asked afterwards.
     Quiet,
@@ -84,7 +87,7 @@ pub enum Submission {
 #[derive(Clone, Debug)]
 pub struct Write {
     /// Who asks.
-    pub asker: Asker,
+    pub asker: ReplyAddress,
     /// On behalf of which session.
     pub session: SessionId,
     /// Kind of request; `OpCode::is_write` holds.
@@ -132,19 +135,19 @@ pub enum Delivery {
     /// `sync` is answered.
     Synced {
         /// Who asked.
-        asker: Asker,
+        asker: ReplyAddress,
     },
     /// `getEphemerals` is answered.
     Ephemerals {
         /// Who asked.
-        asker: Asker,
+        asker: ReplyAddress,
         /// The paths.
         paths: Arc<[Box<str>]>,
     },
     /// A write that could not become a transaction (the log's disk is full): answer it with this code.
     Failed {
         /// Who asked.
-        asker: Asker,
+        asker: ReplyAddress,
         /// The reply's code.
         code: ErrorCode,
     },
@@ -167,7 +170,7 @@ pub enum Delivery {
     /// A local session has ended, as its client asked (S15).
     LocalClosed {
         /// Who asked.
-        asker: Asker,
+        asker: ReplyAddress,
         /// The session.
         session: SessionId,
     },
@@ -245,7 +248,7 @@ pub struct Step {
     /// What changed, for the watches.
     pub changes: Changes,
     /// The answer for the connection that asked, if it came from a client of this server.
-    pub answer: Option<(Asker, Answer)>,
+    pub answer: Option<(ReplyAddress, Answer)>,
     /// The session that this transaction made, if any.
     pub opened_session: Option<SessionId>,
     /// The session that this transaction ended, if any: its connection closes after the answer.

@@ -57,10 +57,10 @@ pub(super) struct Accepted {
 
 /// Where a client core finds its new connections.
 #[derive(Clone, Debug)]
-pub struct Arrivals(Arc<Desk>);
+pub struct Arrivals(Arc<WorkQueue>);
 
 #[derive(Debug)]
-struct Desk {
+struct WorkQueue {
     waiting: ArrayQueue<Accepted>,
     /// What threads that serve no clients ask of the cores: this one passes it on.
     inquiries: ArrayQueue<Inquiry>,
@@ -73,7 +73,7 @@ const INQUIRIES_MAX: usize = 16;
 
 impl Default for Arrivals {
     fn default() -> Self {
-        Self(Arc::new(Desk {
+        Self(Arc::new(WorkQueue {
             waiting: ArrayQueue::new(limits::INBOX_SLOTS),
             inquiries: ArrayQueue::new(INQUIRIES_MAX),
             is_stalled: AtomicBool::new(false),
@@ -357,7 +357,7 @@ mod tests {
         config::{JavaFlags, ZooCfg},
         cores::lanes::{BellEnd, doorbell},
         edge::EdgeShared,
-        status::Board,
+        status::MetricsRegistry,
     };
     use std::{net::TcpStream, path::Path};
 
@@ -373,9 +373,9 @@ mod tests {
         fn new(cores: usize) -> Self {
             let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
             let options = EdgeOptions::new(&cfg, cores, false, Clock::start());
-            let board = Arc::new(Board::new(cores, &cfg, 0));
+            let registry = Arc::new(MetricsRegistry::new(cores, &cfg, 0));
             let throttle = cfg.protection.connection_throttle;
-            let shared = EdgeShared::new(Arc::clone(&board), throttle, Arc::default());
+            let shared = EdgeShared::new(Arc::clone(&registry), throttle, Arc::default());
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("its number");
             let arrivals: Vec<Arrivals> = (0..cores).map(|_| Arrivals::default()).collect();
@@ -385,7 +385,7 @@ mod tests {
                 None,
                 &mut [],
                 arrivals.iter().cloned().zip(bells).collect(),
-                Door::new(Arc::new(options), Arc::new(shared), board.reception()),
+                Door::new(Arc::new(options), Arc::new(shared), registry.reception()),
             );
             let reception = reception.expect("a listener").expect("several cores");
             Self { reception, arrivals, address, clients: Vec::new(), _bells: ends }

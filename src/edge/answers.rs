@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     config::limits,
-    cores::messages::{Asker, Step, says_moved},
+    cores::messages::{ReplyAddress, Step, says_moved},
 };
 use std::sync::Arc;
 use zkfast_tree::{Answer, MultiAnswer};
@@ -15,7 +15,7 @@ use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, jute, multi, reply};
 
 impl Core {
     /// An answer has come: it leaves now if it is for the head of its queue, else when its turn comes.
-    pub(super) fn complete(&mut self, asker: Asker, completion: Completion<'_>) {
+    pub(super) fn complete(&mut self, asker: ReplyAddress, completion: Completion<'_>) {
         if let (Some(audit), Completion::Write(answer, _)) = (&mut self.audit, &completion) {
             audit.answered(asker, answer);
         }

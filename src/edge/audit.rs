@@ -8,7 +8,7 @@ use crate::{
     config::limits,
     cores::{
         audit::{AuditEvent, AuditResult, AuditSender, Audited, AuditedClient},
-        messages::{Asker, ConnectionId},
+        messages::{ConnectionId, ReplyAddress},
     },
 };
 use hashbrown::HashMap;
@@ -79,7 +79,7 @@ impl AuditNotes {
     }
 
     /// The pipeline has answered.
-    pub(super) fn answered(&mut self, asker: Asker, answer: &Answer) {
+    pub(super) fn answered(&mut self, asker: ReplyAddress, answer: &Answer) {
         let Some(of_connection) = self.under_way.get_mut(&asker.connection) else { return };
         // They are answered in their order. What was passed over gets no answer, and its connection is closed.
         let Some(place) = of_connection.noted.iter().position(|noted| noted.xid == asker.xid) else { return };

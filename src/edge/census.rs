@@ -1,7 +1,7 @@
 //! Who is connected from where, across all client cores (rows R3, R4): the only state that they share.
 
 use super::{EdgeOptions, admission::Admission};
-use crate::{config::protection::ConnectionThrottle, cores::lease::Lease, status::Board};
+use crate::{config::protection::ConnectionThrottle, cores::lease::Lease, status::MetricsRegistry};
 use std::{
     collections::HashMap,
     net::IpAddr,
@@ -11,11 +11,11 @@ use std::{
     },
 };
 
-/// What the client cores share, and no request touches: who is connected from where, and the board of figures.
+/// What the client cores share, and no request touches: who is connected from where, and the metrics registry of figures.
 #[derive(Debug)]
 pub struct EdgeShared {
     /// Figures of all cores, for four-letter words.
-    pub board: Arc<Board>,
+    pub board: Arc<MetricsRegistry>,
     /// Who may become a session now (R7).
     pub admission: Admission,
     /// Until when clients may be told that all is well.
@@ -51,9 +51,15 @@ pub enum Refused {
 
 impl EdgeShared {
     /// Before the first connection.
-    pub fn new(board: Arc<Board>, throttle: ConnectionThrottle, pulse: Arc<Lease>) -> Self {
+    pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
-        Self { board, admission, pulse, large_bytes: AtomicUsize::new(0), census: Mutex::default() }
+        Self {
+            board: registry,
+            admission,
+            pulse: lease,
+            large_bytes: AtomicUsize::new(0),
+            census: Mutex::default(),
+        }
     }
 
     /// Counts a large request in, unless it would be too much (R2).

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     config::limits,
-    cores::messages::{Asker, CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission},
+    cores::messages::{CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission},
 };
 use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Reader};
@@ -167,7 +167,7 @@ impl Core {
         }
     }
 
-    fn answer_step(&mut self, asker: Asker, answer: &Answer, step: &Step) {
+    fn answer_step(&mut self, asker: ReplyAddress, answer: &Answer, step: &Step) {
         match (answer, step.opened_session) {
             (Answer::SessionCreated { timeout_ms }, Some(session)) => {
                 self.session_made(asker.connection, session, *timeout_ms);

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     config::limits,
-    cores::messages::{Asker, Submission, Write},
+    cores::messages::{ReplyAddress, Submission, Write},
 };
 use bytes::Bytes;
 use std::{borrow::Cow, ops::Range};
@@ -208,7 +208,7 @@ impl Core {
             audit.note(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {
-            asker: Asker { connection: connection.id, xid },
+            asker: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
             op,
             body,
@@ -220,7 +220,7 @@ impl Core {
         match Request::decode(OpCode::Sync, &mut Decoder::new(&body)) {
             Ok(_) => {
                 self.wait(connection, xid, body.len(), What::Sync(body));
-                let asker = Asker { connection: connection.id, xid };
+                let asker = ReplyAddress { connection: connection.id, xid };
                 self.uplink.send(Submission::Sync { asker, session: connection.session });
             }
             Err(_) => self.answer_in_turn(connection, xid, OpCode::Sync, body),
@@ -241,7 +241,7 @@ impl Core {
         };
         self.wait(connection, xid, body.len(), What::Ephemerals);
         self.uplink.send(Submission::GetEphemerals {
-            asker: Asker { connection: connection.id, xid },
+            asker: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
             prefix,
         });

@@ -57,7 +57,7 @@ use crate::{
         clock::Clock,
         lanes::{BellEnd, LaneReceiver, LaneSender},
         messages::{Delivery, Submission, Touched},
-        trail::Trail,
+        stage_times::StageTimes,
     },
     status::{CoreCounters, environment},
 };
@@ -153,7 +153,7 @@ pub struct EdgeOptions {
     /// `request.warningthresholdms`, in nanoseconds: a request that took longer is told of.
     pub slow_request_ns: u64,
     /// What the pipeline noted of transactions, for those.
-    pub trail: Option<Arc<Trail>>,
+    pub trail: Option<Arc<StageTimes>>,
 }
 
 impl EdgeOptions {

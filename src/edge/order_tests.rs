@@ -7,10 +7,10 @@ use crate::{
         clock::Clock,
         lanes::{self, LaneReceiver, LaneSender},
         messages::{
-            Asker, CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched, Write,
+            CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched, Write,
         },
     },
-    status::Board,
+    status::MetricsRegistry,
 };
 use bytes::Bytes;
 use std::{path::Path, sync::Arc};

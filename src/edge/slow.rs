@@ -5,7 +5,7 @@
 use super::{connection::Connection, core::Core};
 use crate::cores::{
     messages::Step,
-    trail::{Milestone, Trail},
+    stage_times::{Milestone, StageTimes},
 };
 use crate::status::counters::STAGES;
 use zkfast_wire::{Decoder, OpCode, Zxid};
@@ -28,13 +28,16 @@ impl Core {
     /// stage of a tenth counts 1 for every tenth write and 0 for the others: the mean is finer than the clock.
     #[cold]
     pub(super) fn count_stages(&self, read_at_ns: u64, step: Option<&Step>) {
-        let (Some(trail), Some(step)) = (&self.options.trail, step) else { return };
+        let (Some(stage_times), Some(step)) = (&self.options.trail, step) else { return };
         // The pipeline may have come on since this core looked.
         let now_ns = self.options.clock.now_ns();
         let latency_ms = (now_ns / 1_000_000).saturating_sub(read_at_ns / 1_000_000);
-        for (stage, ms) in
-            self.counters.stages.iter().zip(stages_ms(trail, step.zxid, latency_ms, now_ns / 1_000_000 + 1))
-        {
+        for (stage, ms) in self.counters.stages.iter().zip(stages_ms(
+            stage_times,
+            step.zxid,
+            latency_ms,
+            now_ns / 1_000_000 + 1,
+        )) {
             ms.into_iter().for_each(|ms| stage.record(ms));
         }
     }
@@ -50,8 +53,8 @@ impl Core {
     ) {
         let path = step.and_then(|step| step.changes.iter().next()).map(|change| change.path.to_string());
         let spans = match step {
-            Some(step) => self.options.trail.as_ref().map_or_else(String::new, |trail| {
-                spans(trail, step.zxid, latency_ns / 1_000_000, self.now_ms())
+            Some(step) => self.options.trail.as_ref().map_or_else(String::new, |stage_times| {
+                spans(stage_times, step.zxid, latency_ns / 1_000_000, self.now_ms())
             }),
             None => "its answer waited for what its session asked before".to_owned(),
         };
@@ -106,19 +109,24 @@ impl Core {
 }
 
 /// Such as `queue 2, prepare 0, disk 1203, quorum 4, apply 0, reply 1 ms`.
-fn spans(trail: &Trail, zxid: Zxid, latency_ms: u64, now_ms: u64) -> String {
-    let stages = STAGES.iter().zip(stages_ms(trail, zxid, latency_ms, now_ms));
+fn spans(stage_times: &StageTimes, zxid: Zxid, latency_ms: u64, now_ms: u64) -> String {
+    let stages = STAGES.iter().zip(stages_ms(stage_times, zxid, latency_ms, now_ms));
     stages.filter_map(|(name, ms)| Some(format!("{name} {}", ms?))).collect::<Vec<_>>().join(", ") + " ms"
 }
 
 /// How long a transaction waited for each of the [`STAGES`] that it is known to have gone through.
-fn stages_ms(trail: &Trail, zxid: Zxid, latency_ms: u64, now_ms: u64) -> [Option<u64>; STAGES.len()] {
+fn stages_ms(
+    stage_times: &StageTimes,
+    zxid: Zxid,
+    latency_ms: u64,
+    now_ms: u64,
+) -> [Option<u64>; STAGES.len()] {
     // How long ago it came to the last milestone.
     let mut age_ms = latency_ms;
-    let committed_ms = trail.age_ms(Milestone::Committed, zxid, now_ms);
+    let committed_ms = stage_times.age_ms(Milestone::Committed, zxid, now_ms);
     let mut stages = [None; STAGES.len()];
     for (milestone, stage) in ENDS.into_iter().zip(&mut stages) {
-        let Some(mut next_ms) = trail.age_ms(milestone, zxid, now_ms) else { continue };
+        let Some(mut next_ms) = stage_times.age_ms(milestone, zxid, now_ms) else { continue };
         // The others may have been faster than this disk. Then nobody waited for it.
         if milestone == Milestone::Durable {
             next_ms = next_ms.max(committed_ms.unwrap_or(0));
@@ -141,11 +149,11 @@ mod tests {
         const NOW_MS: u64 = 10_000;
         // Milestones with how long ago they were.
         let check = |latency_ms, milestones: &[(Milestone, u64)], expected| {
-            let trail = Trail::default();
+            let stage_times = StageTimes::default();
             for (milestone, age_ms) in milestones {
-                trail.note(*milestone, Zxid(7), NOW_MS - age_ms);
+                stage_times.note(*milestone, Zxid(7), NOW_MS - age_ms);
             }
-            assert_eq!(spans(&trail, Zxid(7), latency_ms, NOW_MS), expected);
+            assert_eq!(spans(&stage_times, Zxid(7), latency_ms, NOW_MS), expected);
         };
         let all = [(Taken, 90), (Ordered, 89), (Durable, 40), (Committed, 10), (Applied, 9)];
         check(100, &all, "queue 10, prepare 1, disk 49, quorum 30, apply 1, reply 9 ms");

@@ -211,7 +211,7 @@ impl ClientCore {
         while let Some(inquiry) = self.arrivals.take_inquiry() {
             match inquiry {
                 Inquiry::Rows(gather) => self.core.inquire(gather),
-                Inquiry::Tree(loan) => self.core.uplink.send(Submission::Lend(loan)),
+                Inquiry::Tree(handle_request) => self.core.uplink.send(Submission::Lend(handle_request)),
                 Inquiry::Connection(local) => self.take_local(&local),
             }
         }

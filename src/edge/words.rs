@@ -12,7 +12,7 @@ use crate::{
     },
     status::{
         four_letter::{self, Act, Needs, Word},
-        picture::{ConnectionPicture, QuotaPicture, SessionPicture},
+        snapshot::{ConnectionStatus, QuotaStatus, SessionStatus},
     },
 };
 use std::sync::Arc;
@@ -60,21 +60,21 @@ impl Core {
             connection.phase = Phase::Gathering;
             return self.uplink.send(Submission::Gather(Arc::new(gather)));
         }
-        let mut picture = self.shared.board.picture(word);
-        if is_allowed && word == Word::Mntr && picture.serving && self.reader.is_awake() {
-            picture.quotas = self.quotas();
+        let mut status = self.shared.board.status(word);
+        if is_allowed && word == Word::Mntr && status.serving && self.reader.is_awake() {
+            status.quotas = self.quotas();
         }
         if is_allowed && word.act() == Act::ResetServer {
             self.shared.board.reset();
         }
-        let text = four_letter::render(word, &picture, &self.options.whitelist);
+        let text = four_letter::render(word, &status, &self.options.whitelist);
         self.put_text(connection, &text);
     }
 
-    fn quotas(&self) -> Vec<QuotaPicture> {
+    fn quotas(&self) -> Vec<QuotaStatus> {
         let quotas = self.reader.quotas().into_iter();
         quotas
-            .map(|(namespace, NamespaceQuota { limit, usage })| QuotaPicture { namespace, limit, usage })
+            .map(|(namespace, NamespaceQuota { limit, usage })| QuotaStatus { namespace, limit, usage })
             .collect()
     }
 
@@ -100,7 +100,7 @@ impl Core {
         match gather.word().needs() {
             Needs::Numbers | Needs::Digests => {}
             Needs::Connections | Needs::Sessions => {
-                rows.connections = self.connections.iter().map(|connection| picture(connection)).collect();
+                rows.connections = self.connections.iter().map(|connection| status(connection)).collect();
             }
             Needs::Watches => {
                 for connection in self.connections.iter() {
@@ -126,9 +126,9 @@ impl Core {
         let Inquirer::Connection(origin) = gather.inquirer() else { return };
         let Some(mut connection) = self.connections.borrow(*origin) else { return };
         if connection.phase == Phase::Gathering {
-            let mut picture = self.shared.board.picture(gather.word());
-            gather.fill(&mut picture);
-            let text = four_letter::render(gather.word(), &picture, &self.options.whitelist);
+            let mut status = self.shared.board.status(gather.word());
+            gather.fill(&mut status);
+            let text = four_letter::render(gather.word(), &status, &self.options.whitelist);
             self.put_text(&mut connection, &text);
         }
         self.put_back(connection);
@@ -140,10 +140,10 @@ fn needs_cores(word: Word) -> bool {
     word.needs() != Needs::Numbers || word.act() == Act::ResetConnections
 }
 
-fn picture(connection: &Connection) -> ConnectionPicture {
+fn status(connection: &Connection) -> ConnectionStatus {
     let figures = &connection.figures;
     let ms = |ns: u64| ns / 1_000_000;
-    ConnectionPicture {
+    ConnectionStatus {
         peer: connection.peer,
         interest: match (connection.phase, connection.output.unsent().is_empty()) {
             (Phase::Gathering | Phase::Finishing | Phase::Dead, _) => 0,
@@ -154,7 +154,7 @@ fn picture(connection: &Connection) -> ConnectionPicture {
         received: figures.received,
         sent: figures.sent,
         is_secure: connection.is_secure,
-        session: (connection.session != SessionId(0)).then(|| SessionPicture {
+        session: (connection.session != SessionId(0)).then(|| SessionStatus {
             id: connection.session,
             last_operation: OpCode::from_i32(figures.last_op).map_or("NA", four_letter::operation_name),
             established_ms: connection.accepted_wall_ms,

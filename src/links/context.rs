@@ -2,10 +2,10 @@
 //! lookups, proofs.
 
 use super::{
+    authentication::PeerAuthenticator,
     names::Lookups,
     options::LinkOptions,
     poller::{Poller, Token, Waker},
-    proofs::Proofs,
     purpose::DialOwner,
     threads::Threads,
 };
@@ -38,7 +38,7 @@ pub(super) struct LinkContext {
     pub(super) poller: Poller,
     places: BTreeMap<Token, SocketOwner>,
     pub(super) lookups: Lookups,
-    pub(super) proofs: Proofs,
+    pub(super) authenticator: PeerAuthenticator,
     pub(super) threads: Threads,
     pub(super) waker: Waker,
     /// When this turn began.
@@ -57,7 +57,7 @@ impl LinkContext {
         let token = poller.add(waker.event(), true, false)?;
         let threads = Threads::like_this_one();
         Ok(Self {
-            proofs: Proofs::new(Arc::clone(&options.security), threads, waker.clone()),
+            authenticator: PeerAuthenticator::new(Arc::clone(&options.security), threads, waker.clone()),
             lookups: Lookups::new(options.names.clone()),
             options,
             poller,

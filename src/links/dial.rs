@@ -4,10 +4,10 @@
 //! packet that is dropped by a firewall costs a quarter of a second, not `cnxTimeout`.
 
 use super::{
+    authentication::{HandshakeId, Opened},
     context::{LinkContext, SocketOwner},
     names::{Found, in_zone},
     poller::Token,
-    proofs::{Opened, ProofId},
     purpose::DialOwner,
     security::Errand,
 };
@@ -69,7 +69,7 @@ pub(super) struct Dial {
     failure: Option<DialFailure>,
     errand: Errand,
     /// A connection stands, and a thread has it. No other address is tried meanwhile.
-    proof: Option<ProofId>,
+    proof: Option<HandshakeId>,
 }
 
 impl Dial {
@@ -163,7 +163,7 @@ impl Dial {
             self.candidates.push_back(attempt.address);
         }
         let address = opened.address;
-        match context.proofs.call(self.owner, opened, self.errand.clone(), self.deadline) {
+        match context.authenticator.call(self.owner, opened, self.errand.clone(), self.deadline) {
             Ok(proof) => self.proof = Some(proof),
             Err(error) => self.fail(address, &error),
         }
@@ -228,7 +228,7 @@ impl Dial {
             context.unwatch(&attempt.socket, attempt.token);
         }
         if let Some(proof) = self.proof.take() {
-            context.proofs.cancel(proof);
+            context.authenticator.cancel(proof);
         }
         self.candidates.clear();
         self.unresolved.clear();

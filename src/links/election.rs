@@ -8,12 +8,12 @@
 //! in place of what may wait.
 
 use super::{
+    authentication::Opened,
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
     peer::{Peer, PeerState},
     poller::{Ready, Token},
-    proofs::Opened,
     purpose::DialOwner,
     quorum::is_transient,
     security::Errand,
@@ -23,7 +23,7 @@ use crate::{
         ensemble::{HostPort, PeerAddress},
         limits,
     },
-    status::links::{LinkTroubles, PeerFigures},
+    status::links::{LinkTroubles, PeerMetrics},
     transport::SharedStream,
 };
 use bytes::{BufMut, Bytes};
@@ -429,7 +429,7 @@ impl ElectionPort {
         peers.chain(self.callers.values().map(|caller| caller.deadline)).min()
     }
 
-    pub(super) fn figures(&self, now: Instant) -> Vec<PeerFigures> {
+    pub(super) fn figures(&self, now: Instant) -> Vec<PeerMetrics> {
         self.peers.values().map(|peer| peer.figures(now)).collect()
     }
 }

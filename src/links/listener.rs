@@ -29,7 +29,7 @@ const OWN_NAME_LIMIT: Duration = Duration::from_secs(5);
 const NAME_REMINDER: Duration = Duration::from_secs(60);
 
 /// How long nobody is accepted when the system has no descriptor left.
-const DEAF_TIME: Duration = Duration::from_millis(100);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a port is not bound yet.
 enum Failure {
@@ -43,7 +43,7 @@ enum State {
     Reserved(Socket),
     Listening(TcpListener, Token),
     /// The system had no descriptor for who came; until then nobody is asked for.
-    Deaf(TcpListener, Token, Instant),
+    Paused(TcpListener, Token, Instant),
     /// Another try is due.
     Waiting(Instant),
     /// Its own name is being looked up.
@@ -99,13 +99,13 @@ impl Listener {
     }
 
     pub(super) fn is_bound(&self) -> bool {
-        matches!(self.state, State::Reserved(_) | State::Listening(..) | State::Deaf(..))
+        matches!(self.state, State::Reserved(_) | State::Listening(..) | State::Paused(..))
     }
 
     /// When to look again.
     pub(super) fn look_at(&self) -> Option<Instant> {
         match self.state {
-            State::Waiting(at) | State::Deaf(_, _, at) => Some(at),
+            State::Waiting(at) | State::Paused(_, _, at) => Some(at),
             State::Reserved(_) | State::Listening(..) | State::LookingUp => None,
         }
     }
@@ -114,13 +114,13 @@ impl Listener {
     pub(super) fn tend(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
         match &self.state {
             State::Waiting(at) if context.now >= *at => {}
-            State::Deaf(_, _, at) if context.now >= *at => {
+            State::Paused(_, _, at) if context.now >= *at => {
                 self.listen_again(context);
                 return Ok(());
             }
             State::Waiting(_)
             | State::Reserved(_)
-            | State::Deaf(..)
+            | State::Paused(..)
             | State::Listening(..)
             | State::LookingUp => return Ok(()),
         }
@@ -278,32 +278,32 @@ impl Listener {
                         log::error!("cannot accept {} on {}: {error}", self.port.purpose(), self.address);
                         self.last_complaint = words;
                     }
-                    return self.fall_deaf(context);
+                    return self.pause_accepting(context);
                 }
             }
         }
     }
 
     /// Who waits in the backlog stays "ready": without a pause this would be reported without end.
-    fn fall_deaf(&mut self, context: &mut LinkContext) {
+    fn pause_accepting(&mut self, context: &mut LinkContext) {
         if let State::Listening(socket, token) = std::mem::replace(&mut self.state, State::LookingUp) {
             context.poller.remove(&socket);
-            self.state = State::Deaf(socket, token, context.now + DEAF_TIME);
+            self.state = State::Paused(socket, token, context.now + ACCEPT_PAUSE);
         }
     }
 
     fn listen_again(&mut self, context: &mut LinkContext) {
-        let State::Deaf(socket, token, _) = std::mem::replace(&mut self.state, State::LookingUp) else {
+        let State::Paused(socket, token, _) = std::mem::replace(&mut self.state, State::LookingUp) else {
             return;
         };
         self.state = match context.poller.add_again(&socket, token, false) {
             Ok(()) => State::Listening(socket, token),
-            Err(_) => State::Deaf(socket, token, context.now + DEAF_TIME),
+            Err(_) => State::Paused(socket, token, context.now + ACCEPT_PAUSE),
         };
     }
 
     pub(super) fn close(self, context: &mut LinkContext) {
-        if let State::Listening(socket, token) | State::Deaf(socket, token, _) = self.state {
+        if let State::Listening(socket, token) | State::Paused(socket, token, _) = self.state {
             context.unwatch(&socket, token);
         }
     }

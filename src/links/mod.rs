@@ -13,20 +13,20 @@
 //! ```text
 //! mod        Links: the face to the pipeline     election, peer   votes: who keeps the connection, the newest message
 //! peer_links what the pipeline sees of them
-//! context    what all parts stand on             quorum            learners: packets, images, transfers
+//! context    what all parts stand on             quorum            learners: packets, snapshots, transfers
 //! poller     one epoll, and its wake-up          inbox, outbox    bytes to packets; what waits to be sent
-//! listener   the two ports                       stream, image    what threads read for a learner, and from a leader
+//! listener   the two ports                       stream, snapshot    what threads read for a learner, and from a leader
 //! dial       reaching a server                   names, threads   lookups, and where threads run
 //! proofs     connections not proven yet          security, login  TLS and SASL on one of them, over an `exchange`
 //! ```
 //!
 //! [`limits`]: crate::config::limits
 
+mod authentication;
 mod context;
 mod dial;
 mod election;
 mod exchange;
-mod image;
 mod inbox;
 mod listener;
 mod login;
@@ -36,30 +36,32 @@ mod outbox;
 mod peer;
 mod peer_links;
 mod poller;
-mod proofs;
 mod purpose;
 mod quorum;
 mod security;
+mod snapshot;
 mod stream;
 mod threads;
 
-pub use image::{GivenUp, ImageEnd, ImageReader};
+#[doc(hidden)]
+pub use crate::deprecated::links::*;
 pub use names::{Names, SystemNames};
 pub use options::{EXIT_CODE_OF_PORTS, LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;
 pub use security::LinkSecurity;
+pub use snapshot::{GivenUp, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
 use crate::{
     config::ensemble::{HostPort, PeerAddress},
-    status::{LinkFigures, links::LinksFigures, picture::LearnerPicture},
+    status::{LinkMetrics, links::LinksMetrics, snapshot::LearnerStatus},
 };
+use authentication::{Opened, Proved};
 use bytes::Bytes;
 use context::{LinkContext, SocketOwner};
 use election::ElectionPort;
 use listener::Listener;
-use proofs::{Opened, Proved};
 use purpose::{DialOwner, Port};
 use quorum::{QuorumPort, put_packet};
 use std::{
@@ -180,7 +182,7 @@ impl Links {
             let opened = Opened::new(socket, address);
             match port {
                 _ if context.options.security.concerns_callers() => {
-                    context.proofs.admit(port, opened, &context.options)
+                    context.authenticator.admit(port, opened, &context.options)
                 }
                 Port::ElectionPort => election.accepted(opened, context),
                 Port::QuorumPort => quorum.accepted(opened, context, events),
@@ -191,7 +193,7 @@ impl Links {
     /// Gives connections whose proofs have ended to their ports.
     fn take_proved(&mut self, events: &mut Vec<Event>) {
         let context = &mut self.context;
-        while let Some(proved) = context.proofs.take_finished() {
+        while let Some(proved) = context.authenticator.take_finished() {
             match proved {
                 Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context, events),
                 Proved::Learner(opened) => self.quorum.accepted(opened, context, events),
@@ -229,13 +231,13 @@ impl Links {
     }
 
     /// All connections in numbers.
-    pub fn figures(&self) -> LinksFigures {
+    pub fn figures(&self) -> LinksMetrics {
         let now = Instant::now();
         let (mut troubles, votes) = (self.quorum.troubles, self.election.troubles);
         troubles.garbage += votes.garbage;
-        troubles.refused += votes.refused + self.context.proofs.refused;
+        troubles.refused += votes.refused + self.context.authenticator.refused;
         troubles.silent += votes.silent;
-        LinksFigures { links: self.quorum.figures(now), peers: self.election.figures(now), troubles }
+        LinksMetrics { links: self.quorum.figures(now), peers: self.election.figures(now), troubles }
     }
 }
 
@@ -346,11 +348,11 @@ impl PeerLinks for Links {
         self.quorum.put(link, 0, &self.context, |outbox| outbox.put_mark(through));
     }
 
-    fn take_image(&mut self, link: LinkId) -> Option<ImageReader> {
+    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader> {
         self.quorum.take_image(link, &self.context)
     }
 
-    fn resume(&mut self, end: ImageEnd) {
+    fn resume(&mut self, end: SnapshotEnd) {
         self.quorum.resume(end, &mut self.context, &mut self.pending);
     }
 
@@ -367,11 +369,11 @@ impl PeerLinks for Links {
         self.quorum.server_at(link)
     }
 
-    fn learner_queues(&self) -> Vec<LearnerPicture> {
+    fn learner_queues(&self) -> Vec<LearnerStatus> {
         self.quorum.learner_queues()
     }
 
-    fn link_figures(&self) -> Vec<LinkFigures> {
+    fn link_figures(&self) -> Vec<LinkMetrics> {
         self.quorum.figures(Instant::now())
     }
 }

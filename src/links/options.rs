@@ -31,7 +31,7 @@ pub struct LinkOptions {
     /// How long opening a learner connection may take: syncLimit, and no longer than connectToLearnerMasterLimit, which is
     /// for all dials together (row Q46). Apache gives all of it to the first dial; a second one sends another SYN.
     pub leader_dial_limit: Duration,
-    /// How long an image may make no progress: initLimit.
+    /// How long a snapshot may make no progress: initLimit.
     pub image_silence_limit: Duration,
     /// `tcpKeepAlive`: SO_KEEPALIVE on election connections. Learner connections always have it.
     pub keep_alive: bool,

@@ -3,7 +3,7 @@
 use super::{context::LinkContext, dial::Dial, poller::Token};
 use crate::{
     config::ensemble::HostPort,
-    status::links::{PeerFigures, Traffic},
+    status::links::{PeerMetrics, Traffic},
     transport::SharedStream,
 };
 use bytes::Bytes;
@@ -273,8 +273,8 @@ impl Peer {
         self.dial.as_ref().map(Dial::look_at).or(self.retry_at.filter(|_| may_call))
     }
 
-    pub(super) fn figures(&self, now: Instant) -> PeerFigures {
-        PeerFigures {
+    pub(super) fn figures(&self, now: Instant) -> PeerMetrics {
+        PeerMetrics {
             server: self.id,
             address: self.connection.as_ref().map(|connection| connection.address),
             up_ms: self.is_up_for(now).map(|age| age.as_millis() as u64),

@@ -3,8 +3,8 @@
 //! [`Links`](super::Links) carries them over sockets. The simulator of the whole server (`tests/turns`) has links of its own, which
 //! delay and break as a seed decides. The choice is made when the server is built, so that no packet pays for it.
 
-use super::{ImageEnd, ImageReader, LinkError, Source, Waker};
-use crate::status::{LinkFigures, picture::LearnerPicture};
+use super::{LinkError, SnapshotEnd, SnapshotReader, Source, Waker};
+use crate::status::{LinkMetrics, snapshot::LearnerStatus};
 use bytes::Bytes;
 use std::{io, time::Duration};
 use zkfast_wire::{Notification, Packet, ServerId, Zxid};
@@ -65,14 +65,14 @@ pub trait PeerLinks {
     /// that was at hand.
     fn mark_transferred(&mut self, link: LinkId, through: Zxid);
 
-    /// Hands over the image that follows SNAP on a learner's link, for a thread to read. The links have stopped at SNAP
+    /// Hands over the snapshot that follows SNAP on a learner's link, for a thread to read. The links have stopped at SNAP
     /// and read nothing more from this socket until [`resume`](Self::resume); what is sent still leaves.
     ///
     /// `None` if the link has gone, or SNAP was not the last packet that came from it.
-    fn take_image(&mut self, link: LinkId) -> Option<ImageReader>;
+    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader>;
 
-    /// Lets the packets behind an image in. They come with the next [`receive`](Self::receive).
-    fn resume(&mut self, end: ImageEnd);
+    /// Lets the packets behind a snapshot in. They come with the next [`receive`](Self::receive).
+    fn resume(&mut self, end: SnapshotEnd);
 
     /// Writes what is queued: one call for each socket that has something.
     fn flush(&mut self);
@@ -84,8 +84,8 @@ pub trait PeerLinks {
     fn server_at(&self, link: LinkId) -> Option<ServerId>;
 
     /// How the queues of learners have done since start, by server; of acknowledgements the links know nothing.
-    fn learner_queues(&self) -> Vec<LearnerPicture>;
+    fn learner_queues(&self) -> Vec<LearnerStatus>;
 
     /// The learners' connections in numbers.
-    fn link_figures(&self) -> Vec<LinkFigures>;
+    fn link_figures(&self) -> Vec<LinkMetrics>;
 }

@@ -3,24 +3,24 @@
 //! What they say and when is `zab`'s business. Here: bytes in, packets out, and the other way round, with bounds.
 
 use super::{
+    authentication::Opened,
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, hosts_of},
-    image::{GivenUp, ImageEnd, ImageReader},
     inbox::{Garbage, Inbox},
     names::Found,
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
-    proofs::Opened,
     purpose::DialOwner,
     security::Errand,
+    snapshot::{GivenUp, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
 };
 use crate::{
     config::{ensemble::HostPort, limits},
     status::{
         histogram::Histogram,
-        links::{LinkFigures, LinkTroubles, Traffic},
-        picture::LearnerPicture,
+        links::{LinkMetrics, LinkTroubles, Traffic},
+        snapshot::LearnerStatus,
     },
     transport::SharedStream,
 };
@@ -59,9 +59,9 @@ enum LinkTrouble {
 /// What the bytes that come in are.
 enum Incoming {
     Packets,
-    /// SNAP was the last packet; the bytes behind it wait for who reads the image.
-    ImageDue(Bytes),
-    /// Somebody reads the image from the socket.
+    /// SNAP was the last packet; the bytes behind it wait for who reads the snapshot.
+    SnapshotDue(Bytes),
+    /// Somebody reads the snapshot from the socket.
     ImageTaken,
 }
 
@@ -309,9 +309,9 @@ impl QuorumPort {
                 }
             }
             Ok(None) => {}
-            // Not a packet more: what follows is an image.
+            // Not a packet more: what follows is a snapshot.
             Ok(Some(behind)) => {
-                link.incoming = Incoming::ImageDue(behind);
+                link.incoming = Incoming::SnapshotDue(behind);
                 link.wants_write = false;
                 context.poller.remove(&*link.stream);
             }
@@ -478,18 +478,19 @@ impl QuorumPort {
         }
     }
 
-    // Images
+    // Snapshots
 
-    /// Hands the incoming side of a link to who reads the image that follows SNAP.
-    pub(super) fn take_image(&mut self, id: LinkId, context: &LinkContext) -> Option<ImageReader> {
+    /// Hands the incoming side of a link to who reads the snapshot that follows SNAP.
+    pub(super) fn take_image(&mut self, id: LinkId, context: &LinkContext) -> Option<SnapshotReader> {
         let link = self.links.get_mut(&id)?;
-        if !matches!(link.incoming, Incoming::ImageDue(_)) {
+        if !matches!(link.incoming, Incoming::SnapshotDue(_)) {
             return None;
         }
-        let Incoming::ImageDue(behind) = std::mem::replace(&mut link.incoming, Incoming::ImageTaken) else {
+        let Incoming::SnapshotDue(behind) = std::mem::replace(&mut link.incoming, Incoming::ImageTaken)
+        else {
             unreachable!("looked at above")
         };
-        Some(ImageReader::new(
+        Some(SnapshotReader::new(
             id,
             Arc::clone(&link.stream),
             behind,
@@ -499,8 +500,8 @@ impl QuorumPort {
         ))
     }
 
-    /// Lets the packets behind an image in.
-    pub(super) fn resume(&mut self, end: ImageEnd, context: &mut LinkContext, events: &mut Vec<Event>) {
+    /// Lets the packets behind a snapshot in.
+    pub(super) fn resume(&mut self, end: SnapshotEnd, context: &mut LinkContext, events: &mut Vec<Event>) {
         let id = end.link();
         let behind = end.release();
         let Some(link) = self.links.get_mut(&id) else { return };
@@ -517,7 +518,7 @@ impl QuorumPort {
     /// Closes a link at the order's word; nothing more comes from it.
     pub(super) fn close(&mut self, id: LinkId, context: &mut LinkContext) {
         if let Some(link) = self.links.remove(&id) {
-            // The thread that reads an image holds the socket too; this ends it.
+            // The thread that reads a snapshot holds the socket too; this ends it.
             link.stream.close();
             context.unwatch(&*link.stream, link.token);
             self.starved.remove(&id);
@@ -568,20 +569,20 @@ impl QuorumPort {
         self.links.get(&id)?.server()
     }
 
-    pub(super) fn learner_queues(&self) -> Vec<LearnerPicture> {
-        let picture = |(server, queue): (&ServerId, &Queue)| LearnerPicture {
+    pub(super) fn learner_queues(&self) -> Vec<LearnerStatus> {
+        let status = |(server, queue): (&ServerId, &Queue)| LearnerStatus {
             server: *server,
             queued_packets: queue.packets.read(),
             queue_ms: queue.wait_ms.read(),
-            ..LearnerPicture::default()
+            ..LearnerStatus::default()
         };
-        self.queues.iter().map(picture).collect()
+        self.queues.iter().map(status).collect()
     }
 
-    pub(super) fn figures(&self, now: Instant) -> Vec<LinkFigures> {
+    pub(super) fn figures(&self, now: Instant) -> Vec<LinkMetrics> {
         self.links
             .iter()
-            .map(|(id, link)| LinkFigures {
+            .map(|(id, link)| LinkMetrics {
                 link: id.0,
                 server: link.server(),
                 address: link.address,

@@ -1,4 +1,4 @@
-//! What a learner is sent that is not at hand: history from log files, the image of the tree. A thread reads or encodes
+//! What a learner is sent that is not at hand: history from log files, the snapshot of the tree. A thread reads or encodes
 //! it into a bounded channel; it leaves in the link's order.
 
 use super::{poller::Waker, threads::Threads};

@@ -24,10 +24,10 @@ use zkfast_wire::{Id, acl::address_text};
 /// Between two attempts to write to a disk that takes nothing.
 const REST: Duration = Duration::from_millis(500);
 /// How long the end of the process waits for the last lines.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long lines gather before they are written. A thread that waits for the next line must be woken for it, and the core that has
 /// the line pays for that: 200 times a second at most.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_WINDOW: Duration = Duration::from_millis(5);
 /// Lines are written together up to so many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -82,7 +82,7 @@ impl Drop for AuditLog {
             self.sender.tell(AuditEvent::of_server(Audited::ServerStart, AuditResult::Failure));
         }
         let is_over = self.sender.order(AuditOrder::Stop)
-            && self.ended.recv_timeout(END_PATIENCE) == Err(RecvTimeoutError::Disconnected);
+            && self.ended.recv_timeout(END_TIMEOUT) == Err(RecvTimeoutError::Disconnected);
         if !is_over {
             log::error!("the audit log is blocked: its last lines are lost. Check its disk");
         }
@@ -113,7 +113,7 @@ struct AuditWriter {
 impl AuditWriter {
     fn run(&mut self, receiver: &AuditReceiver) {
         while let Ok(first) = receiver.orders.recv() {
-            thread::sleep(GATHER);
+            thread::sleep(BATCH_WINDOW);
             self.date = date(clock::wall_ms());
             let mut next = Some(first);
             while let Some(order) = next {

@@ -5,7 +5,7 @@
 //! whose lock came back with it, is told that its session has expired.
 //!
 //! The state is written as a snapshot beside the others. From then on it is the newest, with every older log below it, so that a
-//! crash at any moment leaves the old state or the new one. Then the process begins anew (`command`).
+//! crash at any moment leaves the old state or the new one. Then the process starts over (`command`).
 
 use crate::storage::{
     DataDirs,
@@ -53,7 +53,7 @@ pub fn restore(
     }
     end_sessions(&mut tree, Zxid::new(Epoch(highest.0 + 1), 1))?;
     let znodes = tree.node_count();
-    snapshot::write(tree.image(), dirs, options).map_err(|error| {
+    snapshot::write(tree.snapshot(), dirs, options).map_err(|error| {
         // If only the sync of the directory failed, the file has its name. The next start would prefer it to all later writes.
         let _ = std::fs::remove_file(&error.path);
         format!("cannot {} {}: {}", error.action, error.path.display(), error.source)
@@ -96,7 +96,7 @@ mod tests {
         create(&mut tree, "/app", 0);
         create(&mut tree, "/app/lock", 1);
         let options = SnapshotOptions { has_digest: true, ..SnapshotOptions::default() };
-        let written = snapshot::write(tree.image(), &old, options).expect("a snapshot");
+        let written = snapshot::write(tree.snapshot(), &old, options).expect("a snapshot");
         let mut export = snapshot::Export::open(&written).expect("a file");
         let mut sent = Vec::new();
         loop {

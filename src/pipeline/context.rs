@@ -2,8 +2,8 @@
 
 use super::options::PipelineOptions;
 use crate::{
-    cores::{clock::Clock, trail::Milestone},
-    status::{Board, PipelineCounters, histogram::Histogram},
+    cores::{clock::Clock, stage_times::Milestone},
+    status::{MetricsRegistry, PipelineCounters, histogram::Histogram},
 };
 use std::sync::Arc;
 use zkfast_wire::Zxid;
@@ -18,7 +18,7 @@ pub(super) struct TurnContext {
     /// The wall clock at the start of this turn, milliseconds since 1970.
     pub(super) wall_ms: i64,
     /// Where a member shows whether it serves clients; `None` on a standalone server.
-    board: Option<Arc<Board>>,
+    registry: Option<Arc<MetricsRegistry>>,
     leader_serves: bool,
 }
 
@@ -26,12 +26,12 @@ impl TurnContext {
     /// That of a standalone server.
     pub(super) fn new(options: PipelineOptions, clock: Clock, counters: Arc<PipelineCounters>) -> Self {
         let (now_ms, wall_ms) = (clock.now_ms(), clock.wall_ms());
-        Self { options, clock, counters, now_ms, wall_ms, board: None, leader_serves: true }
+        Self { options, clock, counters, now_ms, wall_ms, registry: None, leader_serves: true }
     }
 
     /// That of a member of an ensemble.
-    pub(super) fn of_member(self, board: Arc<Board>, leader_serves: bool) -> Self {
-        Self { board: Some(board), leader_serves, ..self }
+    pub(super) fn of_member(self, registry: Arc<MetricsRegistry>, leader_serves: bool) -> Self {
+        Self { registry: Some(registry), leader_serves, ..self }
     }
 
     pub(super) fn read_clocks(&mut self) {
@@ -40,7 +40,7 @@ impl TurnContext {
     }
 
     pub(super) const fn is_member(&self) -> bool {
-        self.board.is_some()
+        self.registry.is_some()
     }
 
     /// `leaderServes`.
@@ -49,15 +49,15 @@ impl TurnContext {
     }
 
     pub(super) fn set_serving(&self, is_serving: bool) {
-        if let Some(board) = &self.board {
-            board.set_serving(is_serving);
+        if let Some(registry) = &self.registry {
+            registry.set_serving(is_serving);
         }
     }
 
     /// For the log of slow requests: all transactions through this one have reached the milestone.
     pub(super) fn note_milestone(&self, milestone: Milestone, through: Zxid) {
-        if let Some(trail) = &self.options.trail {
-            trail.note(milestone, through, self.clock.now_ms());
+        if let Some(stage_times) = &self.options.trail {
+            stage_times.note(milestone, through, self.clock.now_ms());
         }
     }
 }

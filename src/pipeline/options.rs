@@ -7,10 +7,10 @@ use crate::{
         lanes::{LaneReceiver, LaneSender},
         lease::Lease,
         messages::{Delivery, Submission, Touched},
-        trail::Trail,
+        stage_times::StageTimes,
     },
     links::{Links, PeerLinks},
-    status::Board,
+    status::MetricsRegistry,
     storage::{
         DataDirs, LogConfig, LogDevice, LogError, LogFailure, TxnLog, disk::Flusher, purge::PurgeMark,
         recovery::RecoveryOptions,
@@ -61,7 +61,7 @@ pub struct PipelineOptions {
     /// Where it is told which ephemeral nodes are gone, if anywhere.
     pub audit: Option<AuditSender>,
     /// Where it is noted how far transactions are, if anybody asks.
-    pub trail: Option<Arc<Trail>>,
+    pub trail: Option<Arc<StageTimes>>,
 }
 
 /// What a member needs beyond a standalone server's pipeline.
@@ -90,7 +90,7 @@ pub struct MemberOptions {
     /// How far the log was purged.
     pub purged: Arc<PurgeMark>,
     /// Where the role is shown.
-    pub board: Arc<Board>,
+    pub board: Arc<MetricsRegistry>,
 }
 
 /// How the process learns that it must stop, and the pipeline's way to say that it cannot go on.
@@ -123,7 +123,7 @@ pub trait LogDisk: Flusher + Sized {
     /// As [`TxnLog::shut`].
     fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure>;
 
-    /// Opens the log again behind `last`, after a cut or an image; `wake` is the eventfd to which a finished write adds 1.
+    /// Opens the log again behind `last`, after a cut or a snapshot; `wake` is the eventfd to which a finished write adds 1.
     ///
     /// # Errors
     /// If the files cannot be opened: the process must end.

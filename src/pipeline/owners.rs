@@ -15,7 +15,7 @@ use super::{
 };
 use crate::cores::{
     audit::{AuditEvent, AuditResult, Audited},
-    messages::{Asker, CloseReason, ConnectionId, Delivery, Step},
+    messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
@@ -116,7 +116,7 @@ impl<F: LogDisk> Owners<F> {
 
     /// What the client cores are told of an applied transaction. A session that it closed is forgotten.
     #[inline]
-    pub(super) fn step_of(&mut self, asker: Option<Asker>, applied: Applied) -> Step {
+    pub(super) fn step_of(&mut self, asker: Option<ReplyAddress>, applied: Applied) -> Step {
         let Applied { header, answer, changes } = applied;
         let is_opened =
             header.kind == OpCode::CreateSession && matches!(answer, Answer::SessionCreated { .. });

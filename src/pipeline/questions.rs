@@ -4,7 +4,7 @@
 //! a [`LaterAnswer`] that waits its turn. A [`Question`] is whatever must be asked again, or taken up here, when another server
 //! leads.
 
-use crate::cores::messages::{Asker, ConnectionId, Write};
+use crate::cores::messages::{ConnectionId, ReplyAddress, Write};
 use bytes::{BufMut, BytesMut};
 use zkfast_wire::{ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute, quorum::ForwardedRequest};
 
@@ -25,11 +25,11 @@ pub(super) enum Question {
 
 impl Question {
     /// Who hears of the transaction that comes of it.
-    pub(super) fn asker(&self) -> Option<Asker> {
+    pub(super) fn asker(&self) -> Option<ReplyAddress> {
         match self {
             Self::Write(write) => Some(write.asker),
             Self::Open { connection, .. } | Self::Resume { connection, .. } => {
-                Some(Asker { connection: *connection, xid: Xid(0) })
+                Some(ReplyAddress { connection: *connection, xid: Xid(0) })
             }
             Self::Later(answer) => Some(answer.asker()),
             Self::Upgrade { .. } => None,
@@ -94,24 +94,24 @@ impl Question {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum LaterAnswer {
     /// To a `sync`.
-    Synced { asker: Asker, session: SessionId },
+    Synced { asker: ReplyAddress, session: SessionId },
     /// The session goes on over this connection. Its client shall see what became of all that it asked before.
     Resumed { connection: ConnectionId, session: SessionId, timeout_ms: i32 },
     /// It does not go on: its end is ordered.
     Ended { connection: ConnectionId, session: SessionId },
     /// To getEphemerals, with this prefix.
-    Ephemerals { asker: Asker, session: SessionId, prefix: Box<str> },
+    Ephemerals { asker: ReplyAddress, session: SessionId, prefix: Box<str> },
     /// To the end of a local session (S15).
-    LocalClosed { asker: Asker, session: SessionId },
+    LocalClosed { asker: ReplyAddress, session: SessionId },
     /// To a request that does not become a transaction.
-    Failed { asker: Asker, code: ErrorCode },
+    Failed { asker: ReplyAddress, code: ErrorCode },
     /// To nobody: with the leader's word it is known what it has refused or dropped.
     Doubt { connection: ConnectionId, session: SessionId },
 }
 
 impl LaterAnswer {
     /// Who gets it; with xid 0 where no request has asked for it.
-    pub(super) fn asker(&self) -> Asker {
+    pub(super) fn asker(&self) -> ReplyAddress {
         match self {
             Self::Synced { asker, .. }
             | Self::Ephemerals { asker, .. }
@@ -119,7 +119,7 @@ impl LaterAnswer {
             | Self::Failed { asker, .. } => *asker,
             Self::Resumed { connection, .. }
             | Self::Ended { connection, .. }
-            | Self::Doubt { connection, .. } => Asker { connection: *connection, xid: Xid(0) },
+            | Self::Doubt { connection, .. } => ReplyAddress { connection: *connection, xid: Xid(0) },
         }
     }
 

@@ -71,8 +71,8 @@ mod tests {
             helpers.watch(tree, applied_bytes);
             assert_eq!(helpers.is_awaited(), expected, "at {applied_bytes} bytes");
         };
-        let mut image = tree.image();
-        image.next_chunk(&mut Vec::new());
+        let mut snapshot = tree.snapshot();
+        snapshot.next_chunk(&mut Vec::new());
         check(&tree, CHECK_BYTES, false);
         check(&tree, 2 * KEPT_BYTES, false);
         let mut reader = tree.reader();

@@ -1,7 +1,7 @@
 //! The Zab state machine with its queues: events in, effects out. The effect loop (`effects`) carries the effects out.
 
 use super::context::TurnContext;
-use crate::cores::trail::Milestone;
+use crate::cores::stage_times::Milestone;
 use std::collections::VecDeque;
 use zkfast_wire::{Epoch, Packet, Zxid};
 use zkfast_zab::{Effect, Event, Node};
@@ -116,16 +116,16 @@ impl Replication {
 
     /// For the log of slow requests: notes what this turn has ordered, or received from the leader.
     pub(super) fn trace_ordered(&mut self, context: &TurnContext, is_leader: bool) {
-        let Some(trail) = &context.options.trail else { return };
+        let Some(stage_times) = &context.options.trail else { return };
         let through = self.node.appended();
         if std::mem::replace(&mut self.traced, through) == through {
             return;
         }
         if is_leader {
-            trail.note(Milestone::Taken, through, context.now_ms);
-            trail.note(Milestone::Ordered, through, context.clock.now_ms());
+            stage_times.note(Milestone::Taken, through, context.now_ms);
+            stage_times.note(Milestone::Ordered, through, context.clock.now_ms());
         } else {
-            trail.note(Milestone::Proposed, through, context.now_ms);
+            stage_times.note(Milestone::Proposed, through, context.now_ms);
         }
     }
 

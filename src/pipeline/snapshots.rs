@@ -1,9 +1,9 @@
-//! When snapshots are taken, and by whom: a helper thread writes an image that is pinned at one zxid, while
+//! When snapshots are taken, and by whom: a helper thread writes a snapshot that is pinned at one zxid, while
 //! transactions go on (P13, P16).
 
 use crate::{
     cores::{
-        chore::{Chore, Chores},
+        background::{BackgroundTask, BackgroundTasks},
         clock::Clock,
     },
     status::PipelineCounters,
@@ -79,8 +79,8 @@ pub(super) struct Snapshots {
     lacked_files: Arc<AtomicBool>,
     counters: Arc<PipelineCounters>,
     purger: Option<Arc<Mutex<Purger>>>,
-    chores: Chores,
-    running: Option<Chore>,
+    tasks: BackgroundTasks,
+    running: Option<BackgroundTask>,
 }
 
 impl Snapshots {
@@ -106,7 +106,7 @@ impl Snapshots {
             begun: Instant::now(),
             lacked_files: Arc::default(),
             counters,
-            chores: Chores::new(clock),
+            tasks: BackgroundTasks::new(clock),
             running: None,
         };
         this.draw();
@@ -168,7 +168,7 @@ impl Snapshots {
         self.begun = Instant::now();
         self.lacked_files.store(false, Ordering::Relaxed);
         let lacked_files = Arc::clone(&self.lacked_files);
-        let image = tree.image();
+        let snapshot = tree.snapshot();
         let pinned = Mutation::SnapshotPins.is_on().then(|| tree.reader());
         let dirs = self.dirs.clone();
         let counters = Arc::clone(&self.counters);
@@ -177,7 +177,7 @@ impl Snapshots {
         let options = SnapshotOptions { is_paced, ..self.policy.snapshot };
         let work = move || {
             let _pinned = pinned;
-            match snapshot::write(image, &dirs, options) {
+            match snapshot::write(snapshot, &dirs, options) {
                 Ok(written) => {
                     last_bytes.store(written.bytes, Ordering::Relaxed);
                     counters.snapshot_latency.record(written.elapsed.as_nanos() as u64);
@@ -213,8 +213,8 @@ impl Snapshots {
             }
         };
         let spawned = match is_paced {
-            true => self.chores.start_in_background("snapshot", work),
-            false => self.chores.start("snapshot", work),
+            true => self.tasks.start_in_background("snapshot", work),
+            false => self.tasks.start("snapshot", work),
         };
         match spawned {
             Ok(running) => self.running = Some(running),
@@ -236,7 +236,7 @@ impl Snapshots {
         self.last_bytes.load(Ordering::Relaxed)
     }
 
-    /// Another server's image of `bytes` bytes is the newest snapshot now.
+    /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
     pub(super) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
         self.draw();
         self.last = zxid;
@@ -246,7 +246,7 @@ impl Snapshots {
     /// Has a test's thread take the place of one that writes a snapshot.
     #[cfg(test)]
     pub(super) fn begin_with(&mut self, work: impl FnOnce() + Send + 'static) {
-        self.running = Some(Chores::new(Clock::start()).start("snapshot", work).expect("a thread"));
+        self.running = Some(BackgroundTasks::new(Clock::start()).start("snapshot", work).expect("a thread"));
     }
 
     /// Waits for the snapshot that is being written, if there is one.

@@ -9,10 +9,10 @@ use super::{
     reclaim::Reclaimer,
     snapshots::Snapshots,
 };
-use crate::{config::limits, cores::messages::Asker, status::PipelineCounters};
+use crate::{config::limits, cores::messages::ReplyAddress, status::PipelineCounters};
 use bytes::{Bytes, BytesMut};
 use std::{collections::VecDeque, sync::Arc};
-use zkfast_tree::{Applied, Ask, ImageWriter, Reader, Tree, quota::Exceeded};
+use zkfast_tree::{Applied, Ask, Reader, SnapshotWriter, Tree, quota::Exceeded};
 use zkfast_wire::{
     Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid, jute::leading_buffer,
 };
@@ -23,7 +23,7 @@ const ARENA_BYTES: usize = 64 * 1024;
 /// What becomes one transaction.
 pub(super) struct Proposal<'a> {
     /// Where the answer goes, if a client of this server waits for it.
-    pub(super) asker: Option<Asker>,
+    pub(super) asker: Option<ReplyAddress>,
     pub(super) session: SessionId,
     pub(super) cxid: Xid,
     pub(super) op: OpCode,
@@ -49,7 +49,7 @@ impl<'a> Proposal<'a> {
 struct Proposed {
     zxid: Zxid,
     record: Bytes,
-    asker: Option<Asker>,
+    asker: Option<ReplyAddress>,
 }
 
 /// Owns the tree.
@@ -109,8 +109,8 @@ impl StateMachine {
         Box::new(self.tree.reader_of(core))
     }
 
-    pub(super) fn image(&mut self) -> ImageWriter {
-        self.tree.image()
+    pub(super) fn snapshot(&mut self) -> SnapshotWriter {
+        self.tree.snapshot()
     }
 
     // Proposals
@@ -199,7 +199,7 @@ impl StateMachine {
     /// # Panics
     /// If there is none, or it cannot be applied: the state would be wrong from here on.
     #[inline]
-    pub(super) fn apply_next(&mut self) -> (Applied, Option<Asker>) {
+    pub(super) fn apply_next(&mut self) -> (Applied, Option<ReplyAddress>) {
         let pending = self.pending.pop_front().expect("what is committed was proposed");
         let applied = match self.tree.apply(&pending.record) {
             Ok(applied) => applied,

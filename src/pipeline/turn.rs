@@ -26,7 +26,7 @@ use crate::{
         expectation::{Expectation, LOOK_NS_MAX},
         lanes::{BellEnd, Sleeper},
         messages::Submission,
-        trail::Milestone,
+        stage_times::Milestone,
     },
     status::Doing,
     storage::LogFailure,

@@ -22,7 +22,7 @@ struct Exchange<'a> {
 
 impl Exchange<'_> {
     /// The client's proof and the server's (2.1.2.1, 2.1.3).
-    fn proofs(&self, user: &[u8], password: &[u8]) -> [String; 2] {
+    fn authenticator(&self, user: &[u8], password: &[u8]) -> [String; 2] {
         let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
         let hex = |parts: &[&[u8]]| format!("{:x}", hash(parts));
         let secret = hash(&[user, self.realm, password]);
@@ -87,11 +87,11 @@ pub(crate) fn verify(
     let known = users.get(&name);
     let password = known.map_or("", String::as_str);
     // Python's pure-sasl hashes UTF-8 whatever the letters are.
-    let proofs = [
-        exchange.proofs(&narrowed(&name), &narrowed(password)),
-        exchange.proofs(name.as_bytes(), password.as_bytes()),
+    let authenticator = [
+        exchange.authenticator(&narrowed(&name), &narrowed(password)),
+        exchange.authenticator(name.as_bytes(), password.as_bytes()),
     ];
-    match (known, proofs.iter().find(|[expected, _]| expected.as_bytes().ct_eq(response).into())) {
+    match (known, authenticator.iter().find(|[expected, _]| expected.as_bytes().ct_eq(response).into())) {
         (Some(_), Some([_, own])) => {
             Ok(LoginStep::Proven { token: Some(format!("rspauth={own}").into()), name })
         }
@@ -116,7 +116,7 @@ pub(crate) fn respond(
         uri: audience.uri.as_bytes(),
         authzid: Some(user.as_bytes()),
     };
-    let [own, owed] = exchange.proofs(&narrowed(user), &narrowed(password));
+    let [own, owed] = exchange.authenticator(&narrowed(user), &narrowed(password));
     let mut token = format!("charset=utf-8,nc={FIRST_USE},qop=auth,response={own}").into_bytes();
     put_quoted(&mut token, "username", user.as_bytes());
     put_quoted(&mut token, "realm", exchange.realm);

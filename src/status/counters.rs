@@ -1,6 +1,6 @@
 //! What each core counts. One writer each, Relaxed loads and stores, read by whoever answers `mntr`.
 //!
-//! Counters only grow; `srst` is a subtraction on the reader's side ([`super::picture::Totals`]). Each block is
+//! Counters only grow; `srst` is a subtraction on the reader's side ([`super::snapshot::Totals`]). Each block is
 //! aligned so that no two cores write to one cache line (128 bytes: adjacent lines are fetched in pairs).
 
 use std::collections::BTreeMap;
@@ -257,7 +257,7 @@ pub struct PipelineCounters {
     pub quota_refusals: NamedCounters,
     /// Sessions that ran out of time.
     pub sessions_expired: Counter,
-    /// Transactions and images whose digest was not the tree's (P34).
+    /// Transactions and snapshots whose digest was not the tree's (P34).
     pub digest_mismatches: Counter,
     /// Transactions that this server ordered.
     pub appended: Counter,

@@ -1,4 +1,4 @@
-//! Four-letter words: a picture of the server in, Apache's text out (rows O43, O72-O87).
+//! Four-letter words: a status snapshot of the server in, Apache's text out (rows O43, O72-O87).
 //!
 //! Pure. The connection that reads the word calls [`Word::parse`], checks the whitelist with [`refusal`], fetches what
 //! [`Word::needs`] and does what [`Word::act`] says, calls [`render`], writes the text and closes. It must also answer
@@ -11,7 +11,7 @@ use zkfast_wire::{OpCode, SessionId, acl::address_text};
 use super::calendar::java_date;
 use super::environment;
 use super::metrics::{self, decimal, fractional_ms, whole_ms};
-use super::picture::{ConnectionPicture, Picture};
+use super::snapshot::{ConnectionStatus, StatusSnapshot};
 use super::version;
 use crate::config::{Whitelist, limits};
 
@@ -34,7 +34,7 @@ macro_rules! words {
                 }
             }
 
-            /// What must be in the picture beside the numbers.
+            /// What must be in the status snapshot beside the numbers.
             pub const fn needs(self) -> Needs {
                 match self {
                     $(Self::$word => Needs::$needs,)*
@@ -44,7 +44,7 @@ macro_rules! words {
     };
 }
 
-/// Lists that the picture must hold for a word.
+/// Lists that the status snapshot must hold for a word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
     /// None.
@@ -64,11 +64,11 @@ pub enum Needs {
 pub enum Act {
     /// Nothing.
     Tell,
-    /// [`super::Board::reset`].
+    /// [`super::MetricsRegistry::reset`].
     ResetServer,
     /// Every core starts the counts of its connections anew.
     ResetConnections,
-    /// [`super::Board::set_trace_mask`], with the eight bytes behind the word.
+    /// [`super::MetricsRegistry::set_trace_mask`], with the eight bytes behind the word.
     SetTraceMask,
 }
 
@@ -143,35 +143,35 @@ pub fn refusal(word: Word, whitelist: &Whitelist) -> Option<String> {
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// The whole answer, the refusal included.
-pub fn render(word: Word, picture: &Picture, whitelist: &Whitelist) -> String {
+pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {
     if let Some(refusal) = refusal(word, whitelist) {
         return refusal;
     }
     let out = match word {
         Word::Ruok => "imok".to_owned(),
-        Word::Isro if !picture.serving => "null".to_owned(),
-        Word::Isro if picture.mode == super::picture::Mode::ReadOnly => "ro".to_owned(),
+        Word::Isro if !status.serving => "null".to_owned(),
+        Word::Isro if status.mode == super::snapshot::Mode::ReadOnly => "ro".to_owned(),
         Word::Isro => "rw".to_owned(),
         Word::Envi => envi(),
-        Word::Gtmk | Word::Stmk => picture.trace_mask.to_string(),
+        Word::Gtmk | Word::Stmk => status.trace_mask.to_string(),
         // Apache ends the line for all words but this one (O86).
-        Word::Hash if !picture.serving => NOT_SERVING.to_owned(),
-        _ if !picture.serving => format!("{NOT_SERVING}\n"),
-        Word::Srvr | Word::Stat => srvr(picture, word == Word::Stat),
-        Word::Conf => conf(picture),
-        Word::Mntr => mntr(picture),
+        Word::Hash if !status.serving => NOT_SERVING.to_owned(),
+        _ if !status.serving => format!("{NOT_SERVING}\n"),
+        Word::Srvr | Word::Stat => srvr(status, word == Word::Stat),
+        Word::Conf => conf(status),
+        Word::Mntr => mntr(status),
         Word::Dirs => {
-            let (data, log) = picture.directory_bytes;
+            let (data, log) = status.directory_bytes;
             format!("datadir_size: {data}\nlogdir_size: {log}\n")
         }
-        Word::Cons => cons(picture),
+        Word::Cons => cons(status),
         Word::Crst => "Connection stats reset.\n".to_owned(),
         Word::Srst => "Server stats reset.\n".to_owned(),
-        Word::Wchs => wchs(picture),
-        Word::Wchc => wchc(picture),
-        Word::Wchp => wchp(picture),
-        Word::Dump => dump(picture),
-        Word::Hash => hash(picture),
+        Word::Wchs => wchs(status),
+        Word::Wchc => wchc(status),
+        Word::Wchp => wchp(status),
+        Word::Dump => dump(status),
+        Word::Hash => hash(status),
     };
     bounded(out)
 }
@@ -189,19 +189,19 @@ fn bounded(mut text: String) -> String {
 
 // Writing to a String cannot fail; `let _ =` says so once per line below.
 
-fn srvr(picture: &Picture, with_clients: bool) -> String {
+fn srvr(status: &StatusSnapshot, with_clients: bool) -> String {
     let mut out = format!("Zookeeper version: {}\n", *version::FULL);
-    if picture.mode == super::picture::Mode::ReadOnly {
+    if status.mode == super::snapshot::Mode::ReadOnly {
         out.push_str("READ-ONLY mode; serving only read-only clients\n");
     }
     if with_clients {
         out.push_str("Clients:\n");
-        for connection in &picture.connections {
+        for connection in &status.connections {
             connection_line(&mut out, connection, true);
         }
         out.push('\n');
     }
-    let latency = picture.totals.latency();
+    let latency = status.totals.latency();
     let _ = write!(
         out,
         "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\nZxid: {}\n\
@@ -209,24 +209,24 @@ fn srvr(picture: &Picture, with_clients: bool) -> String {
         whole_ms(latency.min()),
         decimal(fractional_ms(latency.mean())),
         whole_ms(latency.max()),
-        picture.totals.received(),
-        picture.totals.sent(),
-        picture.connections_open,
-        picture.outstanding,
-        picture.last_zxid,
-        picture.mode.name(),
-        picture.znodes
+        status.totals.received(),
+        status.totals.sent(),
+        status.connections_open,
+        status.outstanding,
+        status.last_zxid,
+        status.mode.name(),
+        status.znodes
     );
-    if picture.mode == super::picture::Mode::Leader {
-        let [last, min, max] = picture.record_bytes;
+    if status.mode == super::snapshot::Mode::Leader {
+        let [last, min, max] = status.record_bytes;
         let _ = writeln!(out, "Proposal sizes last/min/max: {last}/{min}/{max}");
     }
     out
 }
 
-fn conf(picture: &Picture) -> String {
-    let settings = &picture.settings;
-    let (data_bytes, log_bytes) = picture.directory_bytes;
+fn conf(status: &StatusSnapshot) -> String {
+    let settings = &status.settings;
+    let (data_bytes, log_bytes) = status.directory_bytes;
     let mut out = format!(
         "clientPort={}\nsecureClientPort={}\ndataDir={}\ndataDirSize={data_bytes}\ndataLogDir={}\n\
          dataLogSize={log_bytes}\ntickTime={}\nmaxClientCnxns={}\nminSessionTimeout={}\nmaxSessionTimeout={}\n\
@@ -242,7 +242,7 @@ fn conf(picture: &Picture) -> String {
         settings.client_listen_backlog,
         settings.server_id
     );
-    if let Some(quorum) = &picture.quorum {
+    if let Some(quorum) = &status.quorum {
         let _ = write!(
             out,
             "initLimit={}\nsyncLimit={}\nelectionAlg=3\nelectionPort={}\nquorumPort={}\npeerType={}\n\
@@ -258,9 +258,9 @@ fn conf(picture: &Picture) -> String {
     out
 }
 
-fn mntr(picture: &Picture) -> String {
+fn mntr(status: &StatusSnapshot) -> String {
     let mut out = String::with_capacity(8192);
-    for (name, value) in metrics::lines(picture) {
+    for (name, value) in metrics::lines(status) {
         let _ = writeln!(out, "zk_{name}\t{value}");
     }
     out
@@ -274,17 +274,17 @@ fn envi() -> String {
     out
 }
 
-fn hash(picture: &Picture) -> String {
+fn hash(status: &StatusSnapshot) -> String {
     let mut out = String::new();
-    for (zxid, digest) in &picture.digests {
+    for (zxid, digest) in &status.digests {
         let _ = writeln!(out, "{:x}: {digest}", zxid.0);
     }
     out
 }
 
-fn cons(picture: &Picture) -> String {
+fn cons(status: &StatusSnapshot) -> String {
     let mut out = String::new();
-    for connection in &picture.connections {
+    for connection in &status.connections {
         connection_line(&mut out, connection, false);
     }
     out.push('\n');
@@ -292,7 +292,7 @@ fn cons(picture: &Picture) -> String {
 }
 
 /// One line of `stat` (brief) or `cons` (row O76).
-fn connection_line(out: &mut String, connection: &ConnectionPicture, brief: bool) {
+fn connection_line(out: &mut String, connection: &ConnectionStatus, brief: bool) {
     let _ = write!(
         out,
         " /{}[{:x}](queued={},recved={},sent={}",
@@ -330,11 +330,11 @@ fn java_address(peer: std::net::SocketAddr) -> String {
     }
 }
 
-fn wchs(picture: &Picture) -> String {
-    let total: usize = picture.watches.iter().map(|(_, paths)| paths.len()).sum();
+fn wchs(status: &StatusSnapshot) -> String {
+    let total: usize = status.watches.iter().map(|(_, paths)| paths.len()).sum();
     let paths: std::collections::BTreeSet<&str> =
-        picture.watches.iter().flat_map(|(_, paths)| paths).map(String::as_str).collect();
-    let watching = picture.watches.iter().filter(|(_, paths)| !paths.is_empty()).count();
+        status.watches.iter().flat_map(|(_, paths)| paths).map(String::as_str).collect();
+    let watching = status.watches.iter().filter(|(_, paths)| !paths.is_empty()).count();
     format!("{watching} connections watching {} paths\nTotal watches:{total}\n", paths.len())
 }
 
@@ -350,9 +350,9 @@ fn one_line(text: &str) -> impl std::fmt::Display {
     })
 }
 
-fn wchc(picture: &Picture) -> String {
+fn wchc(status: &StatusSnapshot) -> String {
     let mut out = String::new();
-    for (session, paths) in picture.watches.iter().filter(|(_, paths)| !paths.is_empty()) {
+    for (session, paths) in status.watches.iter().filter(|(_, paths)| !paths.is_empty()) {
         let _ = writeln!(out, "{session}");
         for path in paths {
             let _ = writeln!(out, "\t{}", one_line(path));
@@ -362,9 +362,9 @@ fn wchc(picture: &Picture) -> String {
     out
 }
 
-fn wchp(picture: &Picture) -> String {
+fn wchp(status: &StatusSnapshot) -> String {
     let mut by_path: std::collections::BTreeMap<&str, Vec<SessionId>> = std::collections::BTreeMap::new();
-    for (session, paths) in &picture.watches {
+    for (session, paths) in &status.watches {
         for path in paths {
             by_path.entry(path).or_default().push(*session);
         }
@@ -380,8 +380,8 @@ fn wchp(picture: &Picture) -> String {
     out
 }
 
-fn dump(picture: &Picture) -> String {
-    let dump = &picture.sessions_dump;
+fn dump(status: &StatusSnapshot) -> String {
+    let dump = &status.sessions_dump;
     let mut out = "SessionTracker dump:\n".to_owned();
     match &dump.global {
         Some(global) => {
@@ -412,8 +412,8 @@ fn dump(picture: &Picture) -> String {
     // Apache lists its connections by the time at which it would close an idle one. Ours are closed when their
     // session ends, so there are no such times and the list says so with its counts.
     out.push_str("Connections dump:\n");
-    let _ = writeln!(out, "Connections Sets (0)/({}):", picture.connections.len());
-    for connection in &picture.connections {
+    let _ = writeln!(out, "Connections Sets (0)/({}):", status.connections.len());
+    for connection in &status.connections {
         let session = connection.session.as_ref().map_or(SessionId(0), |session| session.id);
         let _ = writeln!(out, "\tip: /{} sessionId: {session}", java_address(connection.peer));
     }

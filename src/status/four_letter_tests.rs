@@ -2,7 +2,7 @@
 //! ephemerals and watches on /a and /nope, except where a comment says otherwise.
 
 use super::*;
-use crate::status::picture::{ConfPicture, Mode, QuorumPicture, SessionPicture, SessionsDump, Totals};
+use crate::status::snapshot::{ConfStatus, Mode, QuorumStatus, SessionStatus, SessionsDump, Totals};
 use crate::status::{CoreCounters, PipelineCounters};
 use zkfast_wire::{ServerId, Zxid};
 
@@ -12,14 +12,14 @@ fn star() -> Whitelist {
     Whitelist::parse(Some("*"), false)
 }
 
-fn picture() -> Picture {
+fn status() -> StatusSnapshot {
     let core = CoreCounters::default();
     core.packets_received.add(9);
     core.packets_sent.add(8);
     for ms in [1, 2, 2, 9, 9, 1, 22] {
         core.latencies.record(OpCode::SetData, ms * 1_000_000);
     }
-    let connection = |port: u16, interest, session| ConnectionPicture {
+    let connection = |port: u16, interest, session| ConnectionStatus {
         peer: ([127, 0, 0, 1], port).into(),
         interest,
         outstanding: 0,
@@ -28,7 +28,7 @@ fn picture() -> Picture {
         is_secure: false,
         session,
     };
-    let session = SessionPicture {
+    let session = SessionStatus {
         id: SESSION,
         last_operation: operation_name(OpCode::Exists),
         established_ms: 1_795_362_414_194,
@@ -38,13 +38,13 @@ fn picture() -> Picture {
         last_response_ms: 2_044_041,
         latency_ms: [2, 0, 6, 22],
     };
-    Picture {
+    StatusSnapshot {
         serving: true,
         last_zxid: Zxid(4),
         znodes: 8,
         connections_open: 2,
         totals: Totals::read([&core].into_iter(), &PipelineCounters::default(), &Default::default()),
-        settings: ConfPicture {
+        settings: ConfStatus {
             client_port: 23_181,
             secure_port: -1,
             data_dir: "/zk/data/version-2".into(),
@@ -66,7 +66,7 @@ fn picture() -> Picture {
         },
         digests: vec![(Zxid(0x80), 1_371_985_504), (Zxid(0x100), -5)],
         trace_mask: 306,
-        ..Picture::default()
+        ..StatusSnapshot::default()
     }
 }
 
@@ -74,7 +74,7 @@ fn check(word: Word, expected: &str) {
     // Apache's version line carries its own name.
     let own = format!("Zookeeper version: {}\n", *version::FULL);
     assert_eq!(
-        render(word, &picture(), &star()).replace(&own, "Zookeeper version: *\n"),
+        render(word, &status(), &star()).replace(&own, "Zookeeper version: *\n"),
         expected,
         "{word:?}"
     );
@@ -135,24 +135,24 @@ fn lists_are_told_as_apache_tells_them() {
 /// O76.
 #[test]
 fn a_reset_connection_and_an_ipv6_peer_are_told_as_java_does() {
-    let mut picture = picture();
-    picture.connections.truncate(1);
-    picture.connections[0].peer = "[::1]:5000".parse().expect("address");
-    let session = picture.connections[0].session.as_mut().expect("session");
+    let mut status = status();
+    status.connections.truncate(1);
+    status.connections[0].peer = "[::1]:5000".parse().expect("address");
+    let session = status.connections[0].session.as_mut().expect("session");
     (session.last_xid, session.last_zxid, session.last_operation) = (-1, Zxid(-1), "NA");
     assert_eq!(
-        render(Word::Cons, &picture, &star()),
+        render(Word::Cons, &status, &star()),
         " /[0:0:0:0:0:0:0:1]:5000[1](queued=0,recved=7,sent=7,sid=0x100001ee6100000,lop=NA,est=1795362414194,\
          to=10000,lzxid=0xffffffffffffffff,lresp=2044041,llat=2,minlat=0,avglat=6,maxlat=22)\n\n"
     );
     // A socket that takes both kinds hands over an IPv4 address in IPv6's clothes.
-    picture.connections[0].peer = "[::ffff:127.0.0.1]:5000".parse().expect("address");
-    assert!(render(Word::Cons, &picture, &star()).starts_with(" /127.0.0.1:5000[1]"));
+    status.connections[0].peer = "[::ffff:127.0.0.1]:5000".parse().expect("address");
+    assert!(render(Word::Cons, &status, &star()).starts_with(" /127.0.0.1:5000[1]"));
 }
 
 #[test]
 fn a_server_that_does_not_serve_says_so() {
-    let idle = Picture::default();
+    let idle = StatusSnapshot::default();
     for word in Word::ALL {
         let text = render(*word, &idle, &star());
         match word {
@@ -173,16 +173,16 @@ fn only_listed_words_run() {
     let default = Whitelist::default();
     for word in Word::ALL.iter().filter(|word| **word != Word::Srvr) {
         let expected = format!("{} is not executed because it is not in the whitelist.\n", word.text());
-        assert_eq!(render(*word, &picture(), &default), expected);
+        assert_eq!(render(*word, &status(), &default), expected);
     }
-    assert!(render(Word::Srvr, &picture(), &default).starts_with("Zookeeper version: "));
+    assert!(render(Word::Srvr, &status(), &default).starts_with("Zookeeper version: "));
     assert!(is_command(b"ruok") && !is_command(b"zzzz") && !is_command(&[0, 0, 0, 45]));
 }
 
 /// O81.
 #[test]
 fn mntr_lines_are_tab_separated_and_complete() {
-    let text = render(Word::Mntr, &picture(), &star());
+    let text = render(Word::Mntr, &status(), &star());
     assert!(
         text.ends_with('\n')
             && text.lines().all(|line| line.starts_with("zk_") && line.matches('\t').count() == 1)
@@ -197,7 +197,7 @@ fn mntr_lines_are_tab_separated_and_complete() {
 /// O80.
 #[test]
 fn kazoo_finds_a_version_in_envi() {
-    let text = render(Word::Envi, &picture(), &star());
+    let text = render(Word::Envi, &status(), &star());
     let version = text.lines().find_map(|line| line.strip_prefix("zookeeper.version=")).expect("version");
     let digits: Vec<u32> = version.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
     assert_eq!(digits, [3, 9, 5]);
@@ -205,10 +205,10 @@ fn kazoo_finds_a_version_in_envi() {
 
 #[test]
 fn a_member_of_an_ensemble_tells_more() {
-    let mut picture = picture();
-    picture.mode = Mode::Leader;
-    picture.record_bytes = [48, 36, 200];
-    picture.quorum = Some(QuorumPicture {
+    let mut status = status();
+    status.mode = Mode::Leader;
+    status.record_bytes = [48, 36, 200];
+    status.quorum = Some(QuorumStatus {
         peer_state: "leading - broadcast".to_owned(),
         quorum_size: 3,
         init_limit_ticks: 10,
@@ -216,19 +216,19 @@ fn a_member_of_an_ensemble_tells_more() {
         election_ports: "3888".to_owned(),
         quorum_ports: "2888".to_owned(),
         membership: "server.1=a:1:2:participant\nversion=0".to_owned(),
-        leader: Some(crate::status::picture::LeaderPicture { learners: 2, ..Default::default() }),
-        ..QuorumPicture::default()
+        leader: Some(crate::status::snapshot::LeaderStatus { learners: 2, ..Default::default() }),
+        ..QuorumStatus::default()
     });
     assert!(
-        render(Word::Srvr, &picture, &star())
+        render(Word::Srvr, &status, &star())
             .ends_with("Node count: 8\nProposal sizes last/min/max: 48/36/200\n")
     );
-    let conf = render(Word::Conf, &picture, &star());
+    let conf = render(Word::Conf, &status, &star());
     assert!(conf.ends_with(
         "serverId=0\ninitLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=3888\nquorumPort=2888\npeerType=0\n\
          membership: \nserver.1=a:1:2:participant\nversion=0"
     ));
-    let mntr = render(Word::Mntr, &picture, &star());
+    let mntr = render(Word::Mntr, &status, &star());
     assert!(mntr.contains("zk_peer_state\tleading - broadcast\n") && mntr.contains("zk_learners\t2\n"));
 }
 

@@ -1,5 +1,7 @@
 //! The connections between the servers of an ensemble, in numbers: plain values, put together when somebody asks.
 
+#[doc(hidden)]
+pub use crate::deprecated::link_metrics::*;
 use std::net::SocketAddr;
 use zkfast_wire::ServerId;
 
@@ -10,7 +12,7 @@ pub struct Traffic {
     pub packets_received: u64,
     /// Packets, or messages, handed to the queue.
     pub packets_sent: u64,
-    /// Bytes received, those of an image not counted.
+    /// Bytes received, those of a snapshot not counted.
     pub bytes_received: u64,
     /// Bytes written to the socket.
     pub bytes_sent: u64,
@@ -18,7 +20,7 @@ pub struct Traffic {
 
 /// One learner connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LinkFigures {
+pub struct LinkMetrics {
     /// Its number.
     pub link: u64,
     /// Who is at the other end, if it has said so.
@@ -35,13 +37,13 @@ pub struct LinkFigures {
     pub queued_packets: u64,
     /// Bytes that wait to be written.
     pub queued_bytes: u64,
-    /// Whether history or an image is being sent.
+    /// Whether history or a snapshot is being sent.
     pub is_transferring: bool,
 }
 
 /// The election connection with one server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PeerFigures {
+pub struct PeerMetrics {
     /// Who.
     pub server: ServerId,
     /// Where it is connected.
@@ -67,17 +69,17 @@ pub struct LinkTroubles {
     pub refused: u64,
     /// Callers on the election port that did not say who they are in time.
     pub silent: u64,
-    /// History or images that could not be read, here or there.
+    /// History or snapshots that could not be read, here or there.
     pub failed_transfers: u64,
 }
 
 /// All connections between this server and others.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct LinksFigures {
+pub struct LinksMetrics {
     /// Learner connections, oldest first.
-    pub links: Vec<LinkFigures>,
+    pub links: Vec<LinkMetrics>,
     /// Election connections, by server.
-    pub peers: Vec<PeerFigures>,
+    pub peers: Vec<PeerMetrics>,
     /// What went wrong.
     pub troubles: LinkTroubles,
 }

@@ -9,7 +9,7 @@
 use super::counters::{PipelineCounters, STAGES};
 use super::histogram::Reading;
 use super::operations::OPERATIONS;
-use super::picture::{Picture, Spans, server_state};
+use super::snapshot::{Spans, StatusSnapshot, server_state};
 use super::version;
 use std::ops::RangeInclusive;
 
@@ -202,23 +202,23 @@ impl Metric {
 }
 
 /// All lines, without their `zk_`.
-pub fn lines(picture: &Picture) -> Vec<(String, Value)> {
-    all(picture).iter().flat_map(Metric::lines).collect()
+pub fn lines(status: &StatusSnapshot) -> Vec<(String, Value)> {
+    all(status).iter().flat_map(Metric::lines).collect()
 }
 
 /// Everything that is measured.
-pub fn all(picture: &Picture) -> Vec<Metric> {
+pub fn all(status: &StatusSnapshot) -> Vec<Metric> {
     let mut metrics = Metrics(Vec::with_capacity(128));
     metrics.text("version", &version::FULL);
-    metrics.text("server_state", server_state(picture.mode, picture.quorum.as_ref()));
-    if let Some(quorum) = &picture.quorum {
+    metrics.text("server_state", server_state(status.mode, status.quorum.as_ref()));
+    if let Some(quorum) = &status.quorum {
         metrics.text("peer_state", &quorum.peer_state);
         if let Some(observed) = quorum.observed {
             metrics.integer("observer_master_id", observed.0);
         }
     }
-    gauges(picture, &mut metrics);
-    let totals = &picture.totals;
+    gauges(status, &mut metrics);
+    let totals = &status.totals;
     for (name, count) in totals.counters() {
         // Apache keeps watch events as summaries: below.
         if !name.ends_with("_watch_count") {
@@ -230,7 +230,7 @@ pub fn all(picture: &Picture) -> Vec<Metric> {
     for (name, count) in totals.counters().filter(|(name, _)| name.ends_with("_watch_count")) {
         metrics.summary(name, None, Summary::counted(count));
     }
-    let start = picture.start;
+    let start = status.start;
     metrics.once("dbinittime", start.map(|start| start.whole_ms));
     metrics.once("startup_snap_load_time", start.map(|start| start.snapshot_ms));
     metrics
@@ -254,13 +254,13 @@ pub fn all(picture: &Picture) -> Vec<Metric> {
     {
         metrics.summary(name, None, Summary::read(reading, 1e3, Printed::Finer));
     }
-    details(picture, &mut metrics);
+    details(status, &mut metrics);
     metrics.0
 }
 
 /// What Apache does not tell: histograms, and numbers by operation, by stage and by core.
-fn details(picture: &Picture, metrics: &mut Metrics) {
-    let totals = &picture.totals;
+fn details(status: &StatusSnapshot, metrics: &mut Metrics) {
+    let totals = &status.totals;
     let of_ns = |reading, printed| Summary::in_buckets(reading, 1e3, printed, DURATIONS);
     metrics.summary("fsynctime_us", None, of_ns(&totals.flush_latency, Printed::Finer));
     metrics.summary(
@@ -283,49 +283,49 @@ fn details(picture: &Picture, metrics: &mut Metrics) {
             Summary::read(reading, 1.0, Printed::Plain),
         );
     }
-    metrics.integer("resident_bytes", picture.resident_bytes as i64);
-    metrics.integer("resident_bytes_per_znode", (picture.resident_bytes / picture.znodes.max(1)) as i64);
-    for (index, core) in picture.cores.iter().enumerate() {
+    metrics.integer("resident_bytes", status.resident_bytes as i64);
+    metrics.integer("resident_bytes_per_znode", (status.resident_bytes / status.znodes.max(1)) as i64);
+    for (index, core) in status.cores.iter().enumerate() {
         let key = || format!("client_{index}");
         metrics.gauge("core_connections", Some(key()), Value::Integer(core.connections as i64));
         metrics.gauge("core_outstanding_requests", Some(key()), Value::Integer(core.outstanding as i64));
         metrics.count_of("core_packets_received", key(), core.received);
     }
-    for (key, days) in &picture.certificate_days {
+    for (key, days) in &status.certificate_days {
         metrics.gauge("certificate_expiry_days", Some(key.clone()), Value::Double(*days));
     }
-    for (core, cpu_ms) in &picture.core_cpu_ms {
+    for (core, cpu_ms) in &status.core_cpu_ms {
         metrics.count_of("core_cpu_time", core.clone(), *cpu_ms);
     }
 }
 
-fn gauges(picture: &Picture, metrics: &mut Metrics) {
-    let latency = picture.totals.latency();
+fn gauges(status: &StatusSnapshot, metrics: &mut Metrics) {
+    let latency = status.totals.latency();
     metrics.gauge("avg_latency", None, Value::Double(fractional_ms(latency.mean())));
     metrics.integer("max_latency", whole_ms(latency.max()) as i64);
     metrics.integer("min_latency", whole_ms(latency.min()) as i64);
-    metrics.integer("num_alive_connections", picture.connections_open as i64);
-    metrics.integer("outstanding_requests", picture.outstanding as i64);
-    metrics.integer("uptime", picture.uptime_ms as i64);
-    metrics.integer("znode_count", picture.znodes as i64);
-    metrics.integer("watch_count", picture.watches_set as i64);
-    metrics.integer("ephemerals_count", picture.ephemerals as i64);
-    metrics.integer("approximate_data_size", picture.data_bytes as i64);
-    metrics.integer("global_sessions", picture.sessions as i64);
-    metrics.integer("local_sessions", picture.local_sessions as i64);
-    metrics.integer("open_file_descriptor_count", picture.files.0 as i64);
-    metrics.integer("max_file_descriptor_count", picture.files.1.min(i64::MAX as u64) as i64);
-    metrics.integer("log_space_low", picture.log_space_low as i64);
+    metrics.integer("num_alive_connections", status.connections_open as i64);
+    metrics.integer("outstanding_requests", status.outstanding as i64);
+    metrics.integer("uptime", status.uptime_ms as i64);
+    metrics.integer("znode_count", status.znodes as i64);
+    metrics.integer("watch_count", status.watches_set as i64);
+    metrics.integer("ephemerals_count", status.ephemerals as i64);
+    metrics.integer("approximate_data_size", status.data_bytes as i64);
+    metrics.integer("global_sessions", status.sessions as i64);
+    metrics.integer("local_sessions", status.local_sessions as i64);
+    metrics.integer("open_file_descriptor_count", status.files.0 as i64);
+    metrics.integer("max_file_descriptor_count", status.files.1.min(i64::MAX as u64) as i64);
+    metrics.integer("log_space_low", status.log_space_low as i64);
     metrics.gauge("connection_drop_probability", None, Value::Double(0.0));
-    let [last, min, max] = picture.response_bytes;
+    let [last, min, max] = status.response_bytes;
     metrics.integer("last_client_response_size", last);
     metrics.integer("max_client_response_size", max);
     metrics.integer("min_client_response_size", min);
-    metrics.integer("outstanding_tls_handshake", picture.tls_handshakes as i64);
+    metrics.integer("outstanding_tls_handshake", status.tls_handshakes as i64);
     for name in ["non_mtls_remote_conn_count", "non_mtls_local_conn_count"] {
         metrics.integer(name, 0);
     }
-    for quota in &picture.quotas {
+    for quota in &status.quotas {
         for (what, amount) in [("limit", quota.limit), ("usage", quota.usage)] {
             let Some((count, bytes)) = amount else { continue };
             let key = || Some(quota.namespace.clone());
@@ -333,13 +333,13 @@ fn gauges(picture: &Picture, metrics: &mut Metrics) {
             metrics.gauge(&format!("quota_bytes_{what}_per_namespace"), key(), Value::Integer(bytes));
         }
     }
-    for (namespace, count) in &picture.totals.quota_refusals {
+    for (namespace, count) in &status.totals.quota_refusals {
         metrics.count_of("quota_exceeded_error_per_namespace", namespace.clone(), *count);
     }
-    let Some(quorum) = &picture.quorum else { return };
+    let Some(quorum) = &status.quorum else { return };
     metrics.integer("quorum_size", quorum.quorum_size as i64);
     metrics.integer("synced_observers", quorum.synced_observers as i64);
-    metrics.integer("diverged", picture.has_diverged.into());
+    metrics.integer("diverged", status.has_diverged.into());
     metrics.count("looking_count", quorum.searches);
     metrics.count("diff_count", quorum.diffs_sent);
     metrics.count("snap_count", quorum.images_sent);
@@ -371,7 +371,7 @@ fn gauges(picture: &Picture, metrics: &mut Metrics) {
     metrics.integer("synced_non_voting_followers", leader.synced_non_voting_followers as i64);
     metrics.integer("pending_syncs", leader.pending_syncs as i64);
     metrics.integer("leader_uptime", leader.leader_uptime_ms as i64);
-    let [last, min, max] = picture.record_bytes;
+    let [last, min, max] = status.record_bytes;
     metrics.integer("last_proposal_size", last);
     metrics.integer("max_proposal_size", max);
     metrics.integer("min_proposal_size", min);
@@ -434,7 +434,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::picture::{QuotaPicture, StartPicture};
+    use crate::status::snapshot::{QuotaStatus, StartStatus};
     use std::collections::BTreeSet;
 
     #[test]
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn no_name_occurs_twice() {
-        let lines = lines(&Picture::default());
+        let lines = lines(&StatusSnapshot::default());
         let names: BTreeSet<&str> = lines.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names.len(), lines.len());
     }
@@ -459,12 +459,12 @@ mod tests {
     #[test]
     fn a_start_is_told_once() {
         let text = |start| {
-            let lines = lines(&Picture { start, ..Picture::default() });
+            let lines = lines(&StatusSnapshot { start, ..StatusSnapshot::default() });
             let of_start = |name: &str| name.contains("startup") || name.contains("dbinit");
             let told = lines.into_iter().filter(|(name, _)| of_start(name));
             told.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>()
         };
-        let told = text(Some(StartPicture { whole_ms: 30, snapshot_ms: 20, records: 7 }));
+        let told = text(Some(StartStatus { whole_ms: 30, snapshot_ms: 20, records: 7 }));
         for line in [
             "avg_dbinittime 30.0",
             "cnt_dbinittime 1",
@@ -481,10 +481,10 @@ mod tests {
     /// O105: the names that Apache's sets have: the key, then the set.
     #[test]
     fn quotas_have_a_line_for_each_namespace() {
-        let quotas = vec![QuotaPicture { namespace: "a".into(), limit: Some((9, -1)), usage: Some((3, 70)) }];
-        let mut picture = Picture { quotas, ..Picture::default() };
-        picture.totals.quota_refusals = [("a".to_owned(), 4)].into();
-        let lines = lines(&picture);
+        let quotas = vec![QuotaStatus { namespace: "a".into(), limit: Some((9, -1)), usage: Some((3, 70)) }];
+        let mut status = StatusSnapshot { quotas, ..StatusSnapshot::default() };
+        status.totals.quota_refusals = [("a".to_owned(), 4)].into();
+        let lines = lines(&status);
         let told = lines.into_iter().filter(|(name, _)| name.ends_with("_per_namespace"));
         assert_eq!(
             told.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>(),
@@ -501,7 +501,7 @@ mod tests {
     /// What monitoring reads: the gauges and latencies that Apache 3.8.0 printed on an idle standalone server.
     #[test]
     fn the_names_that_dashboards_read_are_there() {
-        let lines = lines(&Picture::default());
+        let lines = lines(&StatusSnapshot::default());
         for name in "version server_state ephemerals_count num_alive_connections avg_latency outstanding_requests \
              znode_count global_sessions non_mtls_remote_conn_count last_client_response_size packets_sent \
              packets_received max_client_response_size connection_drop_probability watch_count auth_failed_count \

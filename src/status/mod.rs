@@ -1,10 +1,9 @@
 //! The server in numbers, and those numbers in the words that ZooKeeper's tools know.
 //!
-//! [`counters`] are written by the core that owns them and read by any; [`picture`] is a plain value put together from
-//! them when somebody asks; [`four_letter`] turns a picture into text. Nothing here knows a socket.
+//! [`counters`] are written by the core that owns them and read by any; [`snapshot`] is a plain value put together from
+//! them when somebody asks; [`four_letter`] turns a status snapshot into text. Nothing here knows a socket.
 
 pub mod activity;
-pub mod board;
 pub mod calendar;
 pub mod counters;
 mod counts;
@@ -15,16 +14,17 @@ pub mod links;
 mod meanings;
 pub mod metrics;
 pub mod operations;
-pub mod picture;
 pub mod prometheus;
+pub mod registry;
 pub mod sampling;
+pub mod snapshot;
 pub mod version;
 
 #[doc(hidden)]
-pub use crate::deprecated::gather;
+pub use crate::deprecated::{board, gather, picture, status::*};
 pub use activity::Doing;
-pub use board::Board;
 pub use counters::{CoreCounters, PipelineCounters};
 pub use histogram::{Histogram, Reading};
-pub use links::{LinkFigures, LinksFigures};
-pub use picture::Picture;
+pub use links::{LinkMetrics, LinksMetrics};
+pub use registry::MetricsRegistry;
+pub use snapshot::StatusSnapshot;

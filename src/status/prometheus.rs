@@ -121,36 +121,36 @@ mod tests {
     use super::*;
     use crate::status::{
         metrics,
-        picture::{LeaderPicture, LearnerPicture, Picture, QuorumPicture, QuotaPicture},
+        snapshot::{LeaderStatus, LearnerStatus, QuorumStatus, QuotaStatus, StatusSnapshot},
     };
 
-    fn whole() -> Picture {
-        let learners = [1, 3]
-            .map(|id| LearnerPicture { server: zkfast_wire::ServerId(id), ..LearnerPicture::default() });
-        let quorum = QuorumPicture {
+    fn whole() -> StatusSnapshot {
+        let learners =
+            [1, 3].map(|id| LearnerStatus { server: zkfast_wire::ServerId(id), ..LearnerStatus::default() });
+        let quorum = QuorumStatus {
             observed: Some(zkfast_wire::ServerId(2)),
-            leader: Some(LeaderPicture::default()),
+            leader: Some(LeaderStatus::default()),
             learners: learners.into(),
-            ..QuorumPicture::default()
+            ..QuorumStatus::default()
         };
-        let quota = |namespace: &str| QuotaPicture {
+        let quota = |namespace: &str| QuotaStatus {
             namespace: namespace.into(),
             limit: Some((9, -1)),
             usage: Some((3, 70)),
         };
-        let mut picture = Picture {
+        let mut status = StatusSnapshot {
             quorum: Some(quorum),
             quotas: vec![quota("a"), quota("b\"\\\n")],
-            ..Picture::default()
+            ..StatusSnapshot::default()
         };
-        picture.totals.quota_refusals = [("a".to_owned(), 4)].into();
-        picture.cores.push(Default::default());
-        picture.certificate_days.insert("client_CN_a".to_owned(), 1.5);
-        picture.core_cpu_ms.insert("pipeline".to_owned(), 10);
+        status.totals.quota_refusals = [("a".to_owned(), 4)].into();
+        status.cores.push(Default::default());
+        status.certificate_days.insert("client_CN_a".to_owned(), 1.5);
+        status.core_cpu_ms.insert("pipeline".to_owned(), 10);
         let gets = crate::status::Histogram::default();
         [2047, 2048].into_iter().for_each(|ns| gets.record(ns));
-        picture.totals.operation_latencies[0] = gets.read();
-        picture
+        status.totals.operation_latencies[0] = gets.read();
+        status
     }
 
     /// O105. Danger: a metric without a word that says what it is, or a word for one that is gone.

@@ -21,7 +21,7 @@ pub struct LogGauges {
     flight_bytes: AtomicU64,
     /// When it began, nanoseconds since the origin.
     flight_ns: AtomicU64,
-    lacks_room: AtomicBool,
+    lacks_space: AtomicBool,
 }
 
 impl Default for LogGauges {
@@ -34,7 +34,7 @@ impl Default for LogGauges {
             durable: AtomicI64::new(0),
             flight_bytes: AtomicU64::new(0),
             flight_ns: AtomicU64::new(0),
-            lacks_room: AtomicBool::new(false),
+            lacks_space: AtomicBool::new(false),
         }
     }
 }
@@ -56,13 +56,13 @@ impl LogGauges {
 
     /// It found no room, and will be made again.
     pub(super) fn starve(&self) {
-        self.lacks_room.store(true, Relaxed);
+        self.lacks_space.store(true, Relaxed);
     }
 
     /// No write is under way.
     pub(super) fn end_write(&self) {
         self.flight_bytes.store(0, Relaxed);
-        self.lacks_room.store(false, Relaxed);
+        self.lacks_space.store(false, Relaxed);
     }
 
     /// Everything through `zxid` is durable.
@@ -89,7 +89,7 @@ impl LogGauges {
         }
         let now_ns = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let ms = now_ns.saturating_sub(self.flight_ns.load(Relaxed)) / 1_000_000;
-        let why = if self.lacks_room.load(Relaxed) { ", for the disk is full" } else { "" };
+        let why = if self.lacks_space.load(Relaxed) { ", for the disk is full" } else { "" };
         format!("{file}; a write of {bytes} bytes has been under way for {ms} ms{why}")
     }
 }

@@ -5,7 +5,7 @@
 //! | `txnlog` | the append side of the log: window, flush, report | the pipeline core |
 //! | `log_config` | what the log is opened with | before serving |
 //! | `window` | the memory in which a batch is laid out | the pipeline core |
-//! | `flights` | the writes in flight: they end in any order and count in their own | the pipeline core |
+//! | `in_flight` | the writes in flight: they end in any order and count in their own | the pipeline core |
 //! | `device` | who writes to this disk, and how much at once | the pipeline core |
 //! | `ring` | writes through io_uring | the pipeline core |
 //! | `writer` | writes by threads, while the pipeline goes on | helper threads |
@@ -37,9 +37,9 @@ pub mod disk;
 pub(crate) mod diverged;
 pub mod epochs;
 pub mod failure;
-mod flights;
 pub mod gauges;
 pub mod history;
+mod in_flight;
 pub mod lock;
 mod log_config;
 pub(crate) mod log_repair;

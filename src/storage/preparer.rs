@@ -66,7 +66,7 @@ const SPACE_RETRY: Duration = Duration::from_millis(500);
 
 /// Between two looks at what is left of a disk on which each write needs new room. A disk that is written to at 600 MB/s
 /// loses no more than [`GROWTH_BYTES`] meanwhile.
-const ROOM_LOOK: Duration = Duration::from_millis(100);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the log asks of the helper.
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl<F> Shared<F> {
 
     /// A helper that finds room for the next segment behind so many looks of the writer.
     #[cfg(test)]
-    pub(crate) fn find_room_after(&self, looks: u32) {
+    pub(crate) fn find_space_after(&self, looks: u32) {
         self.low_looks.store(looks, Ordering::Relaxed);
     }
 
@@ -265,7 +265,7 @@ pub struct Preparer<D: Directory> {
     grows_to: Option<u64>,
     next_sequence: u64,
     /// When the next segment was made there was room for [`GROWTH_BYTES`] more.
-    is_roomy: bool,
+    has_free_space: bool,
     /// A segment for whose name there was no room.
     unnamed: Option<Unnamed>,
     /// There was no file descriptor for the next segment, and that was said.
@@ -313,7 +313,7 @@ impl<D: Directory> Preparer<D> {
             segment_bytes,
             grows_to: None,
             next_sequence: 0,
-            is_roomy: false,
+            has_free_space: false,
             unnamed: None,
             lacks_files: false,
         }
@@ -449,13 +449,13 @@ impl<D: Directory> Preparer<D> {
     }
 
     /// Where each write needs room of its own a reserve says nothing: then what the disk has left decides.
-    fn look_for_room(&mut self) -> Step {
+    fn check_free_space(&mut self) -> Step {
         if self.directory.overwrites_in_place() {
             return Step::Idle { again: None };
         }
         let has_room = self.directory.free_bytes().is_ok_and(|free| free >= GROWTH_BYTES);
         self.shared.space_is_low.store(!has_room, Ordering::Relaxed);
-        Step::Idle { again: Some(ROOM_LOOK) }
+        Step::Idle { again: Some(SPACE_CHECK_INTERVAL) }
     }
 
     /// There was no room for the next segment: it is made again later.
@@ -483,9 +483,9 @@ impl<D: Directory> Preparer<D> {
             }
             Stage::Absent { .. } => match self.create() {
                 Ok(segment) => {
-                    self.is_roomy = self.directory.free_bytes().is_ok_and(|free| free >= GROWTH_BYTES);
-                    self.shared.may_grow.store(self.is_roomy, Ordering::Relaxed);
-                    let is_low = !self.is_roomy && !self.directory.overwrites_in_place();
+                    self.has_free_space = self.directory.free_bytes().is_ok_and(|free| free >= GROWTH_BYTES);
+                    self.shared.may_grow.store(self.has_free_space, Ordering::Relaxed);
+                    let is_low = !self.has_free_space && !self.directory.overwrites_in_place();
                     self.shared.space_is_low.store(is_low, Ordering::Relaxed);
                     self.lacks_files = false;
                     self.stage = Stage::Zeroing(segment);
@@ -513,7 +513,7 @@ impl<D: Directory> Preparer<D> {
                 let is_wanted = self.shared.wanted.load(Ordering::Relaxed);
                 // On a disk that is nearly full a write into space without zeros may fail for want of a block to note them
                 // in, and the log with it: such a segment is zeroed first.
-                let may_lack_zeros = self.is_roomy;
+                let may_lack_zeros = self.has_free_space;
                 if is_wanted && may_lack_zeros || segment.zeroed_bytes == segment.reserved_bytes {
                     return self.hand_over(now, segment, is_wanted && may_lack_zeros);
                 }
@@ -544,7 +544,7 @@ impl<D: Directory> Preparer<D> {
             }
             Stage::HandedOver { sequence } => {
                 self.stage = Stage::HandedOver { sequence };
-                self.look_for_room()
+                self.check_free_space()
             }
         }
     }
@@ -562,7 +562,7 @@ impl<D: Directory> Preparer<D> {
         self.shared.wanted.store(false, Ordering::Relaxed);
         self.stage = Stage::HandedOver { sequence: segment.sequence };
         self.shared.push(Answer::Prepared(segment));
-        self.look_for_room()
+        self.check_free_space()
     }
 
     /// Runs until told to stop, or until the log is gone.

@@ -121,10 +121,10 @@ fn purge_by(
     let kept = kept.max(KEPT_MIN);
     let oldest_kept = oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole);
     for directory in [&dirs.snapshots, &dirs.logs] {
-        // What is in such a folder is older than the image that it is named after. Each has a snapshot at least.
-        let image =
+        // What is in such a folder is older than the snapshot that it is named after. Each has a snapshot at least.
+        let superseded =
             |name: &str| i64::from_str_radix(name.strip_prefix(SUPERSEDED_PREFIX)?, 16).ok().map(Zxid);
-        let folders = list(directory, image).map_err(failed("list", directory))?;
+        let folders = list(directory, superseded).map_err(failed("list", directory))?;
         for (newer, folder) in folders.into_iter().rev().enumerate() {
             if newer >= kept || Some(folder.zxid) <= oldest_kept {
                 fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
@@ -141,7 +141,7 @@ fn purge_by(
     let needed_from = first_log_for(&logs, Zxid(oldest_kept.0.saturating_add(1)));
     for file in old_snapshots.chain(&logs[..needed_from]) {
         match fs::remove_file(&file.path) {
-            // An image of the leader's has just taken the place of everything.
+            // A snapshot of the leader's has just taken the place of everything.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             removed => removed.map_err(failed("remove", &file.path))?,
         }

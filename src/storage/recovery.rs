@@ -264,7 +264,7 @@ pub fn recover(
         // Of the beginning, also where there is more: it is what was trusted, it fits on a disk that is all but full, and a
         // leader that has the end of the log cut off leaves it where it is.
         let mut beginning = Tree::new(TreeConfig { growth: None, ..config.clone() });
-        snapshot::write(beginning.image(), dirs, options.snapshot)?;
+        snapshot::write(beginning.snapshot(), dirs, options.snapshot)?;
     }
     replayed.last = replayed.last.max(after);
     let last = replayed.last;

@@ -36,7 +36,7 @@ const SYNC: u64 = 1 << 63;
 pub(super) struct Ring {
     kernel: Arc<Kernel>,
     wake: Arc<OwnedFd>,
-    flights: Vec<Flight>,
+    in_flight_writes: Vec<InFlightWrite>,
 }
 
 /// What a [`RingCall`] shares with the ring. Only the ring touches the queues.
@@ -73,7 +73,7 @@ impl RingCall {
 }
 
 /// A write in flight.
-struct Flight {
+struct InFlightWrite {
     write: LogWrite,
     /// Result of the write: bytes, or an error number below 0.
     written: Option<i32>,
@@ -81,7 +81,7 @@ struct Flight {
     synced: Option<i32>,
 }
 
-impl Flight {
+impl InFlightWrite {
     fn is_over(&self) -> bool {
         self.written.is_some() && self.synced.is_some()
     }
@@ -130,7 +130,7 @@ impl Ring {
             }
         }
         let kernel = Arc::new(Kernel { ring, is_called: AtomicBool::new(false), failure: OnceLock::new() });
-        Ok(Self { kernel, wake, flights: Vec::new() })
+        Ok(Self { kernel, wake, in_flight_writes: Vec::new() })
     }
 
     fn queued(&mut self) -> squeue::SubmissionQueue<'_> {
@@ -155,8 +155,8 @@ impl Ring {
         } else {
             &[entry]
         };
-        self.flights.push(Flight { write, written: None, synced: (!is_linked).then_some(0) });
-        // SAFETY: the entries name a half and a file that `flights` owns until their completions were seen; `Drop` waits for them.
+        self.in_flight_writes.push(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) });
+        // SAFETY: the entries name a half and a file that `in_flight` owns until their completions were seen; `Drop` waits for them.
         let pushed = unsafe { self.queued().push_multiple(entries) };
         assert!(pushed.is_ok(), "all that may be in flight fits into {ENTRIES} entries");
         Ok(())
@@ -173,7 +173,7 @@ impl Ring {
         // SAFETY: no other view of this queue exists: it is made here alone, while the ring is borrowed exclusively.
         for completion in unsafe { self.kernel.ring.completion_shared() } {
             let number = completion.user_data() & !SYNC;
-            let flight = self.flights.iter_mut().find(|flight| flight.write.number == number);
+            let flight = self.in_flight_writes.iter_mut().find(|flight| flight.write.number == number);
             let flight = flight.expect("a completion belongs to a write in flight");
             let result =
                 if completion.user_data() == number { &mut flight.written } else { &mut flight.synced };
@@ -185,14 +185,14 @@ impl Ring {
     pub(super) fn take(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
         self.kernel.fail_if_failed()?;
         self.reap();
-        let over = self.flights.iter().position(Flight::is_over);
-        Ok(over.map(|index| self.flights.swap_remove(index).end()))
+        let over = self.in_flight_writes.iter().position(InFlightWrite::is_over);
+        Ok(over.map(|index| self.in_flight_writes.swap_remove(index).end()))
     }
 
     /// Wakes for a write that is over already: its own wake-up may have been used up by a look at the sockets.
     pub(super) fn wake_when_finished(&mut self) {
         self.reap();
-        if self.flights.iter().any(Flight::is_over) {
+        if self.in_flight_writes.iter().any(InFlightWrite::is_over) {
             // A count that has no room left would wake all the same.
             let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
         }
@@ -202,7 +202,7 @@ impl Ring {
     pub(super) fn wait(&mut self) -> Result<(), LogFailure> {
         loop {
             self.reap();
-            if self.flights.iter().all(Flight::is_over) {
+            if self.in_flight_writes.iter().all(InFlightWrite::is_over) {
                 return Ok(());
             }
             self.kernel.enter(1);
@@ -215,7 +215,7 @@ impl Drop for Ring {
     fn drop(&mut self) {
         if self.wait().is_err() {
             // The kernel may still be reading: leak the memory rather than let something else be written from it.
-            std::mem::forget(std::mem::take(&mut self.flights));
+            std::mem::forget(std::mem::take(&mut self.in_flight_writes));
         }
     }
 }
@@ -250,7 +250,8 @@ mod tests {
                 length: 4096,
                 is_alone: true,
             };
-            let (write, outcome) = Flight { write, written: Some(written), synced: Some(synced) }.end();
+            let (write, outcome) =
+                InFlightWrite { write, written: Some(written), synced: Some(synced) }.end();
             assert_eq!((outcome.ok(), write.file.batches.metadata().unwrap().len()), (expected, file_bytes));
         };
         check(-libc::ECANCELED, -libc::ECANCELED, Some(4096), 4096);

@@ -1,13 +1,13 @@
-//! Snapshot files: written from an image, found again, verified (rows P3, P5, P19-P29).
+//! Snapshot files: written from a snapshot, found again, verified (rows P3, P5, P19-P29).
 //!
-//! Written on a helper thread, beside running traffic: the image is a view pinned at one zxid, so the writer of the
+//! Written on a helper thread, beside running traffic: the snapshot is a view pinned at one zxid, so the writer of the
 //! tree never waits for it. The bytes go out in bounded chunks, each made durable before the next, so that they never
 //! pile up in the page cache in front of the log. The file gets its name last, when it is complete and durable: a
 //! file named `snapshot.*` by us is whole (RaftKeeper 240: a half-written one was loaded after a kill).
 //!
 //! ```text
 //! file header, 16 bytes: magic "ZKSN", int version 2, long dbid -1
-//! image: sessions, ACL map, nodes, "/"
+//! snapshot: sessions, ACL map, nodes, "/"
 //! seal, 13 bytes: long Adler-32 of everything before, string "/"
 //! and from others perhaps: long zxid, int 2, long digest, seal; long last zxid, seal
 //! ```
@@ -17,6 +17,8 @@ use super::{
     data_dirs::{DataDirs, sync_names},
     map::FileMap,
 };
+#[doc(hidden)]
+pub use crate::deprecated::snapshot::*;
 use simd_adler32::Adler32;
 use std::{
     fs::{self, File},
@@ -24,7 +26,7 @@ use std::{
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
-use zkfast_tree::{ImageError, ImageWriter, Tree, TreeConfig, image};
+use zkfast_tree::{SnapshotDecodeError, SnapshotWriter, Tree, TreeConfig, snapshot};
 use zkfast_wire::Zxid;
 
 /// First bytes of each snapshot.
@@ -77,17 +79,17 @@ pub struct SnapshotError {
     pub source: io::Error,
 }
 
-/// Writes `image` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
+/// Writes `snapshot` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
 ///
 /// # Errors
 /// [`SnapshotError`]; no file of that name appears then.
 pub fn write(
-    mut image: ImageWriter,
+    mut snapshot: SnapshotWriter,
     dirs: &DataDirs,
     options: SnapshotOptions,
 ) -> Result<Written, SnapshotError> {
     let started = Instant::now();
-    let zxid = image.zxid();
+    let zxid = snapshot.zxid();
     let name = format!("snapshot.{:x}{}", zxid.0, options.compression.suffix());
     let path = dirs.snapshots.join(&name);
     // Two threads may write the same state at once: the pipeline's, and one that somebody asked for over HTTP.
@@ -95,7 +97,7 @@ pub fn write(
     let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
     let mut action = "write";
     let mut attempt = || {
-        let bytes = put(&mut image, &writing, zxid, options)?;
+        let bytes = put(&mut snapshot, &writing, zxid, options)?;
         action = "rename";
         fs::rename(&writing, &path)?;
         action = "make durable the name of";
@@ -104,7 +106,7 @@ pub fn write(
     };
     match attempt() {
         Ok(bytes) => {
-            let digest_agrees = image.digest_agrees();
+            let digest_agrees = snapshot.digest_agrees();
             Ok(Written { zxid, path, bytes, elapsed: started.elapsed(), digest_agrees })
         }
         Err(source) => {
@@ -114,7 +116,7 @@ pub fn write(
     }
 }
 
-fn put(image: &mut ImageWriter, path: &Path, zxid: Zxid, options: SnapshotOptions) -> io::Result<u64> {
+fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: SnapshotOptions) -> io::Result<u64> {
     let mut out = Output {
         packer: Packer::new(options.compression, File::create(path)?)?,
         sum: Adler32::new(),
@@ -125,7 +127,7 @@ fn put(image: &mut ImageWriter, path: &Path, zxid: Zxid, options: SnapshotOption
     out.put(&SNAPSHOT_HEADER)?;
     let mut chunk = Vec::new();
     loop {
-        let has_more = image.next_chunk(&mut chunk);
+        let has_more = snapshot.next_chunk(&mut chunk);
         out.put(&chunk)?;
         chunk.clear();
         if !has_more {
@@ -133,9 +135,9 @@ fn put(image: &mut ImageWriter, path: &Path, zxid: Zxid, options: SnapshotOption
         }
     }
     out.seal()?;
-    if let Some(digest) = image.digest().filter(|_| options.has_digest) {
+    if let Some(digest) = snapshot.digest().filter(|_| options.has_digest) {
         out.put(&zxid.0.to_be_bytes())?;
-        out.put(&ImageWriter::DIGEST_VERSION.to_be_bytes())?;
+        out.put(&SnapshotWriter::DIGEST_VERSION.to_be_bytes())?;
         out.put(&digest.to_be_bytes())?;
         out.seal()?;
     }
@@ -163,7 +165,7 @@ impl Output {
             let started = Instant::now();
             self.packer.inner().sync_data()?;
             if self.is_paced {
-                // The next bytes are copied into the same pages then. Fresh ones for a whole image cost more than all the
+                // The next bytes are copied into the same pages then. Fresh ones for a whole snapshot cost more than all the
                 // rest of it where the machine is virtual, and take the place of what others have cached. Only advice.
                 let _ = rustix::fs::fadvise(self.packer.inner(), 0, None, rustix::fs::Advice::DontNeed);
                 std::thread::sleep(started.elapsed().min(Duration::from_millis(200)));
@@ -185,16 +187,16 @@ pub(super) fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
     seal
 }
 
-/// A snapshot that comes from another server, as the bare image of row Q54: it is written as it comes and gets its name
+/// A snapshot that comes from another server, as the bare snapshot of row Q54: it is written as it comes and gets its name
 /// only when everything that it replaces is gone. Dropped before that, its file is removed.
-pub struct ForeignImage {
+pub struct IncomingSnapshot {
     output: Output,
     writing: Writing,
 }
 
-/// A foreign image that is complete and durable under its temporary name.
+/// A foreign snapshot that is complete and durable under its temporary name.
 #[derive(Debug)]
-pub struct StoredImage {
+pub struct StoredSnapshot {
     writing: Writing,
     /// Plain bytes of the file.
     pub bytes: u64,
@@ -214,8 +216,8 @@ impl Drop for Writing {
     }
 }
 
-impl ForeignImage {
-    /// Begins a file for an image of the state at `zxid`; `attempt` tells it from other attempts.
+impl IncomingSnapshot {
+    /// Begins a file for a snapshot of the state at `zxid`; `attempt` tells it from other attempts.
     ///
     /// # Errors
     /// What the system says.
@@ -232,10 +234,10 @@ impl ForeignImage {
         Ok(Self { output, writing: Writing { path, zxid } })
     }
 
-    /// Adds the next bytes of the image.
+    /// Adds the next bytes of the snapshot.
     ///
     /// # Errors
-    /// What the system says; the image is of no use then.
+    /// What the system says; the snapshot is of no use then.
     pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.output.put(bytes)
     }
@@ -244,16 +246,16 @@ impl ForeignImage {
     ///
     /// # Errors
     /// What the system says.
-    pub fn finish(mut self) -> io::Result<StoredImage> {
+    pub fn finish(mut self) -> io::Result<StoredSnapshot> {
         self.output.seal()?;
         let bytes = self.output.bytes;
         self.output.packer.finish()?.sync_all()?;
-        Ok(StoredImage { writing: self.writing, bytes })
+        Ok(StoredSnapshot { writing: self.writing, bytes })
     }
 }
 
-impl StoredImage {
-    /// Reads the image back into a tree, its checksum verified.
+impl StoredSnapshot {
+    /// Reads the snapshot back into a tree, its checksum verified.
     ///
     /// # Errors
     /// [`InvalidSnapshot`].
@@ -293,10 +295,10 @@ pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
     Ok(removed)
 }
 
-/// Removes every snapshot and every log but the snapshot at `zxid`, durably: what an image of another server took the
+/// Removes every snapshot and every log but the snapshot at `zxid`, durably: what a snapshot of another server took the
 /// place of is no part of the history that it begins.
 ///
-/// The worked failure: 1. A learner with 1:1 to 1:5 takes an image of 3:4 and logs 3:5 behind it. 2. It snapshots,
+/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 behind it. 2. It snapshots,
 /// restarts, and reads its logs from its oldest snapshot on, to know what it can tell to others: 1:1 to 1:5, then 3:5,
 /// with no gap within an epoch. 3. It is elected and sends a learner that ends at 1:5 the rest, from 3:5. Four
 /// transactions are lost there for ever (ZOOKEEPER-3642, 4925).
@@ -307,7 +309,7 @@ pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     supersede(dirs, zxid, |path| fs::remove_file(path))
 }
 
-/// With which the name of a folder of superseded files begins; the image's zxid follows, in hex. Nobody reads in there.
+/// With which the name of a folder of superseded files begins; the snapshot's zxid follows, in hex. Nobody reads in there.
 pub const SUPERSEDED_PREFIX: &str = "superseded-";
 
 /// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
@@ -401,27 +403,27 @@ impl Export {
     }
 }
 
-/// The bytes of a snapshot file, made from an image without touching the disk.
+/// The bytes of a snapshot file, made from a snapshot without touching the disk.
 pub(crate) struct SnapshotStream {
-    image: Option<ImageWriter>,
+    snapshot: Option<SnapshotWriter>,
     sum: Option<Adler32>,
 }
 
 impl SnapshotStream {
-    pub(crate) fn new(image: ImageWriter) -> Self {
-        Self { image: Some(image), sum: None }
+    pub(crate) fn new(snapshot: SnapshotWriter) -> Self {
+        Self { snapshot: Some(snapshot), sum: None }
     }
 
     /// The next bytes, which may be none; `None` at the end.
     pub(crate) fn next_chunk(&mut self) -> Option<Vec<u8>> {
-        let image = self.image.as_mut()?;
+        let snapshot = self.snapshot.as_mut()?;
         let mut chunk = if self.sum.is_none() { SNAPSHOT_HEADER.to_vec() } else { Vec::new() };
-        let has_more = image.next_chunk(&mut chunk);
+        let has_more = snapshot.next_chunk(&mut chunk);
         let sum = self.sum.get_or_insert_with(Adler32::new);
         sum.write(&chunk);
         if !has_more {
             chunk.extend_from_slice(&seal_of(sum));
-            self.image = None;
+            self.snapshot = None;
         }
         Some(chunk)
     }
@@ -450,9 +452,9 @@ pub enum InvalidSnapshot {
         /// Of the bytes.
         computed: u64,
     },
-    /// The image does not parse.
+    /// The snapshot does not parse.
     #[error("{0}")]
-    Image(#[from] ImageError),
+    Image(#[from] SnapshotDecodeError),
     /// There is something else where the seal belongs.
     #[error("no checksum after the nodes")]
     Seal,
@@ -550,7 +552,7 @@ impl SnapshotFile {
 
     fn load_as(&self, config: TreeConfig, zxid: Option<Zxid>) -> Result<Tree, InvalidSnapshot> {
         let bytes = self.bytes();
-        let (mut tree, consumed) = image::load(config, &bytes[SNAPSHOT_HEADER.len()..])?;
+        let (mut tree, consumed) = snapshot::load(config, &bytes[SNAPSHOT_HEADER.len()..])?;
         let seal_at = SNAPSHOT_HEADER.len() + consumed;
         // With trailers behind it this is an inner seal; without, it was verified already.
         if seal_at + SEAL_BYTES != bytes.len() {

@@ -23,8 +23,8 @@ use super::{
     device::LogDevice,
     disk::{Flusher, LogWrite},
     failure::LogFailure,
-    flights::{Cargo, Flight, Flights, RecordRun},
     gauges::LogGauges,
+    in_flight::{Cargo, InFlightWrite, InFlightWrites, RecordRun},
     preparer::{Answer, Request, Segment, Shared, is_full},
     segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, block_floor, log_name},
     window::Half,
@@ -41,9 +41,9 @@ use std::{
 use zkfast_wire::Zxid;
 
 /// How long a log that is to be closed waits at most for the name of its file, on a full disk.
-const HELPER_PATIENCE: Duration = Duration::from_secs(2);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two tries of a write for which the disk had no room.
-const ROOM_RETRY: Duration = Duration::from_millis(250);
+const NO_SPACE_RETRY: Duration = Duration::from_millis(250);
 /// Such tries of a log that is to be closed, one after the other.
 const SETTLING_TRIES: u32 = 2;
 /// Between two looks at what the helper has.
@@ -110,7 +110,7 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     pending: RecordRun,
     /// Those of them that end before its last block.
     leading: RecordRun,
-    flights: Flights<F::File>,
+    in_flight_writes: InFlightWrites<F::File>,
     /// The last write ended before its last block: others may join it.
     is_open: bool,
     /// Batches since the log last had nothing to write.
@@ -118,7 +118,7 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     /// When writes that found no room are made again.
     retry_at: Instant,
     /// A write found no room, and those that were in flight then are not all durable yet.
-    lacks_room: bool,
+    lacks_space: bool,
     current: Current<F::File>,
     /// The next segment, once the helper has handed it over.
     ready: Option<Segment<F::File>>,
@@ -166,11 +166,11 @@ impl<F: Flusher> TxnLog<F> {
             parked: Vec::new(),
             pending: RecordRun::default(),
             leading: RecordRun::default(),
-            flights: Flights::new(),
+            in_flight_writes: InFlightWrites::new(),
             is_open: false,
             streak: 0,
             retry_at: Instant::now(),
-            lacks_room: false,
+            lacks_space: false,
             current: Current::new(first, 0),
             ready: None,
             retiring: None,
@@ -212,18 +212,18 @@ impl<F: Flusher> TxnLog<F> {
     /// Whether the disk had no room for the next segment, or for the write under way: refuse writes, go on with reads. The
     /// segment in use still has its reserved space. Looked at again twice a second.
     pub fn space_is_low(&self) -> bool {
-        self.lacks_room || self.shared.space_is_low()
+        self.lacks_space || self.shared.space_is_low()
     }
 
     /// Whether what was appended cannot become durable before the disk has room again: who waits for that waits long.
     pub fn is_starved(&self) -> bool {
-        self.lacks_room || self.held.is_some() && self.shared.space_is_low()
+        self.lacks_space || self.held.is_some() && self.shared.space_is_low()
     }
 
     /// Whether a record of `transaction_bytes` surely fits into what is reserved of the segment in use, behind
     /// everything that was appended. False before that segment has its name: on a full disk that may fail.
     pub fn has_reserve(&self, transaction_bytes: usize) -> bool {
-        !self.lacks_room
+        !self.lacks_space
             && self.named_below > self.current.segment.sequence
             && self.is_reserved(transaction_bytes)
     }
@@ -272,7 +272,7 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Whether a write is in flight or one that is done waits for its file's name.
     pub fn is_in_flight(&self) -> bool {
-        !self.flights.is_empty() || self.held.is_some()
+        !self.in_flight_writes.is_empty() || self.held.is_some()
     }
 
     /// Lays out one record: checksum, length, bytes, end byte.
@@ -345,7 +345,7 @@ impl<F: Flusher> TxnLog<F> {
         let old = std::mem::replace(&mut self.current, next);
         assert!(old.segment.sequence < self.current.segment.sequence);
         assert!(self.retiring.is_none(), "a switch waits for the name, which waits for the trim before it");
-        if !self.flights.is_empty() {
+        if !self.in_flight_writes.is_empty() {
             self.retiring = Some((old.segment, FlushMark::file_end(old.written)));
         } else {
             self.request(Request::Trim { segment: old.segment, bytes: FlushMark::file_end(old.written) });
@@ -385,7 +385,7 @@ impl<F: Flusher> TxnLog<F> {
     /// [`LogFailure`]: end the process.
     pub fn flush(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
-        if self.lacks_room {
+        if self.lacks_space {
             return self.write_again();
         }
         if self.pending.records == 0 {
@@ -394,7 +394,7 @@ impl<F: Flusher> TxnLog<F> {
         if self.may_write_open() {
             return self.write_open();
         }
-        if !self.flights.is_empty() {
+        if !self.in_flight_writes.is_empty() {
             return Ok(());
         }
         let current = &mut self.current;
@@ -418,16 +418,17 @@ impl<F: Flusher> TxnLog<F> {
     fn start(&mut self, cargo: Cargo, offset: u64, half: Half, length: usize) -> Result<(), LogFailure> {
         let (file, sequence) = (self.current.segment.file.clone(), self.current.segment.sequence);
         let place = offset..offset + length as u64;
-        let number = self.flights.begin(Flight { cargo, sequence, place, started: Instant::now() });
-        self.show_flights();
+        let number =
+            self.in_flight_writes.begin(InFlightWrite { cargo, sequence, place, started: Instant::now() });
+        self.show_writes_in_flight();
         let started =
             self.flusher.start(LogWrite { number, file, offset, half, length, is_alone: !self.is_open });
         self.note(started)
     }
 
-    fn show_flights(&self) {
-        match self.flights.oldest() {
-            Some(Flight { place, started, .. }) => {
+    fn show_writes_in_flight(&self) {
+        match self.in_flight_writes.oldest() {
+            Some(InFlightWrite { place, started, .. }) => {
                 self.gauges.begin_write(*started, (place.end - place.start) as usize, self.current.written);
             }
             None => self.gauges.end_write(),
@@ -443,7 +444,7 @@ impl<F: Flusher> TxnLog<F> {
     #[cold]
     fn write_again(&mut self) -> Result<(), LogFailure> {
         while self.flusher.now() >= self.retry_at
-            && let Some(write) = self.flights.take_starved()
+            && let Some(write) = self.in_flight_writes.take_starved()
         {
             let started = self.flusher.start(write);
             self.note(started)?;
@@ -460,7 +461,7 @@ impl<F: Flusher> TxnLog<F> {
         if !self.is_in_flight() {
             return Ok(None);
         }
-        while !self.flights.is_empty() {
+        while !self.in_flight_writes.is_empty() {
             match self.flusher.finished() {
                 Ok(None) => break,
                 Ok(Some((write, outcome))) => self.finish(write, outcome)?,
@@ -484,7 +485,7 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Takes the outcome of a write.
     fn finish(&mut self, write: LogWrite<F::File>, outcome: io::Result<usize>) -> Result<(), LogFailure> {
-        let lacks_room = matches!(&outcome, Err(error) if is_full(error));
+        let lacks_space = matches!(&outcome, Err(error) if is_full(error));
         let file = || match &self.retiring {
             Some(_) => format!("the log before {}", self.current.name),
             None => self.current.name.clone(),
@@ -495,23 +496,23 @@ impl<F: Flusher> TxnLog<F> {
             Ok(written) => Some(LogFailure::Short { file: file(), offset, length, written }),
             Err(source) => Some(LogFailure::Write { file: file(), offset, length, source: Arc::new(source) }),
         };
-        if lacks_room {
+        if lacks_space {
             self.gauges.starve();
-            self.lacks_room = true;
-            self.retry_at = self.flusher.now() + ROOM_RETRY;
+            self.lacks_space = true;
+            self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
         } else if let Some(failure) = failure {
             return self.note(Err(failure));
         }
-        self.flights.end(write, failure);
-        while let Some((flight, write)) = self.flights.take_written() {
+        self.in_flight_writes.end(write, failure);
+        while let Some((flight, write)) = self.in_flight_writes.take_written() {
             match flight.cargo {
                 Cargo::Records(batch) => self.count(batch, &flight, write.half),
                 Cargo::Mark => self.mark_block = Some(write.half),
             }
-            self.show_flights();
+            self.show_writes_in_flight();
         }
-        if self.flights.is_empty() {
-            self.lacks_room = false;
+        if self.in_flight_writes.is_empty() {
+            self.lacks_space = false;
             if let Some((segment, bytes)) = self.retiring.take() {
                 self.request(Request::Trim { segment, bytes });
             }
@@ -520,7 +521,7 @@ impl<F: Flusher> TxnLog<F> {
     }
 
     /// A batch is on the disk, and so are all before it.
-    fn count(&mut self, batch: RecordRun, flight: &Flight, half: Half) {
+    fn count(&mut self, batch: RecordRun, flight: &InFlightWrite, half: Half) {
         // An oversized half goes, the standard one it replaced comes back.
         self.spare.push(if half.memory().len() == self.half_bytes {
             half
@@ -563,7 +564,7 @@ impl<F: Flusher> TxnLog<F> {
     pub fn arm_wake(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
         // Nothing wakes for room: who sleeps looks again soon enough.
-        if !self.flights.is_empty() {
+        if !self.in_flight_writes.is_empty() {
             self.flusher.wake_when_finished();
         }
         if self.held.is_some() {
@@ -586,7 +587,7 @@ impl<F: Flusher> TxnLog<F> {
     pub fn settle(&mut self) -> Result<(), LogFailure> {
         let (mut tries, begun) = (0, Instant::now());
         while self.is_busy() {
-            if let Some(lack) = self.flights.lack() {
+            if let Some(lack) = self.in_flight_writes.lack() {
                 if tries == SETTLING_TRIES {
                     let failure = lack.clone();
                     return self.note(Err(failure));
@@ -598,8 +599,8 @@ impl<F: Flusher> TxnLog<F> {
             let waited = self.flusher.wait();
             self.note(waited)?;
             self.poll()?;
-            if self.flights.is_empty() && self.held.is_some() {
-                if self.shared.space_is_low() && begun.elapsed() > HELPER_PATIENCE {
+            if self.in_flight_writes.is_empty() && self.held.is_some() {
+                if self.shared.space_is_low() && begun.elapsed() > HELPER_TIMEOUT {
                     let (file, source) =
                         (self.current.name.clone(), Arc::new(io::ErrorKind::StorageFull.into()));
                     return self.note(Err(LogFailure::Segment { action: "name", file, source }));
@@ -641,7 +642,7 @@ impl<F: Flusher> TxnLog<F> {
         let is_unused = self.current.records == 0;
         let unused = is_unused.then_some(segment.sequence);
         // Blocking sends: the helper is alive and takes them, or gone and refuses them.
-        if !is_unused && self.failed.is_none() && !self.lacks_room && !self.is_open {
+        if !is_unused && self.failed.is_none() && !self.lacks_space && !self.is_open {
             let _ = self
                 .requests
                 .send(Request::Trim { segment, bytes: FlushMark::file_end(self.current.written) });

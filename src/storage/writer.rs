@@ -36,7 +36,7 @@ impl ShortWrite {
 
 /// Where writes change hands. The log bounds their number.
 #[derive(Debug, Default)]
-struct Desk {
+struct WorkQueue {
     asked: VecDeque<LogWrite>,
     ended: VecDeque<EndedWrite>,
     /// Somebody is in [`Writer::wait`].
@@ -46,34 +46,34 @@ struct Desk {
 
 #[derive(Debug)]
 struct Shared {
-    desk: Mutex<Desk>,
+    queue: Mutex<WorkQueue>,
     asked: Condvar,
     ended: Condvar,
-    /// The desk has a write that is over.
+    /// The queue has a write that is over.
     finished: AtomicBool,
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
 }
 
 impl Shared {
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().expect("nobody panics at the desk")
+    fn queue(&self) -> MutexGuard<'_, WorkQueue> {
+        self.queue.lock().expect("nobody panics at the desk")
     }
 
     /// The next write to be made; `None` when there are no more.
     fn next(&self) -> Option<LogWrite> {
-        let desk = self.asked.wait_while(self.desk(), |desk| desk.asked.is_empty() && !desk.stops);
-        desk.expect("nobody panics at the desk").asked.pop_front()
+        let queue = self.asked.wait_while(self.queue(), |queue| queue.asked.is_empty() && !queue.stops);
+        queue.expect("nobody panics at the desk").asked.pop_front()
     }
 
-    /// Makes a write and lays it on the desk.
+    /// Makes a write and lays it on the queue.
     fn make(&self, write: LogWrite) {
         let outcome = write_from(&write, 0);
         {
-            let mut desk = self.desk();
-            desk.ended.push_back((write, outcome));
+            let mut queue = self.queue();
+            queue.ended.push_back((write, outcome));
             self.finished.store(true, Ordering::Release);
-            if desk.is_awaited {
+            if queue.is_awaited {
                 self.ended.notify_one();
             }
         }
@@ -104,7 +104,7 @@ impl Writer {
     /// Starts so many threads. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
     pub(super) fn start(wake: Arc<OwnedFd>, threads: usize) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            desk: Mutex::default(),
+            queue: Mutex::default(),
             asked: Condvar::new(),
             ended: Condvar::new(),
             finished: AtomicBool::new(false),
@@ -127,7 +127,7 @@ impl Writer {
     /// Hands a write to a thread.
     pub(super) fn ask(&mut self, write: LogWrite) {
         self.in_flight += 1;
-        self.shared.desk().asked.push_back(write);
+        self.shared.queue().asked.push_back(write);
         self.shared.asked.notify_one();
     }
 
@@ -148,9 +148,9 @@ impl Writer {
         if !self.shared.finished.load(Ordering::Acquire) {
             return None;
         }
-        let mut desk = self.shared.desk();
-        let ended = desk.ended.pop_front()?;
-        self.shared.finished.store(!desk.ended.is_empty(), Ordering::Relaxed);
+        let mut queue = self.shared.queue();
+        let ended = queue.ended.pop_front()?;
+        self.shared.finished.store(!queue.ended.is_empty(), Ordering::Relaxed);
         self.in_flight -= 1;
         Some(ended)
     }
@@ -173,9 +173,9 @@ impl Writer {
         if let Some(due) = self.take_due() {
             due.make();
         }
-        let waited = self.shared.ended.wait_while(self.shared.desk(), |desk| {
-            desk.is_awaited = desk.ended.len() < self.in_flight;
-            desk.is_awaited
+        let waited = self.shared.ended.wait_while(self.shared.queue(), |queue| {
+            queue.is_awaited = queue.ended.len() < self.in_flight;
+            queue.is_awaited
         });
         drop(waited.expect("nobody panics at the desk"));
     }
@@ -183,7 +183,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.shared.desk().stops = true;
+        self.shared.queue().stops = true;
         self.shared.asked.notify_all();
         for thread in self.threads.drain(..) {
             let _ = thread.join();

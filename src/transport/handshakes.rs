@@ -44,7 +44,7 @@ const HANDSHAKES_MAX: usize = 1024;
 const THREADS_MAX: usize = 8;
 
 /// How long a client may leave this server waiting during its handshake, in all (Netty's default).
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a client that was refused has to read why.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -120,12 +120,12 @@ pub type Told<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>
 /// The threads that shake hands. Dropping it ends them, and closes the connections that they have.
 #[derive(Debug)]
 pub struct Handshakes<G> {
-    desks: Vec<Arc<Desk<G>>>,
+    queues: Vec<Arc<WorkQueue<G>>>,
 }
 
 /// Where a thread finds what it is given.
 #[derive(Debug)]
-struct Desk<G> {
+struct WorkQueue<G> {
     waiting: ArrayQueue<(OwnedFd, Opening, G)>,
     bell: OwnedFd,
     /// Those that wait and those that it has.
@@ -143,9 +143,9 @@ impl<G: Send + 'static> Handshakes<G> {
     pub fn start(credentials: Credentials, detection: Duration, told: &Told<G>) -> io::Result<Self> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let credentials = Arc::new(credentials);
-        let mut desks = Vec::new();
+        let mut queues = Vec::new();
         for index in 0..(cpus / 2).clamp(1, THREADS_MAX) {
-            let desk = Arc::new(Desk {
+            let queue = Arc::new(WorkQueue {
                 waiting: ArrayQueue::new(HANDSHAKES_MAX),
                 bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
                 callers: AtomicUsize::new(0),
@@ -153,9 +153,9 @@ impl<G: Send + 'static> Handshakes<G> {
                 is_closed: AtomicBool::new(false),
             });
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-            epoll::add(&epoll, &desk.bell, EventData::new_u64(BELL), EventFlags::IN)?;
+            epoll::add(&epoll, &queue.bell, EventData::new_u64(BELL), EventFlags::IN)?;
             let host = HandshakeThread {
-                desk: Arc::clone(&desk),
+                queue: Arc::clone(&queue),
                 credentials: Arc::clone(&credentials),
                 detection,
                 told: Arc::clone(told),
@@ -168,19 +168,19 @@ impl<G: Send + 'static> Handshakes<G> {
                 buffer: vec![0; 16 << 10].into_boxed_slice(),
             };
             std::thread::Builder::new().name(format!("handshake-{index}")).spawn(move || host.run())?;
-            desks.push(desk);
+            queues.push(queue);
         }
-        Ok(Self { desks })
+        Ok(Self { queues })
     }
 
     /// Connections that it has now.
     pub fn count(&self) -> usize {
-        self.desks.iter().map(|desk| desk.callers.load(SeqCst)).sum()
+        self.queues.iter().map(|queue| queue.callers.load(SeqCst)).sum()
     }
 
     /// Whether one more connection can be given.
     pub fn has_room(&self) -> bool {
-        self.desks.iter().any(|desk| desk.callers.load(SeqCst) < HANDSHAKES_MAX)
+        self.queues.iter().any(|queue| queue.callers.load(SeqCst) < HANDSHAKES_MAX)
     }
 
     /// Gives a connection, whose socket must not block, to the thread that has the fewest.
@@ -188,15 +188,15 @@ impl<G: Send + 'static> Handshakes<G> {
     /// # Panics
     /// If there is no room: [`Self::has_room`] is asked before.
     pub fn give(&self, socket: OwnedFd, opening: Opening, caller: G) {
-        let desk =
-            self.desks.iter().min_by_key(|desk| desk.callers.load(SeqCst)).expect("one thread at least");
-        desk.callers.fetch_add(1, SeqCst);
-        assert!(desk.waiting.push((socket, opening, caller)).is_ok(), "whoever gives has asked for room");
-        desk.ring();
+        let queue =
+            self.queues.iter().min_by_key(|queue| queue.callers.load(SeqCst)).expect("one thread at least");
+        queue.callers.fetch_add(1, SeqCst);
+        assert!(queue.waiting.push((socket, opening, caller)).is_ok(), "whoever gives has asked for room");
+        queue.ring();
     }
 }
 
-impl<G> Desk<G> {
+impl<G> WorkQueue<G> {
     /// A caller leaves.
     fn tell(&self, told: &Told<G>, tag: G, outcome: Result<Greeted, HandshakeError>) {
         self.callers.fetch_sub(1, SeqCst);
@@ -211,9 +211,9 @@ impl<G> Desk<G> {
 
 impl<G> Drop for Handshakes<G> {
     fn drop(&mut self) {
-        for desk in &self.desks {
-            desk.is_closed.store(true, SeqCst);
-            desk.ring();
+        for queue in &self.queues {
+            queue.is_closed.store(true, SeqCst);
+            queue.ring();
         }
     }
 }
@@ -230,7 +230,7 @@ struct Caller<G> {
     channel: Option<Box<Channel>>,
     opening: Opening,
     /// How long it may still keep this server waiting, and since when it does; `None` while it waits for this server.
-    patience: Duration,
+    timeout: Duration,
     awaited: Option<Instant>,
     is_gone: bool,
     said_bytes: usize,
@@ -246,7 +246,7 @@ enum Outcome {
 
 /// One thread.
 struct HandshakeThread<G> {
-    desk: Arc<Desk<G>>,
+    queue: Arc<WorkQueue<G>>,
     credentials: Arc<Credentials>,
     detection: Duration,
     told: Told<G>,
@@ -264,7 +264,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
     fn run(mut self) {
         // Of this thread alone, on Linux. Where the system refuses, it is felt.
         let _ = rustix::process::nice(NICE);
-        while !self.desk.is_closed.load(SeqCst) {
+        while !self.queue.is_closed.load(SeqCst) {
             self.wait();
             self.take_new();
             if let Some(name) = self.begun.pop_front().or_else(|| self.fresh.pop_front()) {
@@ -293,36 +293,36 @@ impl<G: Send + 'static> HandshakeThread<G> {
             let (name, flags) = (event.data.u64(), event.flags);
             if name == BELL {
                 // Whoever rings has put something there before.
-                let _ = rustix::io::read(&self.desk.bell, &mut [0; 8]);
+                let _ = rustix::io::read(&self.queue.bell, &mut [0; 8]);
                 continue;
             }
             let Some(caller) = self.callers.get_mut(&name) else { continue };
             caller.is_gone |= flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
             // One that waits already is read to its end when its turn comes.
             if let Some(since) = caller.awaited.take() {
-                caller.patience = caller.patience.saturating_sub(since.elapsed());
+                caller.timeout = caller.timeout.saturating_sub(since.elapsed());
                 if caller.channel.is_some() { &mut self.begun } else { &mut self.fresh }.push_back(name);
             }
         }
     }
 
     fn take_new(&mut self) {
-        while let Some((socket, opening, tag)) = self.desk.waiting.pop() {
+        while let Some((socket, opening, tag)) = self.queue.waiting.pop() {
             self.last_name += 1;
             let name = EventData::new_u64(self.last_name);
             if let Err(error) = epoll::add(&self.epoll, &socket, name, WATCHED) {
-                self.desk.callers.fetch_sub(1, SeqCst);
+                self.queue.callers.fetch_sub(1, SeqCst);
                 (self.told)(tag, Err(HandshakeError::System(error.into())));
                 continue;
             }
-            let patience = if opening == Opening::Either { self.detection } else { PATIENCE };
+            let timeout = if opening == Opening::Either { self.detection } else { TIMEOUT };
             let awaited = Some(Instant::now());
             let caller = Caller {
                 socket,
                 tag: Some(tag),
                 channel: None,
                 opening,
-                patience,
+                timeout,
                 awaited,
                 is_gone: false,
                 said_bytes: 0,
@@ -343,7 +343,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
     fn part(&mut self, name: u64, result: Result<(), HandshakeError>) {
         let Some(mut caller) = self.callers.remove(&name) else { return };
         let Some(tag) = caller.tag.take() else {
-            self.desk.callers.fetch_sub(1, SeqCst);
+            self.queue.callers.fetch_sub(1, SeqCst);
             return;
         };
         match result {
@@ -362,7 +362,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 };
                 let greeted = Greeted { stream, subject };
                 match to_check {
-                    None => self.desk.tell(&self.told, tag, Ok(greeted)),
+                    None => self.queue.tell(&self.told, tag, Ok(greeted)),
                     Some(certificate) => self.check_host(tag, greeted, certificate),
                 }
             }
@@ -371,10 +371,10 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 let may_read = matches!(error, HandshakeError::Refused(_));
                 (self.told)(tag, Err(error));
                 if may_read && shutdown(&caller.socket, Shutdown::Write).is_ok() {
-                    (caller.patience, caller.awaited) = (FAREWELL, Some(Instant::now()));
+                    (caller.timeout, caller.awaited) = (FAREWELL, Some(Instant::now()));
                     self.callers.insert(name, caller);
                 } else {
-                    self.desk.callers.fetch_sub(1, SeqCst);
+                    self.queue.callers.fetch_sub(1, SeqCst);
                 }
             }
         }
@@ -383,33 +383,33 @@ impl<G: Send + 'static> HandshakeThread<G> {
     /// Sends a caller on if its certificate names its address, or the name of that address.
     fn check_host(&self, tag: G, greeted: Greeted, certificate: Vec<u8>) {
         let Some(host) = host_check(&greeted.stream, &self.credentials) else {
-            return self.desk.tell(&self.told, tag, Err(HandshakeError::Gone));
+            return self.queue.tell(&self.told, tag, Err(HandshakeError::Gone));
         };
         match host.find(&certificate) {
-            Ok(()) => self.desk.tell(&self.told, tag, Ok(greeted)),
+            Ok(()) => self.queue.tell(&self.told, tag, Ok(greeted)),
             Err(_) => self.look_up(tag, greeted, certificate, HostCheck { looks_up: true, ..host }),
         }
     }
 
     /// On another thread: a resolver may hang for half a minute.
     fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, host: HostCheck) {
-        let (desk, told) = (Arc::clone(&self.desk), Arc::clone(&self.told));
+        let (queue, told) = (Arc::clone(&self.queue), Arc::clone(&self.told));
         // The tag follows when there is a thread: without one it must be told of here.
         let (sender, tags) = std::sync::mpsc::channel();
         let work = move || {
             let checked = host.find(&certificate).map_err(HandshakeError::OtherHost);
-            desk.lookups.fetch_sub(1, SeqCst);
-            desk.tell(&told, tags.recv().expect("it follows"), checked.map(|()| greeted));
+            queue.lookups.fetch_sub(1, SeqCst);
+            queue.tell(&told, tags.recv().expect("it follows"), checked.map(|()| greeted));
         };
-        let started = match self.desk.lookups.fetch_add(1, SeqCst) {
+        let started = match self.queue.lookups.fetch_add(1, SeqCst) {
             ..LOOKUPS_MAX => std::thread::Builder::new().name("lookup".to_owned()).spawn(work),
             _ => Err(io::Error::other("too many lookups of addresses hang")),
         };
         match started {
             Ok(_) => sender.send(tag).expect("the thread waits for it"),
             Err(error) => {
-                self.desk.lookups.fetch_sub(1, SeqCst);
-                self.desk.tell(&self.told, tag, Err(HandshakeError::System(error)));
+                self.queue.lookups.fetch_sub(1, SeqCst);
+                self.queue.tell(&self.told, tag, Err(HandshakeError::System(error)));
             }
         }
     }
@@ -421,7 +421,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
         }
         self.swept = Instant::now();
         let is_late =
-            |caller: &Caller<G>| caller.awaited.is_some_and(|since| since.elapsed() > caller.patience);
+            |caller: &Caller<G>| caller.awaited.is_some_and(|since| since.elapsed() > caller.timeout);
         let late: Vec<u64> =
             self.callers.iter().filter(|(_, caller)| is_late(caller)).map(|(name, _)| *name).collect();
         for name in late {
@@ -469,7 +469,7 @@ impl<G> Caller<G> {
                 Ok(channel) => self.channel = Some(Box::new(channel)),
                 Err(error) => return Outcome::Over(Err(HandshakeError::Refused(error))),
             }
-            self.patience = PATIENCE;
+            self.timeout = TIMEOUT;
         }
         loop {
             let count = match recv(&self.socket, &mut *buffer, RecvFlags::DONTWAIT) {

@@ -1,6 +1,6 @@
 //! A connection between servers, plain or TLS: the records of [`Stream`](super::Stream) behind `Read` and `Write`.
 //!
-//! Its socket does not block, and is watched level-triggered: a read leaves no whole record behind. One thread may read an image
+//! Its socket does not block, and is watched level-triggered: a read leaves no whole record behind. One thread may read a snapshot
 //! while another one writes; with TLS they take turns at a lock, and a plain connection has none.
 //! The methods that take a deadline wait, and are for threads that serve nobody.
 

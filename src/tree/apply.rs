@@ -1,7 +1,7 @@
 //! The only place where state changes (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
 //!
 //! Runs on the pipeline core, in zxid order, on every replica, over the same bytes. What a transaction says was
-//! decided when it was prepared; here nothing is checked, so that each replica arrives at the same state. Over an image
+//! decided when it was prepared; here nothing is checked, so that each replica arrives at the same state. Over a snapshot
 //! that already holds some of its effects (Apache's snapshots are written while the state moves on) a transaction
 //! changes nothing back: T14, P30.
 
@@ -289,7 +289,7 @@ impl Tree {
         Ok((path, stat))
     }
 
-    /// A replay over a newer image finds the node there: it takes the transaction's list and nothing else, and the
+    /// A replay over a newer snapshot finds the node there: it takes the transaction's list and nothing else, and the
     /// parent's counters are raised (T14). Apache raises them for type 1 alone, which leaves a create2's parent behind.
     fn apply_create_again(
         &mut self,
@@ -327,7 +327,7 @@ impl Tree {
         }
         let key = self.znodes.key(path);
         if self.znodes.node(key).is_none() {
-            // A replay over a newer image: the parent's pzxid still counts (T14, ZOOKEEPER-3145).
+            // A replay over a newer snapshot: the parent's pzxid still counts (T14, ZOOKEEPER-3145).
             let parent_key = self.znodes.key(parent_path);
             if let Some(mut parent) = self.znodes.node_mut(parent_key) {
                 let now = parent.node().children_state();
@@ -371,7 +371,7 @@ impl Tree {
         Some((acl, parent_acl))
     }
 
-    /// Only a replay over a newer image meets children here: 1. /a is deleted. 2. /a and /a/b are created. 3. The image
+    /// Only a replay over a newer snapshot meets children here: 1. /a is deleted. 2. /a and /a/b are created. 3. The snapshot
     /// takes them in. 4. The log is replayed from before 1. What comes later in the log creates them again, with the
     /// same stat. (Apache leaves /a/b in its map without being its parent's child.)
     fn delete_descendants(&mut self, zxid: Zxid, path: &str) {

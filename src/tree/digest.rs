@@ -103,9 +103,9 @@ pub(crate) struct Digests {
     pub(crate) is_enabled: bool,
     applied: u64,
     prepared: u64,
-    /// A loaded image may be fuzzy up to this transaction (P30), behind which it has this digest (P25).
+    /// A loaded snapshot may be fuzzy up to this transaction (P30), behind which it has this digest (P25).
     expected: Option<LoggedDigest>,
-    /// The image's digest was not the tree's behind this transaction: damage, or only an image that was one transaction
+    /// The snapshot's digest was not the tree's behind this transaction: damage, or only a snapshot that was one transaction
     /// ahead of what it says. The next transaction of another server decides.
     suspect: Option<Zxid>,
     mismatches: u64,
@@ -183,7 +183,7 @@ impl Digests {
         }
         let digest = digest.filter(|digest| digest.version == DIGEST_VERSION);
         if let Some(expected) = self.expected {
-            // Inside a fuzzy image the tree is ahead of its transactions: nothing can be compared.
+            // Inside a fuzzy snapshot the tree is ahead of its transactions: nothing can be compared.
             if zxid < expected.zxid {
                 return;
             }
@@ -198,7 +198,7 @@ impl Digests {
             }
             self.log.push_back(LoggedDigest { zxid, digest: self.applied as i64 });
         }
-        // What the suspect transaction itself carried is what the image said.
+        // What the suspect transaction itself carried is what the snapshot said.
         let Some(digest) = digest.filter(|_| self.suspect != Some(zxid)) else { return };
         if digest.digest == self.applied as i64 {
             self.suspect = None;
@@ -225,7 +225,7 @@ impl Tree {
         if self.digests.is_enabled { self.digests.applied as i64 } else { self.recounted_digest() }
     }
 
-    /// The same by a walk over all nodes: to test the sum that is kept. An [`crate::ImageWriter`] computes it too.
+    /// The same by a walk over all nodes: to test the sum that is kept. An [`crate::SnapshotWriter`] computes it too.
     pub fn recounted_digest(&self) -> i64 {
         let root = self.node(path::ROOT).expect("there is always a root");
         let mut scratch = Vec::new();
@@ -238,7 +238,7 @@ impl Tree {
         sum as i64
     }
 
-    /// Transactions and images whose digest was not the tree's (`digest_mismatches_count`, P34), and the last of them.
+    /// Transactions and snapshots whose digest was not the tree's (`digest_mismatches_count`, P34), and the last of them.
     /// The tree goes on, as in Apache; the caller says so in its log.
     pub fn digest_mismatches(&self) -> (u64, Option<Zxid>) {
         (self.digests.mismatches, self.digests.last_mismatch)
@@ -249,16 +249,16 @@ impl Tree {
         self.digests.log.iter().copied()
     }
 
-    /// What a loaded image says of its digest (P25): the tree has it behind transaction `zxid`, which may be later than
-    /// the image's own where the image is fuzzy. To be called after [`Tree::set_last_applied`].
+    /// What a loaded snapshot says of its digest (P25): the tree has it behind transaction `zxid`, which may be later than
+    /// the snapshot's own where the snapshot is fuzzy. To be called after [`Tree::set_last_applied`].
     ///
     /// A difference counts only once a later transaction of another server says the same, or
-    /// [`Tree::settle_digest`] is called. For Apache writes images while it applies transactions, and first changes the
-    /// nodes, then remembers the digest: between the two an image ends with a digest that is one transaction behind its
+    /// [`Tree::settle_digest`] is called. For Apache writes snapshots while it applies transactions, and first changes the
+    /// nodes, then remembers the digest: between the two a snapshot ends with a digest that is one transaction behind its
     /// nodes. Applied again, that transaction changes nothing, and behind it the tree is as it should be. (Apache
     /// itself then counts one mismatch, or two.)
     pub fn expect_digest(&mut self, zxid: Zxid, version: i32, digest: i64) {
-        // Apache may write one that is older than the image, or 0 for a tree that never saw a transaction: they say
+        // Apache may write one that is older than the snapshot, or 0 for a tree that never saw a transaction: they say
         // nothing.
         let is_void = zxid < self.last_applied || zxid <= Zxid::ZERO;
         if is_void || version != DIGEST_VERSION || !self.digests.is_enabled {
@@ -271,7 +271,7 @@ impl Tree {
         }
     }
 
-    /// There is nothing to be applied any more that could say whether an image's digest was only early
+    /// There is nothing to be applied any more that could say whether a snapshot's digest was only early
     /// ([`Tree::expect_digest`]): it counts as a mismatch.
     pub fn settle_digest(&mut self) {
         self.digests.settle();

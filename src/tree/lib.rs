@@ -9,7 +9,7 @@
 //! crate has never heard of an epoch's meaning, a peer or a connection. Nothing depends on the order of a hash table.
 //!
 //! Rooms: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` who takes nodes away;
-//! `overlay` what is prepared; `prepare`, `apply`, `read`; `watch` which core to wake; `image` snapshots; `digest`;
+//! `overlay` what is prepared; `prepare`, `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `digest`;
 //! `continuity` whether one tree can be a later state of another;
 //! `quota` what subtrees hold; `growth` who is told of new memory; `znodes` the version store, the only room with `unsafe`.
 #![deny(unsafe_code)]
@@ -17,9 +17,9 @@
 pub mod acl;
 pub mod apply;
 mod continuity;
+mod deprecated;
 mod digest;
 mod growth;
-pub mod image;
 mod overlay;
 pub mod owned;
 pub mod path;
@@ -27,6 +27,7 @@ pub mod prepare;
 pub mod quota;
 pub mod read;
 pub mod session;
+pub mod snapshot;
 mod watch;
 mod x500;
 #[allow(unsafe_code)]
@@ -34,12 +35,14 @@ mod znodes;
 
 pub use apply::{Answer, Applied, ApplyError, Change, ChangeKind, Changes, MultiAnswer};
 pub use continuity::Contradiction;
+#[doc(hidden)]
+pub use deprecated::*;
 pub use digest::{DIGEST_VERSION, LoggedDigest};
 pub use growth::GrowthListener;
-pub use image::{EphemeralParent, ImageError, ImageWriter};
 pub use prepare::{Ask, Prepared};
 pub use read::Reader;
 pub use session::{ExpiryQueue, Sessions};
+pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use znodes::NodeRef;
 
 use acl::{AclRules, AclTable};
@@ -107,7 +110,7 @@ impl Tree {
         tree
     }
 
-    /// Adds what every tree has and an image of an old version may lack: clients read `/zookeeper/config` when they
+    /// Adds what every tree has and a snapshot of an old version may lack: clients read `/zookeeper/config` when they
     /// start (OP33).
     pub(crate) fn add_system_nodes(&mut self) {
         let stat = StatPersisted::default();
@@ -171,7 +174,7 @@ impl Tree {
         self.znodes.forsake(core)
     }
 
-    /// Where the slowest of the images and of the readers that are no core's stands; `None` if all of them rest. While the number
+    /// Where the slowest of the snapshots and of the readers that are no core's stands; `None` if all of them rest. While the number
     /// stays the same, nothing that is replaced is freed.
     pub fn helpers_epoch(&self) -> Option<u64> {
         self.znodes.helpers_epoch()
@@ -182,7 +185,7 @@ impl Tree {
         self.last_applied
     }
 
-    /// A loaded image holds every transaction up to `zxid`: the next one applied is younger.
+    /// A loaded snapshot holds every transaction up to `zxid`: the next one applied is younger.
     ///
     /// # Panics
     /// If something younger is applied already.
@@ -251,7 +254,7 @@ impl Tree {
         self.znodes.waiting()
     }
 
-    /// Registered readers and images, including those dropped since the writer last looked.
+    /// Registered readers and snapshots, including those dropped since the writer last looked.
     pub fn reader_count(&self) -> usize {
         self.znodes.reader_count()
     }
@@ -336,7 +339,7 @@ impl Tree {
         self.owned.reapable_count()
     }
 
-    /// Adds a node as an image holds it. The root replaces the bare root; any other node's parent must be there.
+    /// Adds a node as a snapshot holds it. The root replaces the bare root; any other node's parent must be there.
     /// False if it is not, or if the node is there already.
     pub(crate) fn load_node(
         &mut self,

@@ -202,7 +202,7 @@ impl Tree {
         Prepared { error }
     }
 
-    /// Forgets what is prepared and not applied: the leader's reign ended.
+    /// Forgets what is prepared and not applied: the leader's epoch ended.
     pub fn discard_pending(&mut self) {
         self.overlay.clear();
         self.digests.forget_prepared();

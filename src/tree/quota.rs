@@ -284,7 +284,7 @@ impl Tree {
         self.write_stats(zxid, &stats_path(quota), &Track { count, bytes, ..Track::default() });
     }
 
-    /// P32: switches on the quotas of a loaded image and counts their subtrees.
+    /// P32: switches on the quotas of a loaded snapshot and counts their subtrees.
     pub(crate) fn load_quotas(&mut self) {
         let mut quotas = Vec::new();
         let top = self.node(path::QUOTA);

@@ -37,7 +37,7 @@ pub fn first_id(server: ServerId, monotonic_ms: i64) -> SessionId {
 
 /// The sessions of the database with the timeout each was created with (S3).
 ///
-/// Kept dense, so that an image copies them with one pass over plain memory.
+/// Kept dense, so that a snapshot copies them with one pass over plain memory.
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     index: HashMap<SessionId, u32>,

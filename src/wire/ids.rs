@@ -45,7 +45,7 @@ impl fmt::Debug for Zxid {
     }
 }
 
-/// Number of a leader's reign; 0 on a standalone server.
+/// Number of a leader's epoch; 0 on a standalone server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Epoch(pub i64);
 

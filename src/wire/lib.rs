@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+mod deprecated;
 pub mod ensemble;
 pub mod error;
 pub mod frame;
@@ -13,7 +14,6 @@ pub mod frame;
 mod golden;
 pub mod handshake;
 pub mod ids;
-pub mod image;
 pub mod jute;
 pub mod login;
 pub mod multi;
@@ -21,23 +21,26 @@ pub mod op;
 pub mod quorum;
 pub mod reply;
 pub mod request;
+pub mod snapshot;
 pub mod stat;
 pub mod txn;
 pub mod vote;
 pub mod watch;
 
 pub use acl::{Acl, Id, Perms};
+#[doc(hidden)]
+pub use deprecated::*;
 pub use ensemble::Ensemble;
 pub use error::ErrorCode;
 pub use handshake::{ConnectRequest, ConnectResponse};
 pub use ids::{Epoch, ServerId, SessionId, Xid, Zxid};
-pub use image::ImageExtent;
 pub use jute::{DecodeError, Decoder};
 pub use multi::MultiResult;
 pub use op::OpCode;
 pub use quorum::Packet;
 pub use reply::{Reply, ReplyHeader};
 pub use request::{Request, RequestHeader};
+pub use snapshot::SnapshotExtent;
 pub use stat::{Stat, StatPersisted};
 pub use txn::{Txn, TxnHeader};
 pub use vote::Notification;

@@ -2,7 +2,7 @@
 //!
 //! One record, {int type, long zxid, buffer data, vector of ids}, carries twenty meanings. Here each meaning is a
 //! variant with its own fields, so that nobody reads a session's bytes as an epoch. The records lie back to back on
-//! the link, without framing (J7); after a `SNAP` the image follows raw, ended by [`SNAPSHOT_SIGNATURE`] (Q54).
+//! the link, without framing (J7); after a `SNAP` the snapshot follows raw, ended by [`SNAPSHOT_SIGNATURE`] (Q54).
 
 use crate::{
     acl::Id,
@@ -122,9 +122,9 @@ pub enum Packet {
         /// Who should lead from now on.
         designated: ServerId,
     },
-    /// NEWLEADER (10), leader to learner: you have all the history that my reign starts with.
+    /// NEWLEADER (10), leader to learner: you have all the history that my epoch starts with.
     NewLeader {
-        /// The reign.
+        /// The epoch.
         epoch: Epoch,
         /// The leader's last seen configuration (Q60).
         config: Option<Bytes>,
@@ -143,9 +143,9 @@ pub enum Packet {
         /// The last transaction to keep.
         zxid: Zxid,
     },
-    /// SNAP (15): forget what you have, an image follows raw on the link.
+    /// SNAP (15): forget what you have, a snapshot follows raw on the link.
     Snap {
-        /// The last transaction that the image holds for sure.
+        /// The last transaction that the snapshot holds for sure.
         zxid: Zxid,
     },
     /// LEADERINFO (17), leader to learner: the epoch that I propose.

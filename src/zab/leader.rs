@@ -186,11 +186,11 @@ impl Leading {
         self.links.insert(link, Progress::new(now_ms));
     }
 
-    pub(crate) fn down(&mut self, link: LinkId, member: &Replica) {
+    pub(crate) fn down(&mut self, link: LinkId) {
         self.forget(link);
     }
 
-    fn close(&mut self, link: LinkId, because: Trouble, member: &Replica, effects: &mut Vec<Effect>) {
+    fn close(&mut self, link: LinkId, because: Trouble, effects: &mut Vec<Effect>) {
         if self.forget(link) {
             effects.push(Effect::Close { link, because });
         }
@@ -261,7 +261,7 @@ impl Leading {
                 effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
             }
             // Any other packet means that the learner is in another phase than this server believes.
-            _ => self.close(link, Trouble::OutOfPhase, member, effects),
+            _ => self.close(link, Trouble::OutOfPhase, effects),
         }
         Ok(())
     }

@@ -600,7 +600,7 @@ fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, now_ms: u64
             Ok(())
         }
         MemberState::Leading(leading) => {
-            leading.down(link, member);
+            leading.down(link);
             Ok(())
         }
         MemberState::Learning(learner) => learner.down(member, link, now_ms),

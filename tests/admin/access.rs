@@ -46,7 +46,7 @@ fn a_web_page_cannot_use_the_operator_s_browser() {
     }
     assert_eq!(status(address, "/console/tree", "proxy.example", BROWSER), 200);
 
-    // An image or a link on another site needs no rebinding.
+    // A snapshot or a link on another site needs no rebinding.
     for source in [
         "Sec-Fetch-Site: cross-site\r\n",
         "Sec-Fetch-Site: same-site\r\n",

@@ -107,7 +107,7 @@ impl Browser {
         self.call("Input.insertText", json!({ "text": text }));
     }
 
-    /// The page fits a phone in the dark and a desk by day. `ZKFAST_PICTURES` names a folder for pictures of both.
+    /// The page fits a phone in the dark and a queue by day. `ZKFAST_PICTURES` names a folder for status snapshots of both.
     pub fn look(&mut self, name: &str) {
         for (width, height, scheme) in [(390, 1300, "dark"), (1400, 850, "light")] {
             self.call(
@@ -122,8 +122,8 @@ impl Browser {
                 self.run("document.documentElement.scrollWidth") == width
             });
             let Ok(folder) = std::env::var("ZKFAST_PICTURES") else { continue };
-            let picture = self.call("Page.captureScreenshot", json!({}));
-            let bytes = STANDARD.decode(picture["data"].as_str().expect("a picture")).expect("base64");
+            let status = self.call("Page.captureScreenshot", json!({}));
+            let bytes = STANDARD.decode(status["data"].as_str().expect("a picture")).expect("base64");
             std::fs::write(format!("{folder}/console-{width}-{name}.png"), bytes).expect("a file");
         }
     }

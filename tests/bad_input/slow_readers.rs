@@ -79,7 +79,7 @@ fn a_client_that_writes_more_than_is_taken_is_answered_in_order() {
                 scope.spawn(move || {
                     std::io::Write::write_all(&mut sending, &bytes).expect("an open connection")
                 });
-                eager.patience(Duration::from_secs(30));
+                eager.timeout(Duration::from_secs(30));
                 for (index, pair) in asked.chunks(2).enumerate() {
                     eager.reply(pair[0]).expect("a set");
                     let body = eager.reply(pair[1]).expect("a get");

@@ -32,7 +32,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(400);
 const NOWHERE: &str = "/nowhere";
 
 /// How long an answer may take before it counts as none.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What the answer to a request is expected to be.
 #[derive(Clone, Copy, Debug)]
@@ -319,7 +319,7 @@ impl Side {
                 Lie::Zxid => handshake.last_zxid = Zxid(i64::MAX),
             }
         }
-        client.patience(if self.may_sleep { SLEEP_MAX } else { PATIENCE });
+        client.timeout(if self.may_sleep { SLEEP_MAX } else { TIMEOUT });
         client.submit_raw(&handshake.frame());
         let mut connection = Connection { client, expected: VecDeque::from([Expected::Welcome]) };
         if let Some(operation) = reconnect.and_then(|reconnect| reconnect.behind.as_ref()) {
@@ -387,7 +387,7 @@ impl Side {
         {
             let line = match connection.line() {
                 Some(line) => line,
-                None if self.may_sleep && nothing_for < PATIENCE => {
+                None if self.may_sleep && nothing_for < TIMEOUT => {
                     nothing_for += SLEEP_MAX;
                     self.wake(self.slots[slot].place);
                     continue;
@@ -437,13 +437,13 @@ impl Side {
     pub fn is_marker_gone(&mut self, slot: usize, deadline: Instant) -> Result<bool, String> {
         let place = self.slots[slot].place;
         let admin = &mut self.admins[place];
-        admin.patience(Duration::from_millis(300));
+        admin.timeout(Duration::from_millis(300));
         let came = match admin.try_next() {
             Ok(Some(peers::Incoming::Event { kind: 2, .. })) => Ok(true),
             Err(_) if Instant::now() < deadline => Ok(false),
             other => Err(format!("{:?}, server {place}: no session expires: {other:?}", self.kind)),
         };
-        admin.patience(peers::DEADLINE);
+        admin.timeout(peers::DEADLINE);
         came
     }
 }
@@ -462,7 +462,7 @@ impl Left {
     /// What still came on it.
     pub fn lines(mut self) -> Vec<Line> {
         let mut lines = Vec::new();
-        self.0.client.patience(PATIENCE);
+        self.0.client.timeout(TIMEOUT);
         loop {
             lines.push(self.0.line().unwrap_or_else(|| Line::of(Kind::Silence, "nothing")));
             if matches!(lines.last(), Some(Line { kind: Kind::End | Kind::Silence, .. })) {

@@ -53,7 +53,7 @@ pub fn find(cluster: &Cluster) -> Option<String> {
         })
 }
 
-/// Danger: a loss of ours is excused, since a server of Apache's is behind, took an image, or rightly lacks what nobody committed.
+/// Danger: a loss of ours is excused, since a server of Apache's is behind, took a snapshot, or rightly lacks what nobody committed.
 #[test]
 fn only_a_hole_counts() {
     let held = |snapshot, logged: &[i64]| Held {

@@ -1,5 +1,5 @@
 //! A follower that was away for long comes back while clients write: with the records it missed where they are cheaper
-//! than an image, with an image where they are not (rows Q49, Q51).
+//! than a snapshot, with a snapshot where they are not (rows Q49, Q51).
 //!
 //! By hand, with figures: `ZKFAST_CATCH_UP=1000000 cargo test --release --test ensemble catch_up -- --nocapture`.
 
@@ -41,9 +41,9 @@ fn missed() -> usize {
 /// What the transactions are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Work {
-    /// New znodes: the image grows with the log.
+    /// New znodes: the snapshot grows with the log.
     Creates,
-    /// New data of the same few znodes: the image stays small.
+    /// New data of the same few znodes: the snapshot stays small.
     Sets,
 }
 

@@ -58,7 +58,7 @@ fn kill_9_of_a_follower_does_not_stop_writes() {
 #[test]
 fn a_frozen_leader_that_wakes_up_leads_no_more() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
-    let load = Load::start(&cluster, Plan { patience: Duration::from_millis(500), ..Plan::default() });
+    let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     load.await_writes(100);
     let old = cluster.leader();
     cluster.server(old).freeze(true);
@@ -81,7 +81,7 @@ fn a_frozen_leader_that_wakes_up_leads_no_more() {
 #[test]
 fn frozen_servers_lose_nothing() {
     let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
-    let load = Load::start(&cluster, Plan { patience: Duration::from_millis(500), ..Plan::default() });
+    let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     let mut dice = Dice::new(Dice::seed());
     for round in 0..rounds(2) {
         load.await_writes(50);

@@ -58,13 +58,13 @@ struct Stage {
 }
 
 impl Stage {
-    /// `is_deaf`: the leader's quorum port takes no connection.
-    fn set(shape: Shape, is_deaf: bool) -> (Self, Option<DeafPort>) {
+    /// `are_reads_paused`: the leader's quorum port takes no connection.
+    fn set(shape: Shape, are_reads_paused: bool) -> (Self, Option<DeafPort>) {
         let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
         let port = cluster.quorum_port(2);
-        let deaf = is_deaf.then(|| DeafPort::at(port));
+        let deaf = are_reads_paused.then(|| DeafPort::at(port));
         let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("a free port");
-        let quorum_port = (!is_deaf).then(listen);
+        let quorum_port = (!are_reads_paused).then(listen);
         cluster.launch(0);
         let mut second = Voter::call(2, cluster.election_port(0));
         let mut third = Voter::call(3, cluster.election_port(0));
@@ -240,7 +240,7 @@ fn nothing_long_is_taken_from_a_learner_that_is_not_served() {
     link.expect("SYNC", |packet| matches!(packet, Packet::Sync).then_some(()));
 }
 
-/// ZOOKEEPER-3531. Danger: the leader holds something while it sends an image to a learner that does not read, and everybody
+/// ZOOKEEPER-3531. Danger: the leader holds something while it sends a snapshot to a learner that does not read, and everybody
 /// waits for both.
 #[test]
 fn zookeeper_3531_a_learner_that_does_not_read_its_image_keeps_nobody_waiting() {

@@ -32,14 +32,14 @@ pub struct Plan {
     /// Session timeout that they ask for, milliseconds.
     pub timeout_ms: i32,
     /// How long an answer may take before a client tries another server.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// One request in so many goes to another server than the last.
     pub moves_one_in: usize,
 }
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { clients: 6, keys: 4, timeout_ms: 8_000, patience: Duration::from_secs(2), moves_one_in: 100 }
+        Self { clients: 6, keys: 4, timeout_ms: 8_000, timeout: Duration::from_secs(2), moves_one_in: 100 }
     }
 }
 
@@ -96,7 +96,7 @@ impl Load {
     pub fn start(cluster: &Cluster, plan: Plan) -> Self {
         let seed = Dice::seed();
         let addresses = cluster.addresses();
-        let mut maker = Session::new(addresses.clone(), plan.timeout_ms, plan.patience);
+        let mut maker = Session::new(addresses.clone(), plan.timeout_ms, plan.timeout);
         let mut make = |path: &str| loop {
             assert!(maker.connect(DEADLINE), "no server takes a session");
             match maker.create(path, b"", 0) {
@@ -284,7 +284,7 @@ struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     fn run(client: usize, seed: u64, plan: Plan, addresses: &[SocketAddr], shared: &'a Shared) {
-        let mut session = Session::new(addresses.to_vec(), plan.timeout_ms, plan.patience);
+        let mut session = Session::new(addresses.to_vec(), plan.timeout_ms, plan.timeout);
         session.move_to(client);
         let dice = Dice::new(seed ^ (client as u64 + 1).wrapping_mul(0x9e37_79b9));
         let mut worker = Self { client, plan, dice, session, shared, writes: 0 };
@@ -386,7 +386,7 @@ impl<'a> Worker<'a> {
 /// Watches register 0: the event must come before any answer that shows a later version.
 fn watch(plan: &Plan, addresses: Vec<SocketAddr>, shared: &Shared) {
     let path = key_path(&shared.root, 0);
-    let mut session = Session::new(addresses, plan.timeout_ms, plan.patience);
+    let mut session = Session::new(addresses, plan.timeout_ms, plan.timeout);
     while !shared.is_over() {
         if !session.connect(Duration::from_millis(200)) {
             continue;

@@ -90,7 +90,7 @@ fn the_last_copy_of_the_data_is_not_cut_away() {
     same_state(&cluster);
 }
 
-/// The same, where those that began anew have taken writes, and go through more epochs than there were before. Danger: one
+/// The same, where those that started over have taken writes, and go through more epochs than there were before. Danger: one
 /// history eats the other without a word, whichever is longer by then.
 #[test]
 fn neither_of_two_histories_eats_the_other() {

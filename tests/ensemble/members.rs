@@ -32,7 +32,7 @@ fn an_older_version_of_the_same_members_leads_and_follows() {
     cluster.await_all();
 }
 
-/// Danger: three become four, server by server. Those with the new lines feel bound by what their leader still reigns with, and
+/// Danger: three become four, server by server. Those with the new lines feel bound by what their leader still epochs with, and
 /// when it has its turn nobody votes.
 #[test]
 fn lines_can_be_changed_server_by_server() {

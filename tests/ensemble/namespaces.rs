@@ -161,7 +161,7 @@ fn run(network: &Network) {
         ..Shape::default()
     };
     let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
-    let plan = Plan { patience: Duration::from_millis(700), ..Plan::default() };
+    let plan = Plan { timeout: Duration::from_millis(700), ..Plan::default() };
     let load = Load::start(&cluster, plan);
     load.await_writes(50);
     let limit = Duration::from_millis(u64::from(TICK_MS * (SYNC_LIMIT_TICKS + 2)));

@@ -16,7 +16,7 @@ fn proxied() -> Shape {
 
 /// Connections of clients count as lost early, so that they leave a server that cannot answer.
 fn impatient() -> Plan {
-    Plan { patience: Duration::from_millis(700), ..Plan::default() }
+    Plan { timeout: Duration::from_millis(700), ..Plan::default() }
 }
 
 /// Danger: a leader that nobody hears goes on serving for ever, and its clients with it.

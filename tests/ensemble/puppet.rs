@@ -111,7 +111,7 @@ impl Voter {
         Self(wire)
     }
 
-    /// Says that it follows, or is, the leader of this reign.
+    /// Says that it follows, or is, the leader of this epoch.
     pub fn settled(&mut self, state: ServerState, leader: i64, epoch: i64) {
         let notification = Notification {
             state,
@@ -252,7 +252,7 @@ impl Link {
         epoch
     }
 
-    /// Asks for an image, and reads SNAP alone of what comes.
+    /// Asks for a snapshot, and reads SNAP alone of what comes.
     pub fn ask_for_an_image(&mut self, id: i64) {
         self.introduce(id, false);
         self.promise(Zxid(-1));

@@ -1,6 +1,6 @@
-//! The end of an epoch's counter (row S25, ZOOKEEPER-1277): the ensemble goes on in the next epoch. Every reign here has
+//! The end of an epoch's counter (row S25, ZOOKEEPER-1277): the ensemble goes on in the next epoch. Every epoch here has
 //! room for a hundred transactions (`testingonly.initialZxid`): a data directory alone brings nobody near the end, for each
-//! reign begins a counter of its own.
+//! epoch begins a counter of its own.
 
 use crate::{
     catch_up::same_state,
@@ -127,7 +127,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
 }
 
 /// Danger (S25, ZOOKEEPER-1277): the counter of an epoch is used up, and runs into the epoch, or nobody takes writes any
-/// more. Every reign here has room for 100 transactions.
+/// more. Every epoch here has room for 100 transactions.
 #[test]
 fn the_last_counter_of_an_epoch_is_followed_by_the_next_epoch() {
     let lines = vec![HUNDRED_LEFT.to_owned()];

@@ -50,7 +50,7 @@ fn prepared(home: &Path, jaas: &str) -> Shape {
     }
 }
 
-/// The last server, which is alone of its kind, leads; then one of the others does. Every learner gets an image.
+/// The last server, which is alone of its kind, leads; then one of the others does. Every learner gets a snapshot.
 fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     shape.lines.extend([ROUNDS[2].0, "forceSnapshotSync=true"].map(String::from));
     // Two make a quorum, and of these the larger id leads.

@@ -23,7 +23,7 @@ pub struct Session {
     next: usize,
     ticket: Handshake,
     client: Option<Client>,
-    patience: Duration,
+    timeout: Duration,
     /// Sessions that expired or were never granted to us again.
     pub expired: usize,
     /// Connections so far.
@@ -36,15 +36,15 @@ pub struct Session {
 const PAUSE: Duration = Duration::from_millis(2);
 
 impl Session {
-    /// A session of `timeout_ms` that begins with the first of `addresses`. `patience` is how long an answer may take
+    /// A session of `timeout_ms` that begins with the first of `addresses`. `timeout` is how long an answer may take
     /// before the connection counts as lost.
-    pub fn new(addresses: Vec<SocketAddr>, timeout_ms: i32, patience: Duration) -> Self {
+    pub fn new(addresses: Vec<SocketAddr>, timeout_ms: i32, timeout: Duration) -> Self {
         Self {
             addresses,
             next: 0,
             ticket: Handshake::new(timeout_ms),
             client: None,
-            patience,
+            timeout,
             expired: 0,
             connections: 0,
             sync_is_a_barrier: false,
@@ -85,7 +85,7 @@ impl Session {
                     self.connections += 1;
                     self.ticket = client.ticket();
                     // Asked once: a server that begins or ceases to lead ends its connections.
-                    self.sync_is_a_barrier = sync_is_a_barrier(self.addresses[self.next], self.patience);
+                    self.sync_is_a_barrier = sync_is_a_barrier(self.addresses[self.next], self.timeout);
                     self.client = Some(client);
                 }
                 Some(Err(Refusal::Expired)) => {
@@ -111,10 +111,10 @@ impl Session {
     }
 
     fn dial(&self, address: SocketAddr) -> Option<Result<Client, Refusal>> {
-        let stream = TcpStream::connect_timeout(&address, self.patience).ok()?;
+        let stream = TcpStream::connect_timeout(&address, self.timeout).ok()?;
         stream.set_nodelay(true).ok()?;
-        stream.set_read_timeout(Some(self.patience)).ok()?;
-        stream.set_write_timeout(Some(self.patience)).ok()?;
+        stream.set_read_timeout(Some(self.timeout)).ok()?;
+        stream.set_write_timeout(Some(self.timeout)).ok()?;
         let mut client = Client::over(stream);
         client.last_zxid = self.ticket.last_zxid;
         client.submit_raw(&self.ticket.frame());
@@ -189,8 +189,8 @@ impl Session {
 }
 
 /// False for a leader of Apache's (see [`history`](crate::history)), and where the server does not say what it is.
-fn sync_is_a_barrier(address: SocketAddr, patience: Duration) -> bool {
-    four_letter_within(address, "srvr", patience).is_some_and(|answer| {
+fn sync_is_a_barrier(address: SocketAddr, timeout: Duration) -> bool {
+    four_letter_within(address, "srvr", timeout).is_some_and(|answer| {
         answer.contains("Mode: ") && (answer.contains("zkfast") || !answer.contains("Mode: leader"))
     })
 }

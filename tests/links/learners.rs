@@ -1,4 +1,4 @@
-//! Learner connections between two of us: packets both ways, transfers, images, bounds.
+//! Learner connections between two of us: packets both ways, transfers, snapshots, bounds.
 
 use crate::fixture::{Host, ensemble, options, run};
 use bytes::Bytes;
@@ -216,7 +216,7 @@ fn learners_together_keep_no_more_than_the_bound() {
         run(&mut [&mut *host], "a beginning", |hosts| {
             let figures = hosts[0].links.figures();
             let has_come =
-                |at: &zkfast::status::links::LinkFigures| at.traffic.bytes_received == bytes as u64;
+                |at: &zkfast::status::links::LinkMetrics| at.traffic.bytes_received == bytes as u64;
             figures.links.iter().find(|at| at.link == link.0).is_some_and(has_come)
         });
         (stream, link)
@@ -474,8 +474,8 @@ fn the_bell_and_the_waker_end_a_sleep() {
 fn links_may_move_to_their_thread() {
     fn is_send<T: Send>() {}
     is_send::<zkfast::links::Links>();
-    is_send::<zkfast::links::ImageReader>();
-    is_send::<zkfast::links::ImageEnd>();
+    is_send::<zkfast::links::SnapshotReader>();
+    is_send::<zkfast::links::SnapshotEnd>();
 }
 
 /// Danger: a client of a learner waits while the leader applies; or each COMMIT costs a send of its own, under load too.

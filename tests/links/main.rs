@@ -4,13 +4,13 @@
 mod peers;
 
 mod apache;
+mod authentication;
 #[allow(dead_code, reason = "the tests of clients make more kinds of certificates")]
 #[path = "../tls/authority.rs"]
 mod authority;
 mod fixture;
-mod images;
 mod learners;
 mod member;
 mod names;
-mod proofs;
+mod snapshots;
 mod votes;

@@ -14,8 +14,8 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant, SystemTime},
 };
-use zkfast::links::{ImageEnd, LinkOptions, Links};
-use zkfast_tree::{Ask, Tree, TreeConfig, image};
+use zkfast::links::{LinkOptions, Links, SnapshotEnd};
+use zkfast_tree::{Ask, Tree, TreeConfig, snapshot};
 use zkfast_wire::{
     Decoder, Epoch, ErrorCode, OpCode, Packet, Request, Zxid, jute,
     quorum::{ForwardedRequest, SNAPSHOT_SIGNATURE},
@@ -30,7 +30,7 @@ pub struct Report {
     pub applied: Zxid,
     /// Children of the root.
     pub names: Vec<String>,
-    /// Images read, and sent.
+    /// Snapshots read, and sent.
     pub images: usize,
     pub images_sent: usize,
     /// Histories received: DIFF, TRUNC.
@@ -70,8 +70,8 @@ impl Drop for Member {
     }
 }
 
-/// An image that was read: its bytes, and what lets the link go on.
-type Image = std::io::Result<(Vec<u8>, ImageEnd)>;
+/// A snapshot that was read: its bytes, and what lets the link go on.
+type Image = std::io::Result<(Vec<u8>, SnapshotEnd)>;
 
 struct Driver {
     links: Links,
@@ -248,7 +248,7 @@ impl Driver {
         self.installing = None;
         // A link that fell in the middle brings its Down.
         let Ok((bytes, end)) = outcome else { return };
-        let (mut tree, used) = image::load(TreeConfig::default(), &bytes).expect("an image");
+        let (mut tree, used) = snapshot::load(TreeConfig::default(), &bytes).expect("an image");
         assert_eq!(used, bytes.len(), "the reader ends where the image ends");
         tree.set_last_applied(zxid);
         self.tree = tree;
@@ -261,9 +261,9 @@ impl Driver {
     fn send_snapshot(&mut self, link: LinkId, zxid: Zxid) {
         assert_eq!(self.tree.last_applied(), zxid, "the tree shows what it should");
         self.links.send(link, &Packet::Snap { zxid });
-        let mut image = self.tree.image();
+        let mut snapshot = self.tree.snapshot();
         let source = move |out: &mut Vec<u8>| {
-            let more = image.next_chunk(out);
+            let more = snapshot.next_chunk(out);
             if !more {
                 jute::put_text(out, SNAPSHOT_SIGNATURE);
             }

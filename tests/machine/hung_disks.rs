@@ -186,13 +186,13 @@ fn a_stall_of_a_follower_costs_no_session() {
 /// A disk that stalls for 2.2 s again and again, under a load that writes all the time: the ephemeral of a dead client goes.
 fn the_dead_leave(of: SocketAddr, others: Vec<SocketAddr>, disk: &SmallDisk) {
     const STALL: Duration = Duration::from_millis(2_200);
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     let limit = TIMEOUT * 10;
     let mut dying = Client::connect(of, timeout_ms());
     dying.create("/lock", b"", EPHEMERAL).expect("a lock");
-    let mut looking = Session::new(others.clone(), 40_000, PATIENCE);
+    let mut looking = Session::new(others.clone(), 40_000, TIMEOUT);
     assert!(looking.connect(DEADLINE), "a session");
-    let mut writing = Session::new(others, 40_000, PATIENCE);
+    let mut writing = Session::new(others, 40_000, TIMEOUT);
     assert!(writing.connect(DEADLINE), "a session");
     let is_over = AtomicBool::new(false);
     let (freed, writes) = thread::scope(|scope| {

@@ -21,7 +21,7 @@ const CORES_MIN: u32 = 3;
 /// The one.
 const THREAD: &str = "client-0";
 /// How long one answer may take before a client goes elsewhere.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than a change of leaders takes.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
@@ -41,10 +41,10 @@ fn ensemble_with(cores: u32) -> Option<Cluster> {
 
 /// One write after the other, by whichever client core of this server answers. How many, and the longest pause between two.
 fn write_for(address: SocketAddr, path: &str, count: usize) -> (usize, Duration) {
-    let mut session = Session::new(vec![address], 8_000, PATIENCE);
+    let mut session = Session::new(vec![address], 8_000, TIMEOUT);
     let (mut done, mut pause, mut last) = (0, Duration::ZERO, Instant::now());
     while done < count && last.elapsed() < PAUSE_MAX {
-        let outcome = if session.connect(PATIENCE) { session.set(path, b"") } else { Err(Failure::Lost) };
+        let outcome = if session.connect(TIMEOUT) { session.set(path, b"") } else { Err(Failure::Lost) };
         if outcome.is_ok() {
             done += 1;
             pause = pause.max(last.elapsed());
@@ -104,10 +104,10 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
     drop(dying);
     let died = Instant::now();
     let mut looking =
-        Session::new(followers.iter().map(|index| cluster.address(*index)).collect(), 8_000, PATIENCE);
+        Session::new(followers.iter().map(|index| cluster.address(*index)).collect(), 8_000, TIMEOUT);
     let mut is_free = false;
     while !is_free && died.elapsed() < PAUSE_MAX {
-        looking.connect(PATIENCE);
+        looking.connect(TIMEOUT);
         is_free = looking.get("/lock", false).err() == Some(Failure::Refused(ErrorCode::NO_NODE.0));
         // Polled: a watch would be lost with its connection.
         thread::sleep(Duration::from_millis(20));

@@ -66,7 +66,7 @@ impl Pinging {
         let Some(client) = &mut self.client else { return false };
         client.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
         let limit = (self.timeout * 2 / 3).saturating_sub(self.heard.elapsed());
-        client.patience(limit.max(Duration::from_millis(1)));
+        client.timeout(limit.max(Duration::from_millis(1)));
         let is_answered =
             client.flush().is_ok() && matches!(client.try_next(), Ok(Some(Incoming::Reply { .. })));
         if is_answered {
@@ -78,12 +78,12 @@ impl Pinging {
     /// The next server that takes the session, each with a third of the timeout to answer.
     fn connect(&mut self) -> Result<(), Refusal> {
         self.next = (self.next + 1) % self.addresses.len();
-        let patience = self.timeout / 3;
-        let Ok(stream) = TcpStream::connect_timeout(&self.addresses[self.next], patience) else {
+        let timeout = self.timeout / 3;
+        let Ok(stream) = TcpStream::connect_timeout(&self.addresses[self.next], timeout) else {
             return Ok(());
         };
         stream.set_nodelay(true).expect("TCP_NODELAY");
-        stream.set_read_timeout(Some(patience)).expect("a read timeout");
+        stream.set_read_timeout(Some(timeout)).expect("a read timeout");
         let mut client = Client::over(stream);
         client.submit_raw(&self.ticket.frame());
         if client.flush().is_err() {

@@ -321,14 +321,14 @@ impl Client {
     }
 
     /// How long a read may wait before `try_next` gives an error; for tests that must see that nothing comes.
-    pub fn patience(&mut self, limit: Duration) {
+    pub fn timeout(&mut self, limit: Duration) {
         self.stream.set_read_timeout(Some(limit)).expect("a read timeout");
     }
 
     /// Whether nothing comes for so long; not even the end of the connection.
     pub fn is_silent_for(&mut self, limit: Duration) -> bool {
         let usual = self.stream.read_timeout().expect("a read timeout");
-        self.patience(limit);
+        self.timeout(limit);
         let is_silent = self.inbox.len() == self.inbox_read && self.stream.peek(&mut [0]).is_err();
         self.stream.set_read_timeout(usual).expect("a read timeout");
         is_silent

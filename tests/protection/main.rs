@@ -36,7 +36,7 @@ fn ask(client: &mut Client, op: OpCode, body: &[u8]) -> (i32, bool) {
     if err == 0 {
         return (0, false);
     }
-    client.patience(Duration::from_millis(300));
+    client.timeout(Duration::from_millis(300));
     (err, matches!(client.try_next(), Ok(None)))
 }
 

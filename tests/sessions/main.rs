@@ -179,7 +179,7 @@ fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
     silent.ping();
     let answered = Instant::now();
     // Pinging is the clock: each ping and a look at the events follow one another without a pause in between.
-    observer.patience(Duration::from_millis(50));
+    observer.timeout(Duration::from_millis(50));
     let gone = loop {
         alive.ping();
         match observer.try_next() {
@@ -191,7 +191,7 @@ fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
             Err(_) => assert!(answered.elapsed() < peers::DEADLINE, "the silent session never expired"),
         }
     };
-    observer.patience(peers::DEADLINE);
+    observer.timeout(peers::DEADLINE);
     let early = gone - last_sign;
     assert!(early >= Duration::from_millis(TIMEOUT_MS), "expired after {early:?}, timeout {TIMEOUT_MS} ms");
     // Up to one tick of rounding and one of the expirer's own; the rest is for a busy machine.

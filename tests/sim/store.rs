@@ -23,7 +23,7 @@ use zkfast::storage::{
     purge::{PurgeMark, purge},
     recovery::{RecoveryOptions, recover},
     replay,
-    snapshot::{self, ForeignImage, SnapshotOptions, StoredImage},
+    snapshot::{self, IncomingSnapshot, SnapshotOptions, StoredSnapshot},
 };
 use zkfast_tree::{Tree, TreeConfig};
 use zkfast_wire::{Epoch, Zxid};
@@ -76,7 +76,7 @@ pub struct Store {
     life: Option<SimulatedLog>,
     pub tree: Tree,
     mark: PurgeMark,
-    stored: Option<StoredImage>,
+    stored: Option<StoredSnapshot>,
     images: u64,
     /// A sabotaged installation: the image's own snapshot is to vanish too, or it would give the break away.
     hides: Option<Zxid>,
@@ -234,7 +234,7 @@ impl Store {
     /// Takes a snapshot of what the tree shows, and purges what it makes needless; through which zxid.
     pub fn snapshot(&mut self) -> Zxid {
         let written =
-            snapshot::write(self.tree.image(), &self.dirs, SnapshotOptions::default()).expect("room");
+            snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default()).expect("room");
         assert!(written.digest_agrees, "a digest counted node by node is not the one that was kept");
         if let Some(hidden) = self.hides.take() {
             let _ = fs::remove_file(self.dirs.snapshots.join(format!("snapshot.{:x}", hidden.0)));
@@ -256,7 +256,7 @@ impl Store {
 
     /// The image that a learner is sent.
     pub fn image(&mut self) -> Bytes {
-        let (mut image, mut bytes) = (self.tree.image(), Vec::new());
+        let (mut image, mut bytes) = (self.tree.snapshot(), Vec::new());
         while image.next_chunk(&mut bytes) {}
         bytes.into()
     }
@@ -278,7 +278,7 @@ impl Store {
     /// The image has come and is durable under a temporary name.
     pub fn take_image(&mut self, zxid: Zxid, bytes: &[u8]) {
         self.images += 1;
-        let mut image = ForeignImage::begin(&self.dirs, zxid, self.images).expect("room");
+        let mut image = IncomingSnapshot::begin(&self.dirs, zxid, self.images).expect("room");
         image.put(bytes).expect("room");
         self.stored = Some(image.finish().expect("room"));
     }

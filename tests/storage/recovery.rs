@@ -169,7 +169,7 @@ fn a_server_finds_everything_again_after_each_restart() {
         log.settle().unwrap();
         if life % 3 == 1 {
             log.roll();
-            snapshot::write(recovered.tree.image(), &dirs, SnapshotOptions::default()).unwrap();
+            snapshot::write(recovered.tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
         }
         if life % 2 == 0 {
             log.close().unwrap();
@@ -447,7 +447,7 @@ fn purge_keeps_what_a_restart_from_any_kept_snapshot_needs() {
     let mut tree = Tree::new(config());
     let mut zxid = 0;
     for _ in 0..6 {
-        snapshot::write(tree.image(), &dirs, SnapshotOptions::default()).unwrap();
+        snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
         // Two logs between snapshots; the second goes on behind the next one, as rolling is never exact.
         for _ in 0..2 {
             write_log(&dirs, zxid + 1..=zxid + 4, 0);
@@ -500,10 +500,10 @@ fn write_snapshot(dirs: &DataDirs, zxids: impl IntoIterator<Item = i64>) {
     for zxid in zxids {
         tree.apply(&Bytes::from(create(zxid))).unwrap();
     }
-    snapshot::write(tree.image(), dirs, SnapshotOptions::default()).unwrap();
+    snapshot::write(tree.snapshot(), dirs, SnapshotOptions::default()).unwrap();
 }
 
-/// Danger: behind a damaged snapshot the server goes back to an older state that no log leads on from, as after an image
+/// Danger: behind a damaged snapshot the server goes back to an older state that no log leads on from, as after a snapshot
 /// of the leader's, and serves it.
 #[test]
 fn a_damaged_snapshot_is_passed_over_only_where_the_logs_lead_to_its_state() {
@@ -554,7 +554,7 @@ fn a_damaged_snapshot_is_passed_over_only_where_the_logs_lead_to_its_state() {
     }
 }
 
-/// ZOOKEEPER-3642, 4925. Danger: what was logged before an image of the leader's is told to others as if it led there.
+/// ZOOKEEPER-3642, 4925. Danger: what was logged before a snapshot of the leader's is told to others as if it led there.
 #[test]
 fn history_is_not_told_across_an_image_of_another_server() {
     const EPOCH_3: i64 = 3 << 32;
@@ -564,21 +564,21 @@ fn history_is_not_told_across_an_image_of_another_server() {
     write_log(&dirs, 1..=5, 0);
     write_snapshot(&dirs, 1..=2);
     assert_eq!(recover(&dirs, &config(), &options).unwrap().floor, Zxid::ZERO, "its own log is told");
-    // The image of a leader, and what came behind it. A directory of Apache's looks like this.
+    // The snapshot of a leader, and what came behind it. A directory of Apache's looks like this.
     write_snapshot(&dirs, (1..=7).chain(EPOCH_3 + 1..=EPOCH_3 + 4));
     write_log(&dirs, EPOCH_3 + 5..=EPOCH_3 + 9, 0);
     write_snapshot(&dirs, (1..=7).chain(EPOCH_3 + 1..=EPOCH_3 + 9));
     let found = recover(&dirs, &config(), &options).unwrap();
     assert_eq!((found.floor, found.last), (Zxid(EPOCH_3 + 4), Zxid(EPOCH_3 + 9)));
     assert_eq!(found.history, [(Zxid(EPOCH_3 + 5), Zxid(EPOCH_3 + 9))]);
-    // And nothing of the kind stays where an image is taken over.
+    // And nothing of the kind stays where a snapshot is taken over.
     snapshot::remove_superseded(&dirs, Zxid(EPOCH_3 + 9)).unwrap();
     assert_eq!(names(&dirs.logs), ["snapshot.300000009"]);
     let found = recover(&dirs, &config(), &options).unwrap();
     assert_eq!((found.floor, found.last), (Zxid(EPOCH_3 + 9), Zxid(EPOCH_3 + 9)));
 }
 
-/// Danger: a leader's image costs an operator the snapshots and logs that Apache would keep, or they stay for ever.
+/// Danger: a leader's snapshot costs an operator the snapshots and logs that Apache would keep, or they stay for ever.
 #[test]
 fn what_an_image_supersedes_is_kept_until_a_purge_reaches_it() {
     let (_root, dirs) = empty();
@@ -594,7 +594,7 @@ fn what_an_image_supersedes_is_kept_until_a_purge_reaches_it() {
         purge(&dirs, 3, &PurgeMark::default()).unwrap();
     }
     assert_eq!(names(&dirs.logs), ["snapshot.7", "snapshot.8", "snapshot.9"]);
-    // One image after the other, and never enough snapshots for a purge.
+    // One snapshot after the other, and never enough snapshots for a purge.
     for last in 10..=14 {
         write_snapshot(&dirs, 1..=last);
         snapshot::set_superseded_aside(&dirs, Zxid(last)).unwrap();
@@ -614,7 +614,7 @@ fn a_lost_file_before_a_new_epoch_is_a_hole() {
     let lost = write_own_log(&dirs, 10, (11..=20).chain(epoch_2 + 1..=epoch_2 + 50));
     write_own_log(&dirs, epoch_2 + 50, epoch_3 + 1..=epoch_3 + 5);
     let mut tree = opened(&dirs).tree;
-    snapshot::write(tree.image(), &dirs, SnapshotOptions::default()).unwrap();
+    snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
     let told = || {
         let mut reader = LogReader::new(&dirs, Zxid(5), Zxid(epoch_3 + 5)).unwrap();
         let mut count = 0;

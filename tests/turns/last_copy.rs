@@ -1,4 +1,4 @@
-//! Two of three servers lose their disks and begin anew; then the third comes back, the only one with the data.
+//! Two of three servers lose their disks and start over; then the third comes back, the only one with the data.
 
 use super::{
     plan::Plan,

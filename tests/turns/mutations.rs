@@ -99,7 +99,7 @@ fn each_precaution_against_a_rare_fault_is_noticed() {
     }
 }
 
-/// The same where servers begin anew.
+/// The same where servers start over.
 #[test]
 fn a_last_copy_that_is_given_up_is_noticed() {
     find_each(OF_LAST_COPY, |seed, left_out| match caught(|| last_copy::survives(seed, left_out)) {

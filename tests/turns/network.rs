@@ -6,8 +6,8 @@ use super::support::simulated_disk::Random;
 use bytes::Bytes;
 use std::{cell::RefCell, collections::VecDeque, io, rc::Rc, sync::PoisonError, time::Duration};
 use zkfast::{
-    links::{GivenUp, ImageEnd, ImageReader, LinkError, PeerLinks, Source, Waker},
-    status::{LinkFigures, picture::LearnerPicture},
+    links::{GivenUp, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
+    status::{LinkMetrics, snapshot::LearnerStatus},
 };
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum::Direction};
 use zkfast_zab::{Event, LinkId};
@@ -39,7 +39,7 @@ fn index_of(id: ServerId) -> usize {
 #[derive(Debug)]
 enum Message {
     Packet(Packet),
-    /// SNAP, and the image behind it.
+    /// SNAP, and the snapshot behind it.
     Image(Zxid, Bytes),
     /// The other side has closed the connection.
     End,
@@ -53,7 +53,7 @@ impl Message {
                 packet.encode(&mut bytes);
                 bytes.len() as u64
             }
-            Self::Image(_, image) => image.len() as u64,
+            Self::Image(_, snapshot) => snapshot.len() as u64,
             Self::End => 0,
         }
     }
@@ -82,8 +82,8 @@ struct Side {
     is_open: bool,
     /// On the way here, with the time of arrival.
     coming: VecDeque<(u64, Message)>,
-    /// The image that follows the last packet; nothing behind it is read before it is taken over.
-    image: Option<Bytes>,
+    /// The snapshot that follows the last packet; nothing behind it is read before it is taken over.
+    snapshot: Option<Bytes>,
     is_held: bool,
 }
 
@@ -96,7 +96,7 @@ struct Pair {
 
 /// What one server's links have to tell besides packets.
 #[derive(Default)]
-struct Desk {
+struct WorkQueue {
     is_up: bool,
     /// Nothing arrives before.
     due_ms: u64,
@@ -110,7 +110,7 @@ struct Desk {
     unsent: Vec<Option<Notification>>,
 }
 
-impl Desk {
+impl WorkQueue {
     fn expect(&mut self, at_ms: u64) {
         self.due_ms = self.due_ms.min(at_ms);
     }
@@ -121,7 +121,7 @@ pub struct Network {
     pub now_ms: u64,
     /// How long a message takes at most.
     pub latency_ms_max: u64,
-    desks: Vec<Desk>,
+    queues: Vec<WorkQueue>,
     pairs: Vec<Pair>,
     /// By number of the link: the one who dialled, then the other.
     links: Vec<[Side; 2]>,
@@ -133,16 +133,16 @@ pub struct Network {
 
 impl Network {
     pub fn new(servers: usize, seed: u64) -> Self {
-        let desk = || Desk {
+        let queue = || WorkQueue {
             votes: (0..servers).map(|_| VecDeque::new()).collect(),
             unsent: vec![None; servers],
-            ..Desk::default()
+            ..WorkQueue::default()
         };
         Self {
             random: Random::new(seed),
             now_ms: 0,
             latency_ms_max: 5,
-            desks: (0..servers).map(|_| desk()).collect(),
+            queues: (0..servers).map(|_| queue()).collect(),
             pairs: vec![Pair::default(); servers * servers],
             links: Vec::new(),
             blocked: vec![vec![None; servers]; servers],
@@ -159,23 +159,23 @@ impl Network {
     }
 
     fn tell(&mut self, server: usize, at_ms: u64, event: Event) {
-        if self.desks[server].is_up {
-            self.desks[server].events.push((at_ms, event));
-            self.desks[server].expect(at_ms);
+        if self.queues[server].is_up {
+            self.queues[server].events.push((at_ms, event));
+            self.queues[server].expect(at_ms);
         }
     }
 
     // What happens to servers and ways.
 
     pub fn start(&mut self, server: usize) {
-        self.desks[server].is_up = true;
+        self.queues[server].is_up = true;
     }
 
     /// The server's process is gone, and its connections with it, as far as anybody can notice.
     pub fn stop(&mut self, server: usize) {
-        let servers = self.desks.len();
+        let servers = self.queues.len();
         let votes = (0..servers).map(|_| VecDeque::new()).collect();
-        self.desks[server] = Desk { votes, unsent: vec![None; servers], ..Desk::default() };
+        self.queues[server] = WorkQueue { votes, unsent: vec![None; servers], ..WorkQueue::default() };
         for link in 0..self.links.len() {
             if let Some(side) = self.links[link].iter().position(|side| side.server == server) {
                 self.close(link, side);
@@ -193,7 +193,7 @@ impl Network {
     /// Blocks all ways between a minority and the others, and resets their connections. The others notice that at once.
     pub fn reset(&mut self, minority: &[usize], is_noticed_there: bool) {
         for &inside in minority {
-            for outside in (0..self.desks.len()).filter(|server| !minority.contains(server)) {
+            for outside in (0..self.queues.len()).filter(|server| !minority.contains(server)) {
                 self.block(inside, outside);
                 self.block(outside, inside);
                 self.disconnect(inside, outside);
@@ -221,7 +221,7 @@ impl Network {
         let buffered_ms = [0, 500, 60_000][self.random.below(3) as usize];
         let throttle = Some(Throttle { bytes_per_ms: 1 + self.random.below(8), buffered_ms });
         let directions = 1 + self.random.below(3);
-        for other in 0..self.desks.len() {
+        for other in 0..self.queues.len() {
             self.throttles[server][other] = throttle.filter(|_| directions & 1 != 0);
             self.throttles[other][server] = throttle.filter(|_| directions & 2 != 0);
         }
@@ -234,7 +234,7 @@ impl Network {
 
     /// Every way is open again. Some connections have not lived through it.
     pub fn heal(&mut self) {
-        let servers = self.desks.len();
+        let servers = self.queues.len();
         for link in 0..self.links.len() {
             let [one, other] = [self.links[link][0].server, self.links[link][1].server];
             if self.is_cut(one, other) && self.random.below(2) == 0 {
@@ -254,7 +254,7 @@ impl Network {
         for (at_ms, _) in self.links.iter_mut().flatten().flat_map(|side| &mut side.coming) {
             *at_ms = latest_ms.min(*at_ms);
         }
-        self.desks.iter_mut().for_each(|desk| desk.expect(0));
+        self.queues.iter_mut().for_each(|queue| queue.expect(0));
     }
 
     /// Breaks one of the connections between servers.
@@ -273,7 +273,7 @@ impl Network {
             side.coming.clear();
             if side.is_open {
                 side.coming.push_back((self.now_ms, Message::End));
-                self.desks[side.server].expect(0);
+                self.queues[side.server].expect(0);
             }
         }
     }
@@ -289,22 +289,22 @@ impl Network {
             return;
         }
         this.coming.clear();
-        this.image = None;
+        this.snapshot = None;
         if other.is_open {
             let at_ms = other.coming.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
             other.coming.push_back((at_ms, Message::End));
-            self.desks[other.server].expect(at_ms);
+            self.queues[other.server].expect(at_ms);
         }
     }
 
     fn disconnect(&mut self, one: usize, other: usize) {
-        let pair = one.max(other) * self.desks.len() + one.min(other);
+        let pair = one.max(other) * self.queues.len() + one.min(other);
         if !std::mem::take(&mut self.pairs[pair].is_up) {
             return;
         }
         self.pairs[pair].dial_at_ms = self.now_ms + DIAL_PAUSE_MS;
         for (server, peer) in [(one, other), (other, one)] {
-            self.desks[server].votes[peer].clear();
+            self.queues[server].votes[peer].clear();
             let at_ms = self.arrival_ms();
             self.tell(server, at_ms, Event::PeerDown { peer: id_of(peer) });
         }
@@ -312,17 +312,17 @@ impl Network {
 
     /// Connects servers that want to be.
     pub fn tend(&mut self) {
-        let servers = self.desks.len();
+        let servers = self.queues.len();
         for one in 0..servers {
             for other in 0..one {
                 let pair = self.pairs[one * servers + other];
-                let can = self.desks[one].is_up && self.desks[other].is_up && !self.is_cut(one, other);
+                let can = self.queues[one].is_up && self.queues[other].is_up && !self.is_cut(one, other);
                 if !pair.is_up && can && self.now_ms >= pair.dial_at_ms {
                     self.pairs[one * servers + other].is_up = true;
                     for (server, peer) in [(one, other), (other, one)] {
                         let at_ms = self.arrival_ms();
                         self.tell(server, at_ms, Event::PeerUp { peer: id_of(peer) });
-                        if let Some(vote) = self.desks[server].unsent[peer].take() {
+                        if let Some(vote) = self.queues[server].unsent[peer].take() {
                             self.vote(server, peer, vote);
                         }
                     }
@@ -330,13 +330,13 @@ impl Network {
             }
         }
         for server in 0..servers {
-            let Some((leader, since_ms)) = self.desks[server].dialled else { continue };
+            let Some((leader, since_ms)) = self.queues[server].dialled else { continue };
             let is_over = self.now_ms >= since_ms + DIAL_LIMIT_MS;
-            if !self.desks[leader].is_up && !self.is_cut(server, leader) || is_over {
-                self.desks[server].dialled = None;
+            if !self.queues[leader].is_up && !self.is_cut(server, leader) || is_over {
+                self.queues[server].dialled = None;
                 self.tell(server, self.now_ms, Event::DialFailed { leader: id_of(leader) });
             } else if !self.is_cut(server, leader) {
-                self.desks[server].dialled = None;
+                self.queues[server].dialled = None;
                 let link = LinkId(self.links.len() as u64);
                 let side = |server| Side { server, is_open: true, ..Side::default() };
                 self.links.push([side(server), side(leader)]);
@@ -347,15 +347,15 @@ impl Network {
     }
 
     fn vote(&mut self, from: usize, to: usize, vote: Notification) {
-        if !self.pairs[from.max(to) * self.desks.len() + from.min(to)].is_up {
-            self.desks[from].unsent[to] = Some(vote);
+        if !self.pairs[from.max(to) * self.queues.len() + from.min(to)].is_up {
+            self.queues[from].unsent[to] = Some(vote);
             return;
         }
         let at_ms = self.arrival_ms();
-        let votes = &mut self.desks[to].votes[from];
+        let votes = &mut self.queues[to].votes[from];
         let at_ms = votes.back().map_or(at_ms, |(last_ms, _)| at_ms.max(*last_ms));
         votes.push_back((at_ms, vote));
-        self.desks[to].expect(at_ms);
+        self.queues[to].expect(at_ms);
     }
 
     // What links do for their server.
@@ -387,12 +387,12 @@ impl Network {
         let at_ms = at_ms + throttle.map_or(0, |throttle| message.bytes() / throttle.bytes_per_ms);
         other.coming.range_mut(ahead..).for_each(|(later_ms, _)| *later_ms = at_ms.max(*later_ms));
         other.coming.insert(ahead, (at_ms, message));
-        self.desks[other.server].expect(at_ms);
+        self.queues[other.server].expect(at_ms);
     }
 
     /// Whether something may have arrived for this server.
     pub fn has_news(&self, server: usize) -> bool {
-        self.now_ms >= self.desks[server].due_ms
+        self.now_ms >= self.queues[server].due_ms
     }
 
     fn receive(&mut self, server: usize, events: &mut Vec<Event>) {
@@ -400,16 +400,16 @@ impl Network {
             return;
         }
         let now_ms = self.now_ms;
-        let told = &mut self.desks[server].events;
+        let told = &mut self.queues[server].events;
         told.sort_by_key(|(at_ms, _)| *at_ms);
         let due = told.partition_point(|(at_ms, _)| *at_ms <= now_ms);
         events.extend(told.drain(..due).map(|(_, event)| event));
         let mut due_ms = told.first().map_or(u64::MAX, |(at_ms, _)| *at_ms);
-        for from in 0..self.desks.len() {
-            if self.desks[server].votes[from].is_empty() || self.is_blocked(from, server) {
+        for from in 0..self.queues.len() {
+            if self.queues[server].votes[from].is_empty() || self.is_blocked(from, server) {
                 continue;
             }
-            let votes = &mut self.desks[server].votes[from];
+            let votes = &mut self.queues[server].votes[from];
             while let Some((_, notification)) = votes.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) {
                 events.push(Event::Notification { from: id_of(from), notification });
             }
@@ -424,7 +424,7 @@ impl Network {
                     self.links[link][side].coming.front().map_or(due_ms, |(at_ms, _)| due_ms.min(*at_ms));
             }
         }
-        self.desks[server].due_ms = due_ms;
+        self.queues[server].due_ms = due_ms;
     }
 
     fn read(&mut self, number: usize, side: usize, events: &mut Vec<Event>) {
@@ -436,8 +436,8 @@ impl Network {
             let Some((_, message)) = side.coming.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) else { return };
             match message {
                 Message::Packet(packet) => events.push(Event::Packet { link, packet }),
-                Message::Image(zxid, image) => {
-                    (side.image, side.is_held) = (Some(image), true);
+                Message::Image(zxid, snapshot) => {
+                    (side.snapshot, side.is_held) = (Some(snapshot), true);
                     events.push(Event::Packet { link, packet: Packet::Snap { zxid } });
                 }
                 Message::End => {
@@ -498,7 +498,7 @@ impl PeerLinks for SimulatedLinks {
     fn dial(&mut self, leader: ServerId) {
         let mut network = self.network.borrow_mut();
         let now_ms = network.now_ms;
-        network.desks[self.server].dialled = Some((index_of(leader), now_ms));
+        network.queues[self.server].dialled = Some((index_of(leader), now_ms));
     }
 
     fn close(&mut self, link: LinkId) {
@@ -567,14 +567,14 @@ impl PeerLinks for SimulatedLinks {
         }
     }
 
-    fn take_image(&mut self, link: LinkId) -> Option<ImageReader> {
+    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader> {
         let mut network = self.network.borrow_mut();
         let side = network.side_of(link, self.server)?;
-        let image = network.links[link.0 as usize][side].image.take()?;
-        Some(ImageReader::of_bytes(link, image, self.given_up.clone(), self.waker.clone()))
+        let snapshot = network.links[link.0 as usize][side].snapshot.take()?;
+        Some(SnapshotReader::of_bytes(link, snapshot, self.given_up.clone(), self.waker.clone()))
     }
 
-    fn resume(&mut self, end: ImageEnd) {
+    fn resume(&mut self, end: SnapshotEnd) {
         let link = end.link();
         assert!(end.release().is_empty(), "an image is one message");
         let mut network = self.network.borrow_mut();
@@ -595,11 +595,11 @@ impl PeerLinks for SimulatedLinks {
         Some(id_of(network.links[link.0 as usize][1 - side].server))
     }
 
-    fn learner_queues(&self) -> Vec<LearnerPicture> {
+    fn learner_queues(&self) -> Vec<LearnerStatus> {
         Vec::new()
     }
 
-    fn link_figures(&self) -> Vec<LinkFigures> {
+    fn link_figures(&self) -> Vec<LinkMetrics> {
         Vec::new()
     }
 }

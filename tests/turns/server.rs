@@ -26,7 +26,7 @@ use zkfast::{
         Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
         Work,
     },
-    status::Board,
+    status::MetricsRegistry,
     storage::{DataDirs, LogConfig, epochs, proven, purge::PurgeMark, recovery::Recovered},
 };
 use zkfast_wire::{Ensemble, Zxid};
@@ -113,17 +113,17 @@ impl Server {
         let clock = Clock::manual(time);
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
         let is_alone = shape.servers == 1;
-        let board = Arc::new(Board::new(shape.cores, &cfg, 0));
-        board.set_serving(is_alone);
+        let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
+        registry.set_serving(is_alone);
         let options = Arc::new(EdgeOptions {
             tick_ms: shape.tick_ms,
             session_timeout_ms_min: TIMEOUT_MS_MIN as i32,
             serves_from_start: is_alone,
             ..EdgeOptions::new(&cfg, shape.cores, false, clock)
         });
-        let (throttle, pulse) =
+        let (throttle, lease) =
             (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
-        let shared = Arc::new(EdgeShared::new(Arc::clone(&board), throttle, Arc::clone(&pulse)));
+        let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
 
         let recovered = store::recovered(&dirs);
         let mut history = history(&recovered, &dirs);
@@ -144,7 +144,7 @@ impl Server {
             core_lanes.push(CoreLanes { touches, submissions, deliveries });
             let reader = tree.reader_of(index as u16);
             let (options, shared) = (Arc::clone(&options), Arc::clone(&shared));
-            let counters = board.core(index);
+            let counters = registry.core(index);
             cores.push(Core::new(index as u16, options, shared, counters, reader, up, touched, down));
         }
         let options = PipelineOptions {
@@ -155,11 +155,11 @@ impl Server {
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy { transactions: shape.snapshot_every, ..SnapshotPolicy::default() },
             dirs: dirs.clone(),
-            pulse,
+            pulse: lease,
             audit: None,
             trail: None,
         };
-        let counters = board.pipeline();
+        let counters = registry.pipeline();
         let pipeline = if is_alone {
             Pipeline::new(options, clock, tree, log, core_lanes, counters)
         } else {
@@ -188,7 +188,7 @@ impl Server {
                 snapshot_size_factor: 0.33,
                 log_files: Vec::new(),
                 purged: Arc::new(PurgeMark::default()),
-                board: Arc::clone(&board),
+                board: Arc::clone(&registry),
             };
             let logs = dirs.logs.clone();
             let lay_down = move || store::lay_down(&logs, &store::mount(&logs).disk.contents());

@@ -8,7 +8,7 @@ use crate::{
     clock::{MILLISECOND, Nanos},
     engine::{Links, Loss},
     link::{Ask, InFlight, Link},
-    missing::EVENT_PATIENCE,
+    missing::EVENT_TIMEOUT,
     mix::{Pace, Plan},
     operation::{Operation, put_read, put_set},
     paths::put_watched_path,
@@ -272,7 +272,7 @@ impl Traffic {
         self.watches.next_look = now + LOOK_EVERY;
         for at in 0..self.watches.cycles.len() {
             if let State::Fired { at: set_at, answered: Some(answered) } = self.watches.cycles[at].state
-                && now.saturating_sub(answered) > EVENT_PATIENCE
+                && now.saturating_sub(answered) > EVENT_TIMEOUT
             {
                 self.event_missing(at, set_at, now.saturating_sub(answered));
                 self.errands.push(Errand::Completed(at / self.watches.per_link));

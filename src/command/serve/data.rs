@@ -6,7 +6,7 @@ use crate::{
     config::{limits, zoo_cfg::ZooCfg},
     cores::{clock, lanes::Doorbell, memory},
     pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
-    status::picture::StartPicture,
+    status::snapshot::StartStatus,
     storage::{
         DataDirs, LogConfig, TxnLog,
         lock::{DirectoryLock, LockError, await_last_writes},
@@ -31,7 +31,7 @@ pub(super) struct OpenedData {
     pub(super) log: TxnLog,
     pub(super) log_config: LogConfig,
     pub(super) snapshots: SnapshotPolicy,
-    pub(super) start: StartPicture,
+    pub(super) start: StartStatus,
     /// `None` on a standalone server.
     pub(super) member: Option<MemberData>,
 }
@@ -97,7 +97,7 @@ pub(super) fn open(
         None => None,
     };
     let loaded = recovered.snapshot.as_ref();
-    let start = StartPicture {
+    let start = StartStatus {
         whole_ms: recovered.elapsed.as_millis() as u64,
         snapshot_ms: loaded.map_or(0, |used| used.elapsed.as_millis() as u64),
         records: recovered.replayed.records,

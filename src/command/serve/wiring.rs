@@ -9,12 +9,12 @@ use crate::{
         clock::Clock,
         lanes::{BellEnd, Doorbell, doorbell, lane},
         lease::Lease,
-        trail::Trail,
+        stage_times::StageTimes,
     },
     edge::{Arrivals, ClientCore, EdgeCore, EdgeOptions, EdgeShared},
     links::{LinkOptions, LinkSecurity, Links},
     pipeline::{CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy},
-    status::Board,
+    status::MetricsRegistry,
     storage::{DataDirs, purge::PurgeMark},
 };
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use zkfast_zab::Config;
 pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
-    pub(super) board: Arc<Board>,
+    pub(super) registry: Arc<MetricsRegistry>,
     pub(super) clock: Clock,
     pub(super) lease: Arc<Lease>,
-    pub(super) trail: Option<Arc<Trail>>,
+    pub(super) stage_times: Option<Arc<StageTimes>>,
     pub(super) audit: Option<AuditSender>,
     /// Wakes the pipeline.
     pub(super) bell: Doorbell,
@@ -89,7 +89,7 @@ impl Wiring<'_> {
                 touches: touched,
                 deliveries,
                 bell: core_end,
-                counters: self.board.core(index),
+                counters: self.registry.core(index),
                 shared: Arc::clone(shared),
             };
             built.cores.push(ClientCore::new(parts).map_err(StartError::descriptors)?);
@@ -107,7 +107,7 @@ impl Wiring<'_> {
     ) -> Result<Pipeline, StartError> {
         let OpenedData { tree, log, log_config, snapshots, member, .. } = data;
         let options = self.pipeline_options(snapshots);
-        let counters = self.board.pipeline();
+        let counters = self.registry.pipeline();
         let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
             return Ok(Pipeline::new(options, self.clock, tree, log, lanes, counters));
         };
@@ -131,7 +131,7 @@ impl Wiring<'_> {
             snapshot_size_factor: settings.keys.snapshot_size_factor,
             log_files: member::log_files(self.dirs).map_err(refused)?,
             purged: Arc::clone(&self.purged),
-            board: Arc::clone(&self.board),
+            board: Arc::clone(&self.registry),
         };
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map_err(refused)
@@ -153,7 +153,7 @@ impl Wiring<'_> {
             dirs: self.dirs.clone(),
             pulse: Arc::clone(&self.lease),
             audit: self.audit.clone(),
-            trail: self.trail.clone(),
+            trail: self.stage_times.clone(),
         }
     }
 }

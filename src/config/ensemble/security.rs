@@ -32,7 +32,7 @@ impl QuorumTls {
         Ok(tls)
     }
 
-    /// The keys `ssl.quorum.*` for a port on which the key `asker` wants TLS, and whose callers are treated as `client_auth` says.
+    /// The keys `ssl.quorum.*` for a port on which the key `reply_address` wants TLS, and whose callers are treated as `client_auth` says.
     ///
     /// # Errors
     /// If one of them is malformed, or a store that is needed is not named.

@@ -52,8 +52,8 @@ impl Story {
         let mut options = EdgeOptions::new(&cfg, 1, false, Clock::start());
         change(&mut options);
         let throttle = cfg.protection.connection_throttle.clone();
-        let board = Arc::new(Board::new(1, &cfg, 0));
-        board.set_serving(true);
+        let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
+        registry.set_serving(true);
         let (to_pipeline, pipeline_end) = lanes::doorbell().unwrap();
         let (to_core, core_end) = lanes::doorbell().unwrap();
         let bell = to_pipeline.clone();
@@ -61,11 +61,11 @@ impl Story {
         let (touched, touches) = lanes::lane(64, bell);
         let (deliveries, down) = lanes::lane(64, to_core);
         let mut tree = Tree::new(TreeConfig::default());
-        let counters = board.core(0);
+        let counters = registry.core(0);
         let core = Core::new(
             0,
             Arc::new(options),
-            Arc::new(EdgeShared::new(board, throttle, Arc::default())),
+            Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
             counters,
             tree.reader(),
             up,
@@ -108,7 +108,7 @@ impl Story {
             match submission {
                 Submission::OpenSession { connection, timeout_ms } => {
                     let session = SessionId(0x100 + self.last.0 + 1);
-                    let asker = Asker { connection, xid: Xid(0) };
+                    let asker = ReplyAddress { connection, xid: Xid(0) };
                     let request = Request::CreateSession(timeout_ms);
                     let mut step = self.step(asker, session, OpCode::CreateSession, &request, &[]);
                     step.opened_session = Some(session);
@@ -156,7 +156,7 @@ impl Story {
 
     pub(super) fn step(
         &mut self,
-        asker: Asker,
+        asker: ReplyAddress,
         session: SessionId,
         op: OpCode,
         request: &Request<'_>,

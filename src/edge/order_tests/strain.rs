@@ -256,7 +256,7 @@ fn an_expired_session_ends_at_once_whatever_was_not_read() {
     story.ask(deaf, 1, &get("/a", false));
     assert!(!story.core.output(deaf).unwrap().0.is_empty());
     let session = story.core.connections.get(deaf).unwrap().session;
-    let asker = Asker { connection: deaf, xid: Xid(0) };
+    let asker = ReplyAddress { connection: deaf, xid: Xid(0) };
     let mut step = story.step(asker, session, OpCode::CloseSession, &Request::CloseSession, &[]);
     step.answer = None;
     step.closed_session = Some(session);
@@ -357,7 +357,7 @@ fn lists_of_ephemerals_are_not_kept_without_a_bound() {
         for xid in 1..100 {
             story.ask(id, xid, &Request::GetEphemerals(None));
             while story.submissions.pop().is_some() {}
-            let asker = Asker { connection: id, xid: Xid(xid) };
+            let asker = ReplyAddress { connection: id, xid: Xid(xid) };
             if !story.core.wants_input(id) && story.phase(id) == Phase::Serving {
                 // Held back: not read from, which bounds it as well.
                 break;

@@ -147,8 +147,8 @@ fn set_watches_tells_what_was_missed() {
 #[test]
 fn the_count_of_watches_follows_the_table() {
     let mut story = Story::new();
-    let board = story.core.counters.clone();
-    let count = || board.watches.get();
+    let registry = story.core.counters.clone();
+    let count = || registry.watches.get();
     let (id, writer) = (story.client(), story.client());
     story.ask(writer, 1, &create("/a"));
     story.commit();

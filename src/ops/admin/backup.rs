@@ -13,7 +13,7 @@ use crate::{
     config::AdminKeys,
     cores::{
         audit::{AuditEvent, AuditResult, Audited, AuditedClient},
-        loan::{Eyes, EyesWanted},
+        read_handle::{ReadHandle, ReadHandleKind},
     },
     ops::restore::{Restored, restore},
     status::four_letter::Word,
@@ -36,7 +36,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use zkfast_tree::TreeConfig;
 use zkfast_wire::Zxid;
 
-/// Tells the process to begin anew; the closure is called when it serves nobody any more.
+/// Tells the process to start over; the closure is called when it serves nobody any more.
 pub type BeginAnew = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 /// What it takes to write a state, and to go on from another one.
@@ -47,7 +47,7 @@ pub struct BackupOptions {
     pub tree: TreeConfig,
     /// Whether it is one of several.
     pub is_member: bool,
-    /// How it begins anew.
+    /// How it starts over.
     pub begin_anew: BeginAnew,
 }
 
@@ -81,7 +81,7 @@ impl Paces {
 }
 
 /// How long the pipeline may take to stop, and the log to be closed.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pieces of a body on their way between the socket and the disk.
 pub(super) const PIECES: usize = 4;
@@ -210,19 +210,19 @@ impl Service {
     }
 
     async fn write_snapshot(&self) -> Result<(Zxid, Export), String> {
-        let Eyes::Image(image) = self.eyes(EyesWanted::Image).await? else {
+        let ReadHandle::Image(snapshot) = self.handle(ReadHandleKind::Image).await? else {
             unreachable!("an image was asked for")
         };
         let (dirs, options) = (self.sources.dirs.clone(), self.sources.backup.snapshot);
         let writing = tokio::task::spawn_blocking(move || {
-            let written = snapshot::write(image, &dirs, options).map_err(|error| error.to_string())?;
+            let written = snapshot::write(snapshot, &dirs, options).map_err(|error| error.to_string())?;
             let export = Export::open(&written).map_err(|error| error.to_string())?;
             Ok((written.zxid, export))
         });
         writing.await.map_err(|error| error.to_string())?
     }
 
-    /// Takes a snapshot in, and has the process begin anew with it.
+    /// Takes a snapshot in, and has the process start over with it.
     pub(super) async fn restore(self: &Arc<Self>, request: Request<Incoming>, caller: &HttpCaller) -> Answer {
         const NAME: &str = "restore";
         let job = match Job::admit(self, Audited::Restore, request.headers(), caller).await {
@@ -295,7 +295,7 @@ impl Service {
         self.receive(body, &upload)
             .await
             .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
-        let last = self.picture(Word::Srvr).await?.last_zxid;
+        let last = self.status(Word::Srvr).await?.last_zxid;
         let (dirs, backup) = (self.sources.dirs.clone(), &self.sources.backup);
         let (tree, options) = (backup.tree.clone(), backup.snapshot);
         let options = SnapshotOptions { is_paced: false, ..options };
@@ -314,10 +314,10 @@ impl Service {
         (self.sources.backup.begin_anew)(Box::new(move || {
             let _ = tell.send(());
         }));
-        match tokio::time::timeout(STOP_PATIENCE, told).await {
+        match tokio::time::timeout(STOP_TIMEOUT, told).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err("the server stops for another reason".to_owned()),
-            Err(_) => Err(format!("the server has not stopped within {} s", STOP_PATIENCE.as_secs())),
+            Err(_) => Err(format!("the server has not stopped within {} s", STOP_TIMEOUT.as_secs())),
         }
     }
 

@@ -1,10 +1,10 @@
-//! The commands of the AdminServer (rows O89 to O101): a picture of the server in, Apache's fields out. Pure.
+//! The commands of the AdminServer (rows O89 to O101): a status snapshot of the server in, Apache's fields out. Pure.
 
 use crate::status::{
     environment,
     four_letter::{Act, Word},
     metrics::{self, Value as Number, decimal, fractional_ms, whole_ms},
-    picture::{ConnectionPicture, Mode, Picture, QuorumPicture},
+    snapshot::{ConnectionStatus, Mode, QuorumStatus, StatusSnapshot},
     version,
 };
 use serde_json::{Map, Value, json};
@@ -21,7 +21,7 @@ pub type Fields = Map<String, Value>;
 /// What a command is told of the server.
 pub struct Facts<'a> {
     /// The server as [`Command::word`] needs it.
-    pub picture: &'a Picture,
+    pub picture: &'a StatusSnapshot,
     /// `zoo.cfg`, without secrets; empty without one.
     pub configuration: &'a str,
     /// What lies in the directories, if [`Command::reads_disk`].
@@ -90,7 +90,7 @@ pub const COMMANDS: &[Command] = commands! {
     ["zabstate"], Ruok, false, false, zab_state;
 };
 
-/// Commands that are more than a picture of the server (`backup`).
+/// Commands that are more than a status snapshot of the server (`backup`).
 pub const BACKUPS: [&str; 2] = ["restore", "snapshot"];
 
 /// What Apache says of a server without a role.
@@ -108,8 +108,8 @@ impl Command {
     }
 
     /// Whether a server without a role can answer it.
-    pub fn answers(&self, picture: &Picture) -> bool {
-        self.answers_always || picture.serving
+    pub fn answers(&self, status: &StatusSnapshot) -> bool {
+        self.answers_always || status.serving
     }
 
     /// The whole answer.
@@ -177,7 +177,7 @@ fn connections(facts: &Facts<'_>, fields: &mut Fields, is_brief: bool) {
     }
 }
 
-fn connection_fields(connection: &ConnectionPicture, is_brief: bool) -> Value {
+fn connection_fields(connection: &ConnectionStatus, is_brief: bool) -> Value {
     let mut fields = json!({
         "remote_socket_address": format!("{}:{}", address_text(connection.peer.ip()), connection.peer.port()),
         "interest_ops": connection.interest,
@@ -326,42 +326,42 @@ fn sizes([last, min, max]: [i64; 3]) -> Value {
 }
 
 fn server_stats(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    let picture = facts.picture;
-    let latency = picture.totals.latency();
+    let status = facts.picture;
+    let latency = status.totals.latency();
     let count =
-        |name: &str| picture.totals.counters().find(|(own, _)| *own == name).map_or(0, |(_, count)| count);
+        |name: &str| status.totals.counters().find(|(own, _)| *own == name).map_or(0, |(_, count)| count);
     put(
         fields,
         json!({
             "version": *version::FULL,
-            "read_only": picture.mode == Mode::ReadOnly,
+            "read_only": status.mode == Mode::ReadOnly,
             "server_stats": {
-                "packets_sent": picture.totals.sent(),
-                "packets_received": picture.totals.received(),
+                "packets_sent": status.totals.sent(),
+                "packets_received": status.totals.received(),
                 "fsync_threshold_exceed_count": count("fsync_threshold_exceed_count"),
-                "client_response_stats": sizes(picture.response_bytes),
+                "client_response_stats": sizes(status.response_bytes),
                 "provider_null": false,
-                "server_state": picture.mode.name(),
-                "outstanding_requests": picture.outstanding,
+                "server_state": status.mode.name(),
+                "outstanding_requests": status.outstanding,
                 "min_latency": whole_ms(latency.min()),
                 "avg_latency": rounded(fractional_ms(latency.mean())),
                 "max_latency": whole_ms(latency.max()),
                 "data_dir_size": facts.files.data_bytes,
                 "log_dir_size": facts.files.log_bytes,
-                "last_processed_zxid": picture.last_zxid.0,
-                "num_alive_client_connections": picture.connections_open,
-                "uptime": picture.uptime_ms,
+                "last_processed_zxid": status.last_zxid.0,
+                "num_alive_client_connections": status.connections_open,
+                "uptime": status.uptime_ms,
                 "auth_failed_count": count("auth_failed_count"),
                 "non_mtlsremote_conn_count": 0,
                 "non_mtlslocal_conn_count": 0,
             },
-            "client_response": sizes(picture.response_bytes),
+            "client_response": sizes(status.response_bytes),
         }),
     );
-    if picture.mode == Mode::Leader {
-        fields.insert("proposal_stats".to_owned(), sizes(picture.record_bytes));
+    if status.mode == Mode::Leader {
+        fields.insert("proposal_stats".to_owned(), sizes(status.record_bytes));
     }
-    fields.insert("node_count".to_owned(), picture.znodes.into());
+    fields.insert("node_count".to_owned(), status.znodes.into());
     Ok(())
 }
 
@@ -385,7 +385,7 @@ fn system_properties(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), Strin
 }
 
 /// The members as the ensemble's configuration has them.
-fn members(quorum: &QuorumPicture) -> Ensemble {
+fn members(quorum: &QuorumStatus) -> Ensemble {
     Ensemble::parse(&quorum.membership).unwrap_or_default()
 }
 
@@ -394,11 +394,11 @@ fn host_port(host: &str, port: u16) -> String {
 }
 
 /// Where a member's clients connect: its line says it, or this server's own port.
-fn client_address(member: &Member, picture: &Picture) -> String {
+fn client_address(member: &Member, status: &StatusSnapshot) -> String {
     match &member.client {
         Some(client) => host_port(&client.host, client.port),
-        None if member.id == picture.settings.server_id => {
-            format!("0.0.0.0:{}", picture.settings.client_port)
+        None if member.id == status.settings.server_id => {
+            format!("0.0.0.0:{}", status.settings.client_port)
         }
         None => String::new(),
     }
@@ -455,11 +455,10 @@ fn watches_by_path(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String>
 }
 
 fn zab_state(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    let picture = facts.picture;
-    let own = picture.quorum.as_ref().map(|quorum| (quorum, members(quorum)));
-    let Some((quorum, member)) = own
-        .as_ref()
-        .and_then(|(quorum, members)| Some((quorum, members.member(picture.settings.server_id)?)))
+    let status = facts.picture;
+    let own = status.quorum.as_ref().map(|quorum| (quorum, members(quorum)));
+    let Some((quorum, member)) =
+        own.as_ref().and_then(|(quorum, members)| Some((quorum, members.member(status.settings.server_id)?)))
     else {
         put(fields, json!({ "voting": false, "zabstate": "" }));
         return Ok(());
@@ -485,14 +484,14 @@ fn zab_state(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
         fields,
         json!({
             "myid": member.id.0,
-            "is_leader": picture.mode == Mode::Leader,
+            "is_leader": status.mode == Mode::Leader,
             "quorum_address": address(|address| address.quorum_port),
             "election_address": address(|address| address.election_port),
-            "client_address": client_address(member, picture),
+            "client_address": client_address(member, status),
             "voting": !member.observer,
-            "last_zxid": picture.last_zxid.to_string(),
-            "zab_epoch": picture.last_zxid.epoch().0,
-            "zab_counter": picture.last_zxid.counter(),
+            "last_zxid": status.last_zxid.to_string(),
+            "zab_epoch": status.last_zxid.epoch().0,
+            "zab_counter": status.last_zxid.counter(),
             "zabstate": quorum.peer_state.split(" - ").nth(1).unwrap_or("election"),
         }),
     );

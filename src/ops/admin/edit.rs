@@ -4,7 +4,7 @@
 //! it as they treat any client, and there is no second way into the tree.
 
 use super::{
-    PATIENCE, Service,
+    Service, TIMEOUT,
     commands::{NOT_SERVING, refusal, success},
     content::{Answer, json},
     guard::{Denial, HttpCaller},
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::cores::{
     inquiry::{Inquiry, LocalConnection},
-    loan::{Eyes, EyesWanted},
+    read_handle::{ReadHandle, ReadHandleKind},
 };
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
@@ -64,7 +64,7 @@ impl Service {
             return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
         }
         self.as_client(&head.headers, caller)?;
-        let Ok(Ok(data)) = tokio::time::timeout(PATIENCE, Limited::new(body, DATA_BYTES_MAX).collect()).await
+        let Ok(Ok(data)) = tokio::time::timeout(TIMEOUT, Limited::new(body, DATA_BYTES_MAX).collect()).await
         else {
             return Err((
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -103,7 +103,7 @@ impl Service {
 
     /// A new node gets the ACL of its parent: an open one would be a hole in a protected tree.
     async fn acl_above(&self, path: &str) -> Result<Vec<Acl<'static>>, Denial> {
-        let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await else {
+        let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await else {
             return Err((StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING));
         };
         let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
@@ -125,8 +125,8 @@ impl Service {
 fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) -> Option<ErrorCode> {
     let session = SessionOptions {
         timeout_ms: SESSION_MS,
-        connect_timeout: PATIENCE,
-        reply_timeout: Some(PATIENCE),
+        connect_timeout: TIMEOUT,
+        reply_timeout: Some(TIMEOUT),
         ..SessionOptions::default()
     };
     let mut client = Client::over(socket, "", ClientOptions { session, ..ClientOptions::default() }).ok()?;

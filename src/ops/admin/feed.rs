@@ -1,6 +1,6 @@
 //! What `zkfast backup` asks for: a snapshot of a committed state, and the committed log records after a zxid.
 //!
-//! Both need the permissions of the command `snapshot`. The pipeline only lends an image or two zxids; the rest is read here, so a
+//! Both need the permissions of the command `snapshot`. The pipeline only lends a snapshot or two zxids; the rest is read here, so a
 //! server that nobody backs up does no work for it. Nothing is kept between two requests.
 //!
 //! | request | answer |
@@ -22,7 +22,7 @@ use crate::{
     cores::{
         audit::{AuditResult, Audited},
         clock,
-        loan::{Eyes, EyesWanted},
+        read_handle::{ReadHandle, ReadHandleKind},
     },
     storage::{
         DataDirs,
@@ -120,16 +120,16 @@ impl Service {
                 format!("{STREAMS_MAX} other backups are downloading a snapshot"),
             );
         };
-        let image = match self.eyes(EyesWanted::CommittedImage).await {
-            Ok(Eyes::Image(image)) => image,
+        let snapshot = match self.handle(ReadHandleKind::CommittedImage).await {
+            Ok(ReadHandle::Image(snapshot)) => snapshot,
             Ok(_) => unreachable!("an image was asked for"),
             Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
         };
-        let zxid = image.zxid();
+        let zxid = snapshot.zxid();
         log::info!("Sending a snapshot of {zxid} to a backup of {}.", job.caller());
         job.audit(AuditResult::Success);
         let (chunks, waiting) = mpsc::channel(PIECES);
-        let mut snapshot = SnapshotStream::new(image);
+        let mut snapshot = SnapshotStream::new(snapshot);
         // No thread waits for the client.
         tokio::spawn(async move {
             let _permit = permit;
@@ -152,8 +152,8 @@ impl Service {
         let checksum = query.get("checksum").and_then(|text| text.parse::<u32>().ok());
         let offset = query.get("offset").and_then(|text| text.parse().ok());
         let now_ms = clock::wall_ms();
-        let (floor, through) = match self.eyes(EyesWanted::CommittedLog).await {
-            Ok(Eyes::CommittedLog { floor, through }) => (floor, through),
+        let (floor, through) = match self.handle(ReadHandleKind::CommittedLog).await {
+            Ok(ReadHandle::CommittedLog { floor, through }) => (floor, through),
             Ok(_) => unreachable!("the log was asked for"),
             Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
         };

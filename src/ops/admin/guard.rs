@@ -3,7 +3,7 @@
 use super::{Service, commands::NOT_SERVING};
 use crate::{
     config::admin::Https,
-    cores::loan::{Eyes, EyesWanted},
+    cores::read_handle::{ReadHandle, ReadHandleKind},
 };
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
@@ -91,7 +91,7 @@ impl Service {
             return Err((StatusCode::OK, NOT_SERVING));
         }
         let identities = self.identities(headers, caller)?;
-        let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await else {
+        let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
@@ -117,7 +117,7 @@ impl Service {
         let (keys, enforced) = (&self.keys, &self.sources.enforced_schemes);
         let needs_certificate = keys.https == Https::Forced && keys.needs_certificate;
         // Everybody has an address, and any password makes a digest.
-        let needs_proof =
+        let needs_authentication =
             !enforced.is_empty() && !enforced.iter().any(|scheme| scheme == "ip" || scheme == "digest");
         let deeds = match (keys.may_snapshot, keys.may_restore && !self.sources.backup.is_member) {
             (true, true) => "download all data and replace them",
@@ -125,12 +125,12 @@ impl Service {
             (false, true) => "replace all data",
             (false, false) => return,
         };
-        if address.ip().to_canonical().is_loopback() || needs_certificate || needs_proof {
+        if address.ip().to_canonical().is_loopback() || needs_certificate || needs_authentication {
             return;
         }
         let is_open = loop {
             if self.sources.board.is_serving()
-                && let Ok(Eyes::Reader(reader)) = self.eyes(EyesWanted::Reader).await
+                && let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await
             {
                 let root = reader.node("/").expect("there is always a root");
                 break EACH.into_iter().all(|perm| acl::allowed(root.acl(), perm, &[]));

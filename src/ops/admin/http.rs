@@ -256,7 +256,7 @@ async fn answer(
             return service.feed(path, request.headers(), caller, &query).await;
         }
         "/console/busiest" => return service.busiest(),
-        "/console/status" => return service.status().await,
+        "/console/status" => return service.console_status().await,
         _ => {}
     }
     if let (None, Some(file)) = (command, console::file(path, &service.commands)) {

@@ -1,6 +1,6 @@
 //! The AdminServer and the metrics for Prometheus, over HTTP.
 //!
-//! All of it runs on one thread of its own. What it tells comes from the [`Board`], and lists from the cores, through the same
+//! All of it runs on one thread of its own. What it tells comes from the [`MetricsRegistry`], and lists from the cores, through the same
 //! [`Gather`] that four-letter words use. A client that is slow or silent costs a connection for a while, and nobody a turn.
 
 mod backup;
@@ -25,11 +25,11 @@ use crate::{
         clock,
         gather::{Gather, Inquirer},
         inquiry::Inquiry,
-        loan::{Eyes, EyesWanted, Loan},
         memory,
+        read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
     status::{
-        Board, Picture,
+        MetricsRegistry, StatusSnapshot,
         environment::directory_bytes,
         four_letter::{Act, Needs, Word},
         metrics, prometheus,
@@ -55,7 +55,7 @@ use tokio::sync::{Mutex, Notify, oneshot};
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Threads that look at files at once: a disk that hangs holds no more, and no other answer.
 const READERS_MAX: usize = 4;
@@ -66,7 +66,7 @@ pub type Inquire = Box<dyn Fn(&Inquiry) -> bool + Send + Sync>;
 /// What is told, and where it comes from.
 pub struct Sources {
     /// The numbers.
-    pub board: Arc<Board>,
+    pub board: Arc<MetricsRegistry>,
     /// The way to the lists of the cores.
     pub inquire: Inquire,
     /// How many client cores there are.
@@ -211,9 +211,9 @@ async fn record(service: Arc<Service>) {
     let mut pace = tokio::time::interval(SAMPLE_EVERY);
     loop {
         pace.tick().await;
-        let board = &service.sources.board;
-        board.look_at_cpu();
-        service.history.note(Instant::now(), board.totals(), &board.picture(Word::Ruok));
+        let registry = &service.sources.board;
+        registry.look_at_cpu();
+        service.history.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
     }
 }
 
@@ -239,11 +239,11 @@ impl Service {
         let Some(command) = Command::find(name) else {
             return commands::refusal(name, format!("Unknown command: {name}"));
         };
-        let board = &self.sources.board;
+        let registry = &self.sources.board;
         match command.act() {
-            Act::ResetServer if board.is_serving() => board.reset(),
+            Act::ResetServer if registry.is_serving() => registry.reset(),
             Act::SetTraceMask => match query.get("traceMask").map(str::parse) {
-                Some(Ok(mask)) => board.set_trace_mask(mask),
+                Some(Ok(mask)) => registry.set_trace_mask(mask),
                 _ => {
                     return commands::refusal(
                         command.names[0],
@@ -253,17 +253,17 @@ impl Service {
             },
             _ => {}
         }
-        let picture = match self.picture(command.word).await {
-            Ok(picture) => picture,
+        let status = match self.status(command.word).await {
+            Ok(status) => status,
             Err(error) => return commands::refusal(command.names[0], error),
         };
-        let files = if command.reads_disk { self.files(&picture).await } else { Ok(Files::default()) };
+        let files = if command.reads_disk { self.files(&status).await } else { Ok(Files::default()) };
         let files = match files {
             Ok(files) => files,
             Err(error) => return commands::refusal(command.names[0], error),
         };
         command.answer(&Facts {
-            picture: &picture,
+            picture: &status,
             configuration: &self.sources.configuration,
             files,
             now_ms: clock::wall_ms(),
@@ -272,11 +272,11 @@ impl Service {
 
     /// The metrics for Prometheus.
     async fn metrics(&self, is_conventional: bool) -> Result<String, String> {
-        Ok(prometheus::page(&metrics::all(&self.picture(Word::Mntr).await?), is_conventional))
+        Ok(prometheus::page(&metrics::all(&self.status(Word::Mntr).await?), is_conventional))
     }
 
     /// The server as `word` shows it.
-    async fn picture(&self, word: Word) -> Result<Picture, String> {
+    async fn status(&self, word: Word) -> Result<StatusSnapshot, String> {
         let asks =
             word.needs() != Needs::Numbers || word.act() == Act::ResetConnections || word == Word::Mntr;
         let mut gathered = None;
@@ -288,43 +288,43 @@ impl Service {
             if !(self.sources.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
                 return Err("the server is too busy to answer this".to_owned());
             }
-            if tokio::time::timeout(PATIENCE, answered.notified()).await.is_err() {
-                return Err(format!("a core of the server has not answered within {} s", PATIENCE.as_secs()));
+            if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
+                return Err(format!("a core of the server has not answered within {} s", TIMEOUT.as_secs()));
             }
             gathered = Some(gather);
         }
-        let mut picture = self.sources.board.picture(word);
+        let mut status = self.sources.board.status(word);
         if let Some(gather) = gathered {
-            gather.fill(&mut picture);
+            gather.fill(&mut status);
         }
-        Ok(picture)
+        Ok(status)
     }
 
     /// Eyes on the tree, for this thread or one that it starts.
-    async fn eyes(&self, wanted: EyesWanted) -> Result<Eyes, String> {
+    async fn handle(&self, wanted: ReadHandleKind) -> Result<ReadHandle, String> {
         let answered = Arc::new(Notify::new());
         let wake = Arc::clone(&answered);
-        let loan = Arc::new(Loan::new(wanted, Box::new(move || wake.notify_one())));
-        if !(self.sources.inquire)(&Inquiry::Tree(Arc::clone(&loan))) {
+        let handle_request = Arc::new(ReadHandleRequest::new(wanted, Box::new(move || wake.notify_one())));
+        if !(self.sources.inquire)(&Inquiry::Tree(Arc::clone(&handle_request))) {
             return Err("the server is too busy to answer this".to_owned());
         }
-        if tokio::time::timeout(PATIENCE, answered.notified()).await.is_err() {
-            return Err(format!("the server has not answered within {} s", PATIENCE.as_secs()));
+        if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
+            return Err(format!("the server has not answered within {} s", TIMEOUT.as_secs()));
         }
-        loan.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
+        handle_request.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
     }
 
     /// What lies in the directories.
-    async fn files(&self, picture: &Picture) -> Result<Files, String> {
-        let (dirs, settings) = (self.sources.dirs.clone(), picture.settings.clone());
+    async fn files(&self, status: &StatusSnapshot) -> Result<Files, String> {
+        let (dirs, settings) = (self.sources.dirs.clone(), status.settings.clone());
         let reading = tokio::task::spawn_blocking(move || Files {
             data_bytes: directory_bytes(&settings.data_dir),
             log_bytes: directory_bytes(&settings.data_log_dir),
             snapshot: last_snapshot(&dirs),
         });
-        match tokio::time::timeout(PATIENCE, reading).await {
+        match tokio::time::timeout(TIMEOUT, reading).await {
             Ok(Ok(files)) => Ok(files),
-            _ => Err(format!("the disk has not answered within {} s", PATIENCE.as_secs())),
+            _ => Err(format!("the disk has not answered within {} s", TIMEOUT.as_secs())),
         }
     }
 }

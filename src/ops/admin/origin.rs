@@ -1,7 +1,7 @@
 //! Keeps web pages from using an operator's browser against the AdminServer. Pure.
 //!
 //! A page has two ways. With DNS rebinding its own host name resolves to this server, and it reads the answers: the `Host` header
-//! gives it away. Or it loads a URL of this server as an image, which is enough for a command that changes something.
+//! gives it away. Or it loads a URL of this server as a snapshot, which is enough for a command that changes something.
 //!
 //! Probes, scrapers and scripts may call the server by any name, so the checks go by headers that a page can neither remove nor
 //! forge: `Accept-Language`, `Sec-Fetch-*`, `Origin` and `Referer` (Fetch Standard, forbidden request headers).

@@ -10,7 +10,7 @@ use super::{
     guard::{Denial, HttpCaller},
     query::Query,
 };
-use crate::cores::loan::{Eyes, EyesWanted};
+use crate::cores::read_handle::{ReadHandle, ReadHandleKind};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{HeaderMap, StatusCode};
 use serde_json::{Value, json as value};
@@ -53,8 +53,8 @@ impl Service {
             Ok(identities) => identities,
             Err((status, words)) => return json(status, &refusal(NAME, words.to_owned())),
         };
-        let reader = match self.eyes(EyesWanted::Reader).await {
-            Ok(Eyes::Reader(reader)) => reader,
+        let reader = match self.handle(ReadHandleKind::Reader).await {
+            Ok(ReadHandle::Reader(reader)) => reader,
             Ok(_) => unreachable!("a reader was asked for"),
             Err(error) => return json(StatusCode::SERVICE_UNAVAILABLE, &refusal(NAME, error)),
         };

@@ -16,7 +16,7 @@ use crate::{
     },
     status::{
         histogram::Histogram,
-        picture::{LearnerPicture, Spans},
+        snapshot::{LearnerStatus, Spans},
     },
 };
 use std::collections::{BTreeMap, VecDeque};
@@ -176,10 +176,10 @@ impl Latency {
     }
 
     /// Adds the acknowledgements to what is known of the queues.
-    pub(super) fn add_acks(&self, learners: &mut Vec<LearnerPicture>) {
+    pub(super) fn add_acks(&self, learners: &mut Vec<LearnerStatus>) {
         for (server, acks) in &self.acks {
             let place = learners.iter().position(|learner| learner.server == *server).unwrap_or_else(|| {
-                learners.push(LearnerPicture { server: *server, ..LearnerPicture::default() });
+                learners.push(LearnerStatus { server: *server, ..LearnerStatus::default() });
                 learners.len() - 1
             });
             learners[place].ack_ms = acks.read();

@@ -28,7 +28,7 @@ use super::{
     roles::ServingRole,
 };
 use crate::{
-    cores::{chore::Chores, clock::Clock, lanes::Doorbell},
+    cores::{background::BackgroundTasks, clock::Clock, lanes::Doorbell},
     links::{LinkError, PeerLinks},
     storage::epochs,
 };
@@ -78,7 +78,7 @@ pub(super) struct Peers<L> {
     options: MemberOptions,
     links: L,
     doorbell: Doorbell,
-    chores: Chores,
+    tasks: BackgroundTasks,
     polling: Polling,
     timers: Timers,
     history: History,
@@ -105,7 +105,7 @@ impl<L: PeerLinks> Peers<L> {
         Self {
             links,
             doorbell,
-            chores: Chores::new(clock),
+            tasks: BackgroundTasks::new(clock),
             polling: Polling::default(),
             timers: Timers::default(),
             history: History::new(&options.log_files, options.recovered.tail.appended()),

@@ -4,7 +4,7 @@ use super::Peers;
 use crate::{
     links::PeerLinks,
     pipeline::{options::LogDisk, owners::Owners, roles::ServingRole},
-    status::picture::{LeaderPicture, Mode, QuorumPicture, Spans},
+    status::snapshot::{LeaderStatus, Mode, QuorumStatus, Spans},
 };
 use zkfast_wire::ensemble::PeerAddress;
 use zkfast_zab::Role;
@@ -93,7 +93,7 @@ impl<L: PeerLinks> Peers<L> {
         let leader = match role {
             Role::Leading { synced_followers, .. } => {
                 let learners = node.learners();
-                Some(LeaderPicture {
+                Some(LeaderStatus {
                     learners: learners.connected as u64,
                     synced_followers: synced_followers as u64,
                     synced_non_voting_followers: learners.synced_non_voting_followers as u64,
@@ -113,7 +113,7 @@ impl<L: PeerLinks> Peers<L> {
                 learner.behind = Some(last.0.saturating_sub(acked.0).max(0).cast_unsigned());
             }
         }
-        let picture = QuorumPicture {
+        let status = QuorumStatus {
             peer_state: peer_state.to_owned(),
             quorum_size: ensemble.members.iter().filter(|member| !member.observer).count() as u64,
             init_limit_ticks: u32::try_from(self.options.config.keys.init_limit_ticks).unwrap_or(u32::MAX),
@@ -147,6 +147,6 @@ impl<L: PeerLinks> Peers<L> {
             images_at_a_time: images_at_a_time.read(),
             learners,
         };
-        self.options.board.set_quorum(mode, picture);
+        self.options.board.set_quorum(mode, status);
     }
 }

@@ -50,8 +50,8 @@ fn check_cut(mut fixture: Fixture, last: u32) {
 #[test]
 fn a_cut_leaves_no_snapshot_above_it() {
     let mut fixture = Fixture::new(10);
-    let image = fixture.pipeline.owners.state.image();
-    snapshot::write(image, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    let snapshot = fixture.pipeline.owners.state.snapshot();
+    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
     // One that is good for nothing has to go as well: a purge counts it.
     let torn = format!("snapshot.{:x}", zxid(8).0);
     fs::write(fixture.dirs.snapshots.join(torn), b"torn").expect("a disk");
@@ -67,8 +67,8 @@ fn a_cut_waits_for_the_snapshot_that_is_being_written() {
     let (ends, is_over) = channel::<()>();
     let file = fixture.dirs.snapshots.join(format!("snapshot.{:x}", zxid(10).0));
     let name = fixture.dirs.snapshots.join("written");
-    let image = fixture.pipeline.owners.state.image();
-    let written = snapshot::write(image, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    let snapshot = fixture.pipeline.owners.state.snapshot();
+    let written = snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
     assert_eq!(written.path, file);
     fs::rename(&file, &name).expect("a name");
     fixture.pipeline.owners.state.snapshots_mut().begin_with(move || {
@@ -82,7 +82,7 @@ fn a_cut_waits_for_the_snapshot_that_is_being_written() {
     check_cut(fixture, 5);
 }
 
-/// Danger: a server that refuses an image gives its history up, or part of it, before it knows.
+/// Danger: a server that refuses a snapshot gives its history up, or part of it, before it knows.
 #[test]
 fn a_foreign_image_changes_nothing() {
     let mut fixture = Fixture::known_to(10);
@@ -98,12 +98,12 @@ fn a_foreign_image_changes_nothing() {
     assert!(!names.iter().any(|name| name.to_string_lossy().ends_with(".tmp")), "{names:?}");
 }
 
-/// Q53, ZOOKEEPER-3642, 4925. Danger: logs and snapshots of before an image are told as part of the history behind it.
+/// Q53, ZOOKEEPER-3642, 4925. Danger: logs and snapshots of before a snapshot are told as part of the history behind it.
 #[test]
 fn an_image_leaves_nothing_of_what_it_takes_the_place_of() {
     let mut fixture = Fixture::new(10);
-    let image = fixture.pipeline.owners.state.image();
-    snapshot::write(image, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    let snapshot = fixture.pipeline.owners.state.snapshot();
+    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
     assert_eq!(fixture.snapshots(), [Zxid::ZERO, zxid(10)]);
     let theirs = Zxid::new(Epoch(2), 1);
     let mut leader = author();
@@ -127,7 +127,7 @@ fn an_image_leaves_nothing_of_what_it_takes_the_place_of() {
     assert!(tree.node("/theirs").is_some() && tree.node("/10").is_none());
 }
 
-/// ZOOKEEPER-2872. Danger: the image of a leader that is gone takes the place of the history that the next leader
+/// ZOOKEEPER-2872. Danger: the snapshot of a leader that is gone takes the place of the history that the next leader
 /// knows of.
 #[test]
 fn an_image_whose_link_is_gone_is_dropped() {
@@ -237,8 +237,8 @@ fn the_order_hears_of_a_purge() {
     for _ in 0..4 {
         fixture.append(1);
         fixture.apply_next();
-        let image = fixture.pipeline.owners.state.image();
-        snapshot::write(image, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+        let snapshot = fixture.pipeline.owners.state.snapshot();
+        snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
     }
     fixture.pipeline.tick();
     assert_eq!(
@@ -291,10 +291,10 @@ fn a_leader_steps_down_once_for_each_shortage() {
     fixture.peers().note_stepped_down_for_space();
     let (peers, owners) =
         (fixture.pipeline.peers.as_mut().expect("the fixture is a member"), &mut fixture.pipeline.owners);
-    shared.find_room_after(1);
+    shared.find_space_after(1);
     assert_eq!(peers.disk_trouble(owners, false), None, "it is the same shortage");
     assert_eq!(peers.disk_trouble(owners, false), None, "there is space");
-    shared.find_room_after(1);
+    shared.find_space_after(1);
     assert_eq!(peers.disk_trouble(owners, false), Some(Trouble::DiskFull));
 }
 

@@ -3,7 +3,7 @@
 use super::ServingRole;
 use crate::{
     config::limits,
-    cores::trail::Milestone,
+    cores::stage_times::Milestone,
     pipeline::{context::note_since, options::LogDisk, owners::Owners},
     status::histogram::Histogram,
 };

@@ -272,11 +272,11 @@ impl Forwarded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cores::messages::{Asker, Write};
+    use crate::cores::messages::{ReplyAddress, Write};
     use zkfast_wire::{OpCode, Xid, Zxid};
 
-    fn asker(slot: u32, xid: i32) -> Asker {
-        Asker { connection: ConnectionId { core: 0, slot, generation: 0 }, xid: Xid(xid) }
+    fn asker(slot: u32, xid: i32) -> ReplyAddress {
+        ReplyAddress { connection: ConnectionId { core: 0, slot, generation: 0 }, xid: Xid(xid) }
     }
 
     fn header(session: i64, cxid: i32) -> TxnHeader {
@@ -297,7 +297,7 @@ mod tests {
         LaterAnswer::LocalClosed { asker: asker(slot, xid), session: SessionId(slot.into()) }
     }
 
-    fn askers(questions: &[Question]) -> Vec<Asker> {
+    fn askers(questions: &[Question]) -> Vec<ReplyAddress> {
         questions.iter().filter_map(Question::asker).collect()
     }
 

@@ -3,7 +3,7 @@
 
 use super::forwarded::Forwarded;
 use crate::{
-    cores::messages::{Asker, CloseReason, ConnectionId, Touched, Write, says_moved},
+    cores::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
     pipeline::{
         options::LogDisk,
         owners::Owners,
@@ -138,7 +138,7 @@ impl LearnerRole {
         owners: &mut Owners<F>,
         applied: &Applied,
         has_leader: bool,
-    ) -> Option<Asker> {
+    ) -> Option<ReplyAddress> {
         let header = &applied.header;
         if says_moved(&applied.answer) {
             return self.claim_refused(owners, header, has_leader);
@@ -159,7 +159,7 @@ impl LearnerRole {
         owners: &mut Owners<F>,
         header: &TxnHeader,
         has_leader: bool,
-    ) -> Option<Asker> {
+    ) -> Option<ReplyAddress> {
         let current = owners.sessions.connection(header.session);
         if let Some(question) = self.forwarded.claim_refused(header, current) {
             return question.asker();
@@ -205,14 +205,18 @@ fn close_passed_over<F: LogDisk>(owners: &mut Owners<F>, passed_over: &[Question
         passed_over.len()
     );
     let mut last = None;
-    for Asker { connection, .. } in passed_over.iter().filter_map(Question::asker) {
+    for ReplyAddress { connection, .. } in passed_over.iter().filter_map(Question::asker) {
         if last.replace(connection) != Some(connection) {
             owners.fanout.close(connection, CloseReason::PassedOver);
         }
     }
 }
 
-fn answered_by<F: LogDisk>(owners: &mut Owners<F>, question: &Question, header: &TxnHeader) -> Option<Asker> {
+fn answered_by<F: LogDisk>(
+    owners: &mut Owners<F>,
+    question: &Question,
+    header: &TxnHeader,
+) -> Option<ReplyAddress> {
     if let Question::Open { connection, .. } = *question
         && header.kind == OpCode::Error
     {

@@ -5,7 +5,7 @@ use super::{
     learners::Owner,
 };
 use crate::{
-    cores::messages::{Asker, CloseReason, ConnectionId, Write},
+    cores::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
     pipeline::{options::LogDisk, owners::Owners, questions::LaterAnswer, state::Proposal},
 };
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid};
@@ -48,7 +48,7 @@ impl LeaderRole {
         }
         let session = owners.sessions.new_id(owners.state.tree());
         owners.sessions.connect_only(session, connection);
-        self.create_session(owners, session, timeout_ms, Some(Asker { connection, xid: Xid(0) }));
+        self.create_session(owners, session, timeout_ms, Some(ReplyAddress { connection, xid: Xid(0) }));
     }
 
     /// Proposes the createSession of a session that lives on this server.
@@ -57,7 +57,7 @@ impl LeaderRole {
         owners: &mut Owners<F>,
         session: SessionId,
         timeout_ms: i32,
-        asker: Option<Asker>,
+        asker: Option<ReplyAddress>,
     ) {
         owners.sessions.track(session, timeout_ms, owners.context.clock.now_ms());
         self.own_here(owners, session);

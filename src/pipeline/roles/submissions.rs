@@ -4,8 +4,8 @@ use super::ServingRole;
 use crate::{
     cores::{
         gather::Gather,
-        loan::{Eyes, EyesWanted, Loan},
         messages::{Delivery, Submission, Touched},
+        read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
     pipeline::{
         options::LogDisk,
@@ -13,7 +13,7 @@ use crate::{
         questions::{LaterAnswer, Question},
         sessions::SessionTable,
     },
-    status::{four_letter::Needs, picture::SessionsDump},
+    status::{four_letter::Needs, snapshot::SessionsDump},
 };
 use std::sync::Arc;
 use zkfast_mutation::Mutation;
@@ -79,7 +79,7 @@ impl ServingRole {
             Submission::Closed { connection } => owners.sessions.note_closed(connection),
             Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.fanout.return_gathered(gather),
-            Submission::Lend(loan) => self.lend(owners, &loan),
+            Submission::Lend(handle_request) => self.lend(owners, &handle_request),
             Submission::Quiet => owners.fanout.note_quiet(core),
             Submission::StartedOver => self.readmit(owners, core),
             _ if !is_served => {}
@@ -228,15 +228,18 @@ impl ServingRole {
     }
 
     /// Hands out a read handle. The state of a member without a role may be taken back, and is shown only in read-only mode.
-    fn lend<F: LogDisk>(&self, owners: &mut Owners<F>, loan: &Loan) {
-        let may_be_uncommitted = matches!(loan.wanted(), EyesWanted::Reader | EyesWanted::Image);
+    fn lend<F: LogDisk>(&self, owners: &mut Owners<F>, handle_request: &ReadHandleRequest) {
+        let may_be_uncommitted =
+            matches!(handle_request.wanted(), ReadHandleKind::Reader | ReadHandleKind::Image);
         let may_lend = self.is_established() || may_be_uncommitted && matches!(self, Self::ReadOnly);
-        loan.lend(may_lend.then(|| match loan.wanted() {
-            EyesWanted::Reader => Eyes::Reader(owners.state.reader()),
-            EyesWanted::Image | EyesWanted::CommittedImage => Eyes::Image(owners.state.image()),
-            EyesWanted::CommittedLog => {
+        handle_request.lend(may_lend.then(|| match handle_request.wanted() {
+            ReadHandleKind::Reader => ReadHandle::Reader(owners.state.reader()),
+            ReadHandleKind::Image | ReadHandleKind::CommittedImage => {
+                ReadHandle::Image(owners.state.snapshot())
+            }
+            ReadHandleKind::CommittedLog => {
                 let through = owners.state.last_applied().min(owners.log.durable());
-                Eyes::CommittedLog { floor: owners.replication.node().history_floor(), through }
+                ReadHandle::CommittedLog { floor: owners.replication.node().history_floor(), through }
             }
         }));
     }

@@ -6,7 +6,7 @@ use crate::{
     cores::{
         clock::{Clock, ManualTime},
         lanes::{BellEnd, LaneReceiver, LaneSender, doorbell, lane},
-        messages::{Asker, ConnectionId, Delivery, Submission, Touched},
+        messages::{ConnectionId, Delivery, ReplyAddress, Submission, Touched},
     },
     links::{LinkOptions, Links, PeerAddresses, PeerLinks},
     pipeline::{
@@ -14,7 +14,7 @@ use crate::{
         context::TurnContext, log_writer::LogWriter, peers::Peers, replication::Replication,
         roles::ServingRole,
     },
-    status::Board,
+    status::MetricsRegistry,
     storage::{
         DataDirs, LogConfig, LogDevice, TxnLog,
         disk::{Durability, LogDirectory, SegmentFile},
@@ -70,8 +70,8 @@ pub(in crate::pipeline) const fn zxid(counter: u32) -> Zxid {
 }
 
 /// A request of the client core's connection 7.
-pub(in crate::pipeline) const fn asker(xid: i32) -> Asker {
-    Asker { connection: ConnectionId { core: 0, slot: 7, generation: 0 }, xid: Xid(xid) }
+pub(in crate::pipeline) const fn asker(xid: i32) -> ReplyAddress {
+    ReplyAddress { connection: ConnectionId { core: 0, slot: 7, generation: 0 }, xid: Xid(xid) }
 }
 
 /// The record that creates `/name` in `author`, which has applied it afterwards.
@@ -148,7 +148,7 @@ impl Fixture {
         let links = Links::open(links, &bell_end).expect("ports");
         let cfg =
             ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("Apache's defaults");
-        let board = Arc::new(Board::new(1, &cfg, 0));
+        let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
         let lines = "server.1=127.0.0.1:1:2\nserver.2=127.0.0.1:3:4\nserver.3=127.0.0.1:5:6\n";
         let config = Config::new(ServerId(1), Ensemble::parse(lines).expect("good lines"));
         let tail = Tail::with_records(recovered.floor, (1..=records).map(zxid));
@@ -170,7 +170,7 @@ impl Fixture {
             snapshot_size_factor: 0.33,
             log_files: Vec::new(),
             purged: Arc::new(PurgeMark::default()),
-            board: Arc::clone(&board),
+            board: Arc::clone(&registry),
         };
         let options = PipelineOptions {
             server_id: ServerId(1),
@@ -186,7 +186,7 @@ impl Fixture {
         };
         let (touched, touches) = lane(4, bell.clone());
         let lanes = vec![CoreLanes { touches, submissions, deliveries: to_core }];
-        let (tree, counters) = (recovered.tree, board.pipeline());
+        let (tree, counters) = (recovered.tree, registry.pipeline());
         let mut pipeline =
             Pipeline::member(options, member, links, Clock::start(), tree, log, lanes, bell, counters)
                 .expect("three servers");
@@ -309,15 +309,15 @@ impl Fixture {
         self.add_step(applied);
     }
 
-    /// Begins to take over an image of `leader`'s state, whose bytes are all there. The next
+    /// Begins to take over a snapshot of `leader`'s state, whose bytes are all there. The next
     /// [`install_snapshot`](Pipeline::install_snapshot) finds it.
     pub(in crate::pipeline) fn receive_snapshot(&mut self, leader: &mut Tree) -> (LinkId, TcpStream) {
         let zxid = leader.last_applied();
         let (link, mut stream) = self.dial();
         let mut bytes = Vec::new();
         Packet::Snap { zxid }.encode(&mut bytes);
-        let mut image = leader.image();
-        while image.next_chunk(&mut bytes) {}
+        let mut snapshot = leader.snapshot();
+        while snapshot.next_chunk(&mut bytes) {}
         jute::put_text(&mut bytes, SNAPSHOT_SIGNATURE);
         stream.write_all(&bytes).expect("an open connection");
         self.await_event("SNAP", |event| match event {

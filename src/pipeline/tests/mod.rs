@@ -41,7 +41,7 @@ fn a_request_is_taken_or_refused_by_one_check_of_the_disk() {
         let mut fixture = Fixture::new(1);
         let shared = fixture.use_up_the_log();
         fixture.lead();
-        shared.find_room_after(1);
+        shared.find_space_after(1);
         let pipeline = &mut fixture.pipeline;
         pipeline.submit(0, submission);
         assert!(!shared.space_is_low(), "there is space by now");

@@ -113,17 +113,17 @@ impl Directory for Disk {
 /// full disk in the middle of a record.
 #[test]
 fn a_segment_grows_only_where_there_is_room_behind_the_next_one() {
-    for (free_bytes, is_roomy) in [(0, false), (GROWTH_BYTES - 1, false), (GROWTH_BYTES, true)] {
+    for (free_bytes, has_free_space) in [(0, false), (GROWTH_BYTES - 1, false), (GROWTH_BYTES, true)] {
         let (shared, mut preparer) = preparer(&Disk::new(free_bytes), SEGMENT_BYTES_MIN);
         let now = Instant::now();
         assert!(!shared.may_grow(), "nobody has looked");
         preparer.step(now);
-        assert_eq!(shared.may_grow(), is_roomy, "{free_bytes} left");
+        assert_eq!(shared.may_grow(), has_free_space, "{free_bytes} left");
         assert!(!shared.space_is_low());
         // Whoever must not grow gets the next one with all its zeros, and soon.
         shared.want();
         let segment = prepared(&mut preparer, now);
-        assert_eq!(segment.zeroed_bytes == segment.reserved_bytes, !is_roomy);
+        assert_eq!(segment.zeroed_bytes == segment.reserved_bytes, !has_free_space);
         assert!(preparer.serve(name(segment.sequence, 0)));
         assert!(!shared.may_grow(), "nobody has looked for the one after it");
     }

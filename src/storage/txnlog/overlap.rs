@@ -24,7 +24,7 @@ use crate::{
     storage::{
         disk::Flusher,
         failure::LogFailure,
-        flights::Cargo,
+        in_flight::Cargo,
         segment::{BLOCK_BYTES, LOG_HEADER, ProgressMark},
         window::Half,
     },
@@ -67,7 +67,7 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Bytes of the records that end in the writes in flight.
     fn flying_bytes(&self) -> u64 {
-        self.flights.batches().map(|batch| batch.bytes).sum()
+        self.in_flight_writes.batches().map(|batch| batch.bytes).sum()
     }
 
     /// Whether an open write is to be started now.
@@ -75,7 +75,7 @@ impl<F: Flusher> TxnLog<F> {
         if self.overlap.in_flight_max == 1 || self.leading.records == 0 {
             return false;
         }
-        let is_worth_it = match self.flights.batches().count() {
+        let is_worth_it = match self.in_flight_writes.batches().count() {
             0 => self.streak >= STREAK_MIN && self.pending.bytes >= self.overlap.from_bytes,
             flying => {
                 let may_join = self.is_open && flying < self.overlap.in_flight_max;

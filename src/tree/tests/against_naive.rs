@@ -1,5 +1,5 @@
 //! The real tree against the naive one, over random streams of every operation: answers, events, the whole tree at
-//! several views, images with replays from any earlier transaction.
+//! several views, snapshots with replays from any earlier transaction.
 
 mod naive;
 
@@ -8,8 +8,8 @@ use naive::{Caller, Events, NaiveAnswer, NaiveTree};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_tree::{
-    Answer, Applied, Ask, ChangeKind, DIGEST_VERSION, ImageWriter, MultiAnswer, NodeRef, Reader, Tree,
-    TreeConfig, image,
+    Answer, Applied, Ask, ChangeKind, DIGEST_VERSION, MultiAnswer, NodeRef, Reader, SnapshotWriter, Tree,
+    TreeConfig, snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Zxid,
@@ -190,9 +190,9 @@ enum Step {
     },
     NewReader,
     DropReader(usize),
-    /// An image begins and is written up to some chunk.
-    BeginImage,
-    EndImage,
+    /// A snapshot begins and is written up to some chunk.
+    BeginSnapshot,
+    EndSnapshot,
     /// The pending changes are lost: a batch is prepared, discarded, and other requests follow.
     Discard(Vec<(i64, usize, Op)>),
 }
@@ -208,8 +208,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(reader, by, publish)| Step::Move { reader, by, publish }),
         1 => Just(Step::NewReader),
         1 => (0_usize..4).prop_map(Step::DropReader),
-        1 => Just(Step::BeginImage),
-        1 => Just(Step::EndImage),
+        1 => Just(Step::BeginSnapshot),
+        1 => Just(Step::EndSnapshot),
         1 => batch().prop_map(Step::Discard),
     ]
 }
@@ -221,7 +221,7 @@ struct World {
     history: Vec<NaiveTree>,
     records: Vec<Bytes>,
     readers: Vec<Reader>,
-    image: Option<ImageWriter>,
+    snapshot: Option<SnapshotWriter>,
 }
 
 fn config() -> TreeConfig {
@@ -234,7 +234,7 @@ impl World {
         let naive = NaiveTree::new(true);
         let readers = vec![tree.reader()];
         let history = vec![naive.clone()];
-        Self { tree, naive, history, records: Vec::new(), readers, image: None }
+        Self { tree, naive, history, records: Vec::new(), readers, snapshot: None }
     }
 
     fn prepare(&mut self, batch: &[(i64, usize, Op)]) -> Vec<(Bytes, NaiveAnswer, Events, NaiveTree)> {
@@ -298,16 +298,16 @@ impl World {
         check_nodes(&self.history[reader.view().0 as usize], |path| reader.node(path));
     }
 
-    /// The image, loaded, is the tree at its zxid; with the log replayed from any earlier point it is the newest tree.
-    fn end_image(&mut self) {
-        let Some(mut image) = self.image.take() else { return };
-        let zxid = image.zxid();
+    /// The snapshot, loaded, is the tree at its zxid; with the log replayed from any earlier point it is the newest tree.
+    fn end_snapshot(&mut self) {
+        let Some(mut snapshot) = self.snapshot.take() else { return };
+        let zxid = snapshot.zxid();
         let mut bytes = Vec::new();
-        while image.next_chunk(&mut bytes) {}
-        let digest = image.digest();
-        assert!(image.digest_agrees());
-        drop(image);
-        let (loaded, consumed) = image::load(config(), &bytes).unwrap();
+        while snapshot.next_chunk(&mut bytes) {}
+        let digest = snapshot.digest();
+        assert!(snapshot.digest_agrees());
+        drop(snapshot);
+        let (loaded, consumed) = snapshot::load(config(), &bytes).unwrap();
         assert_eq!(consumed, bytes.len());
         let then = &self.history[zxid.0 as usize];
         check_sessions(&loaded, then);
@@ -315,9 +315,9 @@ impl World {
         assert_eq!(Some(loaded.digest()), digest);
         drop(loaded);
         for from in [0, zxid.0 / 2, zxid.0] {
-            let (mut loaded, _) = image::load(config(), &bytes).unwrap();
+            let (mut loaded, _) = snapshot::load(config(), &bytes).unwrap();
             loaded.set_last_applied(Zxid(from));
-            // P30: the image is fuzzy for a replay from further back, and nothing may be compared until its end.
+            // P30: the snapshot is fuzzy for a replay from further back, and nothing may be compared until its end.
             loaded.expect_digest(zxid, DIGEST_VERSION, digest.unwrap());
             for record in &self.records[from as usize..] {
                 loaded.apply(record).unwrap();
@@ -347,14 +347,14 @@ impl World {
                 self.readers.remove(*reader);
             }
             Step::DropReader(_) => {}
-            Step::BeginImage => {
-                let mut image = self.tree.image();
-                assert_eq!(image.zxid(), self.tree.last_applied());
-                // The writer goes on while the image is under way.
-                image.next_chunk(&mut Vec::new());
-                self.image = Some(self.tree.image());
+            Step::BeginSnapshot => {
+                let mut snapshot = self.tree.snapshot();
+                assert_eq!(snapshot.zxid(), self.tree.last_applied());
+                // The writer goes on while the snapshot is under way.
+                snapshot.next_chunk(&mut Vec::new());
+                self.snapshot = Some(self.tree.snapshot());
             }
-            Step::EndImage => self.end_image(),
+            Step::EndSnapshot => self.end_snapshot(),
             Step::Discard(batch) => {
                 let _ = self.prepare(batch);
                 self.tree.discard_pending();
@@ -437,7 +437,7 @@ fn check_nodes<'t>(naive: &NaiveTree, find: impl Fn(&str) -> Option<NodeRef<'t>>
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
-    /// Any difference between replicas, views or a replay begins as a difference from this simple picture.
+    /// Any difference between replicas, views or a replay begins as a difference from this simple status snapshot.
     #[test]
     fn the_tree_is_the_naive_tree(steps in prop::collection::vec(step(), 1..25)) {
         let mut world = World::new();
@@ -449,7 +449,7 @@ proptest! {
                 world.check_reader(reader);
             }
         }
-        world.end_image();
+        world.end_snapshot();
     }
 }
 

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Ask, MultiAnswer, Tree, TreeConfig, image,
+    Answer, Ask, MultiAnswer, Tree, TreeConfig,
     quota::{NamespaceQuota, Track},
+    snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, OpCode, Request, SessionId, Zxid,
@@ -280,15 +281,15 @@ proptest! {
                 }
             }
         }
-        // P32: whoever loads the image counts the same.
+        // P32: whoever loads the snapshot counts the same.
         for record in records {
             server.tree.apply(&record).unwrap();
         }
         let mut bytes = Vec::new();
-        let mut writer = server.tree.image();
+        let mut writer = server.tree.snapshot();
         while writer.next_chunk(&mut bytes) {}
         drop(writer);
-        let (loaded, _) = image::load(config(), &bytes).unwrap();
+        let (loaded, _) = snapshot::load(config(), &bytes).unwrap();
         let loaded = Server { tree: loaded, zxid: server.zxid };
         for top in ["/a", "/b"] {
             prop_assert_eq!(loaded.stats(top), server.stats(top));

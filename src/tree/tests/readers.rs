@@ -11,7 +11,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
     thread,
 };
-use zkfast_tree::{Ask, ImageWriter, NodeRef, Reader, Tree, TreeConfig, image};
+use zkfast_tree::{Ask, NodeRef, Reader, SnapshotWriter, Tree, TreeConfig, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Perms, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -132,16 +132,16 @@ fn read(reader: &mut Reader, applied: &AtomicI64, done: &AtomicBool) {
     }
 }
 
-fn write_image(mut image: ImageWriter) {
-    let zxid = image.zxid();
+fn write_snapshot(mut snapshot: SnapshotWriter) {
+    let zxid = snapshot.zxid();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
-    drop(image);
-    let (tree, _) = image::load(TreeConfig::default(), &bytes).unwrap();
+    while snapshot.next_chunk(&mut bytes) {}
+    drop(snapshot);
+    let (tree, _) = snapshot::load(TreeConfig::default(), &bytes).unwrap();
     check(zxid.0, |path| tree.node(path));
 }
 
-/// Freed too early, a version turns into another node's bytes under a reader's eyes; never freed, memory grows with
+/// Freed too early, a version turns into another node's bytes under a reader's a read handle; never freed, memory grows with
 /// every set.
 #[test]
 fn every_view_stays_whole_while_the_writer_goes_on() {
@@ -153,13 +153,13 @@ fn every_view_stays_whole_while_the_writer_goes_on() {
             let (applied, done) = (&applied, &done);
             scope.spawn(move || read(&mut reader, applied, done));
         }
-        let image_interval = TRANSACTIONS / if cfg!(miri) { 2 } else { 20 };
+        let snapshot_interval = TRANSACTIONS / if cfg!(miri) { 2 } else { 20 };
         for zxid in 1..=TRANSACTIONS {
             write(&mut tree, zxid);
             applied.store(zxid, Ordering::Release);
-            if zxid % image_interval == FIRST {
-                let image = tree.image();
-                scope.spawn(move || write_image(image));
+            if zxid % snapshot_interval == FIRST {
+                let snapshot = tree.snapshot();
+                scope.spawn(move || write_snapshot(snapshot));
             }
         }
         done.store(true, Ordering::Release);
@@ -175,7 +175,7 @@ fn every_view_stays_whole_while_the_writer_goes_on() {
     check(TRANSACTIONS, |path| reader.node(path));
 }
 
-/// An image pins one view. A million sets of one node under it must keep one old version, not a million.
+/// A snapshot pins one view. A million sets of one node under it must keep one old version, not a million.
 #[test]
 fn an_image_keeps_one_version_of_a_hot_node() {
     let mut tree = Tree::new(TreeConfig::default());
@@ -183,25 +183,25 @@ fn an_image_keeps_one_version_of_a_hot_node() {
     for zxid in 1..FIRST + cycle {
         write(&mut tree, zxid);
     }
-    let mut image = tree.image();
-    image.next_chunk(&mut Vec::new());
+    let mut snapshot = tree.snapshot();
+    snapshot.next_chunk(&mut Vec::new());
     for zxid in FIRST + cycle..FIRST + 6 * cycle {
         write(&mut tree, zxid);
     }
-    // What the image may be walking over goes after its quiescent points.
+    // What the snapshot may be walking over goes after its quiescent points.
     for _ in 0..3 {
         tree.settle();
-        image.next_chunk(&mut Vec::new());
+        snapshot.next_chunk(&mut Vec::new());
     }
     tree.settle();
-    // The parent's counters at the image's view, and nothing else: the nodes of that view were all deleted before it.
+    // The parent's counters at the snapshot's view, and nothing else: the nodes of that view were all deleted before it.
     assert!(tree.waiting_count() <= 2, "{} records wait", tree.waiting_count());
-    drop(image);
+    drop(snapshot);
     tree.settle();
     assert_eq!(tree.waiting_count(), 0);
 }
 
-/// Danger: an image is on its way to a disk that hangs, and every later version of every node is kept meanwhile. The same of a
+/// Danger: a snapshot is on its way to a disk that hangs, and every later version of every node is kept meanwhile. The same of a
 /// core that sleeps, and of one that will not wake up.
 #[test]
 fn who_rests_keeps_what_it_sees_and_nothing_else() {
@@ -215,16 +215,16 @@ fn who_rests_keeps_what_it_sees_and_nothing_else() {
         }
     };
     write_until(&mut tree, FIRST + 2 * NODES);
-    let mut image = tree.image();
+    let mut snapshot = tree.snapshot();
     let mut first = Vec::new();
-    assert!(image.next_chunk(&mut first), "there is more to come");
+    assert!(snapshot.next_chunk(&mut first), "there is more to come");
     write_until(&mut tree, LAST);
     tree.settle();
     let kept = tree.waiting_count();
     assert!(kept <= 3 * NODES as usize + 3, "{kept} records are kept for {NODES} nodes");
-    while image.next_chunk(&mut first) {}
-    assert_eq!(image.node_count(), NODES as usize + 5, "and all that it sees is there");
-    drop(image);
+    while snapshot.next_chunk(&mut first) {}
+    assert_eq!(snapshot.node_count(), NODES as usize + 5, "and all that it sees is there");
+    drop(snapshot);
 
     let mut reader = tree.reader_of(3);
     let view = reader.view();

@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use zkfast_tree::{Answer, Applied, ApplyError, Ask, ChangeKind, ImageError, Tree, TreeConfig, image};
+use zkfast_tree::{
+    Answer, Applied, ApplyError, Ask, ChangeKind, SnapshotDecodeError, Tree, TreeConfig, snapshot,
+};
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Txn, TxnHeader, Zxid,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
@@ -121,7 +123,7 @@ fn sequence_numbers_end() {
     assert_eq!(server.tree.node("/q").unwrap().num_children(), 5);
 }
 
-/// T14, G32: a replay over an image that was taken meanwhile must not move a parent back, nor leave it behind.
+/// T14, G32: a replay over a snapshot that was taken meanwhile must not move a parent back, nor leave it behind.
 #[test]
 fn counters_only_move_forward() {
     let mut server = Server::new();
@@ -431,10 +433,10 @@ fn what_is_not_in_an_image_is_made_of_it() {
     server.create("/c/child", 0);
     server.delete("/c/child");
     server.create_with(OpCode::CreateTtl, "/t", 5, Some(500), vec![Acl::OPEN]);
-    let mut image = server.tree.image();
+    let mut snapshot = server.tree.snapshot();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
-    drop(image);
+    while snapshot.next_chunk(&mut bytes) {}
+    drop(snapshot);
     // One more list in the map: {id, one entry: perms, scheme, id}. Before it lies one session.
     let map = 4 + 12;
     let count = i32::from_be_bytes(bytes[map..map + 4].try_into().unwrap());
@@ -449,7 +451,7 @@ fn what_is_not_in_an_image_is_made_of_it() {
     bytes.splice(map + 4..map + 4, entry.concat());
 
     let config = TreeConfig { extended_types: true, ..TreeConfig::default() };
-    let (loaded, used) = image::load(config, &bytes).unwrap();
+    let (loaded, used) = snapshot::load(config, &bytes).unwrap();
     assert_eq!(used, bytes.len());
     assert_eq!(loaded.ephemerals_of(SESSION).collect::<Vec<_>>(), ["/lock"]);
     assert_eq!((loaded.ephemerals_count(), loaded.ephemeral_owners()), (1, vec![SESSION]));
@@ -472,34 +474,34 @@ fn loading_leaves_nothing_to_be_freed() {
     for number in 0..40_000 {
         server.create(&format!("/{number}"), 0);
     }
-    let mut image = server.tree.image();
+    let mut snapshot = server.tree.snapshot();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
-    let (loaded, _) = image::load(TreeConfig::default(), &bytes).unwrap();
+    while snapshot.next_chunk(&mut bytes) {}
+    let (loaded, _) = snapshot::load(TreeConfig::default(), &bytes).unwrap();
     assert!(loaded.node_count() > 40_000);
     assert_eq!(loaded.waiting_count(), 0);
 }
 
-/// P22: damaged images are refused by name, without panic and without trust in a length.
+/// P22: damaged snapshots are refused by name, without panic and without trust in a length.
 #[test]
 fn a_damaged_image_is_refused() {
     let mut server = Server::new();
     server.create_with(OpCode::Create, "/a", 0, None, private());
     server.create("/a/b", 1);
-    let mut image = server.tree.image();
+    let mut snapshot = server.tree.snapshot();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
+    while snapshot.next_chunk(&mut bytes) {}
     for end in 0..bytes.len() {
-        assert!(image::load(TreeConfig::default(), &bytes[..end]).is_err(), "{end}");
+        assert!(snapshot::load(TreeConfig::default(), &bytes[..end]).is_err(), "{end}");
     }
-    let loaded = image::load(TreeConfig::default(), &bytes).unwrap().0;
+    let loaded = snapshot::load(TreeConfig::default(), &bytes).unwrap().0;
     assert_eq!(loaded.digest(), server.tree.digest());
     // An orphan: the parent's name is changed.
     let at = bytes.windows(2).position(|pair| pair == b"/a").unwrap();
     bytes[at + 1] = b'z';
     assert!(matches!(
-        image::load(TreeConfig::default(), &bytes),
-        Err(ImageError::Misplaced { path, .. }) if path == "/a/b"
+        snapshot::load(TreeConfig::default(), &bytes),
+        Err(SnapshotDecodeError::Misplaced { path, .. }) if path == "/a/b"
     ));
 }
 
@@ -509,19 +511,19 @@ proptest! {
     fn mutated_bytes_never_panic(edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6)) {
         let mut server = Server::new();
         server.create_with(OpCode::CreateTtl, "/a", 5, Some(10), private());
-        let mut image = server.tree.image();
+        let mut snapshot = server.tree.snapshot();
         let mut bytes = Vec::new();
-        while image.next_chunk(&mut bytes) {}
+        while snapshot.next_chunk(&mut bytes) {}
         let mut record = server.record(OpCode::SetData, &Request::SetData(SetDataRequest {
             path: "/a".into(), data: Some(b"data"), version: -1,
         })).to_vec();
         for (at, byte) in &edits {
-            let at_image = at.index(bytes.len());
-            bytes[at_image] = *byte;
+            let at_snapshot = at.index(bytes.len());
+            bytes[at_snapshot] = *byte;
             let at_record = at.index(record.len());
             record[at_record] = *byte;
         }
-        let _ = image::load(TreeConfig::default(), &bytes);
+        let _ = snapshot::load(TreeConfig::default(), &bytes);
         let _ = server.tree.apply(&Bytes::from(record));
     }
 }
@@ -558,7 +560,7 @@ fn a_digest_that_does_not_match_is_counted_and_the_tree_goes_on() {
     assert_eq!(server.tree.last_applied(), Zxid(server.zxid));
 }
 
-/// P25, P30: an image that Apache wrote may be one transaction ahead of the digest at its end. That is no damage, and its
+/// P25, P30: a snapshot that Apache wrote may be one transaction ahead of the digest at its end. That is no damage, and its
 /// operator must not be told so. What is damaged must count, whether or not anybody says more.
 #[test]
 fn an_image_one_transaction_ahead_of_its_digest_is_not_damaged() {
@@ -579,14 +581,14 @@ fn an_image_one_transaction_ahead_of_its_digest_is_not_damaged() {
         digests.push((Zxid(server.zxid), server.tree.digest()));
     }
     let [(first, _), (second, behind_second), (third, _)] = digests[..] else { unreachable!() };
-    // The image holds all three, and says that it is the second's.
-    let mut image = server.tree.image();
+    // The snapshot holds all three, and says that it is the second's.
+    let mut snapshot = server.tree.snapshot();
     let mut bytes = Vec::new();
-    while image.next_chunk(&mut bytes) {}
-    drop(image);
+    while snapshot.next_chunk(&mut bytes) {}
+    drop(snapshot);
     let load = |named: Zxid, digest: i64| {
         let config = TreeConfig { has_digests: true, ..TreeConfig::default() };
-        let mut tree = image::load(config, &bytes).unwrap().0;
+        let mut tree = snapshot::load(config, &bytes).unwrap().0;
         tree.set_last_applied(named);
         tree.expect_digest(second, 2, digest);
         tree

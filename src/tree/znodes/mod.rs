@@ -1,7 +1,7 @@
 //! The version store: every znode with as many of its past versions as somebody may still read.
 //!
 //! One writer ([`Znodes`], on the pipeline core), any number of readers ([`ZnodeReader`], one per client core and one per
-//! running image), no lock. A *view* is a zxid; a reader at view `v` sees of each node the newest version that is not
+//! running snapshot), no lock. A *view* is a zxid; a reader at view `v` sees of each node the newest version that is not
 //! younger than `v`, and of each path the incarnation that existed at `v`.
 //!
 //! **The only room of this crate with `unsafe`.** Outside it, no call can break memory: every reference into the tree
@@ -371,7 +371,7 @@ impl<'a> NodeMut<'a> {
         unsafe { NodeRef::new(child, NEWEST) }
     }
 
-    /// Adds a child as an image describes it: visible to every view, with whatever stat it had. Only while a tree is
+    /// Adds a child as a snapshot describes it: visible to every view, with whatever stat it had. Only while a tree is
     /// built; the child must not exist.
     pub(crate) fn load_child(
         &mut self,
@@ -405,7 +405,7 @@ impl<'a> NodeMut<'a> {
         }
     }
 
-    /// What an image says of a loaded node's children, their number aside.
+    /// What a snapshot says of a loaded node's children, their number aside.
     fn load_counters(&mut self, stat: &StatPersisted) {
         let slot = self.slot();
         if stat.cversion != 0 || stat.pzxid != slot.czxid() {
@@ -414,7 +414,7 @@ impl<'a> NodeMut<'a> {
         }
     }
 
-    /// Gives the root what an image says of it. Only while a tree is built.
+    /// Gives the root what a snapshot says of it. Only while a tree is built.
     pub(crate) fn load_root(self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
         let znodes = self.znodes;
         assert!(znodes.count == 1, "the root comes first");

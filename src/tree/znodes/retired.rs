@@ -3,23 +3,23 @@
 //!
 //! Every reader publishes two numbers, and does so only while it holds no reference into the tree (`publish` takes
 //! `&mut`, and every reference borrows the reader):
-//! * its **view**: it will never read at an earlier one. A *pinned* reader (a running image) stays at exactly its view;
+//! * its **view**: it will never read at an earlier one. A *pinned* reader (a running snapshot) stays at exactly its view;
 //! * the **epoch** that it saw: whatever was unlinked before that epoch began, it cannot reach any more.
 //!
 //! A superseded version V with successor S is needed by the views from V's zxid up to S's (exclusive). It is freed
-//! when no reader is in that range or may still come into it. With an image running, versions that were born after
-//! the image's view are of no use to it but may lie on its way to the one it needs, so they are first unlinked and
-//! then freed after a quiescent point. So a node that is set a million times while an image is written keeps one old
+//! when no reader is in that range or may still come into it. With a snapshot running, versions that were born after
+//! the snapshot's view are of no use to it but may lie on its way to the one it needs, so they are first unlinked and
+//! then freed after a quiescent point. So a node that is set a million times while a snapshot is written keeps one old
 //! version, not a million.
 //!
 //! A deleted slot goes the same way: once no view sees it, it leaves the path table and its parent's list, and is freed
 //! after a quiescent point of every reader.
 //!
-//! A reader that [rests](ReaderCell::rest), while its image is on its way to a disk or its core sleeps, keeps nobody from
+//! A reader that [rests](ReaderCell::rest), while its snapshot is on its way to a disk or its core sleeps, keeps nobody from
 //! freeing what was unlinked, however long that takes. One that rests and will not be missed can be
 //! [forsaken](ReaderCell::forsake): then its view keeps nothing either.
 //!
-//! The worked failure: 1. A thread hangs in a write of its image. 2. A node is set a million times. 3. Each version is
+//! The worked failure: 1. A thread hangs in a write of its snapshot. 2. A node is set a million times. 3. Each version is
 //! unlinked, and waits for the next quiescent point of a thread that has none: 15 MB a second.
 //!
 //! Each transaction pays for freeing at least as much as it retires, and for little more, so that none waits for a million
@@ -219,7 +219,7 @@ impl Retirement {
         self.readers.len()
     }
 
-    /// Records that wait: retired, kept for an image, or unlinked.
+    /// Records that wait: retired, kept for a snapshot, or unlinked.
     pub(super) fn waiting(&self) -> usize {
         self.retired.len() + self.kept.len() + self.unlinked.len()
     }
@@ -245,7 +245,7 @@ impl Retirement {
 
     pub(super) fn retire_run(&mut self, run: OldRun, shared: &Shared) {
         if self.readers.is_empty() {
-            // While an image is loaded all of them together would take four times the table.
+            // While a snapshot is loaded all of them together would take four times the table.
             // SAFETY: the writer has taken it out of the table, and there is nobody else.
             unsafe { Table::free(run) };
             return;

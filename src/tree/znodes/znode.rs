@@ -38,12 +38,12 @@ use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
 pub(super) const ALIVE: i64 = i64::MAX;
 /// The view of the writer itself: whatever is newest.
 pub(super) const NEWEST: i64 = i64::MAX - 1;
-/// The zxid of what came from an image: visible to every view.
+/// The zxid of what came from a snapshot: visible to every view.
 pub(super) const EVER: i64 = i64::MIN;
 
 /// Slots lie on 16-byte boundaries: the path table keeps hash bits where an address has zeros.
 pub(super) const SLOT_ALIGN: usize = 16;
-/// Bit of `name_offset` that marks a slot loaded from an image, which no view is too old for.
+/// Bit of `name_offset` that marks a slot loaded from a snapshot, which no view is too old for.
 const LOADED: u32 = 1 << 31;
 /// Bit of `name_offset` that marks an ephemeral: what an owner means depends on the server's settings (T18), once.
 const EPHEMERAL: u32 = 1 << 30;
@@ -86,12 +86,12 @@ pub(super) struct Version {
     acl: *const AclList,
     /// Bytes of data, [`CHANGED`] and [`NULL`].
     length_and_flags: u32,
-    changed: ChangedRoom,
+    changed: ChangedSpace,
 }
 
 /// Where [`Changed`] lies in a version that has one. Zero-sized: a version without it is shorter.
 #[repr(C)]
-struct ChangedRoom([Changed; 0]);
+struct ChangedSpace([Changed; 0]);
 
 /// What differs from the creation.
 #[repr(C)]
@@ -411,7 +411,7 @@ impl Version {
             older: AtomicPtr::new(ptr::null_mut()),
             acl: acl.map_or(ptr::null(), Arc::into_raw),
             length_and_flags,
-            changed: ChangedRoom([]),
+            changed: ChangedSpace([]),
         };
         // SAFETY: the memory is ours alone, aligned, and `layout` made room for all three parts. The struct's padding
         // may overlap the data, so the data is written last.

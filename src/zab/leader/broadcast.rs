@@ -69,7 +69,7 @@ impl Leading {
         let last = member.tail.appended();
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
         if zxid.epoch() != self.epoch || zxid > last {
-            self.close(link, Trouble::OutOfPhase, member, effects);
+            self.close(link, Trouble::OutOfPhase, effects);
             return Ok(());
         }
         progress.acknowledged(zxid, last, now_ms);
@@ -129,7 +129,7 @@ impl Leading {
         } else if self.pending_syncs.len() < PENDING_SYNCS_MAX {
             self.pending_syncs.push_back((member.tail.appended(), link));
         } else {
-            self.close(link, Trouble::TooMany, member, effects);
+            self.close(link, Trouble::TooMany, effects);
         }
     }
 }

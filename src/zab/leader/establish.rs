@@ -29,27 +29,27 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         if info.config_version > member.members().version() {
-            self.close(link, Trouble::ConfigAhead, member, effects);
+            self.close(link, Trouble::ConfigAhead, effects);
             return Ok(());
         }
         if info.protocol_version < PROTOCOL_VERSION {
             // Servers older than 3.4 know no LEADERINFO; nothing that old is migrated from.
-            self.close(link, Trouble::OutOfPhase, member, effects);
+            self.close(link, Trouble::OutOfPhase, effects);
             return Ok(());
         }
         if info.server == Some(member.config.server) {
             // Two servers with one myid: the other would be counted as this one.
-            self.close(link, Trouble::SameServer, member, effects);
+            self.close(link, Trouble::SameServer, effects);
             return Ok(());
         }
         let plausible = 0..=member.accepted_epoch.0.saturating_add(EPOCH_LEAP_MAX).min(Epoch::LAST.0 - 2);
         if !plausible.contains(&info.accepted_epoch.0) {
             // To lead it would use up the last epochs that fit into a zxid: one packet must not end the ensemble.
-            self.close(link, Trouble::EpochsUsedUp, member, effects);
+            self.close(link, Trouble::EpochsUsedUp, effects);
             return Ok(());
         }
         if let Some(server) = info.server {
-            self.supersede(link, server, member, effects);
+            self.supersede(link, server, effects);
         }
         let decided =
             !matches!(self.phase, Phase::Discovery(Discovery::Connecting { .. } | Discovery::Saving { .. }));
@@ -89,16 +89,10 @@ impl Leading {
     }
 
     /// A server that reconnects has lost its older link, even if this side has not noticed.
-    pub(super) fn supersede(
-        &mut self,
-        link: LinkId,
-        server: ServerId,
-        member: &Replica,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn supersede(&mut self, link: LinkId, server: ServerId, effects: &mut Vec<Effect>) {
         let older = self.links.iter().find(|(id, other)| **id != link && other.server == Some(server));
         if let Some(older) = older.map(|(id, _)| *id) {
-            self.close(older, Trouble::Superseded, member, effects);
+            self.close(older, Trouble::Superseded, effects);
         }
     }
 
@@ -188,7 +182,7 @@ impl Leading {
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
             if is_ahead(member, StateSummary { current_epoch, last }) {
                 // It may hold what is committed and this server lacks; any leader that it elects will have it.
-                self.close(link, Trouble::FollowerAhead, member, effects);
+                self.close(link, Trouble::FollowerAhead, effects);
                 return;
             }
             if let (Phase::Discovery(discovery), Some(place)) = (&mut self.phase, place) {

@@ -89,7 +89,7 @@ impl Leading {
         let progress = &self.links[&link];
         let is_admitted = progress.is_follower() || matches!(progress.stage, Stage::Transferring { .. });
         if !is_admitted && self.links.values().filter(|progress| is_such(progress)).count() >= most {
-            self.close(link, Trouble::TooManyTransfers, member, effects);
+            self.close(link, Trouble::TooManyTransfers, effects);
             return false;
         }
         self.links.get_mut(&link).expect("a link of ours").stage = Stage::Transferring { through, by };
@@ -124,7 +124,7 @@ impl Leading {
     ) {
         let committed = self.history_end(member);
         if member.tail.at_or_below(sent).is_none() {
-            self.close(link, Trouble::HistoryGone, member, effects);
+            self.close(link, Trouble::HistoryGone, effects);
             return;
         }
         let after =

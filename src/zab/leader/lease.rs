@@ -72,7 +72,7 @@ impl Leading {
     ) {
         let requests = &mut self.links.get_mut(&link).expect("looked up by the caller").lease_requests;
         if requests.len() >= LEASE_REQUESTS_MAX {
-            return self.close(link, Trouble::TooMany, member, effects);
+            return self.close(link, Trouble::TooMany, effects);
         }
         requests.push_back(now_ms);
         self.grant_leases(member, link, now_ms, effects);

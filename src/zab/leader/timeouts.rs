@@ -22,7 +22,7 @@ impl Leading {
             .filter_map(|(link, progress)| Some((*link, progress.overdue(now_ms, &member.deadlines)?)))
             .collect();
         for (link, because) in late {
-            self.close(link, because, member, effects);
+            self.close(link, because, effects);
         }
         if self.is_established() {
             self.hold_quorum(member, now_ms)?;

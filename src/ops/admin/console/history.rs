@@ -3,7 +3,7 @@
 
 use crate::status::{
     histogram::Reading,
-    picture::{Picture, Totals},
+    snapshot::{StatusSnapshot, Totals},
 };
 use serde_json::{Value, json};
 use std::{
@@ -47,7 +47,7 @@ struct Recorder {
 
 impl Recording {
     /// Adds a sample. `totals` are of the whole run, whatever `srst` says.
-    pub fn note(&self, now: Instant, totals: Totals, picture: &Picture) {
+    pub fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
         let mut recorder = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((then, before)) = &recorder.last {
             let between = totals.since(before);
@@ -59,7 +59,7 @@ impl Recording {
                 read_us: us(&between.read_latency),
                 write_us: us(&between.update_latency),
                 flush_us: us(&between.flush_latency),
-                outstanding: picture.outstanding,
+                outstanding: status.outstanding,
             };
             if recorder.samples.len() == SAMPLES_MAX {
                 recorder.samples.pop_front();

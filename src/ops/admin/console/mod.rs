@@ -12,7 +12,7 @@ use super::{
 };
 use crate::status::{
     four_letter::Word,
-    picture::{Mode, Picture, QuorumPicture, server_state},
+    snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state},
     version,
 };
 pub use history::{Recording, SAMPLE_EVERY};
@@ -66,29 +66,29 @@ impl Service {
     }
 
     /// `/console/status`.
-    pub(super) async fn status(&self) -> Answer {
+    pub(super) async fn console_status(&self) -> Answer {
         // It needs nothing of the cores: it is shown when they hang, too.
-        let picture = self.sources.board.picture(Word::Mntr);
+        let status = self.sources.board.status(Word::Mntr);
         let (samples, recent) = self.history.read();
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
         put("version", version::FULL.as_str().into());
-        put("mode", server_state(picture.mode, picture.quorum.as_ref()).into());
-        put("server_id", picture.settings.server_id.0.into());
-        put("uptime_ms", picture.uptime_ms.into());
-        put("last_zxid", picture.last_zxid.to_string().into());
-        put("problems", verdict::problems(&picture, recent).into());
-        put("servers", picture.quorum.as_ref().map(|quorum| servers(&picture, quorum)).into());
+        put("mode", server_state(status.mode, status.quorum.as_ref()).into());
+        put("server_id", status.settings.server_id.0.into());
+        put("uptime_ms", status.uptime_ms.into());
+        put("last_zxid", status.last_zxid.to_string().into());
+        put("problems", verdict::problems(&status, recent).into());
+        put("servers", status.quorum.as_ref().map(|quorum| servers(&status, quorum)).into());
         put(
             "now",
             value!({
-                "connections": picture.connections_open,
-                "sessions": picture.sessions,
-                "watches": picture.watches_set,
-                "znodes": picture.znodes,
-                "ephemerals": picture.ephemerals,
-                "data_bytes": picture.data_bytes,
-                "outstanding": picture.outstanding,
+                "connections": status.connections_open,
+                "sessions": status.sessions,
+                "watches": status.watches_set,
+                "znodes": status.znodes,
+                "ephemerals": status.ephemerals,
+                "data_bytes": status.data_bytes,
+                "outstanding": status.outstanding,
             }),
         );
         put("samples", samples);
@@ -98,11 +98,11 @@ impl Service {
 }
 
 /// Each member, as this server sees it.
-fn servers(picture: &Picture, quorum: &QuorumPicture) -> Vec<Value> {
+fn servers(status: &StatusSnapshot, quorum: &QuorumStatus) -> Vec<Value> {
     let members = Ensemble::parse(&quorum.membership).unwrap_or_default();
-    let leads = picture.mode == Mode::Leader;
+    let leads = status.mode == Mode::Leader;
     let told = members.members.iter().map(|member| {
-        let is_self = member.id == picture.settings.server_id;
+        let is_self = member.id == status.settings.server_id;
         let link = quorum.links.iter().find(|link| link.server == Some(member.id));
         let behind = quorum.learners.iter().find(|learner| learner.server == member.id);
         let role = if quorum.led_by == Some(member.id) {

@@ -7,7 +7,7 @@
 
 use crate::{
     cores::messages::Delivery,
-    links::{ImageEnd, ImageReader, PeerLinks},
+    links::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
         fatal::{end_process, or_end},
         options::LogDisk,
@@ -17,7 +17,7 @@ use crate::{
     },
     storage::{
         DataDirs, cut_off, recovery, replay,
-        snapshot::{self, ForeignImage, StoredImage},
+        snapshot::{self, IncomingSnapshot, StoredSnapshot},
     },
 };
 use std::{
@@ -43,7 +43,7 @@ struct Transfer {
 /// What the thread that reads a snapshot has in the end.
 struct Report {
     link: LinkId,
-    outcome: Result<(StoredImage, Box<Tree>, ImageEnd), String>,
+    outcome: Result<(StoredSnapshot, Box<Tree>, SnapshotEnd), String>,
 }
 
 /// The snapshot that is being received, and the reports of the threads that read snapshots.
@@ -68,9 +68,9 @@ pub(in crate::pipeline) enum ReceivedSnapshot {
     /// Its link is gone, or it could not be read.
     Dropped,
     /// It fails the divergence rule.
-    Rejected(ImageEnd),
+    Rejected(SnapshotEnd),
     /// It is the state now. The link is read again with [`Peers::resume_reads`].
-    Installed(ImageEnd),
+    Installed(SnapshotEnd),
 }
 
 /// Keeps a copy of the transactions after `kept`, which are about to go. A disk without space for it must not keep the server out of
@@ -152,7 +152,7 @@ impl<L: PeerLinks> Peers<L> {
         self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
         let (dirs, config) = (owners.context.options.dirs.clone(), self.options.tree.clone());
         let (reports, waker) = (self.receiver.reports.0.clone(), self.links.waker());
-        let started = self.chores.start("image", move || {
+        let started = self.tasks.start("image", move || {
             let outcome = read_snapshot(reader, &dirs, config, zxid);
             // The receiver is gone only if the server stops.
             let _ = reports.send(Report { link, outcome });
@@ -197,7 +197,7 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Lets the packets after a snapshot in.
-    pub(in crate::pipeline) fn resume_reads(&mut self, end: ImageEnd) {
+    pub(in crate::pipeline) fn resume_reads(&mut self, end: SnapshotEnd) {
         self.links.resume(end);
     }
 
@@ -205,7 +205,7 @@ impl<L: PeerLinks> Peers<L> {
         &mut self,
         owners: &mut Owners<F>,
         transfer: &Transfer,
-        stored: StoredImage,
+        stored: StoredSnapshot,
         tree: Tree,
     ) {
         let zxid = transfer.zxid;
@@ -241,22 +241,23 @@ impl<L: PeerLinks> Peers<L> {
 
 /// Reads a snapshot from a link into a temporary file, makes it durable and builds its tree.
 fn read_snapshot(
-    mut reader: ImageReader,
+    mut reader: SnapshotReader,
     dirs: &DataDirs,
     config: TreeConfig,
     zxid: Zxid,
-) -> Result<(StoredImage, Box<Tree>, ImageEnd), String> {
-    let mut image = ForeignImage::begin(dirs, zxid, reader.link().0).map_err(|error| error.to_string())?;
+) -> Result<(StoredSnapshot, Box<Tree>, SnapshotEnd), String> {
+    let mut snapshot =
+        IncomingSnapshot::begin(dirs, zxid, reader.link().0).map_err(|error| error.to_string())?;
     let mut piece = vec![0; PIECE_BYTES];
     loop {
         match reader.read(&mut piece) {
             Ok(0) => break,
-            Ok(bytes) => image.put(&piece[..bytes]).map_err(|error| error.to_string())?,
+            Ok(bytes) => snapshot.put(&piece[..bytes]).map_err(|error| error.to_string())?,
             Err(error) => return Err(error.to_string()),
         }
     }
     let end = reader.finish().map_err(|error| error.to_string())?;
-    let stored = image.finish().map_err(|error| error.to_string())?;
+    let stored = snapshot.finish().map_err(|error| error.to_string())?;
     let tree = stored.load(config).map_err(|error| error.to_string())?;
     Ok((stored, Box::new(tree), end))
 }

@@ -1,9 +1,9 @@
 //! How deep the log lies above each transaction, in bytes: whether a learner that was away is sent the records that it
-//! missed or an image (rows Q49, Q51).
+//! missed or a snapshot (rows Q49, Q51).
 //!
 //! Apache's leader adds up the files that it would have to send, `snapshotSizeFactor` of the newest snapshot's file being
 //! the most (`ZKDatabase.calculateTxnLogSizeLimit`). Here the records count, not the space that files were given ahead of
-//! need; and a stretch of [`ALWAYS_BYTES`] is always worth sending, for a learner that takes an image over has no history
+//! need; and a stretch of [`ALWAYS_BYTES`] is always worth sending, for a learner that takes a snapshot over has no history
 //! of its own to tell any more.
 
 use std::collections::VecDeque;
@@ -12,10 +12,10 @@ use zkfast_wire::Zxid;
 /// Bytes of log between two marks.
 const MARK_BYTES: u64 = 256 << 10;
 
-/// Marks that are kept: 16 GiB of log. What lies below is dearer than any image that a server's memory holds.
+/// Marks that are kept: 16 GiB of log. What lies below is dearer than any snapshot that a server's memory holds.
 const MARKS_MAX: usize = 65_536;
 
-/// A stretch of history that is sent whatever the image's size.
+/// A stretch of history that is sent whatever the snapshot's size.
 const ALWAYS_BYTES: u64 = 1 << 20;
 
 /// Marks along the log, oldest first: a zxid, and the bytes appended up to it.
@@ -55,21 +55,21 @@ impl LogDepth {
         self.bytes = self.marks.back().map_or(0, |(_, bytes)| *bytes);
     }
 
-    /// The log was replaced by an image of `zxid`.
+    /// The log was replaced by a snapshot of `zxid`.
     pub(super) fn replace(&mut self, zxid: Zxid) {
         *self = Self { marks: VecDeque::from([(zxid, 0)]), bytes: 0 };
     }
 
-    /// Records above this one are cheaper than an image of `image_bytes`, 0 if there is none yet. A negative `factor`
+    /// Records above this one are cheaper than a snapshot of `snapshot_bytes`, 0 if there is none yet. A negative `factor`
     /// never sends from the files.
-    pub(super) fn cheap_from(&self, image_bytes: u64, factor: f64) -> Zxid {
+    pub(super) fn cheap_from(&self, snapshot_bytes: u64, factor: f64) -> Zxid {
         if factor < 0.0 {
             return Zxid(i64::MAX);
         }
-        if image_bytes == 0 {
+        if snapshot_bytes == 0 {
             return Zxid(i64::MIN);
         }
-        let most = ((image_bytes as f64 * factor) as u64).max(ALWAYS_BYTES);
+        let most = ((snapshot_bytes as f64 * factor) as u64).max(ALWAYS_BYTES);
         let first = self.marks.partition_point(|(_, bytes)| self.bytes - bytes > most);
         self.marks.get(first).map_or(Zxid(i64::MAX), |(zxid, _)| *zxid)
     }
@@ -79,7 +79,7 @@ impl LogDepth {
 mod tests {
     use super::*;
 
-    /// Danger: a learner is sent gigabytes of log where the image has some kilobytes, or an image of gigabytes for a few
+    /// Danger: a learner is sent gigabytes of log where the snapshot has some kilobytes, or a snapshot of gigabytes for a few
     /// records.
     #[test]
     fn the_factor_of_the_image_is_the_most() {
@@ -88,9 +88,9 @@ mod tests {
             depth.append(Zxid(zxid), 64 << 10);
         }
         let mib = 1 << 20;
-        let check = |image_bytes, factor, expected: std::ops::RangeInclusive<i64>| {
-            let from = depth.cheap_from(image_bytes, factor).0;
-            assert!(expected.contains(&from), "{image_bytes} bytes, factor {factor}: {from}");
+        let check = |snapshot_bytes, factor, expected: std::ops::RangeInclusive<i64>| {
+            let from = depth.cheap_from(snapshot_bytes, factor).0;
+            assert!(expected.contains(&from), "{snapshot_bytes} bytes, factor {factor}: {from}");
         };
         check(100 * mib, 0.33, 0..=0);
         check(16 * mib, 0.75, 100..=100);

@@ -22,7 +22,7 @@ use crate::{
 use bytes::Bytes;
 use depth::LogDepth;
 use pace::{Appended, Pace};
-use sources::{HistorySource, ImageSource};
+use sources::{HistorySource, SnapshotSource};
 use std::{io, time::Instant};
 use window::Window;
 use zkfast_wire::{TxnHeader, Zxid};
@@ -191,7 +191,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn send_snapshot<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId, zxid: Zxid) {
         let shown = owners.state.last_applied();
         assert!(shown == zxid, "the tree shows {shown}, not {zxid}");
-        let mut source = ImageSource::new(owners.state.image());
+        let mut source = SnapshotSource::new(owners.state.snapshot());
         let stream = Box::new(move |out: &mut Vec<u8>| Ok(source.next_piece(out)));
         let started = self.links.stream(link, zxid, stream);
         log::info!("sending a snapshot at {zxid} to {}", self.name_of(link));

@@ -2,7 +2,7 @@
 //! it moved, and when the server stops. No request waits for it; a number that is late only says less (`storage/proven.rs`).
 
 use crate::{
-    cores::chore::Chore,
+    cores::background::BackgroundTask,
     pipeline::{options::LogDisk, owners::Owners, peers::Peers},
     storage::proven,
 };
@@ -18,7 +18,7 @@ pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
     was_idle: bool,
-    writer: Option<Chore>,
+    writer: Option<BackgroundTask>,
 }
 
 impl<L> Peers<L> {
@@ -40,7 +40,7 @@ impl<L> Peers<L> {
         }
         proof.next_ms = now_ms + WRITE_EVERY_MS;
         let directory = owners.context.options.dirs.snapshots.clone();
-        match self.chores.start("proof", move || store_committed(&directory, committed)) {
+        match self.tasks.start("proof", move || store_committed(&directory, committed)) {
             Ok(writer) => (proof.writer, proof.stored) = (Some(writer), Some(committed)),
             Err(error) => {
                 log::warn!("cannot spawn a thread to write {}: {error}. It is tried again", proven::NAME)

@@ -1,12 +1,12 @@
 //! What a learner is sent beside the live traffic, made piece by piece on a helper thread: a stretch of history (DIFF)
-//! or an image (SNAP).
+//! or a snapshot (SNAP).
 
 use crate::{
     config::limits,
     storage::history::{HistoryError, LogReader},
 };
 use bytes::Bytes;
-use zkfast_tree::ImageWriter;
+use zkfast_tree::SnapshotWriter;
 use zkfast_wire::{
     Packet, Zxid, jute,
     quorum::{SNAPSHOT_SIGNATURE, TAIL, encode_commits, proposal_head},
@@ -62,24 +62,24 @@ fn put(zxid: Zxid, record: &[u8], committed: Zxid, out: &mut Vec<u8>) {
     }
 }
 
-/// SNAP, the image and the signature (row Q54).
-pub(super) struct ImageSource {
-    image: ImageWriter,
+/// SNAP, the snapshot and the signature (row Q54).
+pub(super) struct SnapshotSource {
+    snapshot: SnapshotWriter,
     is_begun: bool,
 }
 
-impl ImageSource {
-    /// The image is pinned at the zxid that SNAP names.
-    pub(super) const fn new(image: ImageWriter) -> Self {
-        Self { image, is_begun: false }
+impl SnapshotSource {
+    /// The snapshot is pinned at the zxid that SNAP names.
+    pub(super) const fn new(snapshot: SnapshotWriter) -> Self {
+        Self { snapshot, is_begun: false }
     }
 
     /// Appends the next piece; true while there is more.
     pub(super) fn next_piece(&mut self, out: &mut Vec<u8>) -> bool {
         if !std::mem::replace(&mut self.is_begun, true) {
-            Packet::Snap { zxid: self.image.zxid() }.encode(out);
+            Packet::Snap { zxid: self.snapshot.zxid() }.encode(out);
         }
-        if self.image.next_chunk(out) {
+        if self.snapshot.next_chunk(out) {
             return true;
         }
         jute::put_text(out, SNAPSHOT_SIGNATURE);

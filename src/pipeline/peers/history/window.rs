@@ -62,7 +62,7 @@ impl Window {
         self.base = self.base.min(zxid);
     }
 
-    /// The history was replaced by an image of `zxid`.
+    /// The history was replaced by a snapshot of `zxid`.
     pub(in crate::pipeline) fn replace(&mut self, zxid: Zxid) {
         *self = Self::new(zxid, self.bytes_max);
     }

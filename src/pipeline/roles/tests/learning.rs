@@ -13,7 +13,7 @@ use zkfast_zab::{Event, Service};
 
 const MOVED: Answer = Answer::Error(ErrorCode::SESSION_MOVED);
 
-fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Applied) -> Option<Asker> {
+fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Applied) -> Option<ReplyAddress> {
     let ServingRole::Learner(learner) = role else { panic!("{role:?} is no learner") };
     learner.claim(owners, applied, true)
 }
@@ -100,10 +100,10 @@ fn applied(session: SessionId, cxid: i32, answer: Answer) -> Applied {
 
 /// A learner with two clients, each of which waits for the answer to its request 1: first the one of session 5, who is on
 /// connection 7, then the other one.
-fn two_clients() -> (Fixture, [(SessionId, Asker); 2]) {
+fn two_clients() -> (Fixture, [(SessionId, ReplyAddress); 2]) {
     let mut fixture = Fixture::new(1);
     fixture.follow();
-    let other = Asker { connection: ConnectionId { slot: 8, ..asker(1).connection }, xid: Xid(1) };
+    let other = ReplyAddress { connection: ConnectionId { slot: 8, ..asker(1).connection }, xid: Xid(1) };
     let clients = [(SessionId(5), asker(1)), (SessionId(6), other)];
     for (session, asker) in clients {
         fixture.pipeline.owners.sessions.connect_only(session, asker.connection);
@@ -148,7 +148,7 @@ fn what_is_refused_of_another_server_is_no_answer_here() {
 fn a_client_whose_session_speaks_elsewhere_hears_of_it() {
     let (mut fixture, [(first, first_asker), (second, second_asker)]) = two_clients();
     let pipeline = &mut fixture.pipeline;
-    let (asker, code) = (Asker { xid: Xid(2), ..second_asker }, ErrorCode::MARSHALLING_ERROR);
+    let (asker, code) = (ReplyAddress { xid: Xid(2), ..second_asker }, ErrorCode::MARSHALLING_ERROR);
     pipeline.role.answer_in_turn(&mut pipeline.owners, LaterAnswer::Failed { asker, code });
     assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, MOVED)), None);
     assert_eq!(
@@ -166,7 +166,7 @@ fn a_client_whose_session_speaks_elsewhere_hears_of_it() {
 
     let (mut fixture, [_, (second, second_asker)]) = two_clients();
     let pipeline = &mut fixture.pipeline;
-    let (asker, code) = (Asker { xid: Xid(2), ..first_asker }, ErrorCode::MARSHALLING_ERROR);
+    let (asker, code) = (ReplyAddress { xid: Xid(2), ..first_asker }, ErrorCode::MARSHALLING_ERROR);
     assert_eq!(
         claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, Answer::Empty)),
         Some(first_asker)

@@ -5,7 +5,7 @@ mod learning;
 
 use super::{ServingRole, forwarded::Forwarded, leader::LeaderRole, learner::LearnerRole};
 use crate::{
-    cores::messages::{Asker, ConnectionId, Delivery, Submission, Touched, Write},
+    cores::messages::{ConnectionId, Delivery, ReplyAddress, Submission, Touched, Write},
     pipeline::{
         local_sessions::LocalSessions,
         questions::{LaterAnswer, Question},
@@ -208,7 +208,7 @@ fn what_comes_over_a_connection_that_was_left_is_not_done() {
     }
     assert_eq!(pipeline.owners.state.pending_count(), 1, "it is too late for these");
     pipeline.role.send_batch(&mut pipeline.owners);
-    pipeline.submit(0, write(Asker { connection: new, ..old }));
+    pipeline.submit(0, write(ReplyAddress { connection: new, ..old }));
     assert_eq!(pipeline.owners.state.pending_count(), 2);
     pipeline.submit(0, Submission::Closed { connection: old.connection });
     assert!(!pipeline.owners.sessions.has_left(old.connection), "nobody is remembered for ever");

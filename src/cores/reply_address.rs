@@ -16,7 +16,7 @@ pub struct ConnectionId {
 
 /// Who asked, and under which number the reply must go out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asker {
+pub struct ReplyAddress {
     /// Where the reply goes.
     pub connection: ConnectionId,
     /// The request's xid.

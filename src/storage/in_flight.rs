@@ -35,7 +35,7 @@ enum Stage<F> {
 
 /// A write that does not count yet.
 #[derive(Clone, Debug)]
-pub(super) struct Flight {
+pub(super) struct InFlightWrite {
     pub(super) cargo: Cargo,
     /// Of its segment.
     pub(super) sequence: u64,
@@ -46,13 +46,13 @@ pub(super) struct Flight {
 
 /// All of them, oldest first.
 #[derive(Debug)]
-pub(super) struct Flights<F> {
-    all: VecDeque<(Flight, Stage<F>)>,
+pub(super) struct InFlightWrites<F> {
+    all: VecDeque<(InFlightWrite, Stage<F>)>,
     /// Number of the oldest.
     first: u64,
 }
 
-impl<F> Flights<F> {
+impl<F> InFlightWrites<F> {
     pub(super) fn new() -> Self {
         Self { all: VecDeque::new(), first: 0 }
     }
@@ -61,7 +61,7 @@ impl<F> Flights<F> {
         self.all.is_empty()
     }
 
-    pub(super) fn oldest(&self) -> Option<&Flight> {
+    pub(super) fn oldest(&self) -> Option<&InFlightWrite> {
         self.all.front().map(|(flight, _)| flight)
     }
 
@@ -74,7 +74,7 @@ impl<F> Flights<F> {
     }
 
     /// Notes a write that is about to be started; its number.
-    pub(super) fn begin(&mut self, flight: Flight) -> u64 {
+    pub(super) fn begin(&mut self, flight: InFlightWrite) -> u64 {
         for (other, _) in &self.all {
             assert!(other.sequence == flight.sequence, "only the last file may be torn");
             let is_apart = other.place.end <= flight.place.start || flight.place.end <= other.place.start;
@@ -95,7 +95,7 @@ impl<F> Flights<F> {
     }
 
     /// The oldest, if it is durable.
-    pub(super) fn take_written(&mut self) -> Option<(Flight, LogWrite<F>)> {
+    pub(super) fn take_written(&mut self) -> Option<(InFlightWrite, LogWrite<F>)> {
         let (flight, stage) = self.all.pop_front_if(|(_, stage)| matches!(stage, Stage::Written(_)))?;
         let Stage::Written(write) = stage else { unreachable!("it was looked at") };
         self.first += 1;

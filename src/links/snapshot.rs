@@ -1,9 +1,9 @@
-//! The image that follows SNAP on a learner's link (row Q54). A thread of the driver reads it straight from the socket,
+//! The snapshot that follows SNAP on a learner's link (row Q54). A thread of the driver reads it straight from the socket,
 //! while the pipeline leaves that socket alone.
 //!
-//! The ends cannot be misused: [`ImageReader`] gives the bytes of the image and nothing behind it; its
-//! [`finish`](ImageReader::finish) gives an [`ImageEnd`], and only
-//! [`PeerLinks::resume`](super::PeerLinks::resume) with that lets the packets behind the image in. Dropping either closes the
+//! The ends cannot be misused: [`SnapshotReader`] gives the bytes of the snapshot and nothing behind it; its
+//! [`finish`](ImageReader::finish) gives an [`SnapshotEnd`], and only
+//! [`PeerLinks::resume`](super::PeerLinks::resume) with that lets the packets behind the snapshot in. Dropping either closes the
 //! link.
 
 use super::poller::Waker;
@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
-use zkfast_wire::{ImageExtent, quorum::SNAPSHOT_SIGNATURE};
+use zkfast_wire::{SnapshotExtent, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::LinkId;
 
 /// Bytes read from the socket at a time.
@@ -23,13 +23,13 @@ const READ_BYTES: usize = 256 << 10;
 /// Bytes of the signature: a string with its length.
 const SIGNATURE_BYTES: usize = 4 + SNAPSHOT_SIGNATURE.len();
 
-/// Links whose image was given up, with the reason.
+/// Links whose snapshot was given up, with the reason.
 pub type GivenUp = Arc<Mutex<Vec<(LinkId, String)>>>;
 
-/// The hold on a link whose image is being read. Dropped before its time, it closes the link.
+/// The hold on a link whose snapshot is being read. Dropped before its time, it closes the link.
 struct Hold {
     link: LinkId,
-    /// Where the rest of the image comes from; `None` where all of it is there.
+    /// Where the rest of the snapshot comes from; `None` where all of it is there.
     stream: Option<Arc<SharedStream>>,
     given_up: GivenUp,
     waker: Waker,
@@ -52,16 +52,16 @@ impl Drop for Hold {
     }
 }
 
-/// Reads the image of one link, and ends where the image ends. Blocks; for a thread of the driver's.
+/// Reads the snapshot of one link, and ends where the snapshot ends. Blocks; for a thread of the driver's.
 ///
 /// # Errors
 /// `TimedOut` when nothing came for `initLimit`; `UnexpectedEof` when the link went down, which
-/// [`PeerLinks::close`](super::PeerLinks::close) brings about as well; `InvalidData` where the bytes are no image or its
+/// [`PeerLinks::close`](super::PeerLinks::close) brings about as well; `InvalidData` where the bytes are no snapshot or its
 /// signature is missing.
-pub struct ImageReader {
+pub struct SnapshotReader {
     hold: Hold,
     silence_limit: Duration,
-    extent: ImageExtent,
+    extent: SnapshotExtent,
     /// Bytes that were read and not given out.
     buffer: Vec<u8>,
     /// Those before this are given out.
@@ -70,15 +70,15 @@ pub struct ImageReader {
     signed: bool,
 }
 
-/// An image was read to its end: what lets its link go on.
+/// A snapshot was read to its end: what lets its link go on.
 #[must_use = "without it the link is closed"]
-pub struct ImageEnd {
+pub struct SnapshotEnd {
     hold: Hold,
-    /// What was read of the packets behind the image.
+    /// What was read of the packets behind the snapshot.
     behind: Bytes,
 }
 
-impl ImageReader {
+impl SnapshotReader {
     pub(super) fn new(
         link: LinkId,
         stream: Arc<SharedStream>,
@@ -90,7 +90,7 @@ impl ImageReader {
         Self::begin(link, Some(stream), read_already, silence_limit, given_up, waker)
     }
 
-    /// An image of which every byte is there, its signature included: for links without sockets. `given_up` hears if it is
+    /// A snapshot of which every byte is there, its signature included: for links without sockets. `given_up` hears if it is
     /// not read to its end.
     pub fn of_bytes(link: LinkId, bytes: Bytes, given_up: GivenUp, waker: Waker) -> Self {
         Self::begin(link, None, bytes, Duration::ZERO, given_up, waker)
@@ -108,28 +108,28 @@ impl ImageReader {
         Self {
             hold: Hold { link, stream, given_up, waker, reason, released: false },
             silence_limit,
-            extent: ImageExtent::default(),
+            extent: SnapshotExtent::default(),
             buffer: read_already.into(),
             given: 0,
             signed: false,
         }
     }
 
-    /// Whose image this is.
+    /// Whose snapshot this is.
     pub fn link(&self) -> LinkId {
         self.hold.link
     }
 
-    /// Bytes of the image given out so far.
+    /// Bytes of the snapshot given out so far.
     pub fn bytes(&self) -> u64 {
         self.extent.bytes()
     }
 
-    /// Ends the reading. The image must have been read to its end.
+    /// Ends the reading. The snapshot must have been read to its end.
     ///
     /// # Errors
     /// If it was not, or is damaged; the link is then closed.
-    pub fn finish(mut self) -> io::Result<ImageEnd> {
+    pub fn finish(mut self) -> io::Result<SnapshotEnd> {
         if !self.signed {
             if self.read(&mut [0])? > 0 {
                 return Err(self.broken("the snapshot has trailing bytes"));
@@ -137,7 +137,7 @@ impl ImageReader {
             assert!(self.signed, "the end of the image is told after its signature was seen");
         }
         let behind = Bytes::from(std::mem::take(&mut self.buffer)).slice(self.given..);
-        Ok(ImageEnd { hold: self.hold, behind })
+        Ok(SnapshotEnd { hold: self.hold, behind })
     }
 
     fn broken(&mut self, reason: impl std::fmt::Display) -> io::Error {
@@ -186,7 +186,7 @@ impl ImageReader {
     }
 }
 
-impl Read for ImageReader {
+impl Read for SnapshotReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.signed || out.is_empty() {
             return Ok(0);
@@ -211,26 +211,26 @@ impl Read for ImageReader {
     }
 }
 
-impl ImageEnd {
-    /// Whose image it was.
+impl SnapshotEnd {
+    /// Whose snapshot it was.
     pub fn link(&self) -> LinkId {
         self.hold.link
     }
 
-    /// What was read behind the image; the link is no longer held.
+    /// What was read behind the snapshot; the link is no longer held.
     pub fn release(mut self) -> Bytes {
         self.hold.released = true;
         std::mem::take(&mut self.behind)
     }
 }
 
-impl std::fmt::Debug for ImageReader {
+impl std::fmt::Debug for SnapshotReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ImageReader").field("link", &self.hold.link).finish_non_exhaustive()
     }
 }
 
-impl std::fmt::Debug for ImageEnd {
+impl std::fmt::Debug for SnapshotEnd {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ImageEnd").field("link", &self.hold.link).finish_non_exhaustive()
     }

@@ -1,7 +1,7 @@
 //! A snapshot's body: sessions, ACL map, nodes, end mark (rows P20-P23, P30, P32, S8).
 //!
-//! Writing runs on a helper thread beside the writer: an [`ImageWriter`] is a reader pinned at one zxid, so the image is
-//! exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's fuzzy images included.
+//! Writing runs on a helper thread beside the writer: an [`SnapshotWriter`] is a reader pinned at one zxid, so the snapshot is
+//! exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's fuzzy snapshots included.
 
 use crate::{
     Tree, TreeConfig,
@@ -19,12 +19,12 @@ use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Nodes looked at per chunk while the lists in use are collected.
 const CHUNK_NODES: usize = 16 * 1024;
-/// With so many distinct ACLs or fewer, all of them are taken over at once when the image begins (some 40 us); with
-/// more, the image looks at every node first, on its own thread, to find those in use.
+/// With so many distinct ACLs or fewer, all of them are taken over at once when the snapshot begins (some 40 us); with
+/// more, the snapshot looks at every node first, on its own thread, to find those in use.
 const LISTS_AT_ONCE: usize = 4096;
 
-/// Writes one image, chunk by chunk. `Send`: to be moved to a helper thread.
-pub struct ImageWriter {
+/// Writes one snapshot, chunk by chunk. `Send`: to be moved to a helper thread.
+pub struct SnapshotWriter {
     reading: ZnodeReader,
     stage: Stage,
     node_count: usize,
@@ -56,8 +56,8 @@ enum Stage {
     Done,
 }
 
-impl ImageWriter {
-    /// The last transaction whose effects are in the image.
+impl SnapshotWriter {
+    /// The last transaction whose effects are in the snapshot.
     pub fn zxid(&self) -> Zxid {
         self.reading.view()
     }
@@ -83,10 +83,10 @@ impl ImageWriter {
     /// `digestVersion` of [`digest`](Self::digest) (P25).
     pub const DIGEST_VERSION: i32 = digest::DIGEST_VERSION;
 
-    /// Appends the next part of the image to `out`, some 256 kB and a node; may also append nothing. True while there
+    /// Appends the next part of the snapshot to `out`, some 256 kB and a node; may also append nothing. True while there
     /// is more to come.
     ///
-    /// Between two calls the image holds nothing but its view: the writer frees whatever that does not need, however long
+    /// Between two calls the snapshot holds nothing but its view: the writer frees whatever that does not need, however long
     /// the bytes take to wherever they go.
     pub fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
         assert!(self.reading.rouse(), "nobody forsakes an image");
@@ -212,19 +212,19 @@ fn put_node(node: &NodeRef<'_>, out: &mut Vec<u8>) {
 }
 
 impl Tree {
-    /// An image of the tree as the last applied transaction left it. Costs a copy of the session table; the rest is
+    /// A snapshot of the tree as the last applied transaction left it. Costs a copy of the session table; the rest is
     /// read while it is written.
-    pub fn image(&mut self) -> ImageWriter {
+    pub fn snapshot(&mut self) -> SnapshotWriter {
         let lists = (self.acls.len() <= LISTS_AT_ONCE).then(|| self.acls.all());
         let sessions = self.sessions.as_slice().to_vec();
         let stage = Stage::Sessions { sessions, written: 0, lists };
         let kept_digest = self.config.has_digests.then(|| self.digest());
         let mut reading = self.znodes.reading(true, None);
         reading.rest();
-        ImageWriter { reading, stage, node_count: 0, digest: 0, kept_digest }
+        SnapshotWriter { reading, stage, node_count: 0, digest: 0, kept_digest }
     }
 
-    /// Deletes ephemerals whose session is not in the database (S8). To be called once, when image and log are loaded,
+    /// Deletes ephemerals whose session is not in the database (S8). To be called once, when snapshot and log are loaded,
     /// before anybody reads. Returns how many there were.
     ///
     /// # Errors
@@ -259,9 +259,9 @@ pub struct EphemeralParent {
     pub owner: SessionId,
 }
 
-/// Why bytes are no image.
+/// Why bytes are no snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ImageError {
+pub enum SnapshotDecodeError {
     /// They end early, or a field is impossible.
     #[error("the snapshot cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
@@ -282,18 +282,18 @@ const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyon
 /// Nodes decoded before the first of them is added, so that the waits for memory overlap.
 const GROUP: usize = 32;
 
-/// A node as an image holds it.
-struct ImageNode<'a> {
+/// A node as a snapshot holds it.
+struct SnapshotNode<'a> {
     /// Where it begins.
     offset: usize,
     path: Cow<'a, str>,
     data: Option<&'a [u8]>,
-    /// Number of its list in the image.
+    /// Number of its list in the snapshot.
     list: i64,
     stat: StatPersisted,
 }
 
-impl<'a> ImageNode<'a> {
+impl<'a> SnapshotNode<'a> {
     /// `None` at the end mark (P23).
     fn decode(decoder: &mut Decoder<'a>) -> Result<Option<Self>, DecodeError> {
         let offset = decoder.offset();
@@ -308,14 +308,14 @@ impl<'a> ImageNode<'a> {
     }
 }
 
-/// Builds a tree from an image. Returns it with the number of bytes consumed; what follows them is the seal (P24).
+/// Builds a tree from a snapshot. Returns it with the number of bytes consumed; what follows them is the seal (P24).
 ///
-/// The caller then names the image's zxid with [`Tree::set_last_applied`], replays the log, and calls
+/// The caller then names the snapshot's zxid with [`Tree::set_last_applied`], replays the log, and calls
 /// [`Tree::remove_dead_ephemerals`].
 ///
 /// # Errors
-/// If the bytes are no image. Lengths and counts are never trusted, and nothing panics.
-pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), ImageError> {
+/// If the bytes are no snapshot. Lengths and counts are never trusted, and nothing panics.
+pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
     let mut tree = Tree::empty(config);
     let mut decoder = Decoder::new(bytes);
     let sessions = decoder.count(12, "image.sessions")?.unwrap_or(0);
@@ -331,16 +331,16 @@ pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), ImageErro
         // Apache numbers the open list like any other when a client sent it.
         lists.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
     }
-    let mut group: Vec<ImageNode<'_>> = Vec::with_capacity(GROUP);
+    let mut group: Vec<SnapshotNode<'_>> = Vec::with_capacity(GROUP);
     loop {
         group.clear();
         while group.len() < GROUP
-            && let Some(node) = ImageNode::decode(&mut decoder)?
+            && let Some(node) = SnapshotNode::decode(&mut decoder)?
         {
             group.push(node);
         }
         tree.prefetch(group.iter().map(|node| &*node.path));
-        for ImageNode { offset, path, data, list, stat } in &group {
+        for SnapshotNode { offset, path, data, list, stat } in &group {
             let list = match lists.get(list) {
                 Some(list) => list.clone(),
                 None if *list == OPEN_ID => None,
@@ -349,7 +349,10 @@ pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), ImageErro
             // The root comes first, once.
             let is_first = tree.data_bytes == 0;
             if is_first != (*path == path::ROOT) || !tree.load_node(path, stat, list, *data) {
-                return Err(ImageError::Misplaced { path: path.clone().into_owned(), offset: *offset });
+                return Err(SnapshotDecodeError::Misplaced {
+                    path: path.clone().into_owned(),
+                    offset: *offset,
+                });
             }
         }
         if group.len() < GROUP {
@@ -357,7 +360,7 @@ pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), ImageErro
         }
     }
     if tree.data_bytes == 0 {
-        return Err(ImageError::Misplaced { path: path::ROOT.to_owned(), offset: decoder.offset() });
+        return Err(SnapshotDecodeError::Misplaced { path: path::ROOT.to_owned(), offset: decoder.offset() });
     }
     tree.add_system_nodes();
     tree.load_quotas();

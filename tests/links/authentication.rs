@@ -3,8 +3,9 @@
 use crate::{
     authority::{Authority, CLIENT, SERVER},
     fixture::{Host, address, ensemble, options, run, vote},
-    images, learners,
+    learners,
     peers::{self, DEADLINE},
+    snapshots,
 };
 use bytes::Bytes;
 use std::{
@@ -117,13 +118,13 @@ fn gets_through(learner: &mut Host, leader: &mut Host) -> bool {
     leader.packets().count() > before
 }
 
-/// A28, Q54. Danger: records tear packets, or the reader of an image keeps what follows it.
+/// A28, Q54. Danger: records tear packets, or the reader of a snapshot keeps what follows it.
 #[test]
 fn packets_and_images_pass_through_tls() {
     let papers = Papers::new();
     for version in ["TLSv1.2", "TLSv1.3"] {
         let lines = format!("{}{SASL}ssl.quorum.enabledProtocols={version}", tls("good"));
-        for scene in [learners::send_all_sizes, images::send_an_image] {
+        for scene in [learners::send_all_sizes, snapshots::send_an_image] {
             let ensemble = ensemble(2);
             scene(learners::connect(papers.open(&ensemble, 1, &lines), papers.open(&ensemble, 2, &lines)));
         }

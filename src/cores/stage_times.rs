@@ -14,7 +14,7 @@ use zkfast_wire::Zxid;
 /// are used: 768 KiB at most.
 const SLOTS: usize = 16_384;
 
-/// Bits of a slot for the time: three days, then it begins anew.
+/// Bits of a slot for the time: three days, then it starts over.
 const TIME_BITS: u32 = 28;
 const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
 
@@ -40,21 +40,21 @@ const MILESTONES: usize = Milestone::Applied as usize + 1;
 
 /// When which transactions were how far. One thread writes at a time, any may read.
 #[derive(Debug)]
-pub struct Trail {
-    rings: [TrailRing; MILESTONES],
+pub struct StageTimes {
+    rings: [StageRing; MILESTONES],
 }
 
 #[derive(Debug)]
-struct TrailRing {
+struct StageRing {
     /// Each is the last transaction of a millisecond: 4 bits of its epoch, the time, its counter.
     slots: Box<[AtomicU64]>,
     /// Slots written so far; the last one may be written again.
     written: AtomicUsize,
 }
 
-impl Default for Trail {
+impl Default for StageTimes {
     fn default() -> Self {
-        let ring = || TrailRing {
+        let ring = || StageRing {
             slots: std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect(),
             written: AtomicUsize::new(0),
         };
@@ -62,7 +62,7 @@ impl Default for Trail {
     }
 }
 
-impl Trail {
+impl StageTimes {
     /// All transactions through this one are so far. `now_ms` is the server's clock.
     pub fn note(&self, milestone: Milestone, through: Zxid, now_ms: u64) {
         let ring = &self.rings[milestone as usize];
@@ -113,25 +113,25 @@ mod tests {
     /// Danger: an operator is sent to look at the disk, and it was the network.
     #[test]
     fn a_transaction_is_found_by_whatever_came_with_it() {
-        let trail = Trail::default();
-        let age = |counter| trail.age_ms(Milestone::Durable, zxid(counter), NOW_MS);
+        let stage_times = StageTimes::default();
+        let age = |counter| stage_times.age_ms(Milestone::Durable, zxid(counter), NOW_MS);
         assert_eq!(age(1), None);
-        trail.note(Milestone::Durable, Zxid::new(Epoch(6), 99), NOW_MS - 900);
-        trail.note(Milestone::Durable, zxid(3), NOW_MS - 500);
-        trail.note(Milestone::Durable, zxid(5), NOW_MS - 500);
-        trail.note(Milestone::Durable, zxid(9), NOW_MS - 20);
+        stage_times.note(Milestone::Durable, Zxid::new(Epoch(6), 99), NOW_MS - 900);
+        stage_times.note(Milestone::Durable, zxid(3), NOW_MS - 500);
+        stage_times.note(Milestone::Durable, zxid(5), NOW_MS - 500);
+        stage_times.note(Milestone::Durable, zxid(9), NOW_MS - 20);
         assert_eq!([1, 3, 5, 6, 9, 10].map(age), [Some(500), Some(500), Some(500), Some(20), Some(20), None]);
-        assert_eq!(trail.age_ms(Milestone::Applied, zxid(3), NOW_MS), None);
+        assert_eq!(stage_times.age_ms(Milestone::Applied, zxid(3), NOW_MS), None);
     }
 
     #[test]
     fn what_is_written_over_is_not_guessed() {
-        let trail = Trail::default();
+        let stage_times = StageTimes::default();
         for counter in 1..=SLOTS as u32 + 10 {
-            trail.note(Milestone::Taken, zxid(counter), u64::from(counter));
+            stage_times.note(Milestone::Taken, zxid(counter), u64::from(counter));
         }
         let now_ms = SLOTS as u64 + 10;
-        let age = |counter| trail.age_ms(Milestone::Taken, zxid(counter), now_ms);
+        let age = |counter| stage_times.age_ms(Milestone::Taken, zxid(counter), now_ms);
         assert_eq!([5, 10, 11, 12, 13].map(age), [None, None, None, Some(now_ms - 12), Some(now_ms - 13)]);
     }
 }

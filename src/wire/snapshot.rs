@@ -1,6 +1,6 @@
-//! Where an image ends that comes over a link (row Q54): it has no length, so its fields must be walked (rows P20-P23).
+//! Where a snapshot ends that comes over a link (row Q54): it has no length, so its fields must be walked (rows P20-P23).
 //!
-//! [`ImageExtent`] is fed the bytes as they come, in pieces of any size, and keeps a few numbers only, whatever the image
+//! [`SnapshotExtent`] is fed the bytes as they come, in pieces of any size, and keeps a few numbers only, whatever the snapshot
 //! holds. What the fields mean is none of its business.
 
 use crate::jute::{DecodeError, Reason};
@@ -23,15 +23,15 @@ enum Field {
     Scheme,
     Id,
     Path,
-    /// The only byte of a path of one byte: `/` ends the image.
+    /// The only byte of a path of one byte: `/` ends the snapshot.
     PathByte,
     Data,
     End,
 }
 
-/// Finds the end of an image in a stream of bytes.
+/// Finds the end of a snapshot in a stream of bytes.
 #[derive(Clone, Debug)]
-pub struct ImageExtent {
+pub struct SnapshotExtent {
     field: Field,
     /// Bytes to pass over before that field.
     skip: u64,
@@ -40,32 +40,32 @@ pub struct ImageExtent {
     value: u32,
     lists_left: u32,
     entries_left: u32,
-    /// Bytes of the image so far.
+    /// Bytes of the snapshot so far.
     offset: u64,
 }
 
-impl Default for ImageExtent {
+impl Default for SnapshotExtent {
     fn default() -> Self {
         Self { field: Field::Sessions, skip: 0, have: 0, value: 0, lists_left: 0, entries_left: 0, offset: 0 }
     }
 }
 
-impl ImageExtent {
+impl SnapshotExtent {
     /// Whether the end mark was seen.
     pub fn is_whole(&self) -> bool {
         self.field == Field::End
     }
 
-    /// Bytes of the image so far.
+    /// Bytes of the snapshot so far.
     pub const fn bytes(&self) -> u64 {
         self.offset
     }
 
-    /// Walks over the next bytes of the stream and says how many of them belong to the image: all, or less where it
+    /// Walks over the next bytes of the stream and says how many of them belong to the snapshot: all, or less where it
     /// ends among them.
     ///
     /// # Errors
-    /// A length or count that no image has.
+    /// A length or count that no snapshot has.
     pub fn scan(&mut self, bytes: &[u8]) -> Result<usize, DecodeError> {
         let mut at = 0;
         while self.field != Field::End && at < bytes.len() {
@@ -194,7 +194,7 @@ mod tests {
         out.put_bytes(7, 68);
     }
 
-    fn image() -> Vec<u8> {
+    fn snapshot() -> Vec<u8> {
         let mut out = Vec::new();
         out.put_i32(2);
         out.put_bytes(1, 24);
@@ -210,47 +210,47 @@ mod tests {
         }
         node(&mut out, "", None);
         node(&mut out, "/a", Some(b""));
-        // Neither the content of a node nor a path of one byte that is not the mark ends an image.
+        // Neither the content of a node nor a path of one byte that is not the mark ends a snapshot.
         node(&mut out, "x", Some(b"\0\0\0\x01/"));
         node(&mut out, "/a/b", Some(&[0; 300]));
         text(&mut out, "/");
         out
     }
 
-    /// Danger: packets behind an image are taken for its nodes, or its last nodes for packets.
+    /// Danger: packets behind a snapshot are taken for its nodes, or its last nodes for packets.
     #[test]
     fn the_end_is_found_whatever_the_pieces() {
-        let mut stream = image();
+        let mut stream = snapshot();
         let expected = stream.len();
         stream.extend_from_slice(b"\0\0\0\nBenWasHere and packets");
         for piece in [1, 2, 3, 5, 64, stream.len()] {
-            let mut extent = ImageExtent::default();
+            let mut extent = SnapshotExtent::default();
             let taken: usize = stream.chunks(piece).map(|chunk| extent.scan(chunk).unwrap()).sum();
             assert_eq!((taken, extent.bytes()), (expected, expected as u64), "pieces of {piece}");
             assert!(extent.is_whole());
         }
-        let mut extent = ImageExtent::default();
+        let mut extent = SnapshotExtent::default();
         assert_eq!(extent.scan(&stream[..expected - 1]), Ok(expected - 1));
         assert!(!extent.is_whole());
     }
 
     #[test]
     fn impossible_lengths_are_named() {
-        let mut extent = ImageExtent::default();
+        let mut extent = SnapshotExtent::default();
         let error = extent.scan(&(-2_i32).to_be_bytes()).unwrap_err();
         assert_eq!((error.expected, error.offset, error.reason), ("image.sessions", 0, Reason::Length(-2)));
         let mut no_path = Vec::new();
         no_path.put_i32(0);
         no_path.put_i32(0);
         no_path.put_i32(-1);
-        let error = ImageExtent::default().scan(&no_path).unwrap_err();
+        let error = SnapshotExtent::default().scan(&no_path).unwrap_err();
         assert_eq!((error.expected, error.offset), ("image.node.path", 8));
     }
 
     proptest! {
         #[test]
         fn no_bytes_make_it_panic(bytes: Vec<u8>) {
-            let mut extent = ImageExtent::default();
+            let mut extent = SnapshotExtent::default();
             let _ = extent.scan(&bytes);
         }
     }

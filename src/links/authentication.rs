@@ -28,7 +28,7 @@ use zkfast_wire::vote::Greeting;
 
 /// Callers that prove themselves at once, each on a thread; and as many own calls. For one caller more, the oldest one of the
 /// address that has most is closed.
-const PROOFS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 
 /// The least time between two log lines about callers that were refused.
 const COMPLAINT_PAUSE: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ const NICE: i32 = 5;
 
 /// Names a proof; never used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct ProofId(u64);
+pub(super) struct HandshakeId(u64);
 
 /// A connection on which nothing is left to prove. The epoll does not know it.
 pub(super) struct Opened {
@@ -70,19 +70,19 @@ enum Task {
     Call(Errand),
 }
 
-struct ProofJob {
-    id: ProofId,
+struct HandshakeJob {
+    id: HandshakeId,
     stream: Arc<SharedStream>,
     task: Task,
     deadline: Instant,
 }
 
 /// A caller's greeting, and what was heard behind the proof.
-type Finding = (ProofId, io::Result<(Option<Greeting>, Vec<u8>)>);
+type Finding = (HandshakeId, io::Result<(Option<Greeting>, Vec<u8>)>);
 
 /// Threads that take jobs from one queue. They end with it.
 struct Crew {
-    jobs: (Sender<ProofJob>, Receiver<ProofJob>),
+    jobs: (Sender<HandshakeJob>, Receiver<HandshakeJob>),
     /// Jobs that wait or run.
     unfinished: Arc<AtomicUsize>,
     threads: usize,
@@ -90,16 +90,16 @@ struct Crew {
 
 impl Crew {
     fn new() -> Self {
-        Self { jobs: bounded(2 * PROOFS_MAX), unfinished: Arc::default(), threads: 0 }
+        Self { jobs: bounded(2 * HANDSHAKES_MAX), unfinished: Arc::default(), threads: 0 }
     }
 }
 
-pub(super) struct Proofs {
+pub(super) struct PeerAuthenticator {
     security: Arc<LinkSecurity>,
     threads: Threads,
     waker: Waker,
-    callers: BTreeMap<ProofId, (Port, Opened)>,
-    calls: BTreeMap<ProofId, (DialOwner, Opened)>,
+    callers: BTreeMap<HandshakeId, (Port, Opened)>,
+    calls: BTreeMap<HandshakeId, (DialOwner, Opened)>,
     for_callers: Crew,
     for_calls: Crew,
     /// One for each job, so it has their bound.
@@ -110,7 +110,7 @@ pub(super) struct Proofs {
     complained_at: Option<Instant>,
 }
 
-impl Proofs {
+impl PeerAuthenticator {
     pub(super) fn new(security: Arc<LinkSecurity>, threads: Threads, waker: Waker) -> Self {
         Self {
             security,
@@ -129,7 +129,7 @@ impl Proofs {
 
     /// Has a caller prove itself.
     pub(super) fn admit(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
-        if self.callers.len() >= PROOFS_MAX {
+        if self.callers.len() >= HANDSHAKES_MAX {
             self.make_room();
         }
         let members = options.addresses.values().flatten().map(|address| address.host.clone()).collect();
@@ -161,20 +161,20 @@ impl Proofs {
         opened: Opened,
         errand: Errand,
         deadline: Instant,
-    ) -> io::Result<ProofId> {
+    ) -> io::Result<HandshakeId> {
         let id = self.give(&opened, Task::Call(errand), deadline)?;
         self.calls.insert(id, (owner, opened));
         Ok(id)
     }
 
     /// Gives a call up; nothing more is told of it.
-    pub(super) fn cancel(&mut self, id: ProofId) {
+    pub(super) fn cancel(&mut self, id: HandshakeId) {
         if let Some((_, call)) = self.calls.remove(&id) {
             call.stream.close();
         }
     }
 
-    fn give(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<ProofId> {
+    fn give(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<HandshakeId> {
         let crew = match task {
             Task::Admit { .. } => &mut self.for_callers,
             Task::Call(_) => &mut self.for_calls,
@@ -182,7 +182,7 @@ impl Proofs {
         if crew.jobs.0.is_full() {
             return Err(io::Error::other("too many handshakes and logins are under way"));
         }
-        if crew.unfinished.load(SeqCst) >= crew.threads && crew.threads < PROOFS_MAX {
+        if crew.unfinished.load(SeqCst) >= crew.threads && crew.threads < HANDSHAKES_MAX {
             let prover = Prover {
                 security: Arc::clone(&self.security),
                 jobs: crew.jobs.1.clone(),
@@ -194,9 +194,9 @@ impl Proofs {
             crew.threads += 1;
         }
         self.last += 1;
-        let id = ProofId(self.last);
+        let id = HandshakeId(self.last);
         crew.unfinished.fetch_add(1, SeqCst);
-        let job = ProofJob { id, stream: Arc::clone(&opened.stream), task, deadline };
+        let job = HandshakeJob { id, stream: Arc::clone(&opened.stream), task, deadline };
         crew.jobs.0.try_send(job).expect("there was room, and nobody else sends");
         Ok(id)
     }
@@ -239,7 +239,7 @@ impl Proofs {
     }
 }
 
-impl Drop for Proofs {
+impl Drop for PeerAuthenticator {
     fn drop(&mut self) {
         self.callers.values().for_each(|(_, caller)| caller.stream.close());
         self.calls.values().for_each(|(_, call)| call.stream.close());
@@ -249,7 +249,7 @@ impl Drop for Proofs {
 /// One thread.
 struct Prover {
     security: Arc<LinkSecurity>,
-    jobs: Receiver<ProofJob>,
+    jobs: Receiver<HandshakeJob>,
     unfinished: Arc<AtomicUsize>,
     findings: Sender<Finding>,
     waker: Waker,
@@ -260,7 +260,7 @@ impl Prover {
         // Of this thread alone, on Linux. Where the system refuses, it is felt.
         let _ = rustix::process::nice(NICE);
         let mut scratch = vec![0; SharedStream::READ_BYTES_MIN];
-        for ProofJob { id, stream, task, deadline } in &self.jobs {
+        for HandshakeJob { id, stream, task, deadline } in &self.jobs {
             // Without it a proof is only slower.
             let _ = stream.socket().set_nodelay(true);
             let mut exchange =

@@ -1,4 +1,4 @@
-//! Work that a core has done beside it: a snapshot, a number to be stored, an image to be read.
+//! Work that a core has done beside it: a snapshot, a number to be stored, a snapshot to be read.
 
 use super::{
     clock::{Clock, ManualTime},
@@ -9,19 +9,19 @@ use std::{io, thread::JoinHandle};
 /// The scheduler gives it 110 shares; a core has 1024.
 pub(crate) const BACKGROUND_NICE: i32 = 10;
 
-/// Starts chores, each on a thread of its own. Where somebody moves the time, a chore takes none: it is done on the spot, unless it
+/// Starts background tasks, each on a thread of its own. Where somebody moves the time, a background task takes none: it is done on the spot, unless it
 /// is to hang.
 #[derive(Clone, Copy, Debug)]
-pub struct Chores {
+pub struct BackgroundTasks {
     everywhere: Everywhere,
     time: Option<&'static ManualTime>,
 }
 
 /// One that was started.
 #[derive(Debug)]
-pub struct Chore(Option<JoinHandle<()>>);
+pub struct BackgroundTask(Option<JoinHandle<()>>);
 
-impl Chores {
+impl BackgroundTasks {
     /// Those of a server with this clock. They run wherever the calling thread may run now: ask before it is pinned.
     pub fn new(clock: Clock) -> Self {
         Self { everywhere: Everywhere::like_this_thread(), time: clock.manual_time() }
@@ -29,17 +29,17 @@ impl Chores {
 
     /// # Errors
     /// If the system has no thread to give.
-    pub fn start(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Chore> {
+    pub fn start(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<BackgroundTask> {
         if self.time.is_some_and(ManualTime::is_work_instant) {
             work();
-            return Ok(Chore(None));
+            return Ok(BackgroundTask(None));
         }
         let thread = self.everywhere.spawn(name, move || {
             if self.time.is_none_or(ManualTime::may_work) {
                 work();
             }
         });
-        Ok(Chore(Some(thread?)))
+        Ok(BackgroundTask(Some(thread?)))
     }
 
     /// The same for work that can wait: with more threads than CPUs, a tenth of what a core gets, so that it goes on
@@ -47,7 +47,11 @@ impl Chores {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn start_in_background(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Chore> {
+    pub fn start_in_background(
+        self,
+        name: &str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> io::Result<BackgroundTask> {
         self.start(name, move || {
             // Of this thread alone, on Linux. Where the system refuses, it is felt.
             if self.time.is_none() {
@@ -58,7 +62,7 @@ impl Chores {
     }
 }
 
-impl Chore {
+impl BackgroundTask {
     /// Whether it is over.
     pub fn is_finished(&self) -> bool {
         self.0.as_ref().is_none_or(JoinHandle::is_finished)

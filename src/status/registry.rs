@@ -14,8 +14,8 @@ use zkfast_wire::{ServerId, Zxid};
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::four_letter::Word;
-use super::picture::{ConfPicture, CorePicture, Mode, Picture, QuorumPicture, StartPicture, Totals};
 use super::sampling::Busiest;
+use super::snapshot::{ConfStatus, CoreStatus, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals};
 use crate::config::ZooCfg;
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
@@ -23,7 +23,7 @@ const DEFAULT_TRACE_MASK: i64 = 306;
 
 /// The counters of all cores, and the facts that do not change while the server runs.
 #[derive(Debug)]
-pub struct Board {
+pub struct MetricsRegistry {
     /// Of the client cores, and behind them of whoever lets connections in.
     cores: Vec<Arc<CoreCounters>>,
     pipeline: Arc<PipelineCounters>,
@@ -31,19 +31,19 @@ pub struct Board {
     core_cpu_ms: Mutex<BTreeMap<String, u64>>,
     /// By kind of port, then by certificate.
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
-    settings: ConfPicture,
+    settings: ConfStatus,
     started: Instant,
     serving: AtomicBool,
-    start: OnceLock<StartPicture>,
+    start: OnceLock<StartStatus>,
     trace_mask: AtomicI64,
     /// The role in an ensemble, shown by the pipeline once a tick and when it changes.
-    quorum: Mutex<Option<(Mode, QuorumPicture)>>,
+    quorum: Mutex<Option<(Mode, QuorumStatus)>>,
     /// What had been counted at the last `srst`.
     marks: Mutex<Totals>,
 }
 
-impl Board {
-    /// A board for `client_cores` cores. `client_port` is the port that is really bound, 0 if there is none.
+impl MetricsRegistry {
+    /// A metrics registry for `client_cores` cores. `client_port` is the port that is really bound, 0 if there is none.
     /// Not serving yet.
     pub fn new(client_cores: usize, cfg: &ZooCfg, client_port: u16) -> Self {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf()).join("version-2");
@@ -53,7 +53,7 @@ impl Board {
             backup: BackupCounters::default(),
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
-            settings: ConfPicture {
+            settings: ConfStatus {
                 client_port: if client_port == 0 { -1 } else { client_port.into() },
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
                 data_dir: absolute(&cfg.data_dir),
@@ -73,7 +73,7 @@ impl Board {
             quorum: Mutex::new(cfg.is_distributed().then(|| {
                 let peer_state = "leader election".to_owned();
                 let quorum_size = cfg.ensemble.voters().count() as u64;
-                (Mode::default(), QuorumPicture { peer_state, quorum_size, ..QuorumPicture::default() })
+                (Mode::default(), QuorumStatus { peer_state, quorum_size, ..QuorumStatus::default() })
             })),
             marks: Mutex::default(),
         }
@@ -136,7 +136,7 @@ impl Board {
     }
 
     /// Tells what it took to load the state; of several times the first.
-    pub fn set_start(&self, start: StartPicture) {
+    pub fn set_start(&self, start: StartStatus) {
         let _ = self.start.set(start);
     }
 
@@ -146,8 +146,8 @@ impl Board {
     }
 
     /// Shows the role of a member of an ensemble.
-    pub fn set_quorum(&self, mode: Mode, picture: QuorumPicture) {
-        *self.quorum.lock().unwrap_or_else(PoisonError::into_inner) = Some((mode, picture));
+    pub fn set_quorum(&self, mode: Mode, status: QuorumStatus) {
+        *self.quorum.lock().unwrap_or_else(PoisonError::into_inner) = Some((mode, status));
     }
 
     /// The counters of all client cores.
@@ -156,12 +156,12 @@ impl Board {
     }
 
     /// The role of a member of an ensemble, unless somebody who shows it is stopped in the middle: this never waits.
-    pub fn quorum_now(&self) -> Option<(Mode, QuorumPicture)> {
+    pub fn quorum_now(&self) -> Option<(Mode, QuorumStatus)> {
         self.quorum.try_lock().ok()?.clone()
     }
 
     /// The numbers that `word` prints. Lists stay empty (see [`Word::needs`]).
-    pub fn picture(&self, word: Word) -> Picture {
+    pub fn status(&self, word: Word) -> StatusSnapshot {
         let sum = |gauge: fn(&CoreCounters) -> u64| self.cores.iter().map(|core| gauge(core)).sum();
         let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let directory_bytes = match word {
@@ -174,15 +174,15 @@ impl Board {
         let quorum = self.quorum.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let core_cpu_ms = self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let certificate_days = self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CorePicture {
+        let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CoreStatus {
             connections: core.connections.get(),
             outstanding: core.outstanding.get(),
             received: core.packets_received.get(),
         });
-        Picture {
+        StatusSnapshot {
             serving: self.is_serving(),
             mode: quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode),
-            quorum: quorum.map(|(_, picture)| picture),
+            quorum: quorum.map(|(_, status)| status),
             last_zxid: Zxid(self.pipeline.last_applied.get() as i64),
             znodes: self.pipeline.znodes.get(),
             ephemerals: self.pipeline.ephemerals.get(),
@@ -211,7 +211,7 @@ impl Board {
             start: self.start.get().copied(),
             directory_bytes,
             trace_mask: self.trace_mask.load(Relaxed),
-            ..Picture::default()
+            ..StatusSnapshot::default()
         }
     }
 
@@ -251,34 +251,34 @@ mod tests {
     use super::*;
     use crate::config::JavaFlags;
 
-    fn board(cores: usize) -> Board {
+    fn registry(cores: usize) -> MetricsRegistry {
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
-        Board::new(cores, &cfg, 2181)
+        MetricsRegistry::new(cores, &cfg, 2181)
     }
 
     /// O78.
     #[test]
     fn cores_add_up_and_srst_starts_anew() {
-        let board = board(2);
+        let registry = registry(2);
         for (index, latency_ns) in [(0, 1_000_000), (1, 3_000_000)] {
-            let core = board.core(index);
+            let core = registry.core(index);
             core.packets_received.add(10);
             core.connections.set(4);
             core.latencies.record(zkfast_wire::OpCode::GetData, latency_ns);
             core.response_bytes.note(latency_ns / 1000);
         }
-        board.pipeline().committed.add(5);
-        board.pipeline().last_applied.set(0x1_0000_0007);
-        let before = board.picture(Word::Srvr);
+        registry.pipeline().committed.add(5);
+        registry.pipeline().last_applied.set(0x1_0000_0007);
+        let before = registry.status(Word::Srvr);
         assert_eq!((before.totals.received(), before.connections_open), (20, 8));
         assert_eq!(before.last_zxid, Zxid(0x1_0000_0007));
         let latency = before.totals.latency();
         assert_eq!((latency.count(), latency.min(), latency.max()), (2, 1_000_000, 3_000_000));
         assert_eq!(before.response_bytes[1..], [1000, 3000]);
         assert!(before.totals.counters().any(|counter| counter == ("commit_count", 5)));
-        board.reset();
-        board.core(0).packets_received.add(1);
-        let after = board.picture(Word::Srvr);
+        registry.reset();
+        registry.core(0).packets_received.add(1);
+        let after = registry.status(Word::Srvr);
         assert_eq!(
             (after.totals.received(), after.totals.latency().count(), after.connections_open),
             (1, 0, 8)

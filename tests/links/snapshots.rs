@@ -1,4 +1,4 @@
-//! The image behind SNAP: found, read beside the pipeline, and given up without harm.
+//! The snapshot behind SNAP: found, read beside the pipeline, and given up without harm.
 
 use crate::{
     fixture::{Host, ensemble, options, run, run_for},
@@ -11,7 +11,7 @@ use std::{
     sync::mpsc::{Receiver, channel},
     time::Duration,
 };
-use zkfast::links::{ImageEnd, ImageReader, Waker};
+use zkfast::links::{SnapshotEnd, SnapshotReader, Waker};
 use zkfast_wire::{Packet, ServerId, Zxid, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::{Event, LinkId};
 
@@ -20,8 +20,8 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// An image of so many nodes.
-fn image(nodes: usize) -> Vec<u8> {
+/// A snapshot of so many nodes.
+fn snapshot(nodes: usize) -> Vec<u8> {
     let mut out = Vec::new();
     out.put_i32(1);
     out.put_bytes(3, 12);
@@ -41,17 +41,18 @@ fn image(nodes: usize) -> Vec<u8> {
     out
 }
 
-fn signed(mut image: Vec<u8>) -> Vec<u8> {
-    put_text(&mut image, SNAPSHOT_SIGNATURE);
-    image
+fn signed(mut snapshot: Vec<u8>) -> Vec<u8> {
+    put_text(&mut snapshot, SNAPSHOT_SIGNATURE);
+    snapshot
 }
 
-/// Reads an image on a thread of its own, as the driver does.
-fn read_beside(mut reader: ImageReader, waker: Waker) -> Receiver<io::Result<(Vec<u8>, ImageEnd)>> {
+/// Reads a snapshot on a thread of its own, as the driver does.
+fn read_beside(mut reader: SnapshotReader, waker: Waker) -> Receiver<io::Result<(Vec<u8>, SnapshotEnd)>> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
-        let mut image = Vec::new();
-        let outcome = reader.read_to_end(&mut image).and_then(|_| reader.finish()).map(|end| (image, end));
+        let mut snapshot = Vec::new();
+        let outcome =
+            reader.read_to_end(&mut snapshot).and_then(|_| reader.finish()).map(|end| (snapshot, end));
         let _ = sender.send(outcome);
         waker.wake();
     });
@@ -60,8 +61,8 @@ fn read_beside(mut reader: ImageReader, waker: Waker) -> Receiver<io::Result<(Ve
 
 fn await_image(
     hosts: &mut [&mut Host],
-    receiver: &Receiver<io::Result<(Vec<u8>, ImageEnd)>>,
-) -> io::Result<(Vec<u8>, ImageEnd)> {
+    receiver: &Receiver<io::Result<(Vec<u8>, SnapshotEnd)>>,
+) -> io::Result<(Vec<u8>, SnapshotEnd)> {
     let mut outcome = None;
     run(hosts, "the end of the image", |_| {
         outcome = outcome.take().or_else(|| receiver.try_recv().ok());
@@ -70,14 +71,14 @@ fn await_image(
     outcome.expect("awaited")
 }
 
-/// Danger: the packets behind an image are lost, read as nodes, or come before the image is installed.
+/// Danger: the packets behind a snapshot are lost, read as nodes, or come before the snapshot is installed.
 #[test]
 fn an_image_and_what_follows_it() {
     send_an_image(connected());
 }
 
 pub fn send_an_image((mut leader, down, mut learner, up): (Host, LinkId, Host, LinkId)) {
-    let expected = image(20_000);
+    let expected = snapshot(20_000);
     let mut bytes = signed(expected.clone());
     leader.links.send(down, &Packet::Snap { zxid: Zxid(9) });
     let source = move |out: &mut Vec<u8>| {
@@ -95,14 +96,14 @@ pub fn send_an_image((mut leader, down, mut learner, up): (Host, LinkId, Host, L
     let receiver = read_beside(reader, learner.links.waker());
     // What is sent meanwhile leaves.
     learner.links.send_acks(up, Zxid(1), Zxid(1));
-    let (image, end) = await_image(&mut [&mut learner, &mut leader], &receiver).expect("an image");
-    assert!(image == expected, "{} bytes came, {} were sent", image.len(), expected.len());
+    let (snapshot, end) = await_image(&mut [&mut learner, &mut leader], &receiver).expect("an image");
+    assert!(snapshot == expected, "{} bytes came, {} were sent", snapshot.len(), expected.len());
     run(&mut [&mut learner, &mut leader], "what the learner sent", |hosts| hosts[1].packets().count() == 1);
     run(&mut [&mut learner, &mut leader], "the end of the transfer", |hosts| {
         hosts[1].has(&Event::Transferred { link: down, through: Zxid(9) })
     });
 
-    // Nothing comes before the image is installed.
+    // Nothing comes before the snapshot is installed.
     run_for(&mut [&mut learner, &mut leader], Duration::from_millis(20));
     assert_eq!(learner.packets().count(), 1);
     learner.links.resume(end);
@@ -134,12 +135,12 @@ fn snap() -> Vec<u8> {
     bytes
 }
 
-/// Danger: the bytes of an image come one by one, or together with SNAP and all that follows.
+/// Danger: the bytes of a snapshot come one by one, or together with SNAP and all that follows.
 #[test]
 fn an_image_may_come_in_any_pieces() {
     for one_by_one in [true, false] {
         let (mut learner, link, mut leader) = learner_of(|_| {});
-        let expected = image(3);
+        let expected = snapshot(3);
         let mut bytes = snap();
         bytes.extend(signed(expected.clone()));
         Packet::UpToDate.encode(&mut bytes);
@@ -152,19 +153,19 @@ fn an_image_may_come_in_any_pieces() {
         run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
         let reader = learner.links.take_image(link).expect("an image");
         let receiver = read_beside(reader, learner.links.waker());
-        let (image, end) = await_image(&mut [&mut learner], &receiver).expect("an image");
-        assert_eq!(image, expected);
+        let (snapshot, end) = await_image(&mut [&mut learner], &receiver).expect("an image");
+        assert_eq!(snapshot, expected);
         learner.links.resume(end);
         run(&mut [&mut learner], "UPTODATE", |hosts| hosts[0].packets().last() == Some(&Packet::UpToDate));
         writer.join().expect("the leader");
     }
 }
 
-/// Danger: a leader that dies, hangs or lies in the middle of an image leaves a learner that waits for ever.
+/// Danger: a leader that dies, hangs or lies in the middle of a snapshot leaves a learner that waits for ever.
 #[test]
 fn an_image_that_does_not_end_ends_its_link() {
     let limit = Duration::from_millis(100);
-    let whole = image(10);
+    let whole = snapshot(10);
     let mut lying = whole.clone();
     lying[..4].copy_from_slice(&(-5_i32).to_be_bytes());
     let mut unsigned = whole.clone();
@@ -191,7 +192,7 @@ fn an_image_that_does_not_end_ends_its_link() {
     }
 }
 
-/// Danger: a reader waits for a link that the order has closed; or an image that nobody wants keeps its link.
+/// Danger: a reader waits for a link that the order has closed; or a snapshot that nobody wants keeps its link.
 #[test]
 fn closing_ends_the_reader_and_dropping_ends_the_link() {
     let (mut learner, link, mut leader) = learner_of(|_| {});
@@ -205,7 +206,7 @@ fn closing_ends_the_reader_and_dropping_ends_the_link() {
 
     let (mut learner, link, mut leader) = learner_of(|_| {});
     leader.write_all(&snap()).expect("an open connection");
-    leader.write_all(&signed(image(2))).expect("an open connection");
+    leader.write_all(&signed(snapshot(2))).expect("an open connection");
     run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
     let receiver = read_beside(learner.links.take_image(link).expect("an image"), learner.links.waker());
     let (_, end) = await_image(&mut [&mut learner], &receiver).expect("an image");

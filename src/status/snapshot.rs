@@ -1,11 +1,9 @@
 //! The server at one moment, as plain values: everything that status commands print.
 //!
-//! [`super::Board::picture`] fills in the numbers. Lists (connections, watches, sessions) live with the cores that own
+//! [`super::MetricsRegistry::snapshot`] fills in the numbers. Lists (connections, watches, sessions) live with the cores that own
 //! them; whoever answers a command that needs lists asks those cores and puts the answers here
 //! ([`super::four_letter::Needs`]).
 
-#[doc(hidden)]
-pub use crate::deprecated::picture::*;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +13,7 @@ use zkfast_wire::{ServerId, SessionId, Zxid};
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
 use super::counts::{COUNTS, CountedBy};
 use super::histogram::Reading;
-use super::links::LinkFigures;
+use super::links::LinkMetrics;
 use super::operations::{OPERATIONS, READS};
 
 /// The role that `srvr` and `zkServer.sh status` tell.
@@ -49,7 +47,7 @@ impl Mode {
 
 /// The server at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct Picture {
+pub struct StatusSnapshot {
     /// False while looking for a leader, starting or stopping: most words then say so and nothing else.
     pub serving: bool,
     /// Its role.
@@ -85,7 +83,7 @@ pub struct Picture {
     /// Memory of the process, bytes: for `mntr`.
     pub resident_bytes: u64,
     /// Each client core.
-    pub cores: Vec<CorePicture>,
+    pub cores: Vec<CoreStatus>,
     /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.
     pub core_cpu_ms: BTreeMap<String, u64>,
     /// Days until each certificate in use expires, by port and subject; negative after that.
@@ -97,17 +95,17 @@ pub struct Picture {
     /// Last, least and greatest transaction in bytes, -1 if there was none.
     pub record_bytes: [i64; 3],
     /// The configuration in use.
-    pub settings: ConfPicture,
+    pub settings: ConfStatus,
     /// How this process began, once it is through with that.
-    pub start: Option<StartPicture>,
+    pub start: Option<StartStatus>,
     /// Bytes in data directory and log directory. Only filled in for the words that print them.
     pub directory_bytes: (u64, u64),
     /// Quotas by the first name of their paths: for `mntr`.
-    pub quotas: Vec<QuotaPicture>,
+    pub quotas: Vec<QuotaStatus>,
     /// What only a member of an ensemble has.
-    pub quorum: Option<QuorumPicture>,
+    pub quorum: Option<QuorumStatus>,
     /// All connections: for `stat` and `cons`.
-    pub connections: Vec<ConnectionPicture>,
+    pub connections: Vec<ConnectionStatus>,
     /// Paths with data or persistent watches, by session: for `wchs`, `wchc` and `wchp`. Apache leaves child watches
     /// out of these words (`DataTree.dumpWatches`), so they stay out here.
     pub watches: Vec<(SessionId, Vec<String>)>,
@@ -121,7 +119,7 @@ pub struct Picture {
 
 /// What one client core has to do.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CorePicture {
+pub struct CoreStatus {
     /// Connections open now.
     pub connections: u64,
     /// Requests taken in and not yet answered.
@@ -132,7 +130,7 @@ pub struct CorePicture {
 
 /// What all quotas below one node of the first level come to: nodes and bytes each.
 #[derive(Clone, Debug, Default)]
-pub struct QuotaPicture {
+pub struct QuotaStatus {
     /// The node's name.
     pub namespace: String,
     /// Allowed.
@@ -143,7 +141,7 @@ pub struct QuotaPicture {
 
 /// The configuration as `conf` shows it.
 #[derive(Clone, Debug, Default)]
-pub struct ConfPicture {
+pub struct ConfStatus {
     /// Port for clients, -1 if there is none.
     pub client_port: i32,
     /// Port for clients that speak TLS, -1 if there is none.
@@ -168,7 +166,7 @@ pub struct ConfPicture {
 
 /// What it took to load the state at the start.
 #[derive(Clone, Copy, Debug)]
-pub struct StartPicture {
+pub struct StartStatus {
     /// All of it, milliseconds.
     pub whole_ms: u64,
     /// The snapshot alone, milliseconds.
@@ -178,7 +176,7 @@ pub struct StartPicture {
 }
 
 /// The role as monitoring sees it. A member is `looking` until it has a leader and that leader has a quorum.
-pub(crate) fn server_state(mode: Mode, quorum: Option<&QuorumPicture>) -> &'static str {
+pub(crate) fn server_state(mode: Mode, quorum: Option<&QuorumStatus>) -> &'static str {
     match quorum {
         Some(quorum) if mode != Mode::ReadOnly && !quorum.peer_state.ends_with("broadcast") => "looking",
         _ => mode.name(),
@@ -187,7 +185,7 @@ pub(crate) fn server_state(mode: Mode, quorum: Option<&QuorumPicture>) -> &'stat
 
 /// What a member of an ensemble tells beyond a standalone server.
 #[derive(Clone, Debug, Default)]
-pub struct QuorumPicture {
+pub struct QuorumStatus {
     /// Such as `leading - broadcast` or `following - synchronization - diff`.
     pub peer_state: String,
     /// Voters.
@@ -207,13 +205,13 @@ pub struct QuorumPicture {
     /// Observers in sync with this server.
     pub synced_observers: u64,
     /// What only the leader has.
-    pub leader: Option<LeaderPicture>,
+    pub leader: Option<LeaderStatus>,
     /// Who leads, this server perhaps.
     pub led_by: Option<ServerId>,
     /// Whom it observes.
     pub observed: Option<ServerId>,
     /// Its learner connections, as leader or learner.
-    pub links: Vec<LinkFigures>,
+    pub links: Vec<LinkMetrics>,
     /// Searches for a leader.
     pub searches: u64,
     /// From the loss of a role, or the start, until the next one stood.
@@ -222,7 +220,7 @@ pub struct QuorumPicture {
     pub elections_won: Spans,
     /// Learners that were sent records, or were told to cut theirs, when they came.
     pub diffs_sent: u64,
-    /// Learners that were sent an image.
+    /// Learners that were sent a snapshot.
     pub images_sent: u64,
     /// Sessions that a learner asked about.
     pub revalidations: u64,
@@ -234,15 +232,15 @@ pub struct QuorumPicture {
     pub observer_syncs: Spans,
     /// Learners that were being sent records when one more was, or had been.
     pub diffs_at_a_time: Reading,
-    /// The same of images.
+    /// The same of snapshots.
     pub images_at_a_time: Reading,
     /// What was measured of each learner, and of this server's own acknowledgements, while it led.
-    pub learners: Vec<LearnerPicture>,
+    pub learners: Vec<LearnerStatus>,
 }
 
 /// What a leader measures of one server.
 #[derive(Clone, Debug, Default)]
-pub struct LearnerPicture {
+pub struct LearnerStatus {
     /// Which.
     pub server: ServerId,
     /// Packets that waited for its socket, looked at each time when something was sent.
@@ -280,7 +278,7 @@ impl Spans {
 
 /// What only a leader tells.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LeaderPicture {
+pub struct LeaderStatus {
     /// Learners connected.
     pub learners: u64,
     /// Followers in sync, voting or not.
@@ -295,7 +293,7 @@ pub struct LeaderPicture {
 
 /// One connection.
 #[derive(Clone, Debug)]
-pub struct ConnectionPicture {
+pub struct ConnectionStatus {
     /// The client's end.
     pub peer: SocketAddr,
     /// Java's interest ops: 1 reads, 4 writes, 0 neither (a connection that asked a four-letter word).
@@ -309,12 +307,12 @@ pub struct ConnectionPicture {
     /// It speaks TLS.
     pub is_secure: bool,
     /// What there is once it has a session.
-    pub session: Option<SessionPicture>,
+    pub session: Option<SessionStatus>,
 }
 
 /// The session of a connection.
 #[derive(Clone, Debug)]
-pub struct SessionPicture {
+pub struct SessionStatus {
     /// Its id.
     pub id: SessionId,
     /// Four letters for the last operation ([`super::four_letter::operation_name`]).
