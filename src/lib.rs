@@ -1,5 +1,5 @@
 //! zkfast: a ZooKeeper server with a thread per core. The map of the code is `src/ARCHITECTURE.md`.
-//! Ids in comments, such as (C18), are the rows of `tests/rows/rows.txt`.
+//! Ids in comments, such as (C18), are the rows of `tests/project/rows/rows.txt`.
 #![deny(unsafe_code)]
 
 pub mod command;

@@ -1,6 +1,6 @@
 //! What the pipeline says to the other servers and hears from them: packets and events, whatever carries them.
 //!
-//! [`Links`](super::Links) carries them over sockets. The simulator of the whole server (`tests/turns`) has links of its own, which
+//! [`Links`](super::Links) carries them over sockets. The simulator of the whole server (`tests/simulators/turns`) has links of its own, which
 //! delay and break as a seed decides. The choice is made when the server is built, so that no packet pays for it.
 
 use super::{LinkError, SnapshotEnd, SnapshotReader, Source, Waker};

@@ -5,8 +5,8 @@
 //! that server shows anything from then on. Shown is: the server says that this thread died, and its files lack a transaction
 //! which all other servers have logged, and have later ones.
 
-use crate::{cluster::Cluster, peers::Kind};
 use std::{collections::BTreeSet, fs};
+use support::{Kind, cluster::Cluster};
 use zkfast::storage::{DataDirs, records::Records};
 use zkfast_wire::Zxid;
 

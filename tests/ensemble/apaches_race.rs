@@ -11,15 +11,12 @@
 //! in the same life and came to another one after the epoch of the write. What is shown is left out of the history, write
 //! by write; the rest must still be possible. A loss of which it cannot be shown is ours.
 
-use crate::{
-    cluster::Cluster,
-    history::{History, Outcome, Rewritten},
-    peers::{Kind, tree::Tree},
-};
+use crate::history::{History, Outcome, Rewritten};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
+use support::{Kind, cluster::Cluster, tree::Tree};
 use zkfast::storage::{DataDirs, history::LogReader};
 use zkfast_wire::{Epoch, Txn, Zxid};
 
@@ -226,11 +223,9 @@ fn old_registers(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        history::{Action, Entry},
-        peers::tree::Node,
-    };
+    use crate::history::{Action, Entry};
     use std::{borrow::Cow, time::Duration};
+    use support::tree::Node;
     use zkfast_wire::{OpCode, SessionId, Stat, TxnHeader, txn::SetDataTxn};
 
     fn record(txn: &Txn<'_>, kind: OpCode) -> Vec<u8> {

@@ -3,18 +3,16 @@
 //!
 //! By hand, with figures: `ZKFAST_CATCH_UP=1000000 cargo test --release --test ensemble catch_up -- --nocapture`.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    load::gap_line,
-    peers::{
-        Client, DEADLINE, Kind,
-        client::{self, Incoming},
-    },
-};
+use crate::load::gap_line;
 use std::{
     net::SocketAddr,
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind,
+    client::{self, Incoming},
+    cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
 

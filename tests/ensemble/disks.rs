@@ -1,16 +1,17 @@
 //! Disks that are full, or that hang, under an ensemble (ZOOKEEPER-2247). A follower whose disk is full follows on, and writes
 //! when there is room; a leader hands over.
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{DEADLINE, Kind, server},
-    session::{Failure, Session},
-    small_disk::{Medium, SmallDisk},
-};
+use crate::catch_up::same_state;
 use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
+};
+use support::{
+    DEADLINE, Kind,
+    cluster::{Cluster, Shape},
+    server,
+    session::{Failure, Session},
+    small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::ErrorCode;
 
@@ -227,7 +228,7 @@ impl Hang {
         let deadline = Instant::now() + DEADLINE;
         while !traced(pid) {
             if tracer.try_wait().expect("the state of a child").is_some() {
-                crate::peers::skip::because("this machine does not let strace look at another process");
+                support::skip::because("this machine does not let strace look at another process");
                 return None;
             }
             assert!(Instant::now() < deadline, "strace does not attach");
@@ -264,7 +265,7 @@ fn zookeeper_2247_a_leader_whose_disk_hangs_hands_over() {
     for (number, client) in clients.iter_mut().enumerate() {
         for index in 0..60 {
             let path = format!("/hung-{number}-{index}");
-            let body = crate::peers::client::create(&path, Some(&data), &[zkfast_wire::Acl::OPEN], 0);
+            let body = support::client::create(&path, Some(&data), &[zkfast_wire::Acl::OPEN], 0);
             client.submit(zkfast_wire::OpCode::Create, &body);
         }
         client.flush().expect("a connection");

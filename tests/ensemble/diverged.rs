@@ -1,11 +1,11 @@
 //! A member whose history is not the leader's: it stays out if it has data to lose, and joins if it has none.
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{Client, Kind, Server, Settings, client},
-};
+use crate::catch_up::same_state;
 use std::{fs, path::Path};
+use support::{
+    Client, Kind, Server, Settings, client,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::OpCode;
 
 const NEWER: usize = 20;

@@ -1,13 +1,15 @@
 //! Servers that are killed while clients write.
 
 use crate::{
-    cluster::{Cluster, Shape},
     history::Syncs,
     load::{Load, Plan},
-    peers::{Dice, Kind},
     rounds, summary,
 };
 use std::time::Duration;
+use support::{
+    Dice, Kind,
+    cluster::{Cluster, Shape},
+};
 
 /// Danger: an acknowledged write dies with its leader, or nobody takes writes for long. Kills the leader again and
 /// again; it comes back each time and the ensemble is whole before the next one dies.

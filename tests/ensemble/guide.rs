@@ -1,6 +1,5 @@
 //! The guide of docs/ensemble.md, "Three hosts", step by step: three directories, one zoo.cfg, three myids, and the verbs.
 
-use crate::peers::{self, Client, DEADLINE, Kind, script, server};
 use std::{
     fs,
     net::{Ipv4Addr, SocketAddr},
@@ -8,6 +7,7 @@ use std::{
     process::Command,
     time::{Duration, Instant},
 };
+use support::{Client, DEADLINE, Kind, script, server};
 
 /// Three servers that were made by the guide's commands, ended with the test.
 struct Site {
@@ -18,7 +18,7 @@ struct Site {
 
 impl Site {
     fn new(kind: Kind) -> Self {
-        let home = peers::directory();
+        let home = support::directory();
         let ports: Vec<u16> = (0..9).map(|_| server::free_port()).collect();
         let mut text =
             "tickTime=400\ninitLimit=20\nsyncLimit=5\ndataDir=data\nadmin.enableServer=false\n".to_owned();
@@ -44,7 +44,7 @@ impl Site {
     /// A verb in the directory of server `id`: exit code and standard output.
     fn verb(&self, id: usize, verb: &str) -> (Option<i32>, String) {
         let mut command = match self.kind {
-            Kind::Zkfast => Command::new(env!("CARGO_BIN_EXE_zkfast")),
+            Kind::Zkfast => Command::new(support::program()),
             Kind::Apache => Command::new("/usr/share/zookeeper/bin/zkServer.sh"),
         };
         command.arg(verb).arg("../zoo.cfg").current_dir(self.dir(id));
@@ -127,7 +127,7 @@ fn the_guide_leads_to_an_ensemble() {
     writer.create("/guide", b"written on one server", 0).expect("create");
     writer.close();
     let mut reader = site.client(other);
-    reader.call(zkfast_wire::OpCode::Sync, &peers::client::path_alone("/guide")).expect("sync");
+    reader.call(zkfast_wire::OpCode::Sync, &support::client::path_alone("/guide")).expect("sync");
     assert_eq!(reader.get("/guide", false).expect("get").0.expect("data"), b"written on one server");
     reader.close();
 
@@ -144,7 +144,7 @@ fn the_guide_leads_to_an_ensemble() {
     let modes = site.await_modes(|modes| count(modes, "leader") == 1 && count(modes, "follower") == 2);
     assert_eq!(modes[leader - 1], "follower", "who comes back follows");
     let mut reader = site.client(leader);
-    reader.call(zkfast_wire::OpCode::Sync, &peers::client::path_alone("/guide")).expect("sync");
+    reader.call(zkfast_wire::OpCode::Sync, &support::client::path_alone("/guide")).expect("sync");
     assert_eq!(
         reader.get("/guide", false).expect("get").0.expect("data"),
         b"written without the first leader"

@@ -1,13 +1,13 @@
 //! A server answers its clients only while nobody else can expire their sessions, and does not disconnect them otherwise.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{Client, DEADLINE, Incoming, Kind, client},
-    proxy::Way,
-};
 use std::{
     thread,
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Incoming, Kind, client,
+    cluster::{Cluster, Shape},
+    proxy::Way,
 };
 use zkfast_wire::{OpCode, Xid};
 

@@ -1,10 +1,10 @@
 //! Sessions whose clients die: somebody expires them, whatever happens to the servers meanwhile.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{DEADLINE, Incoming, Kind},
-};
 use std::time::{Duration, Instant};
+use support::{
+    DEADLINE, Incoming, Kind,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::ErrorCode;
 
 /// The shortest that the ensembles here grant, milliseconds.

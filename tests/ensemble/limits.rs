@@ -1,14 +1,14 @@
 //! The times after which waiting ends: `initLimit`, `syncLimit`, `connectToLearnerMasterLimit`, `cnxTimeout` (rows Q5, Q17,
 //! Q46, Q58), and a leader that drops what it was asked (Q45). The other servers are puppets of the test.
 
-use crate::{
-    cluster::{Cluster, Shape, TICK_MS},
-    peers::{Client, DEADLINE, Kind, client},
-    puppet::{DeafPort, Leader, Link, Voter},
-};
+use crate::puppet::{DeafPort, Leader, Link, Voter};
 use std::{
     net::{Ipv4Addr, TcpListener},
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind, client,
+    cluster::{Cluster, Shape, TICK_MS},
 };
 use zkfast_wire::{
     Acl, Epoch, ErrorCode, OpCode, Packet, SessionId, Txn, TxnHeader, Zxid, quorum::ForwardedRequest,

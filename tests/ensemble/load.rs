@@ -6,10 +6,7 @@
 use crate::{
     apaches_hole,
     apaches_race::{Proven, cut_by_an_old_list, has_an_old_tree, ordered_on_an_old_tree},
-    cluster::Cluster,
     history::{Action, Entry, History, Outcome, Syncs},
-    peers::{Client, DEADLINE, Dice, Kind, tree},
-    session::{Failure, Session},
 };
 use std::{
     net::SocketAddr,
@@ -19,6 +16,12 @@ use std::{
     },
     thread::JoinHandle,
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Dice, Kind,
+    cluster::Cluster,
+    session::{Failure, Session},
+    tree,
 };
 use zkfast_wire::OpCode;
 
@@ -261,7 +264,7 @@ pub fn gap_line(cluster: &Cluster, index: usize) -> Option<String> {
 /// The tree of one server, once it has everything that was committed before.
 pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
     let mut client = Client::connect(cluster.address(index), 8_000);
-    client.call(OpCode::Sync, &crate::peers::client::path_alone("/")).expect("sync");
+    client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
     let mut tree = tree::read(&mut client, "/");
     client.close();
     // Kept by each server for itself in Apache 3.8, and no part of the replicated state.

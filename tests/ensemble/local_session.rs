@@ -1,13 +1,11 @@
 //! Sessions that one server alone knows, and how they become the ensemble's (row S15).
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{
-        DEADLINE, Kind,
-        client::{Handshake, Refusal},
-    },
-};
 use std::time::{Duration, Instant};
+use support::{
+    DEADLINE, Kind,
+    client::{Handshake, Refusal},
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::SessionId;
 
 fn cluster(lines: &[&str]) -> Cluster {
@@ -64,7 +62,7 @@ fn a_local_session_becomes_global_with_its_first_ephemeral() {
         moved.create(&format!("/second-{index}"), b"", 1).expect("another ephemeral");
         moved.close();
         let mut reader = cluster.server(index).client(8_000);
-        reader.call(zkfast_wire::OpCode::Sync, &crate::peers::client::path_alone("/")).expect("sync");
+        reader.call(zkfast_wire::OpCode::Sync, &support::client::path_alone("/")).expect("sync");
         assert_eq!(reader.exists(&ephemeral, false).err(), Some(-101), "gone with its session");
         let before = zxid(&cluster);
         reader.close();
@@ -79,8 +77,8 @@ fn without_upgrading_a_local_session_makes_no_ephemerals() {
     for index in [cluster.leader(), cluster.follower()] {
         let mut local = cluster.server(index).client(1_600);
         // The refusal needs no disk, and must not overtake a write.
-        let set = local.submit(zkfast_wire::OpCode::SetData, &crate::peers::client::set("/", None, -1));
-        let create = crate::peers::client::create("/ephemeral", None, &[zkfast_wire::Acl::OPEN], 1);
+        let set = local.submit(zkfast_wire::OpCode::SetData, &support::client::set("/", None, -1));
+        let create = support::client::create("/ephemeral", None, &[zkfast_wire::Acl::OPEN], 1);
         let create = local.submit(zkfast_wire::OpCode::Create, &create);
         local.flush().expect("a connection");
         assert_eq!([set, create].map(|xid| local.reply(xid).err()), [None, Some(-120)]);

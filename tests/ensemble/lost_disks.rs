@@ -1,11 +1,12 @@
 //! Servers whose disks were lost, while another one still has all that there was.
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{Kind, client::path_alone},
-};
+use crate::catch_up::same_state;
 use std::fs;
+use support::{
+    Kind,
+    client::path_alone,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::OpCode;
 
 const KEPT: usize = 20;

@@ -7,16 +7,9 @@
 //! `ZKFAST_ENSEMBLE_ROUNDS=50` makes the tests that repeat a fault repeat it so often (docs/testing.md, "Longer
 //! runs").
 
-#[path = "../peers/mod.rs"]
-mod peers;
-
 mod apaches_hole;
 mod apaches_race;
-#[allow(dead_code, reason = "the tests of clients make more kinds of certificates")]
-#[path = "../tls/authority.rs"]
-mod authority;
 mod catch_up;
-mod cluster;
 mod disks;
 mod diverged;
 mod failover;
@@ -28,28 +21,22 @@ mod limits;
 mod load;
 mod local_session;
 mod lost_disks;
+mod machine;
 mod members;
 mod metrics;
 mod mixed;
 mod moved;
+mod moving;
 mod namespaces;
 mod oddities;
 mod partition;
-mod proxy;
 mod puppet;
 mod read_only;
 mod rollover;
 mod secured;
-mod session;
 mod sessions;
 mod shapes;
-#[allow(dead_code, reason = "the tests of one server use more media")]
-#[path = "../bad_input/small_disk.rs"]
-mod small_disk;
 mod start;
-#[allow(dead_code, reason = "the tests of one server look at more")]
-#[path = "../durability/trace.rs"]
-mod trace;
 mod traced;
 mod wiped;
 

@@ -1,11 +1,11 @@
 //! Servers that do not have the same members in their configurations.
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{DEADLINE, Kind},
-};
+use crate::catch_up::same_state;
 use std::time::{Duration, Instant};
+use support::{
+    DEADLINE, Kind,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::{OpCode, Request, request::ReconfigRequest};
 
 /// Danger: a server with plain lines has an older version than two with a dynamic file: it wins each election, refuses each

@@ -1,12 +1,12 @@
 //! What members of an ensemble tell in `mntr`, beside what Apache's tell.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{Client, DEADLINE, Kind, client},
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind, client,
+    cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
 

@@ -1,14 +1,15 @@
 //! Servers of both kinds in one ensemble, and the way from one kind to the other and back without a stop.
 
 use crate::{
-    cluster::{Cluster, Shape},
     history::Syncs,
     load::{Load, Plan, Report},
-    partition,
-    peers::Kind,
-    rounds,
+    partition, rounds,
 };
 use std::time::Duration;
+use support::{
+    Kind,
+    cluster::{Cluster, Shape},
+};
 
 /// Under `ZKFAST_UNDER_TEST=apache` both kinds are Apache's: the scenes themselves are checked.
 fn zkfast() -> Kind {

@@ -1,10 +1,10 @@
 //! Sessions that went to another server while their old connection stands.
 
-use crate::{
-    cluster::{Cluster, Shape, TICK_MS},
-    peers::{Client, DEADLINE, Handshake, Incoming, Kind, Refusal, client},
-};
 use std::time::{Duration, Instant};
+use support::{
+    Client, DEADLINE, Handshake, Incoming, Kind, Refusal, client,
+    cluster::{Cluster, Shape, TICK_MS},
+};
 use zkfast_wire::{Acl, ErrorCode, OpCode, Xid, Zxid};
 
 /// C28, E26, ZOOKEEPER-710. Danger: a client that is told that its session has moved asks the wrong server again and

@@ -2,10 +2,8 @@
 //! ends a connection; what is under way is sent again and again, as in the field when a cable is pulled.
 
 use crate::{
-    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
     history::Syncs,
     load::{Load, Plan},
-    peers::{DEADLINE, Kind, script, server::four_letter_within},
 };
 use std::{
     fs::File,
@@ -13,6 +11,12 @@ use std::{
     net::Ipv4Addr,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
+};
+use support::{
+    DEADLINE, Kind,
+    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    script,
+    server::four_letter_within,
 };
 
 /// A network namespace, for as long as the process that holds it lives.
@@ -141,7 +145,7 @@ fn links_that_are_taken_down_lose_nothing() {
     let network = match Network::new() {
         Ok(network) => network,
         Err(why) => {
-            crate::peers::skip::because(format!("this machine does not let the test make networks: {why}"));
+            support::skip::because(format!("this machine does not let the test make networks: {why}"));
             return;
         }
     };

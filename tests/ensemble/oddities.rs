@@ -1,10 +1,10 @@
 //! Requests that a server can hardly read, or hardly carry out, from clients of a zkfast server that follows Apache's leader.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{Client, Incoming, Kind, client},
-};
 use bytes::BufMut;
+use support::{
+    Client, Incoming, Kind, client,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::{Acl, OpCode, jute};
 
 /// A part of a multi as it is on the wire.

@@ -1,14 +1,16 @@
 //! Networks that come apart and together again.
 
 use crate::{
-    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
     history::Syncs,
     load::{self, Load, Plan},
-    peers::{Dice, Kind, client},
-    proxy::Way,
     rounds,
 };
 use std::time::{Duration, Instant};
+use support::{
+    Dice, Kind, client,
+    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    proxy::Way,
+};
 
 fn proxied() -> Shape {
     Shape { proxied: true, ..Shape::default() }
@@ -159,7 +161,7 @@ fn some_writes(cluster: &Cluster) {
 /// Waits until a log file of this server has these bytes.
 fn await_logged(cluster: &Cluster, index: usize, bytes: &[u8]) {
     let dir = cluster.data_dir(index).join("version-2");
-    let deadline = Instant::now() + crate::peers::DEADLINE;
+    let deadline = Instant::now() + support::DEADLINE;
     loop {
         let files = std::fs::read_dir(&dir).expect("version-2").flatten().map(|file| file.path());
         let logs = files

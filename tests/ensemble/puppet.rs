@@ -1,13 +1,13 @@
 //! Servers of an ensemble that do what a test tells them: they vote, lead, follow or say nothing, in the words of
 //! Apache's protocol.
 
-use crate::peers::DEADLINE;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::{
     io::{self, Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     time::{Duration, Instant},
 };
+use support::DEADLINE;
 use zkfast_tree::{Ask, Tree, TreeConfig};
 use zkfast_wire::{
     Decoder, Epoch, Notification, OpCode, Packet, Request, ServerId, Zxid,

@@ -1,12 +1,10 @@
 //! A member without a leader that serves reads (rows S16, S17, C7).
 
-use crate::{
+use support::{
+    Client, Kind,
+    client::{self, Handshake, Incoming, Refusal, dial, path_alone},
     cluster::{Cluster, Shape},
-    peers::{
-        Client, Kind,
-        client::{self, Handshake, Incoming, Refusal, dial, path_alone},
-        server,
-    },
+    server,
 };
 use zkfast_wire::{Acl, OpCode, SessionId};
 

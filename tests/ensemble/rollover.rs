@@ -2,18 +2,16 @@
 //! room for a hundred transactions (`testingonly.initialZxid`): a data directory alone brings nobody near the end, for each
 //! epoch begins a counter of its own.
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{
-        Client, DEADLINE, Kind,
-        client::{self, Incoming},
-    },
-    session::{Failure, Session},
-};
+use crate::catch_up::same_state;
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind,
+    client::{self, Incoming},
+    cluster::{Cluster, Shape},
+    session::{Failure, Session},
 };
 use zkfast_wire::{Decoder, OpCode, Stat};
 

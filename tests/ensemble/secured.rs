@@ -1,17 +1,20 @@
 //! Ensembles with TLS and SASL between their servers: beside Apache's, on the same files, and on the way there from plain text.
 
 use crate::{
-    authority::{Authority, SERVER},
-    cluster::{Cluster, Shape},
     history::Syncs,
     load::{Load, Plan},
     mixed::make_lead,
-    peers::{self, Kind, kdc::Kdc},
 };
 use std::{
     fs,
     path::Path,
     process::{Command, Stdio},
+};
+use support::{
+    Kind,
+    authority::{Authority, SERVER},
+    cluster::{Cluster, Shape},
+    kdc::Kdc,
 };
 
 const PASSWORDS: &str = r#"
@@ -81,7 +84,7 @@ fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
 /// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. Version 3.8 speaks TLS 1.2.
 #[test]
 fn one_zkfast_beside_two_of_apache_with_tls_and_passwords() {
-    let home = peers::directory();
+    let home = support::directory();
     both_kinds_lead([Kind::Apache, Kind::Apache, Kind::under_test()], prepared(home.path(), PASSWORDS));
 }
 
@@ -96,7 +99,7 @@ fn with_kerberos(home: &Path, kdc: &Kdc, more_sections: &str) -> Shape {
 /// A27, A28, O65. Danger: the same with Kerberos and TLS 1.3, and the majority on our side.
 #[test]
 fn two_zkfast_beside_one_of_apache_with_tls_and_kerberos() {
-    let (home, kdc) = (peers::directory(), Kdc::start(&["member/localhost"]));
+    let (home, kdc) = (support::directory(), Kdc::start(&["member/localhost"]));
     let mut shape = with_kerberos(home.path(), &kdc, "");
     shape
         .lines
@@ -107,7 +110,7 @@ fn two_zkfast_beside_one_of_apache_with_tls_and_kerberos() {
 /// A27, A28. Danger: whoever has a ticket of the realm joins, or needs no certificate; or the log does not say why not.
 #[test]
 fn strangers_are_refused_and_the_log_says_why() {
-    let (home, kdc) = (peers::directory(), Kdc::start(&["member/localhost", "member/elsewhere"]));
+    let (home, kdc) = (support::directory(), Kdc::start(&["member/localhost", "member/elsewhere"]));
     let mut shape = with_kerberos(home.path(), &kdc, &kdc.section("Elsewhere", "member/elsewhere"));
     shape.lines.push(ROUNDS[2].0.to_owned());
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape.clone());
@@ -135,7 +138,7 @@ fn strangers_are_refused_and_the_log_says_why() {
 /// A27, A28. Danger: whoever follows the guide has to stop the service, or loses writes.
 #[test]
 fn an_ensemble_is_secured_server_by_server() {
-    let home = peers::directory();
+    let home = support::directory();
     let shape = prepared(home.path(), PASSWORDS);
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape.clone());
     let load = Load::start(&cluster, Plan::default());

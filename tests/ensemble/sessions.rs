@@ -1,10 +1,10 @@
 //! Sessions over the servers of an ensemble: who keeps them alive, and who ends them.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{Client, DEADLINE, Kind, client},
-};
 use std::time::{Duration, Instant};
+use support::{
+    Client, DEADLINE, Kind, client,
+    cluster::{Cluster, Shape},
+};
 use zkfast_wire::OpCode;
 
 /// Waits until this node is gone, as this client sees it.

@@ -2,15 +2,18 @@
 //! addresses, listening everywhere, a leader that serves no clients (rows Q1, Q4, Q7, Q11, Q17, Q79, T44).
 
 use crate::{
-    cluster::{Cluster, Shape},
     history::Syncs,
     load::{Load, Plan},
     metrics,
-    peers::{Client, DEADLINE, Kind, client::path_alone},
 };
 use std::{
     net::{Ipv6Addr, TcpListener},
     time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind,
+    client::path_alone,
+    cluster::{Cluster, Shape},
 };
 use zkfast_wire::OpCode;
 
@@ -159,7 +162,7 @@ fn a_leader_may_leave_clients_to_the_others() {
     let follower = (0..3).find(|index| *index != leader).expect("a follower");
     let mut client = cluster.server(follower).client(8_000);
     client.create("/there", b"", 1).expect("a write through a follower");
-    let handshake = crate::peers::client::Handshake::new(8_000);
+    let handshake = support::client::Handshake::new(8_000);
     let refused = Client::handshake_if_up(cluster.address(leader), &handshake);
     assert!(!matches!(refused, Some(Ok(_))), "the leader takes no clients");
     client.close();

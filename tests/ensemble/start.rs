@@ -1,10 +1,11 @@
 //! Starts of a member that cannot succeed, and one that must.
 
-use crate::{
-    cluster::{Cluster, Shape},
-    peers::{self, Kind, Settings, script, server},
-};
 use std::{fs, net::TcpListener};
+use support::{
+    Kind, Settings,
+    cluster::{Cluster, Shape},
+    script, server,
+};
 
 /// Danger: a member with a wrong configuration runs somehow, or stops without saying what is wrong. Words and exit codes
 /// are ours (O5, O6): 2 for the configuration, 14 for a port of the ensemble.
@@ -13,7 +14,7 @@ fn a_member_that_cannot_be_one_says_why() {
     if Kind::under_test() != Kind::Zkfast {
         return;
     }
-    let home = peers::directory();
+    let home = support::directory();
     let ports: Vec<u16> = (0..6).map(|_| server::free_port()).collect();
     let line = |id: usize| format!("server.{id}=127.0.0.1:{}:{}", ports[id * 2 - 2], ports[id * 2 - 1]);
     let lines: Vec<String> = [line(1), line(2), line(3), "initLimit=5".into(), "syncLimit=2".into()].into();

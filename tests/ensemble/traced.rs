@@ -1,16 +1,16 @@
 //! What a follower has on its disk before it says so: the server is watched while it says so to the kernel
 //! (PROTOCOL.md, "durable first"; ZOOKEEPER-4643, 3911, 3701).
 
-use crate::{
-    catch_up::same_state,
-    cluster::{Cluster, Shape},
-    peers::{Kind, client},
-    proxy::Way,
-    trace::{self, Call},
-};
+use crate::catch_up::same_state;
 use std::{
     fs,
     path::{Path, PathBuf},
+};
+use support::{
+    Kind, client,
+    cluster::{Cluster, Shape},
+    proxy::Way,
+    trace::{self, Call},
 };
 use zkfast_wire::OpCode;
 
@@ -102,7 +102,7 @@ fn a_deposed_leader_cuts_and_promises_before_it_says_so() {
             .filter(|path| is_log(path))
             .any(|path| fs::read(path).expect("a log").windows(words.len()).any(|window| window == words))
     };
-    let deadline = std::time::Instant::now() + crate::peers::DEADLINE;
+    let deadline = std::time::Instant::now() + support::DEADLINE;
     while !log_has(b"stray") {
         assert!(std::time::Instant::now() < deadline, "the leader logs what it proposes");
         // Polled: nobody is told when a record is in a file.
@@ -114,7 +114,7 @@ fn a_deposed_leader_cuts_and_promises_before_it_says_so() {
     cluster.heal();
     let mut client = cluster.server(cluster.leader()).client(20_000);
     client.create("/later", b"", 0).expect("a node of the next reign");
-    let home = crate::peers::directory();
+    let home = support::directory();
     let trace = home.path().join("trace");
     cluster.launch_traced(old, &trace);
     cluster.await_all();

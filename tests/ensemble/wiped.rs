@@ -1,12 +1,12 @@
 //! A server whose directory was lost, and one whose peer does not read.
 
-use crate::{
-    catch_up::same_state,
+use crate::catch_up::same_state;
+use std::time::{Duration, Instant};
+use support::{
+    Kind,
     cluster::{Cluster, Shape},
-    peers::Kind,
     proxy::Way,
 };
-use std::time::{Duration, Instant};
 use zkfast_wire::OpCode;
 
 /// Danger: a server that has lost its directory has the highest number and an empty history, leads because of the one or
@@ -146,7 +146,7 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
     cluster.await_all();
     for index in 0..3 {
         let mut client = cluster.server(index).client(20_000);
-        client.call(OpCode::Sync, &crate::peers::client::path_alone("/")).expect("sync");
+        client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
         client.get("/kept", false).expect("what the third server held");
         client.close();
     }

@@ -1,7 +1,7 @@
 //! Valid frames of every kind, and small damages to them.
 
-use super::dice::Dice;
 use bytes::{BufMut, Bytes};
+use support::dice::Dice;
 use zkfast_wire::{
     Acl, Epoch, ErrorCode, Id, OpCode, Perms, ServerId, SessionId, Stat, StatPersisted, Txn, TxnHeader, Xid,
     Zxid,

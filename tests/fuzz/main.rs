@@ -4,16 +4,12 @@
 //! The tests make 200,000 frames; `ZKFAST_FUZZ_FRAMES=10000000 cargo test --release --test fuzz` makes ten million.
 //! `ZKFAST_SEED` plays a run again.
 
-#[allow(dead_code, reason = "each test program uses its part of it")]
-#[path = "../peers/dice.rs"]
-mod dice;
-
 mod allocation;
 mod corpus;
 
 use bytes::Bytes;
-use dice::Dice;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use support::dice::Dice;
 use zkfast_wire::{
     Acl, Decoder, Id, OpCode, Request, Stat, StatPersisted, Txn, frame,
     handshake::{ConnectRequest, ConnectResponse},

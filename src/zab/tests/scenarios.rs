@@ -1,4 +1,4 @@
-//! The data-loss bugs that others shipped, each as a short story that must end well. The simulator (`tests/sim`)
+//! The data-loss bugs that others shipped, each as a short story that must end well. The simulator (`tests/simulators/sim`)
 //! searches for such stories; these are the ones that are known.
 
 #![allow(missing_docs, reason = "a test")]

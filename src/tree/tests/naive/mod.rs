@@ -1,5 +1,5 @@
 //! A second, naive tree: a map of everything, cloned whole for each transaction. No overlay, no versions, no sharing:
-//! a request is checked and carried out in one step, straight from the rows T1-T44 of tests/rows. What it says, the real tree
+//! a request is checked and carried out in one step, straight from the rows T1-T44 of tests/project/rows. What it says, the real tree
 //! must say too.
 
 use std::collections::{BTreeMap, BTreeSet};

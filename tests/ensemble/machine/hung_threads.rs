@@ -1,0 +1,222 @@
+//! One client core of a server gets no CPU: its host is overbooked, or a debugger holds it. The server's other threads go on,
+//! and the other servers hear that it lives.
+
+use super::{hang, hung_disks::one_lock_while, load};
+use std::{
+    net::SocketAddr,
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, Incoming, Kind, client,
+    cluster::{Cluster, Shape},
+    server,
+    session::{Failure, Session},
+};
+use zkfast_wire::{ErrorCode, OpCode};
+
+/// A pipeline and two client cores, of which one stands still.
+const CORES_MIN: u32 = 3;
+/// The one.
+const THREAD: &str = "client-0";
+/// How long one answer may take before a client goes elsewhere.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than a change of leaders takes.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+
+fn ensemble() -> Option<Cluster> {
+    ensemble_with(server::cores_of_the_run().unwrap_or(0).max(CORES_MIN))
+}
+
+/// Apache's servers have no client cores.
+fn ensemble_with(cores: u32) -> Option<Cluster> {
+    if Kind::under_test() != Kind::Zkfast {
+        return None;
+    }
+    server::ask_for_cores(cores);
+    let shape = Shape { lines: vec!["maxSessionTimeout=100000".to_owned()], alone: true, ..Shape::default() };
+    Some(Cluster::start(&[Kind::Zkfast; 3], shape))
+}
+
+/// One write after the other, by whichever client core of this server answers. How many, and the longest pause between two.
+fn write_for(address: SocketAddr, path: &str, count: usize) -> (usize, Duration) {
+    let mut session = Session::new(vec![address], 8_000, TIMEOUT);
+    let (mut done, mut pause, mut last) = (0, Duration::ZERO, Instant::now());
+    while done < count && last.elapsed() < PAUSE_MAX {
+        let outcome = if session.connect(TIMEOUT) { session.set(path, b"") } else { Err(Failure::Lost) };
+        if outcome.is_ok() {
+            done += 1;
+            pause = pause.max(last.elapsed());
+            last = Instant::now();
+        }
+    }
+    (done, pause.max(last.elapsed()))
+}
+
+/// S4, G22. Danger: two clients hold one lock. The pipeline of the first one's server gets no CPU; its session expires, while the
+/// client cores go on answering pings.
+#[test]
+fn a_client_hears_that_the_pipeline_of_its_server_stands_still() {
+    for leads in [false, true] {
+        let Some(cluster) = ensemble() else { return };
+        let leader = cluster.leader();
+        let follower = cluster.follower();
+        let (own, other) = if leads { (leader, follower) } else { (follower, leader) };
+        let pid = cluster.server(own).pid();
+        // It says by itself why there is none.
+        let Some(hang) = hang::hang_thread(pid, "pipeline") else { return };
+        drop(hang);
+        let what = if leads { "the pipeline of the leader" } else { "the pipeline of a follower" };
+        one_lock_while(&cluster, [own, other], what, || {
+            hang::hang_thread(pid, "pipeline").expect("it was possible before")
+        });
+    }
+}
+
+/// R5. Danger: what the pipeline has for the stalled core fills its lane, and the pipeline waits for room: nothing is written
+/// anywhere, no session opens, no lock of the dead is free, and nobody elects, for pings go on.
+#[test]
+fn a_stalled_client_core_of_the_leader_stops_nobody() {
+    /// Each of four clients; a lane has room for 4,096 batches.
+    const WRITES: usize = 3_000;
+    let Some(cluster) = ensemble() else { return };
+    let leader = cluster.leader();
+    let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
+    let mut setup = cluster.server(followers[0]).client(8_000);
+    let paths: Vec<String> = (0..4).map(|index| format!("/node-{index}")).collect();
+    for path in &paths {
+        setup.create(path, b"", 0).expect("a node");
+    }
+    let mut dying = cluster.server(followers[1]).client(2_000);
+    dying.create("/lock", b"", 1).expect("a lock");
+    let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
+    let servers = [leader, followers[0], followers[1], followers[1]];
+    let outcomes: Vec<(usize, Duration)> = thread::scope(|scope| {
+        let writers: Vec<_> = servers
+            .iter()
+            .zip(&paths)
+            .map(|(index, path)| scope.spawn(|| write_for(cluster.address(*index), path, WRITES)))
+            .collect();
+        writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
+    });
+    println!("by the leader, by a follower, by the other one, and again: {outcomes:.1?}");
+    drop(dying);
+    let died = Instant::now();
+    let mut looking =
+        Session::new(followers.iter().map(|index| cluster.address(*index)).collect(), 8_000, TIMEOUT);
+    let mut is_free = false;
+    while !is_free && died.elapsed() < PAUSE_MAX {
+        looking.connect(TIMEOUT);
+        is_free = looking.get("/lock", false).err() == Some(Failure::Refused(ErrorCode::NO_NODE.0));
+        // Polled: a watch would be lost with its connection.
+        thread::sleep(Duration::from_millis(20));
+    }
+    println!(
+        "a dead client's lock is {} after {:.1?}",
+        if is_free { "free" } else { "taken" },
+        died.elapsed()
+    );
+    drop(hang);
+    assert!(
+        outcomes.iter().all(|(done, _)| *done == WRITES) && is_free,
+        "one client core of the leader stands still. Of {WRITES} writes each, by the leader, a follower and twice the other one, \
+         so many were done, with the longest pause: {outcomes:.1?}; then a dead client's lock was {}",
+        if is_free { "free" } else { "still taken" }
+    );
+}
+
+/// R5. Danger: the leader's only client core, which listens itself, takes the ensemble with it; or lets nobody in afterwards.
+#[test]
+fn the_only_client_core_stalls_and_comes_back() {
+    /// More than a lane has room for.
+    const WRITES: usize = 5_000;
+    let Some(cluster) = ensemble_with(2) else { return };
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.server(follower).client(8_000).create("/node", b"", 0).expect("a node");
+    let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
+    assert_eq!(write_for(cluster.address(follower), "/node", WRITES).0, WRITES, "while it stands still");
+    // The kernel tells of this one while nobody listens.
+    let _waiting = client::dial(cluster.address(leader));
+    drop(hang);
+    assert_eq!(write_for(cluster.address(leader), "/node", 1).0, 1, "when it runs again");
+}
+
+/// For how long a server says that its client core had not run, milliseconds, and how much it kept for it, MiB.
+fn given_up(log: &str) -> Option<(u64, u64)> {
+    let (_, told) = log.split_once("has not run for ")?;
+    let mut numbers = told.split(' ').filter_map(|word| word.parse().ok());
+    Some((numbers.next()?, numbers.next()?))
+}
+
+/// R5, S20. Danger: a follower keeps for its stalled core whatever is committed, until it has no memory left; or the core's
+/// clients go on from where they were, and never hear what they missed.
+#[test]
+fn a_stalled_client_core_of_a_follower_costs_little_memory_and_no_truth() {
+    /// Much is kept within a second on slow machines too, and they last for longer than that on fast ones.
+    const WRITES: usize = 60_000;
+    const BYTES: usize = 4_000;
+    /// What a core may cost for a second, and what it may cost at all, with what comes until somebody looks.
+    const FEW_MEBIBYTES: u64 = 48;
+    const GROWTH_MEBIBYTES: u64 = 250;
+    let Some(cluster) = ensemble() else { return };
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut writer = cluster.server(leader).client(8_000);
+    writer.create("/told", b"old", 0).expect("a node");
+    // Some of them are on the core that will stand still. Their sessions outlive that.
+    let mut clients: Vec<Client> = (0..8).map(|_| cluster.server(follower).client(100_000)).collect();
+    for client in &mut clients {
+        client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+        client.get("/told", true).expect("the node");
+    }
+    // What a follower keeps of its history is full then.
+    load::set_often(cluster.address(leader), "/often-0", WRITES / 4, BYTES);
+    let server = cluster.server(follower);
+    let Some(hang) = hang::hang_thread(server.pid(), THREAD) else { return };
+    writer.set("/told", b"new", -1).expect("a quorum is there");
+    let before = server.resident_kib();
+    let begun = Instant::now();
+    thread::scope(|scope| {
+        for index in 0..4 {
+            let address = cluster.address(leader);
+            scope.spawn(move || load::set_often(address, &format!("/often-{index}"), WRITES / 4, BYTES));
+        }
+    });
+    let grown = server.resident_kib().saturating_sub(before) / 1_024;
+    let (stalled_ms, kept) = given_up(&cluster.log_text(follower)).expect("it is given up");
+    println!(
+        "{WRITES} writes in {:.1?}: the follower has grown by {grown} MiB; the core was given up after {stalled_ms} ms, for {kept} MiB",
+        begun.elapsed()
+    );
+    drop(hang);
+    let mut told = 0;
+    for client in &mut clients {
+        match client.next() {
+            // The end of a connection says that watches are gone.
+            None => {}
+            Some(Incoming::Event { kind: 3, path, .. }) if path == "/told" => {
+                told += 1;
+                client.submit(OpCode::Sync, &client::path_alone("/"));
+                client.submit(OpCode::GetData, &client::path_watch("/told", false));
+                let _ = client.flush();
+                match (client.next(), client.next()) {
+                    (Some(_), Some(Incoming::Reply { err: 0, body, .. })) => {
+                        assert_eq!(client::data_and_stat(&body).0.as_deref(), Some(&b"new"[..]));
+                    }
+                    // Or it ends now.
+                    (_, None) => {}
+                    other => panic!("{other:?} to sync and getData"),
+                }
+            }
+            other => panic!("{other:?} in place of the event"),
+        }
+    }
+    println!("{told} of {} clients heard the event, the others that their connection ended", clients.len());
+    assert!(
+        grown < GROWTH_MEBIBYTES,
+        "one client core of a follower stands still, and {WRITES} writes of {BYTES} bytes to four nodes cost it {grown} MiB"
+    );
+    assert!(
+        kept < FEW_MEBIBYTES || stalled_ms < 500,
+        "{kept} MiB were kept for a client core, and it was given up after {stalled_ms} ms"
+    );
+}

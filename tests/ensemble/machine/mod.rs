@@ -1,0 +1,22 @@
+//! Servers whose machine fails around them: a connection that breaks and comes back on another core, a disk that hangs, a
+//! thread that gets no CPU. What clients were promised holds all the same.
+//!
+//! With `ZKFAST_UNDER_TEST=apache` the servers are Apache's: a test that fails then asks more than ZooKeeper promises.
+//! `ZKFAST_MACHINE_ROUNDS=50` makes the tests that repeat a fault repeat it so often. Those that hang a disk or a thread
+//! need root; without it they say so and are skipped.
+
+mod hang;
+mod hung_disks;
+mod hung_threads;
+mod load;
+mod pinging;
+mod resumed;
+mod state_page;
+
+/// How often a test repeats its fault: `few`, unless the environment asks for more.
+fn rounds(few: usize) -> usize {
+    match std::env::var("ZKFAST_MACHINE_ROUNDS") {
+        Ok(text) => text.parse().expect("ZKFAST_MACHINE_ROUNDS is a number"),
+        Err(_) => few,
+    }
+}

@@ -1,0 +1,90 @@
+//! What a server makes of the files in its directory: compressed snapshots, and files under wrong names.
+
+use super::tool::{golden, names, serve, zkfast};
+use std::{fs, process::Command};
+use support::{Kind, Server, Settings, script, tree};
+
+/// P28. Danger: the key is ignored; Apache cannot read what is written; the command `snapshot` sends a mixture of both forms.
+#[test]
+fn snapshots_are_compressed_as_the_key_says() {
+    for method in ["gz", "snappy"] {
+        let home = support::directory();
+        let home = home.path();
+        let (server, url) = serve(home, &[&format!("snapshot.compression.method={method}"), "snapCount=20"]);
+        let mut client = server.client(10_000);
+        (0..100)
+            .for_each(|index| drop(client.create(&format!("/{index}"), &[b'x'; 1000], 0).expect("a znode")));
+        let expected = tree::read(&mut client, "/");
+        let curl = |words: &[&str]| {
+            script::transcript(
+                Command::new("curl")
+                    .args(["-qsSf", "--noproxy", "*", "-HAuthorization: ip"])
+                    .args(words)
+                    .current_dir(home),
+            )
+        };
+        curl(&[&format!("{url}/commands/snapshot"), "-o", "sent"]);
+        zkfast(home, "verify sent").expect(0, &["104 znodes"]);
+        // A file of the directory, as an operator may upload it.
+        let newest = format!("@data/version-2/{}", names(home, "snapshot.").pop().expect("a snapshot"));
+        curl(&[&format!("{url}/commands/restore"), "--data-binary", &newest]);
+        server.await_log(&["recovered from", &format!("snapshot.100000002.{method}")]);
+        server.kill();
+        for snapshot in names(home, "snapshot.") {
+            let bytes = fs::metadata(home.join("data/version-2").join(&snapshot)).expect("a file").len();
+            assert!(snapshot.ends_with(method) && bytes < 20_000, "{snapshot}: {bytes} bytes");
+        }
+        assert!(
+            !names(home, "snapshot.").contains(&format!("snapshot.0.{method}")),
+            "compressed ones count for the purge"
+        );
+        // Debian's Apache has no snappy on its class path.
+        for kind in [Kind::Zkfast].into_iter().chain((method == "gz").then_some(Kind::Apache)) {
+            let server = Server::start(kind, home, &Settings::default());
+            tree::assert_equal(&expected, &tree::read(&mut server.client(10_000), "/"), method);
+        }
+    }
+}
+
+/// Danger: a server starts empty beside the only copy of the data, and its ensemble replicates that. Or one that has run for years
+/// beside an operator's copy does not start any more.
+#[test]
+fn a_misnamed_file_stops_the_start_and_a_copy_does_not() {
+    let source = support::directory();
+    golden("apache-3.9.5-snappy", source.path());
+    zkfast(source.path(), "backup backup --from data").expect(0, &[]);
+    let (snapshot, log) = ("data/version-2/snapshot.22a.snappy", "data/version-2/log.22c");
+    for (file, name, cure) in [
+        (snapshot, "version-2/snapshot.0x22a.snappy", "rename it to snapshot.22a.snappy"),
+        (snapshot, "version-2/Snapshot.22a", "zkfast restore"),
+        (snapshot, "version-2/snapshot.22a.snappy.bak", "zkfast restore"),
+        (snapshot, "version-2/backup", "zkfast restore"),
+        (log, "version-2/log.0x22c", "Rename it to log.22c"),
+        ("backup", "version-2/monday", "this is a backup"),
+        (snapshot, "snapshot.22a.snappy", "Move the snapshots and logs there"),
+        (snapshot, "version-2/version-2/snapshot.22a.snappy", "Move the snapshots and logs there"),
+        (snapshot, "version-2/restoring/snapshot.22a.snappy", "a restore was interrupted"),
+    ] {
+        let home = support::directory();
+        let path = home.path().join("data").join(name);
+        fs::create_dir_all(path.with_file_name("")).expect("a directory");
+        fs::copy(source.path().join(file), path).expect("a copy");
+        let Err((status, log)) = Server::start_or_refuse(Kind::Zkfast, home.path(), &Settings::default())
+        else {
+            panic!("it starts beside {name}");
+        };
+        assert!(status.code() == Some(3) && log.contains(cure), "{name}: {status}\n{log}");
+        zkfast(home.path(), "verify data").expect(1, &[cure]);
+    }
+    let home = source.path();
+    for (file, name) in [
+        (log, "log.22c.fixed"),
+        (snapshot, "snapshot.104.bak"),
+        (snapshot, "snapshot.999.tmp"),
+        ("expected.json", "log.txt"),
+    ] {
+        fs::copy(home.join(file), home.join("data/version-2").join(name)).expect("a copy");
+    }
+    let (server, _) = serve(home, &["extendedTypesEnabled=true"]);
+    assert!(server.client(10_000).exists("/golden", false).is_ok());
+}

@@ -1,0 +1,191 @@
+//! Runs the verbs that work on files, as an operator does.
+
+use serde_json::Value;
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{Child, Command},
+    time::{Duration, Instant},
+};
+use support::{DEADLINE, Kind, Server, Settings, script, server};
+
+/// How a run ended.
+#[derive(Debug)]
+pub struct Ran {
+    pub code: i32,
+    pub out: String,
+    pub err: String,
+}
+
+impl Ran {
+    /// Asserts the exit code, and that each of `words` was printed.
+    #[track_caller]
+    pub fn expect(self, code: i32, words: &[&str]) -> Self {
+        let has = |word: &&str| self.out.contains(word) || self.err.contains(word);
+        let end = self.out.floor_char_boundary(3000);
+        assert!(
+            self.code == code && words.iter().all(has),
+            "not {code} with {words:?}: {}\n{}\n{}",
+            self.code,
+            &self.out[..end],
+            self.err
+        );
+        self
+    }
+
+    /// The objects on its lines.
+    pub fn lines(&self) -> Vec<Value> {
+        self.out
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
+            .collect()
+    }
+
+    /// Its only object.
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+}
+
+/// `zkfast WORDS` in the directory `home`.
+pub fn command(home: &Path, words: &str) -> Command {
+    let mut command = Command::new(support::program());
+    command.args(words.split(' ')).current_dir(home).env_remove("ZKFAST_DIGEST");
+    command
+}
+
+pub fn zkfast(home: &Path, words: &str) -> Ran {
+    let output = script::run(&mut command(home, words));
+    let (out, err) = (script::text(&output.stdout), script::text(&output.stderr));
+    Ran {
+        code: output.status.code().unwrap_or_else(|| panic!("zkfast {words}: {}\n{err}", output.status)),
+        out,
+        err,
+    }
+}
+
+/// Copies a directory of `tests/golden` into `home` as `data`, and returns the znodes that its server showed.
+pub fn golden(name: &str, home: &Path) -> serde_json::Map<String, Value> {
+    let source = script::test_file("golden").join(name);
+    if name.ends_with(".tar.gz") {
+        script::transcript(
+            Command::new("tar").arg("-xzf").arg(source).arg("--strip-components=1").current_dir(home),
+        );
+    } else {
+        fs::create_dir(home.join("data")).expect("a directory");
+        script::transcript(Command::new("cp").arg("-r").arg(source.join("version-2")).arg(home.join("data")));
+        fs::copy(source.join("expected.json"), home.join("expected.json")).expect("a copy");
+    }
+    serde_json::from_slice(&fs::read(home.join("expected.json")).expect("a file")).expect("JSON")
+}
+
+/// The names in `home/data/version-2` that begin with `prefix`, oldest first.
+pub fn names(home: &Path, prefix: &str) -> Vec<String> {
+    let entries = fs::read_dir(home.join("data/version-2")).expect("a directory").flatten();
+    let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| name.starts_with(prefix));
+    names.sort_by_key(|name| (name.len(), name.clone()));
+    names
+}
+
+pub fn flip(path: &Path, offset: usize) {
+    let mut bytes = fs::read(path).expect("a file");
+    bytes[offset] ^= 0x10;
+    fs::write(path, bytes).expect("a file");
+}
+
+/// A zxid as the tools print it.
+pub fn zxid(value: &Value) -> i64 {
+    let digits = value.as_str().and_then(|text| text.strip_prefix("0x"));
+    digits
+        .and_then(|digits| i64::from_str_radix(digits, 16).ok())
+        .unwrap_or_else(|| panic!("{value} is no zxid"))
+}
+
+pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        // Polled: files tell nobody when they change.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The lines that give a server an AdminServer on a port of the system's choice.
+pub fn admin_lines(more: &[&str]) -> Vec<String> {
+    ["admin.enableServer=true", "admin.serverPort=0"]
+        .iter()
+        .chain(more)
+        .map(|line| (*line).to_owned())
+        .collect()
+}
+
+/// The URL of a server's AdminServer.
+pub fn admin_url(server: &Server) -> String {
+    server.await_log(&["AdminServer: http"]);
+    let log = server.log_text();
+    let (_, rest) = log.rsplit_once("AdminServer: ").expect("awaited");
+    rest.split_once("/commands").expect("a URL").0.to_owned()
+}
+
+/// A server alone on `home/data`, and the URL of its AdminServer.
+pub fn serve(home: &Path, more: &[&str]) -> (Server, String) {
+    let server =
+        Server::start(Kind::Zkfast, home, &Settings { lines: admin_lines(more), ..Settings::default() });
+    let url = admin_url(&server);
+    (server, url)
+}
+
+/// A running `zkfast backup backup --follow`. Dropped, it is killed.
+pub struct Follower {
+    child: Child,
+    home: PathBuf,
+}
+
+impl Follower {
+    pub fn start(home: &Path, servers: &str) -> Self {
+        let log = File::create(home.join("follow.log")).expect("a file");
+        let mut command = command(home, &format!("backup backup --follow --server {servers}"));
+        let child = command.stdout(log.try_clone().expect("a handle")).stderr(log).spawn().expect("zkfast");
+        let this = Self { child, home: home.to_owned() };
+        await_that("the backup follows", || this.log().contains("following http"));
+        this
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.home.join("follow.log")).expect("a file")
+    }
+
+    /// Reads the backup while it is written, until it has this transaction.
+    pub fn await_zxid(&self, wanted: i64) {
+        await_that("the backup is current", || {
+            let ran = zkfast(&self.home, "verify backup --output json");
+            assert_ne!(ran.code, 1, "{ran:?}");
+            zxid(&ran.json()["last"]) >= wanted
+        });
+    }
+
+    /// Waits until it fails by itself, and returns what it said.
+    pub fn await_failure(mut self) -> String {
+        assert_eq!(server::wait(&mut self.child, DEADLINE).and_then(|status| status.code()), Some(1));
+        self.log()
+    }
+
+    /// SIGTERM, which it must take well.
+    pub fn stop(mut self) -> String {
+        server::terminate(&self.child);
+        let status = server::wait(&mut self.child, DEADLINE);
+        assert!(status.is_some_and(|status| status.success()), "{status:?}\n{}", self.log());
+        self.log()
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("the backup said:\n{}", self.log());
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! zkfast with what others have made: Apache's server, client libraries, key stores, Kerberos, data directories.
+
+mod differential;
+mod directories;
+mod drop_in;
+mod examples;
+mod links;
+mod recipes;
+mod sasl;
+mod sessions;
+mod tls;

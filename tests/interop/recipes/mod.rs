@@ -1,0 +1,117 @@
+//! The recipes that applications are built of, as the clients' own libraries have them, with several sessions that
+//! contend: kazoo's, and Curator's where its packages are installed (`tests/run` installs them).
+//!
+//! Danger of all: a watch that comes late or not at all, a sequence number given twice, an ephemeral that outlives its
+//! session. Then two hold a lock, nobody leads, or an entry is lost (D1-D3, X10).
+
+use std::{
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
+use support::{Kind, Server, Settings, client, script};
+use zkfast_wire::OpCode;
+
+fn with_kazoo(story: &str) {
+    let home = support::directory();
+    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    play(&server, story);
+}
+
+fn play(server: &Server, story: &str) {
+    let mut command = Command::new(script::python());
+    command
+        .arg(script::test_file("interop/recipes/kazoo_recipes.py"))
+        .arg(server.address.to_string())
+        .arg(story);
+    assert_eq!(script::transcript(&mut command), format!("ok {story}\n"));
+}
+
+#[test]
+fn kazoos_lock_has_one_holder() {
+    with_kazoo("lock");
+}
+
+/// Writes that are not waited for, on a node of its own, until `is_over`. They keep a request waiting for longer than kazoo
+/// does before it asks again.
+fn write_much(server: &Server, path: &str, is_over: &AtomicBool) {
+    let mut client = server.client(10_000);
+    client.create(path, b"", 0).expect("a node");
+    let body = client::set(path, Some(&[b'v'; 100]), -1);
+    while !is_over.load(Ordering::Relaxed) {
+        let sent: Vec<i32> = (0..4_000).map(|_| client.submit(OpCode::SetData, &body)).collect();
+        client.flush().expect("an open connection");
+        for xid in sent {
+            client.reply(xid).expect("a set");
+        }
+    }
+}
+
+/// S18. Danger: the connection breaks while a lock is asked for. The library asks whether it has its node, is told no, and makes
+/// another one; then the first one comes, nobody knows of it, and the lock is stuck for as long as the session lives.
+#[test]
+fn kazoos_lock_is_not_stuck_behind_its_own_lost_request() {
+    let home = support::directory();
+    // Client cores between which the session may go.
+    let settings = Settings { cores: 4, ..Settings::default() };
+    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        for index in 0..8 {
+            let (server, is_over) = (&server, &is_over);
+            scope.spawn(move || write_much(server, &format!("/busy-{index}"), is_over));
+        }
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| play(&server, "cut")));
+        is_over.store(true, Ordering::Relaxed);
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    });
+}
+
+#[test]
+fn kazoos_election_has_one_leader_at_a_time() {
+    with_kazoo("election");
+}
+
+#[test]
+fn kazoos_queues_lose_and_double_nothing() {
+    with_kazoo("queue");
+}
+
+#[test]
+fn kazoos_counter_loses_no_increment() {
+    with_kazoo("counter");
+}
+
+#[test]
+fn kazoos_party_knows_who_is_there() {
+    with_kazoo("party");
+}
+
+#[test]
+fn kazoos_double_barrier_lets_in_and_out_together() {
+    with_kazoo("barrier");
+}
+
+#[test]
+fn kazoos_tree_caches_come_to_the_same_tree() {
+    with_kazoo("cache");
+}
+
+/// InterProcessMutex, SharedCount, PathChildrenCache, CuratorCache and LeaderLatch.
+#[test]
+fn curators_recipes_keep_their_promises() {
+    let classes = support::directory();
+    let jars = ["curator-recipes", "curator-framework", "curator-client", "guava"];
+    let jars: Vec<String> = jars.iter().map(|jar| format!("/usr/share/java/{jar}.jar")).collect();
+    assert!(
+        std::path::Path::new(&jars[0]).exists(),
+        "{} is missing: install Debian's package libcurator-recipes-java, or run tests/run",
+        jars[0]
+    );
+    let jars = jars.join(":");
+    script::compile_with(&script::test_file("interop/recipes/CuratorRecipes.java"), classes.path(), &jars);
+    let home = support::directory();
+    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let mut command = script::java_with("CuratorRecipes", classes.path(), &jars);
+    assert_eq!(script::transcript(command.arg(server.address.to_string())), "ok\n");
+}

@@ -1,0 +1,326 @@
+//! Every rule of `monitoring/alerts.yml`, evaluated by promtool on the metrics of real servers that have its fault.
+//!
+//! Each scenario scrapes its servers before and after a fault. The time series continue that step for a quarter of an hour, so the
+//! rules keep their real `for` durations and no test waits for them. A new rule needs a row in [`SCENARIOS`].
+
+use super::{
+    LINES, admin_address, ask, await_that,
+    details::repeat,
+    get,
+    monitoring::{file, names, promtool},
+    start,
+};
+use serde_json::json;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::{SocketAddr, TcpStream},
+};
+use support::{
+    Client, Handshake, Kind, Server, Settings,
+    authority::{self, Authority},
+    client,
+    cluster::{Cluster, Shape},
+    small_disk::{Medium, SmallDisk},
+};
+use zkfast_wire::OpCode;
+
+/// Causes a fault and returns the scrapes around it; `None` if this machine cannot cause it.
+type Scenario = fn() -> Option<Vec<Step>>;
+
+/// The alerts that must fire, and no others.
+const SCENARIOS: &[(&[&str], Scenario)] = &[
+    (&[], healthy_after_an_election),
+    (&["ZooKeeperFollowerMissing", "ZooKeeperServerDown"], follower_stopped),
+    (&["ZooKeeperNoLeader", "ZooKeeperServerDown"], quorum_lost),
+    (&["ZooKeeperFollowerBehind"], follower_frozen),
+    (&["ZooKeeperDiskFull"], disk_full),
+    (&["ZooKeeperSlowDisk"], slow_disk),
+    (&["ZooKeeperSlowRequests"], slow_requests),
+    (&["ZooKeeperSnapshotsFail"], snapshots_fail),
+    (&["ZooKeeperDataDiffer"], data_differ),
+    (&["ZooKeeperFewFilesLeft"], few_files_left),
+    (&[], || certificate_lasts(30)),
+    (&["ZooKeeperCertificateExpires"], || certificate_lasts(13)),
+];
+
+/// A busy test machine is no fault of the server.
+const NOT_SLOW: [&str; 2] = ["fsync.warningthresholdms=60000", "request.warningthresholdms=60000"];
+
+/// The `/metrics` of one server before and after a fault; `None` while it is down.
+type Step = [Option<String>; 2];
+
+fn scrape(address: SocketAddr) -> Option<String> {
+    TcpStream::connect(address).ok().map(|_| get(address, "/metrics").2)
+}
+
+fn around(addresses: &[SocketAddr], fault: impl FnOnce()) -> Option<Vec<Step>> {
+    let before: Vec<_> = addresses.iter().copied().map(scrape).collect();
+    fault();
+    Some(before.into_iter().zip(addresses).map(|(before, address)| [before, scrape(*address)]).collect())
+}
+
+fn samples(page: &str) -> BTreeMap<&str, f64> {
+    let lines = page.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    lines.map(|(series, value)| (series, value.parse().expect("a number"))).collect()
+}
+
+fn await_sample(address: SocketAddr, name: &str, is_wanted: impl Fn(f64) -> bool) {
+    await_that(name, || {
+        let page = get(address, "/metrics").2;
+        samples(&page).iter().any(|(series, value)| series.starts_with(name) && is_wanted(*value))
+    });
+}
+
+/// Three voters and some observers, with the addresses of their AdminServers.
+fn ensemble(observers: usize, sync_limit_ticks: u32) -> (Cluster, Vec<SocketAddr>) {
+    let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).collect();
+    let shape = Shape { lines, observers, sync_limit_ticks: Some(sync_limit_ticks), ..Shape::default() };
+    let cluster = Cluster::start(&vec![Kind::Zkfast; 3 + observers], shape);
+    let addresses = admin_addresses(&cluster);
+    (cluster, addresses)
+}
+
+fn admin_addresses(cluster: &Cluster) -> Vec<SocketAddr> {
+    let address = |index| {
+        cluster.server(index).await_log(&["looking for a leader; clients on"]);
+        admin_address(&cluster.log_text(index))
+    };
+    (0..cluster.size()).map(address).collect()
+}
+
+fn write(server: &Server, times: usize) {
+    repeat(&mut server.client(10_000), OpCode::SetData, &client::set("/", None, -1), times, || ());
+}
+
+fn healthy_after_an_election() -> Option<Vec<Step>> {
+    let (mut cluster, _) = ensemble(1, 100);
+    let first = cluster.leader();
+    write(cluster.server(first), 10);
+    cluster.stop(first);
+    cluster.launch(first);
+    cluster.await_all();
+    let addresses = admin_addresses(&cluster);
+    await_sample(addresses[cluster.leader()], "synced_followers", |count| count == 2.0);
+    around(&addresses, || (0..4).for_each(|index| write(cluster.server(index), 100)))
+}
+
+fn follower_stopped() -> Option<Vec<Step>> {
+    let (mut cluster, addresses) = ensemble(0, 100);
+    around(&addresses, || {
+        let leader = cluster.leader();
+        cluster.stop(cluster.follower());
+        await_sample(addresses[leader], "synced_followers", |count| count == 1.0);
+    })
+}
+
+fn quorum_lost() -> Option<Vec<Step>> {
+    let (mut cluster, addresses) = ensemble(0, 5);
+    around(&addresses, || {
+        let leader = cluster.leader();
+        (0..3).filter(|index| *index != leader).for_each(|index| cluster.stop(index));
+        await_that("the leader has stepped down", || {
+            get(addresses[leader], "/metrics").2.contains("leader election")
+        });
+    })
+}
+
+fn follower_frozen() -> Option<Vec<Step>> {
+    let (cluster, addresses) = ensemble(0, 100);
+    let leader = cluster.leader();
+    around(&addresses[leader..=leader], || {
+        cluster.server(cluster.follower()).freeze(true);
+        (0..11).for_each(|_| write(cluster.server(leader), 1000));
+        await_sample(addresses[leader], "learner_transactions_behind", |count| count > 10_000.0);
+    })
+}
+
+fn start_with(home: &std::path::Path, settings: Settings) -> (Server, SocketAddr) {
+    let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).collect();
+    let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..settings });
+    server.await_log(&["AdminServer: http"]);
+    let address = admin_address(&server.log_text());
+    (server, address)
+}
+
+fn disk_full() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let disk = SmallDisk::mount(home.path(), Medium::Tmpfs, 40, "rw")?;
+    let (server, address) =
+        start_with(home.path(), Settings { launcher: disk.launcher(), ..Settings::default() });
+    around(&[address], || {
+        let mut client = server.client(10_000);
+        assert!((0..2000).any(|_| client.set("/", &[1; 64 << 10], -1).is_err()), "the disk takes everything");
+    })
+}
+
+fn slow_disk() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &["fsync.warningthresholdms=0", NOT_SLOW[1]]);
+    around(&[address], || {
+        let mut client = server.client(10_000);
+        await_that("a flush is slow", || {
+            repeat(&mut client, OpCode::SetData, &client::set("/", Some(&[1; 500_000]), -1), 8, || ());
+            server.monitor("zk_fsync_threshold_exceed_count").as_deref() != Some("0")
+        });
+    })
+}
+
+fn slow_requests() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[NOT_SLOW[0], "request.warningthresholdms=1"]);
+    around(&[address], || {
+        await_that("a hundred requests are slow", || {
+            write(&server, 1000);
+            samples(&get(address, "/metrics").2)["request_threshold_exceed_count"] >= 100.0
+        });
+    })
+}
+
+fn take_snapshot(address: SocketAddr) -> u16 {
+    ask(address, "GET /commands/snapshot?streaming=false HTTP/1.0\r\nAuthorization: ip\r\n\r\n").0
+}
+
+fn snapshots_fail() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let logs = format!("dataLogDir={}/log", home.path().display());
+    let (_server, address) = start(home.path(), &[NOT_SLOW[0], &logs]);
+    around(&[address], || {
+        fs::rename(home.path().join("data/version-2"), home.path().join("away")).expect("a directory");
+        assert_eq!(take_snapshot(address), 500);
+    })
+}
+
+/// A server replays its own log on the snapshot of another one.
+fn data_differ() -> Option<Vec<Step>> {
+    let homes = ["one", "other"].map(|data| {
+        let home = support::directory();
+        let (server, address) = start(home.path(), &[]);
+        let mut client = server.client(10_000);
+        client.create("/differs", data.as_bytes(), 0).expect("a node");
+        assert_eq!(take_snapshot(address), 200);
+        client.create("/later", b"", 0).expect("a node");
+        server.kill();
+        home
+    });
+    let [own, other] = homes.each_ref().map(|home| home.path().join("data/version-2/snapshot.2"));
+    fs::copy(other, own).expect("a snapshot");
+    let (server, address) = start(homes[0].path(), &NOT_SLOW);
+    write(&server, 1);
+    around(&[address], || ())
+}
+
+/// The server keeps files for itself, so it refuses clients well before it reaches its limit.
+fn certificate_lasts(days: u32) -> Option<Vec<Step>> {
+    let home = support::directory();
+    let authority = Authority::new(home.path());
+    authority.issue("server", "/CN=localhost", "");
+    authority::run(
+        home.path(),
+        &format!("openssl x509 -in server.crt -key server.key -days {days} -out server.crt"),
+        &[],
+    );
+    authority.join("server");
+    let tls = format!(
+        "client.portUnification=true\nssl.clientAuth=none\nssl.keyStore.location={}",
+        authority.path("server.pem").display()
+    );
+    let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).chain([tls]).collect();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    server.await_log(&["AdminServer: http"]);
+    around(&[admin_address(&server.log_text())], || ())
+}
+
+fn few_files_left() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) =
+        start_with(home.path(), Settings { open_files_limit: Some(512), cores: 2, ..Settings::default() });
+    let mut clients = Vec::new();
+    around(&[address], || {
+        let connect = |_| Client::handshake(server.address, &Handshake::new(10_000)).ok();
+        clients.extend((0..512).map_while(connect));
+        assert!(clients.len() < 512, "no client was refused");
+    })
+}
+
+/// Has promtool compare the alerts that fire at the end with `expected`.
+fn evaluate(rules: &str, steps: &[Step], expected: &[&str]) -> Result<(), String> {
+    let used: BTreeSet<&str> = names(rules).collect();
+    let mut input = Vec::new();
+    for (instance, [before, after]) in steps.iter().enumerate() {
+        let target = format!("job=\"zookeeper\",instance=\"{instance}\"");
+        let up = format!("{}x60", u8::from(after.is_some()));
+        input.push(json!({ "series": format!("up{{{target}}}"), "values": up }));
+        let (before, page) =
+            (samples(before.as_deref().unwrap_or_default()), after.as_deref().unwrap_or_default());
+        for (series, value) in samples(page) {
+            let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
+            let is_counter = page.contains(&format!("# TYPE {name} counter\n"));
+            let growth = if is_counter { value - before.get(series).unwrap_or(&0.0) } else { 0.0 };
+            let series = format!("{name}{{{target},{labels}");
+            input.extend(
+                used.contains(name)
+                    .then(|| json!({ "series": series, "values": format!("{value}+{growth}x60") })),
+            );
+        }
+    }
+    let firing: Vec<_> = expected
+        .iter()
+        .map(|name| json!({ "labels": format!("{{alertname=\"{name}\"}}"), "value": 1 }))
+        .collect();
+    let query = r#"group by (alertname) (ALERTS{alertstate="firing"})"#;
+    let test = json!({
+        "rule_files": [file("alerts.yml")],
+        "evaluation_interval": "15s",
+        "tests": [{
+            "interval": "15s",
+            "input_series": input,
+            "promql_expr_test": [{ "expr": query, "eval_time": "15m", "exp_samples": firing }],
+        }],
+    });
+    let home = support::directory();
+    let path = home.path().join("test.yml");
+    fs::write(&path, test.to_string()).expect("a file");
+    match promtool(&["test", "rules", path.to_str().expect("UTF-8")], "") {
+        (_, Some(0)) => Ok(()),
+        (output, _) => Err(format!("{output}{input:?}")),
+    }
+}
+
+/// Danger: an alert that cannot fire, because the server never exports what its rule waits for; or one that fires when all is well.
+#[test]
+fn each_alert_fires_on_its_fault_and_on_no_other() {
+    let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
+    let shipped: BTreeSet<&str> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let tested: BTreeSet<&str> = SCENARIOS.iter().flat_map(|(alerts, _)| alerts.iter().copied()).collect();
+    assert_eq!(shipped, tested, "each rule needs a scenario");
+    let wrong: Vec<String> =
+        SCENARIOS.iter().filter_map(|(alerts, run)| evaluate(&rules, &run()?, alerts).err()).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Danger: a diverged member looks like one that is down, so the operator restarts it and learns nothing.
+#[test]
+fn a_diverged_member_says_so() {
+    let (mut cluster, _) = ensemble(0, 100);
+    (0..3).for_each(|index| cluster.stop(index));
+    let record = cluster.data_dir(0).join("version-2/diverged");
+    fs::write(&record, "").expect("a file");
+    cluster.launch(0);
+    cluster.server(0).await_log(&["looking for a leader; clients on"]);
+    let address = admin_address(&cluster.log_text(0));
+    await_sample(address, "diverged", |value| value == 1.0);
+
+    let config = cluster.home(0).join(format!("zoo-{}.cfg", cluster.server(0).address.port()));
+    let mut status = std::process::Command::new(support::program());
+    let status = status.arg("status").arg(config).output().expect("a program");
+    let hint = String::from_utf8_lossy(&status.stderr);
+    assert!(!status.status.success() && hint.contains("runs but serves no clients"), "{hint}");
+
+    // The others do have its data.
+    (1..3).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    await_sample(address, "diverged", |value| value == 0.0);
+    assert!(!record.exists());
+}

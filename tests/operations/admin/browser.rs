@@ -1,0 +1,139 @@
+//! Debian's chromium without a screen, driven through the DevTools protocol: JSON, each message ended by a zero byte.
+
+use super::await_that;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use std::{
+    io::{BufRead, BufReader, Write},
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    process::{Child, Command},
+};
+use support::DEADLINE;
+
+/// A browser with one page. An error in a script of the page, or an alert, fails the test.
+pub struct Browser {
+    child: Child,
+    pipe: BufReader<UnixStream>,
+    session: Option<Value>,
+    _profile: tempfile::TempDir,
+}
+
+impl Browser {
+    pub fn open(url: &str) -> Self {
+        let (profile, (own, other)) = (support::directory(), UnixStream::pair().expect("sockets"));
+        own.set_read_timeout(Some(4 * DEADLINE)).expect("a time limit");
+        // It reads descriptor 3 and writes to 4.
+        let child = Command::new("/bin/sh")
+            .args(["-c", "exec chromium \"$@\" 3<&0 4>&0 </dev/null >/dev/null 2>&1", "sh"])
+            .args([
+                "--headless=new",
+                "--no-sandbox",
+                "--disable-gpu",
+                "--hide-scrollbars",
+                "--remote-debugging-pipe",
+            ])
+            // It asks nobody but the server under test.
+            .args([
+                "--disable-background-networking",
+                "--no-proxy-server",
+                "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            ])
+            .arg(format!("--user-data-dir={}", profile.path().display()))
+            .arg("about:blank")
+            .stdin(OwnedFd::from(other))
+            .spawn()
+            .expect("a shell");
+        let mut browser = Self { child, pipe: BufReader::new(own), session: None, _profile: profile };
+        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].take();
+        browser.session = Some(browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }))["sessionId"].take());
+        browser.call("Runtime.enable", json!({}));
+        browser.call("Page.enable", json!({}));
+        browser.call("Page.navigate", json!({ "url": url }));
+        browser
+    }
+
+    /// The result; null for an error, as while a page loads.
+    fn call(&mut self, method: &str, params: Value) -> Value {
+        let mut message = json!({ "id": 1, "method": method, "params": params });
+        self.session.iter().for_each(|session| message["sessionId"] = session.clone());
+        self.pipe.get_mut().write_all(format!("{message}\0").as_bytes()).expect("Debian's chromium");
+        for bytes in (&mut self.pipe).split(0) {
+            let mut told: Value =
+                serde_json::from_slice(&bytes.expect("an answer of chromium")).expect("JSON");
+            assert!(
+                told["method"] != "Page.javascriptDialogOpening"
+                    && told["method"] != "Runtime.exceptionThrown",
+                "{told}"
+            );
+            if told["id"] == 1 {
+                return told["result"].take();
+            }
+        }
+        panic!("Debian's chromium has ended, or is not installed");
+    }
+
+    /// The value of a script in the page.
+    pub fn run(&mut self, script: &str) -> Value {
+        self.call("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
+    }
+
+    /// Waits until the page shows these words.
+    pub fn see(&mut self, words: &str) {
+        await_that(words, || self.run(&format!("document.body.innerText.includes({words:?})")) == true);
+    }
+
+    /// Clicks on an element that can be seen.
+    pub fn click(&mut self, id: &str) {
+        let script =
+            format!("((it) => it.checkVisibility() && (it.click(), true))(document.getElementById({id:?}))");
+        assert_eq!(self.run(&script), true, "{id}");
+    }
+
+    /// Presses a key, such as `2` or `Enter`.
+    pub fn press(&mut self, key: &str) {
+        let (text, code) = if key == "Enter" { ("\r", 13) } else { ("", 0) };
+        for kind in ["keyDown", "keyUp"] {
+            self.call(
+                "Input.dispatchKeyEvent",
+                json!({ "type": kind, "key": key, "text": text, "windowsVirtualKeyCode": code }),
+            );
+        }
+    }
+
+    /// Types where the focus is.
+    pub fn write(&mut self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text }));
+    }
+
+    /// The page fits a phone in the dark and a queue by day. `ZKFAST_PICTURES` names a folder for status snapshots of both.
+    pub fn look(&mut self, name: &str) {
+        for (width, height, scheme) in [(390, 1300, "dark"), (1400, 850, "light")] {
+            self.call(
+                "Emulation.setDeviceMetricsOverride",
+                json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false }),
+            );
+            self.call(
+                "Emulation.setEmulatedMedia",
+                json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] }),
+            );
+            await_that(&format!("{name} is {width} px wide"), || {
+                self.run("document.documentElement.scrollWidth") == width
+            });
+            let Ok(folder) = std::env::var("ZKFAST_PICTURES") else { continue };
+            let status = self.call("Page.captureScreenshot", json!({}));
+            let bytes = STANDARD.decode(status["data"].as_str().expect("a picture")).expect("base64");
+            std::fs::write(format!("{folder}/console-{width}-{name}.png"), bytes).expect("a file");
+        }
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // So that its other processes end too.
+        let _ = self.pipe.get_mut().write_all(b"{\"id\":2,\"method\":\"Browser.close\"}\0");
+        if support::server::wait(&mut self.child, DEADLINE).is_none() {
+            let _ = self.child.kill();
+            let _ = self.child.wait();
+        }
+    }
+}

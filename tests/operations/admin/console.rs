@@ -1,0 +1,198 @@
+//! The console: what it is told, and the page in a real browser.
+
+use super::{LINES, admin_address, ask, await_that, browser::Browser, details::repeat, start};
+use serde_json::Value;
+use std::net::SocketAddr;
+use support::{
+    Client, Kind, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::{Acl, OpCode, Perms};
+
+fn tree(address: SocketAddr, query: &str, more: &str) -> Value {
+    let head =
+        format!("GET /console/tree?{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{more}\r\n");
+    serde_json::from_str(&ask(address, &head).2).expect("JSON")
+}
+
+fn create_many(client: &mut Client, parent: &str, count: usize) {
+    for begin in (0..count).step_by(1000) {
+        let make =
+            |index| (OpCode::Create, client::create(&format!("{parent}/n{index:06}"), None, &[Acl::OPEN], 0));
+        let parts: Vec<_> = (begin..(begin + 1000).min(count)).map(make).collect();
+        client.call(OpCode::Multi, &client::multi(&parts)).expect("nodes");
+    }
+}
+
+/// Danger: a page of the tree lacks nodes or takes for ever; or it shows what an ACL hides.
+#[test]
+fn a_hundred_thousand_children_are_browsed_and_secrets_stay() {
+    const CHILDREN: usize = 100_000;
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[]);
+    let mut client = server.client(30_000);
+    client.create("/many", b"", 0).expect("a node");
+    create_many(&mut client, "/many", CHILDREN);
+    let (mut seen, mut after) = (0, String::new());
+    loop {
+        let page = tree(address, &format!("path=/many&after={after}"), "");
+        let children = page["children"].as_array().unwrap_or_else(|| panic!("{page}"));
+        assert!(children.len() <= 500 && page["matching"] == CHILDREN);
+        let name = children.last().expect("a child")["name"].as_str().expect("a name");
+        seen += children.len();
+        assert_eq!(name, format!("n{:06}", seen - 1), "in their order");
+        after = name.to_owned();
+        // The first pages and the last one.
+        if seen == 1500 {
+            after = format!("n{:06}", CHILDREN - 101);
+            seen = CHILDREN - 100;
+        }
+        if page["is_cut"] == false {
+            break;
+        }
+    }
+    assert_eq!(seen, CHILDREN);
+    let found = tree(address, "path=/&find=N012345&deep=true", "");
+    assert_eq!(found["found"], serde_json::json!(["/many/n012345"]));
+    let filtered = tree(address, "path=/many&find=99", "");
+    assert!(filtered["matching"].as_u64() > Some(1000) && filtered["is_cut"] == true);
+
+    client.auth("digest", b"ann:secret");
+    let own = [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("auth", "") }];
+    client.call(OpCode::Create, &client::create("/own", Some(b"hidden"), &own, 0)).expect("a node");
+    let hidden = tree(address, "path=/own", "");
+    assert!(hidden["may_read"] == false && hidden["data"].is_null() && hidden["acl"].is_null(), "{hidden}");
+    let shown = tree(address, "path=/own", "Authorization: digest ann:secret\r\n");
+    assert_eq!(shown["data"], "aGlkZGVu", "{shown}");
+    assert_eq!(tree(address, "path=/none", "")["error"], "There is no such node.");
+    let rebound = "GET /console/tree?path=/ HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
+    assert_eq!(ask(address, rebound).0, 403);
+    assert!(
+        shown["is_writable"] == false && edit(address, "do=create&path=/new", CONSOLE) == 403,
+        "it only reads"
+    );
+}
+
+const CONSOLE: &str = "X-Console: 1\r\n";
+
+/// The status of a change whose data are `new`.
+fn edit(address: SocketAddr, query: &str, more: &str) -> u16 {
+    let head = "HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 3";
+    ask(address, &format!("POST /console/tree?{query} {head}\r\n{more}\r\nnew")).0
+}
+
+/// Danger: the console is a way round ACLs, enforced logins or the audit log; or another site's page writes through a browser.
+#[test]
+fn the_console_may_do_what_a_client_may() {
+    let home = support::directory();
+    let lines = [
+        "admin.console.writable=true",
+        "audit.enable=true",
+        "enforce.auth.enabled=true",
+        "enforce.auth.schemes=digest",
+    ];
+    let (server, address) = start(home.path(), &lines);
+    let mut client = server.client(10_000);
+    client.auth("digest", b"ann:secret");
+    let own = [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("auth", "") }];
+    client.call(OpCode::Create, &client::create("/own", None, &own, 0)).expect("a node");
+    assert!(tree(address, "path=/", "")["error"].is_string());
+    let [ann, eve] = ["ann", "eve"].map(|user| format!("{CONSOLE}Authorization: digest {user}:secret\r\n"));
+    for (query, more, status) in [
+        ("do=create&path=/own/a", CONSOLE, 401),
+        ("do=create&path=/own/a", &ann[CONSOLE.len()..], 403),
+        ("do=create&path=/own/a", &eve, 403),
+        ("do=create&path=/own/a", &ann, 200),
+        ("do=create&path=/none/a", &ann, 404),
+        ("do=create&path=bare", &ann, 400),
+        ("do=set&path=/own/a&version=0", &eve, 403),
+        ("do=set&path=/own", &ann, 400),
+        ("do=set&path=/own&version=0", &ann, 200),
+        ("do=set&path=/own&version=0", &ann, 409),
+        ("do=delete&path=/own&version=1", &ann, 409),
+        ("do=delete&path=/own/a&version=0", &ann, 200),
+    ] {
+        assert_eq!(edit(address, query, more), status, "{query} {more}");
+    }
+    assert_eq!(client.get("/own", false).expect("the node").0, Some(b"new".to_vec()));
+    await_that("its sessions are over", || server.monitor("zk_global_sessions").as_deref() == Some("1"));
+    server.stop();
+    let audit = std::fs::read_to_string(home.path().join("data/zookeeper_audit.log")).expect("an audit log");
+    assert!(audit.contains("ann\tip=127.0.0.1\toperation=delete\tznode=/own/a\tresult=success"), "{audit}");
+}
+
+/// Danger: a node's name runs as a script in the browser of an operator; a key, a button or a view does nothing.
+#[test]
+fn an_operator_finds_his_way_in_a_browser() {
+    const SCRIPT: &str = "/<script>alert(1)</script>";
+    let lines = LINES.iter().chain(&["admin.console.writable=true"]).map(|line| (*line).to_owned()).collect();
+    let shape = Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut client = cluster.server(leader).client(30_000);
+    for path in ["/<script>alert(1)<", SCRIPT, "/many"] {
+        client.create(path, br#"{"<b>":"<img src=x onerror=alert(2)>"}"#, 0).expect("a node");
+    }
+    create_many(&mut client, "/many", 100_000);
+    let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(leader))));
+    browser.see("All is well.");
+    browser.see("Requests a second");
+
+    let mut client = cluster.server(leader).client(30_000);
+    repeat(&mut client, OpCode::GetData, &client::path_watch(SCRIPT, false), 1000, || ());
+    browser.press("3");
+    browser.see(SCRIPT);
+    browser.see("Connections: ");
+    browser.look("clients");
+    browser.press("2");
+    browser.see("100,000 below");
+    for shown in ["Children: 1", "Children: 0"] {
+        browser.press("ArrowDown");
+        browser.press("Enter");
+        browser.see(shown);
+    }
+    browser.see(SCRIPT);
+    browser.see("<img src=x onerror=alert(2)>");
+    browser.look("script");
+
+    browser.run("location.hash = '#/tree?path=/many'");
+    browser.see("n000499");
+    browser.click("more");
+    browser.see("n000999");
+    browser.look("children");
+    browser.press("/");
+    browser.write("99999");
+    browser.press("Enter");
+    browser.see("Children: 1 of 100,000");
+
+    browser.click("do-create");
+    browser.write("99999 & more");
+    browser.look("editor");
+    browser.press("Enter");
+    browser.see("Children: 2 of 100,001");
+    browser.run("document.querySelector('#children a').click()");
+    browser.see("(empty)");
+    browser.click("do-set");
+    browser.write("größer");
+    browser.click("edit-do");
+    browser.see("1 of data");
+    let (data, _) = cluster.server(leader).client(10_000).get("/many/99999 & more", false).expect("the node");
+    assert_eq!(data, Some("größer".into()));
+    browser.click("do-delete");
+    browser.click("edit-do");
+    browser.see("Children: 100,000");
+
+    let own = [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("ip", "10.0.0.1") }];
+    let mut client = cluster.server(leader).client(10_000);
+    client.call(OpCode::Create, &client::create("/own", None, &own, 0)).expect("a node");
+    browser.run("location.hash = '#/tree?path=/'");
+    browser.see("not readable");
+    browser.run("location.hash = '#/tree?path=/own'");
+    browser.see("The ACL does not let you read this");
+
+    assert_eq!(edit(admin_address(&cluster.log_text(follower)), "do=create&path=/forwarded", CONSOLE), 200);
+    cluster.kill(follower);
+    browser.run("location.hash = '#/'");
+    browser.see("not connected");
+    browser.look("overview");
+}

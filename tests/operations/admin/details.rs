@@ -1,0 +1,79 @@
+//! What Apache does not tell: numbers by operation, by stage and by core, and who is busiest.
+
+use super::{LINES, admin_address, ask, command, start};
+use serde_json::Value;
+use std::time::Duration;
+use support::{
+    Client, Kind, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::OpCode;
+
+/// Sends the same request so many times, does something `meanwhile`, and takes the answers.
+pub fn repeat(client: &mut Client, op: OpCode, body: &[u8], times: usize, meanwhile: impl FnOnce()) {
+    let xids: Vec<i32> = (0..times).map(|_| client.submit(op, body)).collect();
+    client.flush().expect("requests");
+    meanwhile();
+    xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("an answer")));
+}
+
+/// Danger: an operator looks for the client that floods the server, and is shown another.
+#[test]
+fn operations_paths_and_sessions_are_told_apart() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[]);
+    let (mut reader, mut writer) = (server.client(10_000), server.client(10_000));
+    for path in ["/hot", "/warm"] {
+        writer.create(path, b"", 0).expect("a node");
+    }
+    // One of any 511 requests is picked.
+    repeat(&mut writer, OpCode::SetData, &client::set("/warm", None, -1), 600, || ());
+    (0..20)
+        .for_each(|_| repeat(&mut reader, OpCode::GetData, &client::path_watch("/hot", false), 1000, || ()));
+    let told = command(address, "monitor");
+    for (name, count) in [("get", 20_000), ("set", 600), ("create", 2)] {
+        assert_eq!(told[format!("cnt_{name}_operation_latency_us")], count, "{name}");
+    }
+    assert!(told["cnt_readlatency"] == 20_000 && told["cnt_updatelatency"] == 602, "{told}");
+    let of_cores = (0..64).filter_map(|core| told[format!("client_{core}_core_packets_received")].as_u64());
+    assert_eq!(told["packets_received"], of_cores.sum::<u64>());
+    assert!(told["resident_bytes_per_znode"].as_u64() > Some(1000), "{told}");
+
+    let text =
+        ask(address, "GET /console/busiest HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").2;
+    let busiest: Value = serde_json::from_str(&text).expect("JSON");
+    let (paths, sessions) = (&busiest["paths"], &busiest["sessions"]);
+    assert!(paths[0]["path"] == "/hot" && paths[0]["reads_per_second"].as_u64() > Some(100), "{text}");
+    assert!(paths[1]["path"] == "/warm" && paths[1]["reads_per_second"] == 0, "{text}");
+    assert_eq!(sessions[0]["session"], reader.session.to_string());
+    assert_eq!(sessions[1]["session"], writer.session.to_string());
+}
+
+/// Danger: the time of writes is put down to a stage that they never went through.
+#[test]
+fn writes_say_stage_by_stage_what_they_waited_for() {
+    let shape =
+        Shape { lines: LINES.map(str::to_owned).into(), sync_limit_ticks: Some(50), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let told = |index, name: &str| {
+        command(admin_address(&cluster.log_text(index)), "monitor")[name].as_u64().expect("a number")
+    };
+    let freeze = |is_frozen| {
+        (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))
+    };
+    let set = client::set("/", None, -1);
+    let mut client = cluster.server(leader).client(10_000);
+    freeze(true);
+    repeat(&mut client, OpCode::SetData, &set, 512, || {
+        super::await_that("the leader has them on disk", || told(leader, "sum_flush_transactions") > 512);
+        // It sleeps, for this is how long the others are gone.
+        std::thread::sleep(Duration::from_millis(200));
+        freeze(false);
+    });
+    assert!(told(leader, "max_quorum_write_stage_time") >= 100);
+    assert_eq!(told(leader, "cnt_leader_write_stage_time"), 0);
+    repeat(&mut cluster.server(follower).client(10_000), OpCode::SetData, &set, 2000, || ());
+    assert!(told(follower, "cnt_leader_write_stage_time") > 0);
+    assert_eq!(told(follower, "cnt_queue_write_stage_time"), 0);
+}

@@ -1,0 +1,160 @@
+//! A real Prometheus scrapes three servers under load, with the alert rules and the queries of the dashboard.
+//!
+//! With `ZKFAST_SCRAPE_SECONDS=60` the load lasts that long and the rules wait as long as they say. Without it the load ends when
+//! every number has moved, and a rule waits a second for a minute.
+
+use super::{
+    LINES, admin_address, ask, await_that,
+    details::repeat,
+    monitoring::{dashboard, file, names},
+};
+use serde_json::Value;
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{SocketAddr, TcpStream},
+    path::Path,
+    process::{Child, Command},
+    time::{Duration, Instant},
+};
+use support::{
+    DEADLINE, Kind, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::OpCode;
+
+struct Prometheus {
+    child: Child,
+    address: SocketAddr,
+}
+
+impl Prometheus {
+    fn start(home: &Path, targets: &[String], rules: &str) -> Self {
+        let config = format!(
+            "global: {{scrape_interval: 500ms, evaluation_interval: 500ms}}\nrule_files: [alerts.yml]\n\
+             scrape_configs: [{{job_name: zookeeper, static_configs: [{{targets: {targets:?}}}]}}]\n"
+        );
+        fs::write(home.join("prometheus.yml"), config).expect("a file");
+        fs::write(home.join("alerts.yml"), rules).expect("a file");
+        let address = SocketAddr::from(([127, 0, 0, 1], support::server::free_port()));
+        let child = Command::new("prometheus")
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--log.level=error"])
+            .arg(format!("--web.listen-address={address}"))
+            .current_dir(home)
+            .spawn();
+        let prometheus = Self { child: child.expect("Debian's prometheus"), address };
+        await_that("Prometheus is ready", || {
+            TcpStream::connect(address).is_ok() && ask(address, "GET /-/ready HTTP/1.0\r\n\r\n").0 == 200
+        });
+        prometheus
+    }
+
+    fn api(&self, path: &str) -> Value {
+        let (status, _, text) = ask(self.address, &format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n"));
+        assert_eq!(status, 200, "{text}");
+        serde_json::from_str::<Value>(&text).expect("JSON")["data"].take()
+    }
+
+    /// Whether a query finds anything.
+    fn finds(&self, query: &str) -> bool {
+        let escaped: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        !self.api(&format!("query?query={escaped}"))["result"][0].is_null()
+    }
+
+    fn await_one(&self, query: &str) {
+        await_that(query, || self.finds(query));
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A new session that reads, writes, and is sent each kind of event.
+fn work(cluster: &Cluster, round: usize) {
+    let mut client = cluster.server(round % 3).client(10_000);
+    let path = format!("/round-{round}");
+    assert!(client.exists(&path, true).is_err());
+    client.children("/", true).expect("children");
+    client.create(&path, b"", 0).expect("a node");
+    client.get(&path, true).expect("the node");
+    repeat(&mut client, OpCode::SetData, &client::set(&path, Some(&[0; 4000]), -1), 300, || ());
+    client.get(&path, true).expect("the node");
+    client.delete(&path, -1).expect("its end");
+    client.create(&path, b"stays", 0).expect("a node");
+}
+
+/// O105. Danger: a panel stays empty or flat, a rule does not load, or none fires when a server is gone.
+#[test]
+fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
+    let seconds = std::env::var("ZKFAST_SCRAPE_SECONDS").ok().map(|text| text.parse().expect("seconds"));
+    let lines = LINES.iter().chain(&[
+        "request.warningthresholdms=1",
+        "fsync.warningthresholdms=0",
+        "minSessionTimeout=60000",
+        "maxSessionTimeout=60000",
+    ]);
+    let lines = lines.map(|line| (*line).to_owned()).collect();
+    let mut cluster =
+        Cluster::start(&[Kind::Zkfast; 3], Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() });
+    let targets = [0, 1, 2].map(|index| admin_address(&cluster.log_text(index)).to_string());
+    let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
+    let rules = if seconds.is_some() { rules } else { rules.replace("for: 1m", "for: 1s") };
+    let home = support::directory();
+    let prometheus = Prometheus::start(home.path(), &targets, &rules);
+    prometheus.await_one("sum(up) == 3 and max(synced_followers) == 2");
+
+    // What moves only while somebody waits: the followers stand still.
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let freeze = |is_frozen| {
+        (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))
+    };
+    let mut client = cluster.server(leader).client(10_000);
+    freeze(true);
+    client.submit(OpCode::SetData, &client::set("/", None, -1));
+    client.flush().expect("a request");
+    prometheus.await_one("max(outstanding_requests) > 0 and max(learner_transactions_behind) > 0");
+    freeze(false);
+
+    let queries = dashboard();
+    // The first is always 1 and speaks by its labels; the second moves when a server stops.
+    let moves = |name: &&str| !["server_info", "synced_followers"].contains(name);
+    let changes = queries
+        .iter()
+        .flat_map(|query| names(query))
+        .filter(moves)
+        .map(|name| format!("changes({name}[10m]) > 0"));
+    let panels = queries
+        .iter()
+        .map(|query| format!("({}) >= 0", query.replace("$job", "zookeeper").replace("$instance", ".*")));
+    let mut open: BTreeSet<String> = changes.chain(panels).collect();
+    assert!(open.len() > 40);
+    let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(0));
+    let mut round = 0;
+    while !open.is_empty() || Instant::now() < end {
+        assert!(Instant::now() < end + DEADLINE, "nothing is found by {open:#?}");
+        work(&cluster, round);
+        round += 1;
+        open.retain(|query| !prometheus.finds(query));
+        // Polled, at about the pace of the scrapes.
+        std::thread::sleep(Duration::from_millis(200));
+    }
+
+    let loaded = prometheus.api("rules");
+    let healthy =
+        loaded["groups"][0]["rules"].as_array().expect("rules").iter().filter(|rule| rule["health"] == "ok");
+    assert_eq!(healthy.count(), rules.matches("- alert:").count(), "{loaded}");
+    let alert = format!(
+        r#"ALERTS{{alertname="ZooKeeperServerDown",alertstate="firing",instance="{}"}}"#,
+        targets[follower]
+    );
+    prometheus.await_one(&format!("absent({alert})"));
+    cluster.stop(follower);
+    prometheus.await_one("synced_followers == 1");
+    // It sleeps, for this is how long the rule waits.
+    std::thread::sleep(Duration::from_secs(seconds.map_or(0, |_| 60)));
+    prometheus.await_one(&alert);
+}

@@ -1,0 +1,41 @@
+//! Slow requests are told of, and with the reason.
+
+use super::LINES;
+use std::{thread, time::Duration};
+use support::{
+    Kind, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::{Acl, OpCode};
+
+/// Danger: an operator is sent to look at the disk, and it was the network.
+#[test]
+fn a_slow_request_says_for_whom_it_waited() {
+    let lines = LINES.iter().chain(&["request.warningthresholdms=200"]).map(|line| (*line).to_owned());
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { lines: lines.collect(), ..Shape::default() });
+    let leader = cluster.leader();
+    let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
+    let mut client = cluster.server(leader).client(10_000);
+    followers.iter().for_each(|index| cluster.server(*index).freeze(true));
+    let xid = client.submit(OpCode::Create, &client::create("/slow", Some(b""), &[Acl::OPEN], 0));
+    client.flush().expect("a request");
+    // It sleeps, for this is how long the others are gone.
+    thread::sleep(Duration::from_millis(400));
+    followers.iter().for_each(|index| cluster.server(*index).freeze(false));
+    client.reply(xid).expect("a node");
+    let server = cluster.server(leader);
+    server.await_log(&["slow request: Create of \"/slow\" by 127.0.0.1:", " ms: queue "]);
+    let log = server.log_text();
+    let line = log.lines().find(|line| line.contains("slow request")).expect("awaited");
+    let spans = line.rsplit_once(" ms: ").expect("spans").1;
+    let span = |name: &str| -> u64 {
+        let mut words = spans.split([' ', ',']).skip_while(|word| *word != name);
+        words.nth(1).and_then(|number| number.parse().ok()).unwrap_or_else(|| panic!("{name}: {line}"))
+    };
+    assert!(span("quorum") >= 150, "{line}");
+    assert!(
+        ["queue", "prepare", "disk", "apply", "reply"].map(span).iter().sum::<u64>() < span("quorum"),
+        "{line}"
+    );
+    assert_eq!(server.monitor("zk_request_threshold_exceed_count").as_deref(), Some("1"));
+}

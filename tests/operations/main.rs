@@ -1,0 +1,4 @@
+//! What operators use: the verbs, the shell, the AdminServer, the console and the metrics.
+
+mod admin;
+mod verbs;

@@ -1,0 +1,58 @@
+//! Machines whose network is not the usual one. Each test has a network of its own, whose processes end with it.
+
+use std::process::Command;
+use support::script;
+
+/// Runs a script in which `zkfast` is the program, and `await FILE` waits until that server has a mode.
+fn in_own_network(commands: &str) {
+    if !rustix::process::geteuid().is_root() {
+        return support::skip::because("only root can make a network");
+    }
+    let whole = format!(
+        "ip link set lo up
+        zkfast() {{ \"$0\" \"$@\"; }}
+        await() {{ for _ in $(seq 300); do zkfast status $1 && return; sleep 0.1; done; cat */*.out; return 1; }}
+        {commands}"
+    );
+    let home = support::directory();
+    let mut command = Command::new("unshare");
+    command.args([
+        "--net",
+        "--pid",
+        "--mount-proc",
+        "--kill-child",
+        "bash",
+        "-ec",
+        &whole,
+        support::program(),
+    ]);
+    script::transcript(command.current_dir(home.path()));
+}
+
+/// Danger: with `net.ipv6.bindv6only=1` a server on all addresses refuses clients of IPv4.
+#[test]
+fn all_addresses_are_of_both_families_whatever_the_kernel_prefers() {
+    in_own_network(
+        "echo 1 > /proc/sys/net/ipv6/bindv6only
+        printf '%s\n' dataDir=data clientPort=2181 > zoo.cfg
+        zkfast start zoo.cfg
+        await zoo.cfg
+        : > /dev/tcp/127.0.0.1/2181
+        : > /dev/tcp/::1/2181",
+    );
+}
+
+/// Danger: the zone of an address is dropped, without which the kernel neither binds nor dials it.
+#[test]
+fn members_meet_at_addresses_with_a_zone() {
+    in_own_network(
+        "for id in 1 2; do
+            ip address add fe80::$id/64 dev lo nodad
+            mkdir $id; echo $id > $id/myid
+            printf '%s\n' dataDir=$id clientPort=218$id initLimit=10 syncLimit=5 \
+                'server.1=[fe80::1%lo]:2881:3881' 'server.2=[fe80::2%lo]:2882:3882' > $id.cfg
+            zkfast start --overprovisioned $id.cfg
+        done
+        await 1.cfg",
+    );
+}

@@ -1,0 +1,187 @@
+//! Whether a command could be run, told without running it: its options, targets and files exist.
+
+use super::page::root;
+use clap::{CommandFactory, Parser, error::ErrorKind};
+use std::{fs, path::Path};
+
+/// Options of cargo and of its test programs that the pages use.
+const CARGO: &[&str] = &[
+    "--release",
+    "--test",
+    "--bench",
+    "--bin",
+    "--example",
+    "--profile",
+    "--nocapture",
+    "--ignored",
+    "--test-threads",
+    "--help",
+];
+const VERSUS: &str = "loadgen/src/bin/versus/main.rs";
+const SIMULATOR: &str = "tests/simulators/endless.rs";
+const TESTS: &str = "tests/run";
+/// Folders of the repository that the pages name files of.
+const FOLDERS: &[&str] = &["benches", "docs", "examples", "loadgen", "src", "tests"];
+
+/// What is wrong with a line or a piece of code; `None` also if it is no command that is known here.
+pub fn wrong(text: &str) -> Option<String> {
+    let words = words(text);
+    let is_operator = |word: &&str| ["|", "||", "&", "&&", ">"].contains(word);
+    let words: Vec<&str> = words.iter().map(String::as_str).take_while(|word| !is_operator(word)).collect();
+    let settings = words.iter().take_while(|word| is_setting(word)).count();
+    let (settings, command) = words.split_at(settings);
+    match command {
+        ["cargo", "run", rest @ ..] => run(rest),
+        ["cargo", "test" | "bench", rest @ ..] => target(settings, rest),
+        ["zkfast", _, ..] => parse::<zkfast::command::CommandLine>(command),
+        ["loadgen", _, ..] => parse::<loadgen::args::CommandLine>(command),
+        ["versus", rest @ ..] => options(rest, VERSUS),
+        ["tests/run", rest @ ..] => options(rest, TESTS),
+        ["sudo", "-u", _, rest @ ..] | ["sudo", rest @ ..] => wrong(&rest.join(" ")),
+        [option] if option.starts_with("--") => {
+            (!is_known(option)).then(|| format!("nothing takes {option}"))
+        }
+        [path] => file(path),
+        _ => None,
+    }
+}
+
+/// `NAME=value`, in front of a command.
+pub fn is_setting(word: &str) -> bool {
+    let is_name =
+        |name: &str| !name.is_empty() && name.chars().all(|char| char.is_ascii_uppercase() || char == '_');
+    word.split_once('=').is_some_and(|(name, _)| is_name(name))
+}
+
+/// Splits at spaces outside of quotes; a comment ends the line.
+fn words(text: &str) -> Vec<String> {
+    let (mut words, mut quote, mut is_open) = (Vec::<String>::new(), None, false);
+    for char in text.trim().chars() {
+        match (quote, char) {
+            (None, ' ') => is_open = false,
+            (None, '#') if !is_open => break,
+            (None, '\'' | '"') => quote = Some(char),
+            (Some(begun), _) if begun == char => quote = None,
+            _ => {
+                if !std::mem::replace(&mut is_open, true) {
+                    words.push(String::new());
+                }
+                words.last_mut().expect("an open word").push(char);
+            }
+        }
+    }
+    words
+}
+
+/// A program of ours reads the line. One that lacks something may be named without it.
+fn parse<Line: Parser>(words: &[&str]) -> Option<String> {
+    let error = Line::try_parse_from(words).err()?;
+    let is_wrong = error.use_stderr() && error.kind() != ErrorKind::MissingRequiredArgument;
+    is_wrong.then(|| error.to_string())
+}
+
+/// `cargo run`, behind these two words.
+fn run(words: &[&str]) -> Option<String> {
+    let (cargo, own) = match words.iter().position(|word| *word == "--") {
+        Some(at) => (&words[..at], &words[at + 1..]),
+        None => (words, &[][..]),
+    };
+    let named = |program: &'static str| [&[program], own].concat();
+    match cargo {
+        ["--release"] => parse::<zkfast::command::CommandLine>(&named("zkfast")),
+        ["--release", "-p", "loadgen"] => parse::<loadgen::args::CommandLine>(&named("loadgen")),
+        ["--release", "-p", "loadgen", "--bin", "versus"] => options(own, VERSUS),
+        ["--release", "-p", "simulators", "--example", "sim"] => options(own, SIMULATOR),
+        _ => Some(format!("cargo run {} is not known here", cargo.join(" "))),
+    }
+}
+
+/// `cargo test` or `cargo bench`: the program, the test and what is set for it exist.
+fn target(settings: &[&str], words: &[&str]) -> Option<String> {
+    let is_target = |pair: &[&str]| matches!(pair, ["--test" | "--bench", _] | ["-p", "simulators"]);
+    let at = words.windows(2).position(is_target)?;
+    let (folder, name) = (if words[at] == "--bench" { "benches" } else { "tests" }, words[at + 1]);
+    let place = root().join(folder).join(name);
+    let source = if place.is_dir() { sources(&place) } else { sources(&place.with_extension("rs")) };
+    if source.is_empty() {
+        return Some(format!("there is no {folder}/{name}"));
+    }
+    let test = words.get(at + 2).filter(|word| !word.starts_with("--"));
+    let exists = |test: &str| test.split("::").all(|part| source.contains(part));
+    if let Some(test) = test.filter(|test| !exists(test)) {
+        return Some(format!("{folder}/{name} has no test {test}"));
+    }
+    let peers = sources(&root().join("tests/support"));
+    let is_read = |name: &str| source.contains(name) || peers.contains(name);
+    let mut names = settings.iter().filter_map(|setting| setting.split_once('='));
+    let unread = names.find(|(name, _)| !is_read(name));
+    unread.map(|(name, _)| format!("{folder}/{name} does not read it")).or_else(|| {
+        words
+            .iter()
+            .find(|word| word.starts_with("--") && word.len() > 2 && !CARGO.contains(word))
+            .map(|word| format!("cargo has no {word}"))
+    })
+}
+
+/// The text of a file, or of all files below a folder; empty if there is none.
+fn sources(path: &Path) -> String {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| sources(&entry.path())).collect(),
+        Err(_) => fs::read_to_string(path).unwrap_or_default(),
+    }
+}
+
+/// Options as a source has them: as text, or as the field of a structure that clap fills.
+fn options(words: &[&str], source: &str) -> Option<String> {
+    let text = sources(&root().join(source));
+    let has = |option: &str| {
+        let field = option.trim_start_matches('-').replace('-', "_");
+        text.contains(option) || text.contains(&format!("\n    {field}: "))
+    };
+    let unknown = words.iter().find(|word| word.starts_with("--") && !has(word));
+    unknown.map(|option| format!("{source} has no {option}"))
+}
+
+/// Whether any program of ours takes this option.
+fn is_known(option: &str) -> bool {
+    let option = option.split(['=', ' ']).next().unwrap_or_default();
+    fn has(command: &clap::Command, option: &str) -> bool {
+        command.get_arguments().any(|argument| argument.get_long() == option.strip_prefix("--"))
+            || command.get_subcommands().any(|verb| has(verb, option))
+    }
+    let programs = [zkfast::command::CommandLine::command(), loadgen::args::CommandLine::command()];
+    CARGO.contains(&option)
+        || programs.iter().any(|program| has(program, option))
+        || [VERSUS, SIMULATOR, TESTS].iter().any(|source| options(&[option], source).is_none())
+}
+
+/// A path of the repository exists.
+fn file(path: &str) -> Option<String> {
+    let folder = path.split('/').next().filter(|folder| path.contains('/') && FOLDERS.contains(folder));
+    (folder.is_some() && !root().join(path).exists()).then(|| format!("there is no {path}"))
+}
+
+#[test]
+fn commands_that_cannot_be_run_are_found() {
+    let check =
+        |text: &str, is_wrong: bool| assert_eq!(wrong(text).is_some(), is_wrong, "{text}: {:?}", wrong(text));
+    check("zkfast start --cores 2 zoo.cfg   # STARTED", false);
+    check("zkfast start --kores 2 zoo.cfg", true);
+    check("loadgen --writes 2k/s --fail-if 'p99>5ms'", false);
+    check("loadgen --writes often", true);
+    check("cargo run --release -- --cores 2", false);
+    check("cargo run --release -p simulators --example sim -- --seed 1", false);
+    check("cargo run --release -p simulators --example sim -- --sead 1", true);
+    check("ZKFAST_KILLS=9 cargo test --release --test server kill9::", false);
+    check("ZKFAST_KILLED=9 cargo test --release --test server kill9::", true);
+    check("cargo test --test ensemble catch_up -- --nocapture", false);
+    check("cargo test --test ensemble catch_down", true);
+    check("cargo bench --bench lane_hops", true);
+    check("versus --pairs 3 --seconds 1s", false);
+    check("versus --pears 3", true);
+    check("--data-dir", false);
+    check("--data-dirs", true);
+    check("src/config/limits.rs", false);
+    check("src/config/limit.rs", true);
+    check("echo srvr | nc 127.0.0.1 2181", false);
+}

@@ -1,0 +1,163 @@
+//! What README and the pages under `docs/` say is so: their commands are run as they are printed, their tables have what the
+//! code has, their links lead somewhere, and no figure stands in two places.
+//!
+//! `page` says how a block is marked that needs more than a shell. `tests/interop/examples` runs the programs of `examples/`, and
+//! `tests/ensemble/guide.rs` the guide to an ensemble.
+
+mod commands;
+mod long;
+mod page;
+mod session;
+mod tables;
+
+use page::{Block, Page, anchor, root};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
+
+const README: &str = "README.md";
+const TUNING: &str = "tuning.md";
+
+/// The pages whose commands are run.
+fn pages() -> Vec<Page> {
+    let docs = fs::read_dir(root().join("docs")).expect("docs").flatten();
+    let mut paths: Vec<String> =
+        docs.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("UTF-8"))).collect();
+    paths.sort();
+    paths.splice(0..0, [README, TUNING, "loadgen/README.md"].map(String::from));
+    paths.iter().map(|path| Page::read(path)).collect()
+}
+
+/// Danger: whoever types what a page says gets an error.
+#[test]
+fn commands_do_what_the_pages_say() {
+    let pages = pages();
+    std::thread::scope(|scope| {
+        for page in pages.iter().filter(|page| page.blocks().iter().any(Block::is_run)) {
+            scope.spawn(|| match session::run(page) {
+                Ok(out) => println!("{}:\n{out}", page.path),
+                Err(why) => assert!(
+                    std::env::var_os("ZKFAST_DOCS_SKIP").is_some(),
+                    "this machine does not let the test have a network (ZKFAST_DOCS_SKIP=1 skips it): {why}"
+                ),
+            });
+        }
+    });
+}
+
+/// Danger: the pages are followed, and nobody looks at what comes of it.
+#[test]
+fn a_command_that_fails_is_noticed() {
+    let page = Page::new("page.md", "```sh\ntrue\n```\n\n```sh\nfalse\ntrue\n```\n");
+    let outcome = std::panic::catch_unwind(|| session::run(&page));
+    assert!(matches!(outcome, Err(_) | Ok(Err(_))), "it ran to its end");
+}
+
+/// Danger: a command is printed where no test finds it.
+#[test]
+fn no_command_is_left_out() {
+    for page in pages() {
+        for (line, span) in page.code_spans() {
+            assert_ne!(long::place(span), Some(long::Place::Nowhere), "{}:{line}: {span}", page.path);
+        }
+        for Block { language, line, .. } in page.blocks() {
+            let is_known = ["sh", "python", "", "text", "properties", "yaml"].contains(&language);
+            assert!(is_known, "{}:{line}: nobody runs {language}", page.path);
+        }
+        for block in page.blocks().iter().filter(|block| block.mark == Some("starts these tests")) {
+            let starts =
+                ["tests/run\n", "cargo test --test project long_commands -- --ignored --nocapture\n"];
+            assert!(starts.contains(&block.text), "{}:{}", page.path, block.line);
+        }
+    }
+}
+
+/// Danger: a long command names a test or an option that is gone.
+#[test]
+fn what_commands_name_exists() {
+    let mut wrong = Vec::new();
+    for page in pages() {
+        let blocks = page.blocks().into_iter().filter(|block| block.language == "sh");
+        let lines = blocks.flat_map(|block| {
+            block.text.lines().enumerate().map(move |(index, line)| (block.line + index + 1, line))
+        });
+        for (number, text) in lines.chain(page.code_spans()) {
+            wrong.extend(commands::wrong(text).map(|why| format!("{}:{number}: {why}", page.path)));
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+/// Danger: a link into nothing, as after a page was divided.
+#[test]
+fn links_lead_somewhere() {
+    let mut pages = pages();
+    pages.extend(["src/ARCHITECTURE.md", "src/zab/PROTOCOL.md"].map(Page::read));
+    let mut wrong = Vec::new();
+    for page in &pages {
+        for (number, link) in page.links().filter(|(_, link)| !link.contains("://")) {
+            let (file, section) = link.split_once('#').unwrap_or((link, ""));
+            let from = root().join(&page.path);
+            let target = if file.is_empty() { from } else { from.with_file_name("").join(file) };
+            let has_section = || {
+                let text = fs::read_to_string(&target).unwrap_or_default();
+                Page::new(link, &text).anchors().contains(section)
+            };
+            if !target.exists() || (!section.is_empty() && !has_section()) {
+                wrong.push(format!("{}:{number}: {link}", page.path));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+/// Danger: a figure is measured anew, and one of its two places keeps the old one. README repeats headlines of tuning.md.
+#[test]
+fn a_figure_stands_once() {
+    let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut headlines = BTreeSet::new();
+    for page in pages() {
+        match page.path.as_str() {
+            README => headlines = page.figures(),
+            _ => page
+                .figures()
+                .into_iter()
+                .for_each(|figure| places.entry(figure).or_default().push(page.path.clone())),
+        }
+    }
+    let twice: Vec<_> = places.iter().filter(|(_, pages)| pages.len() > 1).collect();
+    assert!(twice.is_empty(), "{twice:#?}");
+    let is_current = |figure: &String| places.get(figure).is_some_and(|pages| pages[0] == TUNING);
+    let old: Vec<_> = headlines.iter().filter(|figure| !is_current(figure)).collect();
+    assert!(old.is_empty(), "README has figures that tuning.md has not: {old:?}");
+}
+
+/// Danger: a comment in the code sends its reader to a section that was renamed.
+#[test]
+fn sections_that_the_code_names_exist() {
+    let mut wrong = Vec::new();
+    let mut folders = ["src", "tests", "benches", "loadgen"].map(|name| root().join(name)).to_vec();
+    while let Some(folder) = folders.pop() {
+        for path in fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()) {
+            if path.is_dir() {
+                folders.push(path);
+                continue;
+            }
+            let Ok(text) = fs::read_to_string(&path) else { continue };
+            // A reference may go on in the next line of a comment.
+            let text = text.replace("\n///", "").replace("\n//!", "").replace("\n    ///", "");
+            for (start, _) in text.match_indices("docs/") {
+                let Some((page, rest)) = text[start..].split_once(".md, \"") else { continue };
+                if page.contains(char::is_whitespace) {
+                    continue;
+                }
+                let section = rest.split('"').next().unwrap_or_default();
+                if !Page::read(&format!("{page}.md")).anchors().contains(&anchor(section)) {
+                    wrong.push(format!("{}: {page}.md, {section:?}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}

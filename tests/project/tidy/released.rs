@@ -1,0 +1,81 @@
+//! A program that was written against a release keeps compiling: each name in `released.txt` resolves, or the upgrade notes
+//! give its replacement.
+//!
+//! The names are compiled when the test runs, against the libraries that cargo built for it. A generic method cannot be
+//! named without its types, so the errors that ask for types are ignored: they show that the method exists.
+
+use std::{collections::BTreeSet, env, fs, path::Path, process::Command};
+
+const RELEASED: &str = include_str!("released.txt");
+const UPGRADE_NOTES: &str = include_str!("../../../docs/migration.md");
+const NEEDS_TYPES: [&str; 3] = ["E0282", "E0283", "E0284"];
+
+/// Names that must be reported, to prove that the check can fail.
+const MISSING: [(&str, &str); 3] = [
+    ("item", "zkfast::storage::NoSuchItem"),
+    ("method", "zkfast::storage::TxnLog::no_such_method"),
+    ("method", "zkfast_wire::OpCode::no_such_method"),
+];
+
+/// The argument for `--extern`. Of several builds the newest is taken: none is newer than cargo's own and has older sources.
+fn library(folder: &Path, name: &str) -> String {
+    let prefix = format!("lib{name}-");
+    let builds = fs::read_dir(folder).expect("cargo's folder of libraries").flatten().filter(|entry| {
+        entry.file_name().to_str().is_some_and(|file| file.starts_with(&prefix) && file.ends_with(".rlib"))
+    });
+    let newest = builds.max_by_key(|entry| entry.metadata().and_then(|found| found.modified()).ok());
+    format!("{name}={}", newest.expect("cargo has built the library").path().display())
+}
+
+/// Those of the names, each a kind and a path, that the compiler does not find.
+fn unresolved<'a>(names: &[(&str, &'a str)]) -> BTreeSet<&'a str> {
+    let scratch = tempfile::tempdir().expect("a temporary folder");
+    let line = |(index, (kind, path)): (usize, &(&str, &str))| match *kind {
+        "item" => format!("mod m{index} {{ use {path} as _; }}\n"),
+        "method" => format!("fn f{index}() {{ let _ = {path}; }}\n"),
+        _ => panic!("released.txt: '{kind}' is neither 'item' nor 'method'"),
+    };
+    let source: String = names.iter().enumerate().map(line).collect();
+    let file = scratch.path().join("names.rs");
+    fs::write(&file, source).expect("the source is written");
+
+    let program = env::current_exe().expect("the path of this test");
+    let libraries = program.parent().expect("its folder");
+    let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+    rustc.args([
+        "--edition=2024",
+        "--crate-type=lib",
+        "--emit=metadata",
+        "--error-format=json",
+        "-Awarnings",
+    ]);
+    rustc.arg("--out-dir").arg(scratch.path()).arg(format!("-Ldependency={}", libraries.display())).arg(file);
+    for name in names.iter().filter_map(|(_, path)| path.split("::").next()).collect::<BTreeSet<_>>() {
+        rustc.arg("--extern").arg(library(libraries, name));
+    }
+    let output = rustc.output().expect("rustc runs");
+    let name_of = |line: &str| {
+        let error: serde_json::Value = serde_json::from_str(line).unwrap_or_else(|_| panic!("rustc: {line}"));
+        let spans = error["spans"].as_array()?;
+        let number = spans.iter().find(|span| span["is_primary"] == true)?["line_start"].as_u64()?;
+        let needs_types = NEEDS_TYPES.iter().any(|code| error["code"]["code"] == *code);
+        (!needs_types).then(|| names[number as usize - 1].1)
+    };
+    String::from_utf8_lossy(&output.stderr).lines().filter_map(name_of).collect()
+}
+
+#[test]
+fn released_names_resolve_or_are_in_the_upgrade_notes() {
+    let listed = RELEASED.lines().filter(|line| !line.starts_with('#'));
+    let names: Vec<_> =
+        listed.map(|line| line.split_once(' ').expect("a kind and a path")).chain(MISSING).collect();
+    let mut lost = unresolved(&names);
+    for (_, path) in MISSING {
+        assert!(lost.remove(path), "{path} was not reported: the check does not work");
+    }
+    lost.retain(|path| !UPGRADE_NOTES.contains(&format!("`{path}`")));
+    assert!(
+        lost.is_empty(),
+        "keep these in the crate's deprecated.rs, or give their replacements in docs/migration.md: {lost:#?}"
+    );
+}

@@ -1,0 +1,115 @@
+//! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
+
+use std::{fs, io::Read, process::Stdio, thread, time::Duration};
+use support::{Kind, Server, Settings, server};
+
+/// Danger: two servers that are started at the same moment listen on one port, and clients find now one, now the other.
+#[test]
+fn of_two_servers_that_start_together_one_has_the_port() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    for round in 0..10 {
+        let port = server::free_port();
+        let homes = [support::directory(), support::directory()];
+        let settings = Settings { cores: 4, ..Settings::default() };
+        let mut children = homes.each_ref().map(|home| {
+            let config = server::write_config(home.path(), port, &settings);
+            let mut command = server::command(Kind::Zkfast, &config, &settings);
+            command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("zkfast")
+        });
+        let logs = children.each_mut().map(|child| child.stderr.take().expect("piped"));
+        // Each either serves or ends; the log of one that serves goes on, so what tells is its line.
+        let outcomes = logs.map(|mut log| {
+            thread::spawn(move || {
+                let (mut text, mut byte) = (String::new(), [0; 1]);
+                while !text.contains("serving on") && log.read(&mut byte).is_ok_and(|count| count == 1) {
+                    text.push(char::from(byte[0]));
+                }
+                text
+            })
+        });
+        let texts = outcomes.map(|outcome| outcome.join().expect("a reader"));
+        for child in &mut children {
+            child.kill().expect("our own");
+            child.wait().expect("it was killed");
+        }
+        let serving = texts.iter().filter(|text| text.contains("serving on")).count();
+        assert_eq!(serving, 1, "round {round}: {texts:#?}");
+        assert!(texts.iter().any(|text| text.contains("taken")), "round {round}: {texts:#?}");
+    }
+}
+
+/// What `/proc/N/status` says behind `key`.
+fn value(status: &str, key: &str) -> String {
+    status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or("").trim().to_owned()
+}
+
+/// Of a server without `--overprovisioned`, whose command line begins with `words`.
+fn with_own_cpus(cores: u32, words: &str) -> Settings {
+    let without = "for word; do shift; [ $word = --overprovisioned ] || set -- \"$@\" $word; done;";
+    let launcher = ["sh", "-c", &format!("{without} exec {words} \"$@\""), "sh"].map(str::to_owned);
+    Settings { cores, launcher: launcher.to_vec(), ..Settings::default() }
+}
+
+/// Danger: a server pins its threads to the first CPUs, as its neighbours do, and waits while others idle.
+#[test]
+fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
+    let cpus = fs::read_to_string("/sys/devices/system/cpu/present").unwrap_or_default();
+    if Kind::under_test() != Kind::Zkfast || !cpus.starts_with("0-") {
+        support::skip::because("one CPU is everybody's");
+        return;
+    }
+    let allowed_to = |cores, words: &str| {
+        let home = support::directory();
+        let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(cores, words));
+        server.client(5_000).create("/a", b"", 0).expect("it serves");
+        let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads");
+        let masks = threads.map(|thread| {
+            let status =
+                fs::read_to_string(thread.expect("a thread").path().join("status")).unwrap_or_default();
+            (value(&status, "Name:"), value(&status, "Cpus_allowed_list:"))
+        });
+        (masks.collect::<Vec<_>>(), server.log_text())
+    };
+    let own = fs::read_to_string("/proc/self/status").expect("this process");
+    let everywhere = value(&own, "Cpus_allowed_list:");
+    let (masks, log) = allowed_to(2, "");
+    assert!(masks.iter().all(|(_, cpus)| *cpus == everywhere), "{masks:?}");
+    assert!(log.contains("2 cores on any CPU"), "{log}");
+    let (masks, log) = allowed_to(1, "taskset -c 0");
+    assert!(masks.iter().any(|(name, cpus)| name == "zkfast" && cpus == "0"), "{masks:?}");
+    assert!(log.contains("1 cores bound to CPU 0"), "{log}");
+}
+
+/// Danger: cores that nap and look for a lone client's next step miss something meanwhile, or go on looking when it has no more.
+#[test]
+fn cores_that_were_awake_for_one_client_go_to_sleep_behind_it() {
+    if Kind::under_test() != Kind::Zkfast || thread::available_parallelism().map_or(1, usize::from) < 2 {
+        support::skip::because("on one CPU no core looks for work");
+        return;
+    }
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(2, ""));
+    let (mut writer, mut watcher) = (server.client(30_000), server.client(30_000));
+    writer.create("/a", b"", 0).expect("it serves");
+    for round in 1..=40 {
+        watcher.get("/a", true).expect("it is there");
+        for _ in 0..50 {
+            writer.set("/a", b"x", -1).expect("it is there");
+        }
+        assert_eq!(watcher.event().1, "/a");
+        assert_eq!(writer.get("/a", false).expect("it is there").1.version, 50 * round);
+    }
+    let spent_ns = || -> u64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads").flatten();
+        let read =
+            |thread: &fs::DirEntry, file| fs::read_to_string(thread.path().join(file)).unwrap_or_default();
+        let cores = threads.filter(|thread| ["client-0\n", "pipeline\n"].contains(&&*read(thread, "comm")));
+        cores.filter_map(|core| read(&core, "schedstat").split(' ').next()?.parse::<u64>().ok()).sum()
+    };
+    let (before_ns, quiet) = (spent_ns(), Duration::from_millis(500));
+    assert!(before_ns > 0 && writer.is_silent_for(quiet));
+    let spent = Duration::from_nanos(spent_ns() - before_ns);
+    assert!(spent < quiet / 10, "{spent:?} for nothing");
+}

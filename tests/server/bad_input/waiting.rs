@@ -1,0 +1,65 @@
+//! Clients that wait at the port are let in, though nobody else comes behind them: by a client core that listens itself, and by
+//! the thread that does so for several.
+
+use super::descriptors::limit_files;
+use support::{Client, Handshake, Kind, Server, Settings, client};
+
+const EACH_WAY: [u32; 3] = [1, 2, 4];
+
+fn with_cores(each: &[u32], lines: &[&str], scene: impl Fn(&Server)) {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    for &cores in each {
+        let home = support::directory();
+        let lines =
+            lines.iter().chain(&["clientPortListenBacklog=512"]).map(|line| line.to_string()).collect();
+        scene(&Server::start(Kind::Zkfast, home.path(), &Settings { cores, lines, ..Settings::default() }));
+    }
+}
+
+fn knock(server: &Server) -> Client {
+    let mut client = Client::over(client::dial(server.address));
+    client.submit_raw(&Handshake::new(10_000).frame());
+    client.flush().expect("the kernel takes it");
+    client
+}
+
+/// Danger: the kernel tells once of all who wait, a turn takes some of them, and the others wait for ever.
+#[test]
+fn more_than_a_turn_takes_are_let_in() {
+    with_cores(&EACH_WAY, &[], |server| {
+        server.freeze(true);
+        let crowd: Vec<Client> = (0..100).map(|_| knock(server)).collect();
+        server.freeze(false);
+        for client in crowd {
+            client.finish_handshake().expect("a session");
+        }
+    });
+}
+
+/// R6. Danger: who came while there was no descriptor is forgotten, or those inside wait with him.
+#[test]
+fn who_finds_no_descriptor_is_let_in_later() {
+    with_cores(&EACH_WAY, &[], |server| {
+        let mut inside = server.client(10_000);
+        limit_files(server, 3);
+        let outside = knock(server);
+        server.await_log(&["Accepting connections fails"]);
+        inside.ping();
+        limit_files(server, 1000);
+        outside.finish_handshake().expect("a session");
+    });
+}
+
+/// R3. Danger: probes that have long given up count against the limit of their host, and its next client is refused.
+#[test]
+fn who_has_gone_while_waiting_takes_no_place() {
+    with_cores(&[1, 2], &["maxClientCnxns=60"], |server| {
+        server.freeze(true);
+        (0..60).for_each(|_| drop(client::dial(server.address)));
+        let client = knock(server);
+        server.freeze(false);
+        client.finish_handshake().expect("a session");
+    });
+}

@@ -1,0 +1,119 @@
+//! The ways in which the log is written, and what a server that is killed with several writes in flight leaves to the next.
+
+use crate::simulated::{
+    disk::{Disk, Image, Random},
+    log::{SimulatedLog, Sizes},
+};
+use std::fs::{self, File};
+use support::{Kind, Server, Settings, script};
+use zkfast::storage::{Overlap, records::Records};
+use zkfast_wire::Zxid;
+
+/// Danger: a key forces nothing, or a container that forbids io_uring keeps a server from starting.
+#[test]
+fn the_way_is_told_and_can_be_forced() {
+    let forbid = [script::python(), script::test_file("server/bad_input/forbid_io_uring.py"), "EPERM".into()];
+    for (cores, is_forbidden, way, in_flight, told) in [
+        (1, false, "threads", 4, Ok("threads with up to 4 writes")),
+        (2, false, "io_uring", 1, Ok("io_uring with 1 write")),
+        (1, true, "auto", 8, Ok("threads with up to 8 writes")),
+        (2, true, "io_uring", 8, Err("Remove txnLogWriter=io_uring")),
+    ] {
+        let home = support::directory();
+        let launcher =
+            forbid.iter().filter(|_| is_forbidden).map(|word| word.display().to_string()).collect();
+        let lines = vec![format!("txnLogWriter={way}"), format!("txnLogWritesInFlight={in_flight}")];
+        let settings = Settings { cores, lines, launcher, ..Settings::default() };
+        match Server::start_or_refuse(Kind::Zkfast, home.path(), &settings) {
+            Ok(server) => {
+                server.await_log(&["serving on", told.expect("a refusal")]);
+                server.client(10_000).create("/a", b"", 0).expect("create");
+            }
+            Err((status, _)) if status.code() == Some(77) => {
+                support::skip::because("io_uring cannot be forbidden here")
+            }
+            Err((_, text)) => assert!(told.is_err_and(|told| text.contains(told)), "{text}"),
+        }
+    }
+}
+
+/// Danger: a write of a killed server arrives after the next one has read the log, and takes the place of an acknowledged record.
+#[test]
+fn a_start_waits_for_the_writes_of_the_server_before() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    server.client(10_000).create("/a", b"", 0).expect("create");
+    let log = File::open(home.path().join("data/version-2/log.1")).expect("a log");
+    assert!(log.try_lock().is_err(), "its writer has not locked it");
+    server.kill();
+    // As the kernel does for a write in flight.
+    log.lock().expect("a lock");
+    let server =
+        Server::launch(Kind::Zkfast, home.path(), support::server::free_port(), &Settings::default());
+    server.await_log(&["log.1 is locked"]);
+    assert!(!server.log_text().contains("snapshot.0"), "it has read the directory");
+    log.unlock().expect("our lock");
+    server.await_log(&["serving on"]);
+}
+
+/// Writes the records of `log` again until a later write has ended and an earlier one has not. The file then, and what was reported.
+fn with_a_hole(log: &[u8]) -> (Vec<u8>, Zxid) {
+    let sizes = Sizes { segment: 1 << 20, half: 128 << 10 };
+    let (mut life, mut random) =
+        (SimulatedLog::open(Disk::new(&Image::new()), Zxid::ZERO, sizes), Random::new(1));
+    life.log.allow(Overlap { in_flight_max: 8, from_bytes: 0 }).expect("memory");
+    for record in Records::new(log) {
+        life.log.append(record.zxid, record.transaction);
+        while life.serve() {}
+        if record.zxid.0 % 6 == 0 {
+            life.disk.complete_any(&mut random);
+            life.log.poll().expect("a disk");
+        }
+        life.log.flush().expect("a disk");
+        let file = life.disk.contents().remove("log.1").expect("it has its name");
+        let end = Records::new(&file).last().map_or(0, |record| record.end);
+        if file[end + 8192..end + 65536].contains(&b'x') {
+            return (file, life.log.durable());
+        }
+    }
+    panic!("all writes ended in their order");
+}
+
+/// Danger: Apache refuses a log with a hole where a write was never made, or zkfast refuses it when Apache has gone on behind it.
+#[test]
+fn apache_opens_a_log_with_a_hole_and_hands_it_back() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let mut client = server.client(10_000);
+    // Each is named after its zxid; the session has the first.
+    for zxid in 2..150 {
+        client.create(&format!("/{zxid}"), &[b'x'; 1000], 0).expect("create");
+    }
+    server.kill();
+    let directory = home.path().join("data/version-2");
+    let (file, reported) = with_a_hole(&fs::read(directory.join("log.1")).expect("a log"));
+    fs::write(directory.join("log.1"), file).expect("room");
+
+    let apache = Server::start(Kind::Apache, home.path(), &Settings::default());
+    let mut client = apache.client(10_000);
+    client.exists(&format!("/{}", reported.0), false).expect("it was reported durable");
+    client.create("/apache", b"", 0).expect("create");
+    let seen = support::tree::read(&mut client, "/");
+    apache.kill();
+    // Without the snapshot of Apache's start, which would spare the next one the old log.
+    for entry in fs::read_dir(&directory).expect("a directory").flatten() {
+        if entry
+            .file_name()
+            .to_str()
+            .is_some_and(|name| name.starts_with("snapshot.") && name != "snapshot.0")
+        {
+            fs::remove_file(entry.path()).expect("it was listed");
+        }
+    }
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    support::tree::assert_equal(
+        &seen,
+        &support::tree::read(&mut server.client(10_000), "/"),
+        "back from Apache",
+    );
+}

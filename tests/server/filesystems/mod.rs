@@ -1,0 +1,345 @@
+//! One server on each of the file systems that servers run on, while its disk runs full under writes: they are refused, reads
+//! and pings go on, and when there is room again so do the writes. Nothing that was acknowledged is lost.
+//!
+//! The hard ones write each block to a new place: btrfs, and whatever shares its blocks with a snapshot or a copy. Room that
+//! was reserved for the log is worth nothing there. Each disk is a file that only the test and its server see; that needs root,
+//! and is skipped with a word why without it, or where the kernel does not know the file system.
+
+use std::{
+    fs,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Incoming, Kind, Server, Settings, client,
+    small_disk::{Medium, SmallDisk},
+};
+use zkfast_wire::{Acl, ErrorCode, OpCode};
+
+/// The least that mkfs.xfs makes a file system of.
+const DISK_MEBIBYTES: u32 = 320;
+/// What the server and its log have of it.
+const LEFT_BYTES: u64 = 48 << 20;
+const WRITERS: usize = 4;
+const VALUE_BYTES: usize = 16 << 10;
+/// How long an answer may take that needs no disk.
+const SOON: Duration = Duration::from_secs(2);
+
+/// A disk with that little left, and a server on it.
+struct Ground {
+    home: tempfile::TempDir,
+    disk: SmallDisk,
+    settings: Settings,
+}
+
+impl Ground {
+    fn new(medium: Medium, cores: u32) -> Option<Self> {
+        if Kind::under_test() != Kind::Zkfast {
+            return None;
+        }
+        let home = support::directory();
+        let disk = SmallDisk::mount(home.path(), medium, DISK_MEBIBYTES, "rw")?;
+        let settings = Settings { cores, launcher: disk.launcher(), ..Settings::default() };
+        Some(Self { home, disk, settings })
+    }
+
+    fn start(&self) -> Server {
+        Server::start(Kind::Zkfast, self.home.path(), &self.settings)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        let found = rustix::fs::statvfs(self.disk.file(".")).expect("a mounted disk");
+        found.f_bavail * found.f_frsize
+    }
+
+    /// Takes all room but so many bytes, with one file.
+    fn leave(&self, name: &str, bytes: u64) {
+        let taken = self.free_bytes().saturating_sub(bytes);
+        self.disk.fill(name, usize::try_from(taken).expect("a small disk"));
+    }
+
+    /// Takes what is left, whatever the server does meanwhile.
+    fn use_up(&self) {
+        for index in 0..8 {
+            self.disk.fill(&format!("rest-{index}"), usize::MAX);
+        }
+    }
+
+    fn make_room(&self) {
+        for entry in fs::read_dir(self.disk.file(".")).expect("the disk").flatten() {
+            let name = entry.file_name().into_string().expect("a name of ours");
+            if name.starts_with("rest-") || name == "filler" {
+                fs::remove_file(entry.path()).expect("a file of ours");
+            }
+        }
+    }
+
+    /// Runs a command where the disk is seen, in its root.
+    fn run(&self, script: &str) {
+        let launcher = self.disk.launcher();
+        let mut command = Command::new(&launcher[0]);
+        command.args(&launcher[1..]).args(["/bin/sh", "-c", &format!("cd \"$0\" && {script}")]);
+        let output = command.arg(self.home.path().join("data")).output().expect("a shell");
+        assert!(output.status.success(), "{script}: {}", support::script::text(&output.stderr));
+    }
+}
+
+/// One client that writes nodes of its own, one after the other.
+struct Writer {
+    client: Client,
+    name: usize,
+    tried: usize,
+    acknowledged: Vec<String>,
+}
+
+impl Writer {
+    fn new(server: &Server, name: usize) -> Self {
+        Self { client: server.client(10_000), name, tried: 0, acknowledged: Vec::new() }
+    }
+
+    /// Writes one node; the code of a refusal.
+    fn write(&mut self) -> Result<(), i32> {
+        self.tried += 1;
+        let path = format!("/node-{}-{}", self.name, self.tried);
+        self.client.create(&path, &vec![b'v'; VALUE_BYTES], 0)?;
+        self.acknowledged.push(path);
+        Ok(())
+    }
+
+    /// Writes until the disk is full, and on while nothing changes about that.
+    fn write_until_refused(&mut self) {
+        let deadline = Instant::now() + DEADLINE;
+        let mut refused = 0;
+        while refused < 100 {
+            match self.write() {
+                Ok(()) => assert!(Instant::now() < deadline, "{} writes fit", self.acknowledged.len()),
+                Err(code) => {
+                    assert_eq!(code, ErrorCode::SYSTEM_ERROR.0);
+                    refused += 1;
+                }
+            }
+        }
+    }
+
+    fn write_when_there_is_room(&mut self) {
+        let deadline = Instant::now() + DEADLINE;
+        while let Err(code) = self.write() {
+            assert_eq!(code, ErrorCode::SYSTEM_ERROR.0);
+            assert!(Instant::now() < deadline, "there is room, and writes are refused");
+            // Polled: the server looks for room twice a second.
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+/// Says so when it is dropped, however the test ends.
+struct Over<'a>(&'a AtomicBool);
+
+impl Drop for Over<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Reads and pings until it is told to end; the longest time that one took.
+fn read_on(server: &Server, is_over: &AtomicBool) -> Duration {
+    let mut client = server.client(10_000);
+    let mut longest = Duration::ZERO;
+    while !is_over.load(Ordering::Relaxed) {
+        let begun = Instant::now();
+        client.get("/read", false).expect("reads go on");
+        client.ping();
+        longest = longest.max(begun.elapsed());
+        // Sleeps: it shall not be the reason why the others are slow.
+        thread::sleep(Duration::from_millis(1));
+    }
+    longest
+}
+
+fn all_are_there(server: &Server, writers: &[Writer]) {
+    let mut client = server.client(10_000);
+    for path in writers.iter().flat_map(|writer| &writer.acknowledged) {
+        let stat =
+            client.exists(path, false).unwrap_or_else(|code| panic!("{path} was acknowledged: {code}"));
+        assert_eq!(stat.data_length, VALUE_BYTES as i32, "{path}");
+    }
+}
+
+/// All of them at once.
+fn write_until_refused(writers: &mut [Writer]) {
+    thread::scope(|scope| {
+        let ends: Vec<_> =
+            writers.iter_mut().map(|writer| scope.spawn(|| writer.write_until_refused())).collect();
+        ends.into_iter().for_each(|end| end.join().expect("a writer"));
+    });
+}
+
+fn a_disk_runs_full(medium: Medium, by_others: bool) {
+    // With one core the log is written through a ring, with two by the pipeline's own thread.
+    for cores in [1, 2] {
+        let Some(ground) = Ground::new(medium, cores) else { return };
+        ground.leave("filler", LEFT_BYTES);
+        let mut server = ground.start();
+        server.client(10_000).create("/read", b"value", 0).expect("there is room");
+        let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(&server, name)).collect();
+        let is_over = AtomicBool::new(false);
+        let longest = thread::scope(|scope| {
+            let reading = scope.spawn(|| read_on(&server, &is_over));
+            let over = Over(&is_over);
+            if by_others {
+                // They leave nothing, and the log has what was reserved for it.
+                ground.use_up();
+            }
+            write_until_refused(&mut writers);
+            ground.use_up();
+            write_until_refused(&mut writers);
+            drop(over);
+            reading.join().expect("a reader")
+        });
+        let count: usize = writers.iter().map(|writer| writer.acknowledged.len()).sum();
+        println!("{medium:?}, {cores} cores: {count} writes fitted; the longest read took {longest:.1?}");
+        assert!(server.is_running() && longest < SOON, "reads took {longest:?}");
+        assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"));
+        ground.make_room();
+        writers.iter_mut().for_each(Writer::write_when_there_is_room);
+        server.kill();
+        let server = ground.start();
+        all_are_there(&server, &writers);
+        assert!(server.stop().success());
+        all_are_there(&ground.start(), &writers);
+    }
+}
+
+/// R15. Danger: the server ends where it should refuse writes, and takes the reads along.
+#[test]
+fn on_a_full_ext4_reads_go_on_and_room_is_used_again() {
+    a_disk_runs_full(Medium::Ext4, true);
+}
+
+/// The same on the default of some distributions.
+#[test]
+fn on_a_full_xfs_reads_go_on_and_room_is_used_again() {
+    a_disk_runs_full(Medium::Xfs, true);
+}
+
+/// The same where what was reserved is written to another place, for which there is no room.
+#[test]
+fn on_a_full_btrfs_reads_go_on_and_room_is_used_again() {
+    a_disk_runs_full(Medium::Btrfs, false);
+    a_disk_runs_full(Medium::Btrfs, true);
+}
+
+/// The log's blocks belong to a copy as well, so each overwrite needs a new one; and then there is none.
+fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
+    for cores in [1, 2] {
+        let Some(ground) = Ground::new(medium, cores) else { return };
+        let mut server = ground.start();
+        let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(&server, name)).collect();
+        writers.iter_mut().for_each(|writer| writer.write().expect("there is room"));
+        let mut leaving = server.client(10_000);
+        leaving.create("/read", b"value", 0).expect("there is room");
+        ground.run(share);
+        ground.use_up();
+
+        // One of them asks for what cannot be written. It waits, the others are refused.
+        let mut waiting = None;
+        for writer in &mut writers {
+            let path = format!("/waiting-{}", writer.name);
+            let body = client::create(&path, Some(&vec![b'v'; VALUE_BYTES]), &[Acl::OPEN], 0);
+            writer.client.submit(OpCode::Create, &body);
+            writer.client.flush().expect("an open connection");
+            if writer.client.is_silent_for(SOON) {
+                waiting = Some((writer.name, path));
+                break;
+            }
+            match writer.client.next() {
+                Some(Incoming::Reply { err: 0, .. }) => writer.acknowledged.push(path),
+                Some(Incoming::Reply { err, .. }) => assert_eq!(err, ErrorCode::SYSTEM_ERROR.0),
+                other => panic!("{other:?} to a create"),
+            }
+        }
+        println!("{medium:?}, {cores} cores: {waiting:?} waits for room");
+        assert!(server.is_running(), "{}", server.log_text());
+        let begun = Instant::now();
+        for writer in &mut writers {
+            if waiting.as_ref().is_none_or(|(name, _)| *name != writer.name) {
+                assert_eq!(writer.write(), Err(ErrorCode::SYSTEM_ERROR.0), "refused at once");
+                writer.client.get("/read", false).expect("reads go on");
+                writer.client.ping();
+            }
+        }
+        let mut back = leaving.again(server.address).expect("a session comes back");
+        back.get("/read", false).expect("reads go on");
+        assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+        assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"));
+
+        ground.make_room();
+        if let Some((name, path)) = waiting {
+            match writers[name].client.next() {
+                Some(Incoming::Reply { err: 0, .. }) => writers[name].acknowledged.push(path),
+                other => panic!("{other:?} to a write that waited for room"),
+            }
+        }
+        writers.iter_mut().for_each(Writer::write_when_there_is_room);
+        server.kill();
+        let server = ground.start();
+        all_are_there(&server, &writers);
+        assert!(server.stop().success());
+    }
+}
+
+/// R15. Danger: an operator takes a snapshot of the volume for a backup, the disk runs full, and the server ends.
+#[test]
+fn behind_a_snapshot_of_a_full_btrfs_reads_go_on() {
+    a_shared_log_finds_no_room(Medium::Btrfs, "btrfs subvolume snapshot . snapshot");
+}
+
+/// The same with a copy that shares its blocks.
+#[test]
+fn behind_a_copy_on_a_full_xfs_reads_go_on() {
+    a_shared_log_finds_no_room(Medium::Xfs, "mkdir copy && cp --reflink=always version-2/log.* copy");
+}
+
+/// R15. Danger: a server that was killed on a full disk does not start again, or takes writes for which it has no room.
+#[test]
+fn a_server_starts_on_a_full_disk_and_serves_reads() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 40, "rw") else { return };
+    let lines = vec!["maxSessionTimeout=60000".to_owned()];
+    let settings = Settings { lines, launcher: disk.launcher(), ..Settings::default() };
+    let ground = Ground { home, disk, settings };
+    let server = ground.start();
+    let mut client = server.client(60_000);
+    client.create("/before", b"", 0).expect("there is room");
+    server.kill();
+    // On a full disk there would be none.
+    ground.run("rm -f version-2/prepared-*");
+    ground.leave("filler", 64 << 10);
+
+    let server = ground.start();
+    let mut client = Client::handshake(server.address, &client.ticket()).expect("its session");
+    client.exists("/before", false).expect("a read");
+    assert_eq!(client.create("/after", b"", 0).map(drop), Err(ErrorCode::SYSTEM_ERROR.0));
+    server.await_log(&["is full", "reads go on"]);
+    // Room for one segment and no more.
+    ground.run("truncate -s -8M filler");
+    server.await_log(&["has free space again"]);
+    client.create("/after", &vec![b'x'; 200_000], 0).expect("there is room");
+    server.kill();
+    // Not a byte is left, but for a segment that was made ahead.
+    ground.make_room();
+    ground.run("cp version-2/log.1 version-2/prepared-7");
+    ground.use_up();
+    let server = ground.start();
+    for path in ["/before", "/after"] {
+        Client::handshake(server.address, &client.ticket())
+            .expect("its session")
+            .exists(path, false)
+            .expect("it was acknowledged");
+    }
+}

@@ -1,0 +1,15 @@
+//! One server, with the tests' own client. Nothing here needs Java.
+
+mod bad_input;
+mod durability;
+mod filesystems;
+mod kill9;
+mod load;
+mod order;
+mod protection;
+mod protocol;
+#[path = "../simulators/simulated/mod.rs"]
+#[allow(dead_code, reason = "the simulators use more of it")]
+mod simulated;
+mod storage;
+mod upkeep;

@@ -1,0 +1,140 @@
+//! What a server takes of its disk where zoo.cfg says nothing of it: little at first, and never all.
+
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use support::{
+    Client, Kind, Server, Settings,
+    small_disk::{Medium, SmallDisk},
+};
+
+const MEBIBYTE: u64 = 1 << 20;
+const VALUE_BYTES: usize = 256 << 10;
+
+fn defaults() -> Settings {
+    Settings { has_default_files: true, ..Settings::default() }
+}
+
+/// What the files in a directory take of the disk, and their names.
+fn taken(directory: &Path) -> (u64, Vec<String>) {
+    let entries: Vec<_> = fs::read_dir(directory).expect("version-2").flatten().collect();
+    let bytes =
+        entries.iter().filter_map(|entry| entry.metadata().ok()).map(|facts| facts.blocks() * 512).sum();
+    (bytes, entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
+}
+
+fn snapshots(names: &[String]) -> usize {
+    names.iter().filter(|name| name.starts_with("snapshot.")).count()
+}
+
+/// Sets one node until so many bytes are written.
+fn write(client: &mut Client, bytes: u64) {
+    let value = vec![b'v'; VALUE_BYTES];
+    for index in 0..bytes / VALUE_BYTES as u64 {
+        client.set("/often", &value, -1).unwrap_or_else(|code| panic!("write {index} is refused: {code}"));
+    }
+}
+
+/// P8. Danger: each of a hundred small ensembles takes 128 MiB before anybody writes.
+#[test]
+fn a_new_directory_takes_little_and_apache_opens_it() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &defaults());
+    let mut client = server.client(10_000);
+    client.create("/a", b"value", 0).expect("create");
+    let (bytes, names) = taken(&home.path().join("data/version-2"));
+    assert!(bytes < 9 * MEBIBYTE, "{bytes} bytes for {names:?}");
+    // As much as several files hold, and then some: the log is read from one to the next.
+    client.create("/often", b"", 0).expect("create");
+    write(&mut client, 48 * MEBIBYTE);
+    server.kill();
+    for kind in [Kind::Apache, Kind::Zkfast] {
+        let server = Server::start(kind, home.path(), &defaults());
+        let mut client = server.client(10_000);
+        assert_eq!(client.get("/a", false).expect("get").0.as_deref(), Some(&b"value"[..]), "{kind:?}");
+        let (_, stat) = client.get("/often", false).expect("get");
+        assert_eq!(stat.version as u64, 48 * MEBIBYTE / VALUE_BYTES as u64, "{kind:?}");
+        server.kill();
+    }
+}
+
+/// O27, P13, P36. Danger: a server that is written to for a night fills its disk with what no restart needs.
+#[test]
+fn a_server_leaves_room_on_a_small_disk() {
+    const DISK_MEBIBYTES: u32 = 160;
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
+    let settings = Settings { launcher: disk.launcher(), ..defaults() };
+    let mut version = 0;
+    for _ in 0..2 {
+        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        server.await_log(&["zkfast made", "removes what is older", "autopurge.purgeInterval=0"]);
+        let mut client = server.client(10_000);
+        if version == 0 {
+            client.create("/often", b"", 0).expect("create");
+        }
+        // Several times what the disk has.
+        write(&mut client, 4 * u64::from(DISK_MEBIBYTES) * MEBIBYTE);
+        version = client.exists("/often", false).expect("exists").version;
+        assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("0"));
+        let (bytes, names) = taken(&disk.file("version-2"));
+        println!("{} MiB: {names:?}", bytes / MEBIBYTE);
+        // One may have come since the last purge, and one may be on its way.
+        assert!((3..=5).contains(&snapshots(&names)), "{names:?}");
+        server.kill();
+    }
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    assert_eq!(server.client(10_000).exists("/often", false).expect("exists").version, version);
+}
+
+/// O27. Danger: files go on which somebody counts: in a directory that Apache made, or where zoo.cfg says that they stay.
+#[test]
+fn what_others_made_or_shall_stay_is_never_purged_unasked() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    for (first, line) in [(Kind::Apache, ""), (Kind::Zkfast, "autopurge.purgeInterval=0"), (Kind::Zkfast, "")]
+    {
+        let home = support::directory();
+        let directory = home.path().join("data/version-2");
+        // Many snapshots, each with a log behind it.
+        let settings = Settings { snap_count: 10, lines: vec![line.to_owned()], ..Settings::default() };
+        let mut kind = first;
+        for _ in 0..2 {
+            let server = Server::start(kind, home.path(), &settings);
+            let mut client = server.client(10_000);
+            for _ in 0..600 {
+                client.set("/", b"", -1).expect("set");
+            }
+            client.close();
+            if kind == Kind::Zkfast && (first == Kind::Apache || !line.is_empty()) {
+                server.await_log(&["nothing is purged in", "autopurge.purgeInterval=1"]);
+            }
+            server.stop();
+            kind = Kind::Zkfast;
+        }
+        let names = taken(&directory).1;
+        let is_purged = first == Kind::Zkfast && line.is_empty();
+        println!("{first:?} {line:?}: {} snapshots", snapshots(&names));
+        assert_eq!(snapshots(&names) < 8, is_purged, "made by {first:?}, {line:?}: {names:?}");
+    }
+}
+
+/// P13. Danger: a server that was killed replays the same log at each start from then on, though it was stopped in order since.
+#[test]
+fn a_stop_leaves_nothing_to_replay() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &defaults());
+    server.client(10_000).create("/a", b"", 0).expect("create");
+    server.kill();
+    assert!(Server::start(Kind::Zkfast, home.path(), &defaults()).stop().success());
+    let server = Server::start(Kind::Zkfast, home.path(), &defaults());
+    server.await_log(&["recovered from", "and 0 transactions"]);
+}

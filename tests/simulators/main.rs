@@ -1,0 +1,10 @@
+//! The deterministic simulators. They are a package of their own, because they alone build the server with injected faults.
+
+mod crash_images;
+mod sim;
+mod simulated;
+mod turns;
+
+/// The server's own. The system's gives a run's memory back, and the next run waits for fresh pages.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

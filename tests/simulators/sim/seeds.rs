@@ -1,0 +1,45 @@
+//! The seeds of every test run.
+
+use super::{plan::Plan, schedule, schedule::Figures};
+use zkfast_mutation::Mutation;
+
+/// Danger: everything that this simulator knows. A failure prints its seed; `cargo run --release -p simulators --example sim --
+/// --seed S` tells the story.
+#[test]
+fn no_schedule_breaks_an_invariant() {
+    let mut total = Figures::default();
+    for seed in 0..600 {
+        match schedule::run(&Plan::from_seed(seed)) {
+            Ok(figures) => total.add(figures),
+            Err(violation) => panic!("seed {seed}: {}: {}", violation.invariant, violation.story),
+        }
+    }
+    println!("{total:?}");
+    assert!(total.commits > 1_000 && total.elections > 1_000);
+}
+
+/// Danger: a simulator that sees nothing. Each precaution of the protocol is left out in turn; a few schedules must
+/// tell.
+#[test]
+fn every_mutation_is_caught() {
+    // Chance seldom makes a snapshot of a state that is taken back: `scenarios` does. Nor does it bring a promise that is given
+    // twice to bear: `a_promise_is_given_once` in `src/zab/tests/waits.rs` tells of that.
+    let told = [Mutation::CutBelowSnapshot, Mutation::EpochAckedTwice];
+    for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
+        // Rare ones are looked for where they were found once.
+        let from = match mutation {
+            Mutation::EpochBeforeHistory => 1_430,
+            Mutation::AcceptedEpochNotSaved => 1_480,
+            Mutation::CommittedGivenUp => 1_280,
+            Mutation::AcksOutliveLink => 1_190,
+            Mutation::EpochNotCompared => 760,
+            _ => 0,
+        };
+        let caught = (from..from + 800).find_map(|seed| {
+            let plan = Plan { mutation: Some(mutation), ..Plan::from_seed(seed) };
+            schedule::run(&plan).err().map(|violation| (seed, violation))
+        });
+        let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
+        println!("{mutation:?}: seed {seed}: {}", violation.invariant);
+    }
+}

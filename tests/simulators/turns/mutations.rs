@@ -1,0 +1,109 @@
+//! The simulator's own proof: with any one of these precautions left out, some seed goes wrong.
+//!
+//! The search begins at a seed that is known to find it, and goes round all below 10,000: a change of the servers that moves the
+//! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning, and
+//! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone.
+
+use super::{
+    caught, last_copy,
+    plan::{Lasting, Plan},
+    setting, try_run,
+};
+use zkfast_mutation::Mutation;
+
+const SEEDS: u64 = 10_000;
+
+/// Precautions by their names, each with a seed that goes wrong without it.
+const KNOWN: &[(&str, u64)] = &[
+    ("LeftConnectionObeyed", 14),
+    ("DiskAwaited", 11),
+    ("ExpiryPutOff", 59),
+    ("CoreAwaited", 66),
+    ("WelcomedEarly", 1),
+    ("DeadlinesForgotten", 1),
+    ("MovedSessionObeyed", 1),
+    ("EventsLast", 0),
+    ("AckBeforeFlush", 1),
+    ("DiffWithGap", 1),
+    ("OutstandingForgotten", 1),
+    ("CommitBeyondLeader", 1),
+    ("CommitWithoutQuorum", 1),
+    ("ZxidNotCompared", 2),
+    ("CurrentEpochNotSaved", 1),
+    ("AcceptedEpochNotSaved", 1),
+    ("LeaderCountsItselfEarly", 2),
+    ("LaneOvertaken", 58),
+];
+
+/// Turns an ordinary plan into one about something that ordinary plans seldom come to.
+type Focus = fn(Plan) -> Plan;
+
+/// The same for those that need such plans.
+const FOCUSED: &[(&str, Focus, u64)] = &[
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 17),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 5),
+    ("HeartbeatsByTick", Plan::calm, 1),
+    ("PulseUnheard", |plan| plan.with_resets(5), 3),
+    ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
+    ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 23),
+    ("EndToldEarly", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 40),
+    ("UnknownToldEnded", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 61),
+    ("OwnerAloneHeard", Plan::with_stalls, 847),
+    ("TouchesUnawaited", Plan::with_stalls, 357),
+];
+
+/// The same for those that keep the last copy of the data.
+const OF_LAST_COPY: &[(&str, u64)] =
+    &[("ForeignImageTaken", 1), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+
+/// Those that no seed is known to notice.
+const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
+
+/// Danger: a precaution can be left out, and nobody looks for it.
+#[test]
+fn each_mutation_is_listed() {
+    for name in Mutation::OF_SERVER.iter().map(|mutation| format!("{mutation:?}")) {
+        let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name)
+            || FOCUSED.iter().any(|(known, ..)| *known == name);
+        assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
+    }
+}
+
+fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<Mutation>) -> Option<String>) {
+    for (name, known) in known {
+        let left_out = Some(Mutation::named(name).expect("a precaution"));
+        if super::left_out().is_some_and(|chosen| Some(chosen) != left_out) {
+            continue;
+        }
+        let from = setting("ZKFAST_TURNS_FROM").unwrap_or(*known).min(SEEDS);
+        let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, trouble(seed, left_out)?)));
+        let (seed, told) = found.unwrap_or_else(|| panic!("no seed notices {name}"));
+        println!("{name} is found by seed {seed}: {told}");
+        assert_eq!(trouble(seed, None), None, "seed {seed} goes wrong with all precautions, too");
+    }
+}
+
+/// Danger: the simulator passes because it sees nothing.
+#[test]
+fn each_precaution_that_is_left_out_is_noticed() {
+    find_each(KNOWN, |seed, left_out| try_run(&Plan { left_out, ..Plan::from_seed(seed) }).err());
+}
+
+#[test]
+fn each_precaution_against_a_rare_fault_is_noticed() {
+    for (name, focus, known) in FOCUSED {
+        find_each(&[(name, *known)], |seed, left_out| {
+            try_run(&Plan { left_out, ..focus(Plan::from_seed(seed)) }).err()
+        });
+    }
+}
+
+/// The same where servers start over.
+#[test]
+fn a_last_copy_that_is_given_up_is_noticed() {
+    find_each(OF_LAST_COPY, |seed, left_out| match caught(|| last_copy::survives(seed, left_out)) {
+        Ok(survives) => (!survives).then(|| "the last copy is gone".to_owned()),
+        Err(trouble) => Some(trouble),
+    });
+}

@@ -1,0 +1,342 @@
+//! What is decided before a run begins. Each seed has another subset of the faults: one that always hides another would hide it in
+//! some seeds only.
+
+use super::server::{Shape, TICK_MS};
+use crate::simulated::disk::Random;
+use zkfast_mutation::Mutation;
+
+/// A pipeline that limps takes turns for so long, and none for so long.
+pub const LIMPS_MS: [u64; 2] = [200, 1500];
+
+/// A tick that is longer than the shortest sessions, and than half of all.
+const LONG_TICK_MS: u32 = 6000;
+
+/// Something that goes wrong around a server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// A machine loses power.
+    Crash,
+    /// All of them do, one right after the other.
+    CrashAll,
+    /// One server is cut off from the others, not from its clients.
+    Partition,
+    /// What one server says does not reach another one.
+    OneWay,
+    /// A connection between two servers breaks.
+    BreakLink,
+    /// A minority is cut off, and the others' connections to it are reset. It may notice that, or not.
+    Reset,
+    /// One server's links carry a few kilobytes a second, in one direction or both.
+    Throttle,
+    /// A disk completes nothing for a while.
+    HangingDisk,
+    /// From now on a disk takes longer, or works well again.
+    SlowDisk,
+    /// A disk is full for a while.
+    FullDisk,
+    /// A client core gets no CPU for a while.
+    StalledCore,
+    /// The pipeline gets none.
+    StalledPipeline,
+    /// A whole process gets none.
+    StoppedProcess,
+    /// Somebody sets a server's calendar.
+    Calendar,
+}
+
+impl Fault {
+    const ALL: [Self; 14] = [
+        Self::Crash,
+        Self::CrashAll,
+        Self::Partition,
+        Self::OneWay,
+        Self::BreakLink,
+        Self::Reset,
+        Self::Throttle,
+        Self::HangingDisk,
+        Self::SlowDisk,
+        Self::FullDisk,
+        Self::StalledCore,
+        Self::StalledPipeline,
+        Self::StoppedProcess,
+        Self::Calendar,
+    ];
+
+    /// Whether it takes more than one server.
+    const fn is_between_servers(self) -> bool {
+        matches!(self, Self::Partition | Self::OneWay | Self::BreakLink | Self::Reset | Self::Throttle)
+    }
+
+    /// Whether a learner may lose its link by it, while its leader goes on.
+    const fn ends_links(self) -> bool {
+        matches!(self, Self::Crash | Self::BreakLink | Self::HangingDisk | Self::FullDisk)
+    }
+
+    /// Whether what a server tells its leader may be lost while it speaks to its clients.
+    const fn silences(self) -> bool {
+        matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline | Self::Reset | Self::Throttle)
+    }
+}
+
+/// Something that stays broken to the end, on the first machine: everybody must get on all the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lasting {
+    /// The disk completes nothing.
+    HangingDisk,
+    /// The disk takes snapshots for ever.
+    HangingSnapshots,
+    /// The first client core gets no CPU.
+    StalledCore,
+    /// The pipeline gets some CPU every other second.
+    LimpingPipeline,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    pub left_out: Option<Mutation>,
+    pub shape: Shape,
+    pub writers: usize,
+    pub lockers: usize,
+    /// Of the node that all writers share. Long values fill blocks of the log, so that several writes are in flight.
+    pub value_bytes: usize,
+    /// Of all sessions.
+    pub timeout_ms: u64,
+    /// Of so many rounds a writer acts in one. Near a fault, and when it has just been connected, it does in every other one.
+    pub acts_one_in: u64,
+    /// Requests of a writer that are under way at most.
+    pub outstanding_max: u64,
+    /// Of so many rounds a disk completes a write in one, from the beginning.
+    pub disk_rounds: u64,
+    /// Of so many turns that a client core could take it leaves one out.
+    pub skips_one_in: u64,
+    /// Of so many times that a client could act it breaks off once.
+    pub moves_one_in: u64,
+    /// Somebody keeps the lock for so long at most.
+    pub holds_ms_max: u64,
+    pub faults: Vec<Fault>,
+    pub lasting: Option<Lasting>,
+    /// Nothing fails and no client moves, so no server may disconnect a client.
+    pub is_calm: bool,
+    /// Mean time between two faults, and how long one lasts at most.
+    pub fault_every_ms: u64,
+    pub fault_ms_max: u64,
+    /// For so long there are faults.
+    pub active_ms: u64,
+    /// Time that passes between two rounds at most.
+    pub round_ms_max: u64,
+    /// A message between servers takes so long at most.
+    pub latency_ms_max: u64,
+}
+
+impl Plan {
+    pub fn from_seed(seed: u64) -> Self {
+        // Another sequence than that of the run itself.
+        let random = &mut Random::new(!seed);
+        let servers = [1, 3, 3, 3][random.below(4) as usize];
+        let shape = Shape {
+            servers,
+            tick_ms: TICK_MS,
+            cores: 1 + random.below(3) as usize,
+            lane_slots: [4, 64][random.below(2) as usize],
+            snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
+            in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
+            sends_images: false,
+        };
+        let lasting = match random.below(12) {
+            0 if servers > 1 => Some(Lasting::HangingDisk),
+            // What waits for snapshots, a cut of the log for example, would wait for ever.
+            1 if servers == 1 => Some(Lasting::HangingSnapshots),
+            2 if shape.cores > 1 || servers > 1 => Some(Lasting::StalledCore),
+            3 => Some(Lasting::LimpingPipeline),
+            _ => None,
+        };
+        let shape = match lasting {
+            Some(Lasting::HangingSnapshots) => Shape { snapshot_every: 100, ..shape },
+            None if random.below(6) == 0 => Shape { tick_ms: LONG_TICK_MS, ..shape },
+            _ => shape,
+        };
+        let kinds = [0, 1, 1, 2, 2, 2, 3, 3][random.below(8) as usize];
+        let possible: Vec<Fault> =
+            Fault::ALL.into_iter().filter(|fault| servers > 1 || !fault.is_between_servers()).collect();
+        let faults = (0..kinds).map(|_| possible[random.below(possible.len() as u64) as usize]).collect();
+        let round_ms_max = [10, 40, 80][random.below(3) as usize];
+        let plan = Self {
+            seed,
+            left_out: None,
+            shape,
+            writers: 1 + random.below(4) as usize,
+            lockers: random.below(4) as usize,
+            timeout_ms: [4000, 6000, 10_000][random.below(3) as usize],
+            moves_one_in: [20, 200, 1000][random.below(3) as usize],
+            holds_ms_max: [100, 2000, 20_000][random.below(3) as usize],
+            faults,
+            lasting,
+            is_calm: false,
+            fault_every_ms: [1000, 4000, 10_000][random.below(3) as usize],
+            fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
+            active_ms: [80, 250, 500][random.below(3) as usize] * round_ms_max,
+            round_ms_max,
+            acts_one_in: if random.below(if lasting.is_some() { 12 } else { 32 }) == 0 { 2 } else { 64 },
+            outstanding_max: 5,
+            disk_rounds: 1,
+            skips_one_in: 5,
+            value_bytes: [1, 1, 1, 4000][random.below(4) as usize],
+            latency_ms_max: [0, 5, 50][random.below(3) as usize],
+        };
+        match random.below(24) {
+            0..3 if servers > 1 => plan.with_long_locks(),
+            3 if lasting.is_none() => plan.with_writes_in_flight(),
+            4 if lasting.is_none() => plan.with_full_lanes(),
+            5 => plan.with_stalls(),
+            6 if servers > 1 => plan.with_resets(3),
+            7 if servers > 1 && lasting.is_none() => plan.with_resets(5),
+            8 if servers > 1 => plan.with_slow_links(),
+            9 => plan.calm(),
+            _ => plan,
+        }
+    }
+
+    /// Pipelines stand still for about as long as sessions last, whose clients move, or only ping.
+    pub fn with_stalls(self) -> Self {
+        let (faults, moves_one_in) = (vec![Fault::StalledPipeline], self.moves_one_in.min(200));
+        Self { faults, moves_one_in, fault_every_ms: 3000, fault_ms_max: 8000, ..self.with_long_locks() }
+    }
+
+    /// Minorities of so many servers are cut off while locks are held.
+    pub fn with_resets(self, servers: usize) -> Self {
+        let shape = Shape { servers, ..self.shape };
+        Self { shape, faults: vec![Fault::Reset], fault_every_ms: 6000, ..self.with_long_locks() }
+    }
+
+    /// Long values fill slow links while locks are held.
+    pub fn with_slow_links(self) -> Self {
+        let (shape, faults) = (Shape { servers: 3, ..self.shape }, vec![Fault::Throttle]);
+        Self { shape, faults, writers: 3, value_bytes: 4000, acts_one_in: 8, ..self.with_long_locks() }
+    }
+
+    /// Short sessions of healthy clients on healthy servers.
+    pub fn calm(self) -> Self {
+        let shape = Shape { tick_ms: LONG_TICK_MS, ..self.shape };
+        Self {
+            shape,
+            is_calm: true,
+            faults: Vec::new(),
+            lasting: None,
+            moves_one_in: 1 << 40,
+            ..self.with_long_locks()
+        }
+    }
+
+    /// Everybody writes all the time on a standalone server of which a part stays broken.
+    pub fn busy_despite(self, lasting: Lasting) -> Self {
+        let shape = Shape { servers: 1, cores: 2, lane_slots: 4, snapshot_every: 100, ..self.shape };
+        Self {
+            shape,
+            lasting: Some(lasting),
+            faults: Vec::new(),
+            is_calm: false,
+            writers: 4,
+            acts_one_in: 2,
+            ..self
+        }
+    }
+
+    /// Long values come faster than the disks take them, and power is lost.
+    fn with_writes_in_flight(self) -> Self {
+        let shape = Shape { in_flight_max: 8, ..self.shape };
+        Self { shape, value_bytes: 4000, outstanding_max: 16, disk_rounds: 12, ..self.crowded(Fault::Crash) }
+    }
+
+    /// Client cores fall behind, again and again.
+    pub fn with_full_lanes(self) -> Self {
+        let shape = Shape { cores: 3, lane_slots: 2, ..self.shape };
+        Self {
+            shape,
+            value_bytes: 1,
+            fault_every_ms: 100,
+            skips_one_in: 2,
+            ..self.crowded(Fault::StalledCore)
+        }
+    }
+
+    /// A short run in which everybody writes all the time, with this fault among others.
+    fn crowded(mut self, fault: Fault) -> Self {
+        self.faults.push(fault);
+        Self {
+            is_calm: false,
+            writers: 4,
+            lockers: 0,
+            acts_one_in: 2,
+            fault_every_ms: 400,
+            fault_ms_max: 200,
+            active_ms: 800,
+            round_ms_max: 10,
+            latency_ms_max: 0,
+            ..self
+        }
+    }
+
+    /// Locks that are held, and faults that last, for longer than a session does: by chance alone these seldom meet.
+    fn with_long_locks(self) -> Self {
+        Self {
+            is_calm: false,
+            writers: 1,
+            lockers: 3,
+            timeout_ms: 4000,
+            moves_one_in: 1000,
+            holds_ms_max: 20_000,
+            fault_every_ms: 10_000,
+            fault_ms_max: 15_000,
+            active_ms: 25_000,
+            round_ms_max: 80,
+            ..self
+        }
+    }
+
+    /// How long it may take until a leader hears of a session that another server has heard of, milliseconds.
+    pub fn reports_ms(&self) -> u64 {
+        let limps_ms = if self.lasting == Some(Lasting::LimpingPipeline) { LIMPS_MS.iter().sum() } else { 0 };
+        // A server that nobody hears of tells nobody for longer that all is well.
+        let silent_ms =
+            if self.faults.iter().any(|fault| fault.silences()) { self.timeout_ms / 2 } else { 0 };
+        // A core that stops right behind an answer has told of the word before.
+        let stalls =
+            self.faults.iter().any(|fault| matches!(fault, Fault::StalledCore | Fault::StoppedProcess));
+        // So has a learner that loses its link right behind one: the quorum protocol has no last word.
+        let parts = self.shape.servers > 1 && self.faults.iter().any(|fault| fault.ends_links());
+        let stalled_ms = if stalls || parts { self.timeout_ms * 3 / 8 } else { 0 };
+        u64::from(TICK_MS) + limps_ms + silent_ms.max(stalled_ms)
+    }
+
+    /// Plans that differ from this one by having less of something.
+    pub fn smaller(&self) -> Vec<Self> {
+        let mut plans = Vec::new();
+        let mut add = |change: &dyn Fn(&mut Self)| {
+            let mut plan = self.clone();
+            change(&mut plan);
+            plans.push(plan);
+        };
+        for index in 0..self.faults.len() {
+            add(&|plan| _ = plan.faults.remove(index));
+        }
+        if self.lasting.is_some() {
+            add(&|plan| plan.lasting = None);
+        }
+        if self.lockers > 0 {
+            add(&|plan| plan.lockers -= 1);
+        }
+        if self.writers > 0 && self.writers + self.lockers > 1 {
+            add(&|plan| plan.writers -= 1);
+        }
+        let has_core = self.lasting != Some(Lasting::StalledCore) || self.shape.servers > 1;
+        if self.shape.cores > if has_core { 1 } else { 2 } {
+            add(&|plan| plan.shape.cores -= 1);
+        }
+        if self.active_ms > 100 {
+            add(&|plan| plan.active_ms /= 2);
+            add(&|plan| plan.active_ms = plan.active_ms * 9 / 10);
+        }
+        plans
+    }
+}

@@ -1,0 +1,383 @@
+//! One server: its pipeline and its client cores, each of which takes a turn when it is told, over what its disk has kept.
+
+use super::{
+    network::{Network, SimulatedLinks, id_of},
+    store::{self, Mount, Room},
+};
+use crate::simulated::disk::{Random, SimulatedFlusher};
+use std::{
+    cell::RefCell,
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+use zkfast::{
+    config::{JavaFlags, ZooCfg},
+    cores::{
+        clock::{Clock, ManualTime},
+        lanes::{self, BellEnd},
+        lease::Lease,
+        messages::ConnectionId,
+    },
+    edge::{EdgeOptions, EdgeShared, Phase, core::Core},
+    pipeline::{
+        Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
+        Work,
+    },
+    status::MetricsRegistry,
+    storage::{DataDirs, LogConfig, epochs, proven, purge::PurgeMark, recovery::Recovered},
+};
+use zkfast_wire::{Ensemble, Zxid};
+use zkfast_zab::{Config, ProtocolKeys, RecoveredHistory, Tail};
+
+/// tickTime of most runs.
+pub const TICK_MS: u32 = 1000;
+
+/// minSessionTimeout of all runs.
+const TIMEOUT_MS_MIN: u32 = 4000;
+
+/// The log's helper looks at its disk so often if it is asked nothing.
+const HELPER_SLEEP_MS: u64 = 100;
+
+/// What all servers of a run have in common.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    pub servers: usize,
+    pub tick_ms: u32,
+    /// Client cores of each.
+    pub cores: usize,
+    /// Few, so that a core that does not run soon has a full lane.
+    pub lane_slots: usize,
+    /// A snapshot after about so many transactions.
+    pub snapshot_every: u64,
+    /// Batches of the log in flight at most.
+    pub in_flight_max: usize,
+    /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
+    pub sends_images: bool,
+}
+
+/// One life of a server, from a start to the next crash.
+pub struct Server {
+    time: &'static ManualTime,
+    clock: Clock,
+    pipeline: Pipeline<SimulatedFlusher>,
+    cores: Vec<Core>,
+    /// When each of them looks after its connections next, milliseconds of the server's clock.
+    sweeps_ms: Vec<u64>,
+    /// When each of them wakes by itself, the pipeline, and the log's helper; 0 while they are awake.
+    cores_wake_ms: Vec<u64>,
+    pipeline_wakes_ms: u64,
+    helper_wakes_ms: u64,
+    /// Writes of the log may be under way.
+    is_writing: bool,
+    mount: Rc<Mount>,
+    ids: Vec<ConnectionId>,
+    stop: StopFlag,
+    dirs: DataDirs,
+    /// The pipeline's, then those of the client cores.
+    bells: Vec<BellEnd>,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.time.give_work_up();
+    }
+}
+
+/// What the disk says of the server's place in the order: as `command/member` reads it.
+fn history(recovered: &Recovered, dirs: &DataDirs) -> RecoveredHistory {
+    let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
+    let read = |file| epochs::read(&dirs.snapshots, file).expect("epoch files are never torn");
+    RecoveredHistory {
+        tail: Tail::with_records(recovered.floor, zxids),
+        accepted_epoch: read(epochs::EpochFile::Accepted),
+        current_epoch: read(epochs::EpochFile::Current),
+        committed: proven::read(&dirs.snapshots).min(recovered.last),
+        members: None,
+    }
+}
+
+impl Server {
+    /// Starts on what lies in `dirs`. `wall_ms` is the time by the calendar.
+    pub fn start(
+        index: usize,
+        shape: Shape,
+        dirs: DataDirs,
+        network: &Rc<RefCell<Network>>,
+        wall_ms: u64,
+    ) -> Self {
+        let time = ManualTime::begin();
+        time.leap(wall_ms.cast_signed());
+        let clock = Clock::manual(time);
+        let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
+        let is_alone = shape.servers == 1;
+        let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
+        registry.set_serving(is_alone);
+        let options = Arc::new(EdgeOptions {
+            tick_ms: shape.tick_ms,
+            session_timeout_ms_min: TIMEOUT_MS_MIN as i32,
+            serves_from_start: is_alone,
+            ..EdgeOptions::new(&cfg, shape.cores, false, clock)
+        });
+        let (throttle, lease) =
+            (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
+        let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
+
+        let recovered = store::recovered(&dirs);
+        let mut history = history(&recovered, &dirs);
+        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_images) {
+            history.tail.purge(snapshot.zxid);
+        }
+        let mut tree = recovered.tree;
+        let log = store::open(&dirs.logs, recovered.last, shape.in_flight_max);
+
+        let (bell, bell_end) = lanes::mute_doorbell();
+        let (mut bells, mut cores, mut core_lanes) = (vec![bell_end], Vec::new(), Vec::new());
+        for index in 0..shape.cores {
+            let (core_bell, core_end) = lanes::mute_doorbell();
+            bells.push(core_end);
+            let (up, submissions) = lanes::lane(shape.lane_slots, bell.clone());
+            let (deliveries, down) = lanes::lane(shape.lane_slots, core_bell);
+            let (touched, touches) = lanes::lane(4, bell.clone());
+            core_lanes.push(CoreLanes { touches, submissions, deliveries });
+            let reader = tree.reader_of(index as u16);
+            let (options, shared) = (Arc::clone(&options), Arc::clone(&shared));
+            let counters = registry.core(index);
+            cores.push(Core::new(index as u16, options, shared, counters, reader, up, touched, down));
+        }
+        let options = PipelineOptions {
+            server_id: id_of(index),
+            tick_ms: shape.tick_ms,
+            flush_warning_ms: u32::MAX,
+            looks_out: false,
+            reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
+            snapshots: SnapshotPolicy { transactions: shape.snapshot_every, ..SnapshotPolicy::default() },
+            dirs: dirs.clone(),
+            pulse: lease,
+            audit: None,
+            trail: None,
+        };
+        let counters = registry.pipeline();
+        let pipeline = if is_alone {
+            Pipeline::new(options, clock, tree, log, core_lanes, counters)
+        } else {
+            let lines: String =
+                (1..=shape.servers).map(|id| format!("server.{id}=s{id}:2888:3888\n")).collect();
+            let config = Config {
+                keys: ProtocolKeys {
+                    tick_ms: shape.tick_ms.into(),
+                    init_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
+                    connect_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
+                    sync_limit_ticks: (5000 / u64::from(shape.tick_ms)).max(2),
+                    force_snapshot: shape.sends_images,
+                    ..ProtocolKeys::default()
+                },
+                ..Config::new(id_of(index), Ensemble::parse(&lines).expect("good lines"))
+            };
+            let member = MemberOptions {
+                config,
+                recovered: history,
+                log: LogConfig::new(dirs.logs.clone()),
+                tree: store::tree_config(),
+                recovery: store::recovery(),
+                leader_serves: true,
+                local_sessions: None,
+                read_only: false,
+                snapshot_size_factor: 0.33,
+                log_files: Vec::new(),
+                purged: Arc::new(PurgeMark::default()),
+                board: Arc::clone(&registry),
+            };
+            let logs = dirs.logs.clone();
+            let lay_down = move || store::lay_down(&logs, &store::mount(&logs).disk.contents());
+            let links = SimulatedLinks::new(index, Rc::clone(network), Box::new(lay_down));
+            network.borrow_mut().start(index);
+            let mut pipeline =
+                Pipeline::member(options, member, links, clock, tree, log, core_lanes, bell, counters)
+                    .expect("servers that can agree");
+            pipeline.begin();
+            pipeline
+        };
+        let sweeps_ms = vec![0; shape.cores];
+        Self {
+            time,
+            clock,
+            pipeline,
+            cores,
+            cores_wake_ms: sweeps_ms.clone(),
+            sweeps_ms,
+            pipeline_wakes_ms: 0,
+            helper_wakes_ms: 0,
+            is_writing: false,
+            mount: store::mount(&dirs.logs),
+            ids: Vec::new(),
+            stop: StopFlag::default(),
+            dirs,
+            bells,
+        }
+    }
+
+    /// Power is lost. What the disk has kept lies in the directory.
+    pub fn crash(self, random: &mut Random) {
+        store::lose_power(&self.dirs.logs, random);
+    }
+
+    /// From now on no snapshot gets on.
+    pub fn hang_snapshots(&self) {
+        self.time.hang_work();
+    }
+
+    pub fn backlog(&self) -> Backlog {
+        self.pipeline.backlog()
+    }
+
+    pub fn pass(&self, time: Duration) {
+        self.time.pass(time);
+    }
+
+    /// Somebody sets the calendar.
+    pub fn leap(&self, by_ms: i64) {
+        self.time.leap(by_ms);
+    }
+
+    // Who has something to do. The others sleep until their bell rings or their time is up.
+
+    pub fn is_pipeline_awake(&self) -> bool {
+        self.clock.now_ms() >= self.pipeline_wakes_ms || !self.bells[0].is_asleep()
+    }
+
+    pub fn is_core_awake(&self, index: usize) -> bool {
+        self.clock.now_ms() >= self.cores_wake_ms[index] || !self.bells[1 + index].is_asleep()
+    }
+
+    pub fn is_helper_awake(&self) -> bool {
+        self.clock.now_ms() >= self.helper_wakes_ms
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
+    /// A client core begins a turn.
+    pub fn rouse(&mut self, index: usize) {
+        self.cores_wake_ms[index] = 0;
+        self.cores[index].rouse();
+    }
+
+    /// Whether the process lives on: one that must cut its log ends where its disk takes nothing.
+    pub fn take_pipeline_turn(&mut self) -> bool {
+        let work =
+            super::caught(|| self.pipeline.work(&self.stop).expect("the simulated disk does not fail"));
+        if self.mount.is_replaced.get() {
+            (self.mount, self.helper_wakes_ms) = (store::mount(&self.dirs.logs), 0);
+        }
+        match work {
+            Ok(Work::None) => {
+                std::mem::forget(self.bells[0].fall_asleep(|| self.pipeline.may_sleep(&self.stop)));
+                self.pipeline_wakes_ms =
+                    self.clock.now_ms() + u64::from(self.pipeline.sleep_limit().subsec_millis());
+            }
+            Ok(Work::Done | Work::Over) => self.pipeline_wakes_ms = 0,
+            Err(why) if why.contains("no storage space") && self.mount.room.get() == Room::None => {
+                return false;
+            }
+            Err(why) => panic!("{why}"),
+        }
+        assert_eq!(self.pipeline.state().digest_mismatches(), (0, None), "the tree is not the leader's");
+        self.pipeline.check();
+        self.is_writing = self.pipeline.is_writing();
+        true
+    }
+
+    pub fn durable(&self) -> Zxid {
+        self.pipeline.durable()
+    }
+
+    /// One of the writes of the log that are in flight reaches the disk; how many there were.
+    pub fn complete_write(&mut self, random: &mut Random) -> usize {
+        let count = self.mount.disk.complete_any(random);
+        self.is_writing = count > 1;
+        // Without one the log waits for the name of its file.
+        *(if count > 0 { &mut self.pipeline_wakes_ms } else { &mut self.helper_wakes_ms }) = 0;
+        count
+    }
+
+    /// The log's helper does what it has to do.
+    pub fn help_log(&mut self, room: Room) {
+        let now_ms = self.clock.now_ms();
+        if self.mount.help(now_ms, room) {
+            self.pipeline_wakes_ms = 0;
+        } else {
+            self.helper_wakes_ms = now_ms + HELPER_SLEEP_MS;
+        }
+    }
+
+    // Connections of clients.
+
+    pub fn accept(&mut self, core: usize) -> ConnectionId {
+        self.cores[core].accepted(SocketAddr::from((Ipv4Addr::LOCALHOST, 4000)))
+    }
+
+    /// What has come over a connection is read, as `edge/turn` reads a socket; whether the core takes anything now.
+    pub fn deliver(&mut self, id: ConnectionId, bytes: &[u8], is_over: bool) -> bool {
+        let core = &mut self.cores[usize::from(id.core)];
+        if !core.wants_input(id) {
+            return false;
+        }
+        self.cores_wake_ms[usize::from(id.core)] = 0;
+        core.rouse();
+        core.drain();
+        if !bytes.is_empty() {
+            core.received(id, bytes);
+        } else if is_over {
+            core.hung_up(id);
+        }
+        true
+    }
+
+    /// One turn of a client core. `send` is offered what leaves for a connection, and whether it is closed behind that, and says how
+    /// much the socket takes. The core `rests` then, as one does that finds nothing more to do.
+    pub fn take_core_turn(
+        &mut self,
+        index: usize,
+        rests: bool,
+        mut send: impl FnMut(ConnectionId, &[u8], bool) -> usize,
+    ) {
+        let (core, now_ms) = (&mut self.cores[index], self.clock.now_ms());
+        core.rouse();
+        core.drain();
+        if now_ms >= self.sweeps_ms[index] {
+            core.sweep();
+            self.sweeps_ms[index] = now_ms + core.sweep_interval_ms();
+        }
+        core.end_turn();
+        // Each connection is asked whether it wants input.
+        core.take_rearmed(&mut self.ids);
+        self.ids.clear();
+        let mut goes_on = core.take_dirty(&mut self.ids) || !rests;
+        for id in self.ids.drain(..) {
+            let Some((unsent, phase)) = core.output(id) else { continue };
+            let unsent = if phase == Phase::Dead { &[] } else { unsent };
+            let (wanted, is_over) = (unsent.len(), matches!(phase, Phase::Finishing | Phase::Dead));
+            let sent = send(id, unsent, is_over);
+            if sent > 0 {
+                core.sent(id, sent);
+                goes_on |= core.has_held();
+            }
+            if sent < wanted {
+                core.mark_dirty(id);
+                goes_on = true;
+            } else if is_over {
+                core.closed(id);
+            }
+        }
+        core.publish();
+        self.cores_wake_ms[index] = if goes_on { 0 } else { self.sweeps_ms[index] };
+        if !goes_on {
+            std::mem::forget(self.bells[1 + index].fall_asleep(|| !core.has_deliveries()));
+            core.rest();
+        }
+    }
+}

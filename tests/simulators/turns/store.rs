@@ -1,0 +1,194 @@
+//! The data directory of one server over a disk that forgets what was not synced.
+//!
+//! The log is written to the simulated disk; snapshots, epochs and the rest go to a directory in memory. Whoever reads the log's
+//! files, at a start, before a cut or to send history, finds there what the disk has.
+
+use super::network::SimulatedLinks;
+use crate::simulated::{
+    disk::{Disk, Image, Random, SimulatedFlusher},
+    log::{self, Helper, Sizes},
+    scratch::ScratchDirectory,
+};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    ffi::OsString,
+    fs,
+    os::fd::RawFd,
+    path::Path,
+    rc::Rc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+use zkfast::{
+    pipeline::LogDisk,
+    storage::{
+        DataDirs, LogConfig, LogError, LogFailure, Overlap, TxnLog,
+        recovery::{Recovered, RecoveryOptions, recover},
+    },
+};
+use zkfast_tree::TreeConfig;
+use zkfast_wire::Zxid;
+
+/// Small, so that a run fills several segments; a half has room for 8 writes in flight.
+const SIZES: Sizes = Sizes { segment: 160 << 10, half: 40 << 10 };
+
+/// What is left of a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Room {
+    Plenty,
+    /// What the log has reserved.
+    Reserved,
+    /// Not even that, as behind a snapshot of the volume.
+    None,
+}
+
+/// A disk under the directory of a log, between two openings of it.
+pub struct Mount {
+    in_flight_max: usize,
+    /// Files that were there before.
+    older: Vec<String>,
+    pub disk: Disk,
+    pub room: Cell<Room>,
+    /// The log was opened anew, and has another one.
+    pub is_replaced: Cell<bool>,
+    begun: Instant,
+    helper: Arc<Mutex<Helper>>,
+}
+
+impl Mount {
+    fn helper(&self) -> MutexGuard<'_, Helper> {
+        self.helper.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The helper does all that it has to do, or looks ahead; whether there was anything.
+    pub fn help(&self, now_ms: u64, room: Room) -> bool {
+        let now = self.begun + Duration::from_millis(now_ms);
+        if self.room.replace(room) != room {
+            self.disk.set_full(room != Room::Plenty);
+            self.disk.starve(room == Room::None);
+        }
+        self.disk.set_time(now);
+        let mut helper = self.helper();
+        let has_work = helper.help(now);
+        while has_work && helper.serve() {}
+        has_work
+    }
+}
+
+thread_local! {
+    /// By the directory of the log.
+    static MOUNTS: RefCell<BTreeMap<OsString, Rc<Mount>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// The disk under this directory.
+pub fn mount(logs: &Path) -> Rc<Mount> {
+    MOUNTS.with_borrow(|mounts| mounts[logs.as_os_str()].clone())
+}
+
+/// Opens the log behind `last` with what lies in its directory.
+pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFlusher> {
+    // A log never writes to a file of an earlier one: those stay where they are, and the simulated disk has the new ones.
+    let disk = Disk::new(&Image::new());
+    let older = names(logs).collect();
+    let (mut log, helper) = log::open(&disk, last, SIZES);
+    log.allow(Overlap { in_flight_max, from_bytes: 0 }).expect("memory");
+    let helper = Arc::new(Mutex::new(helper));
+    let waiting = Arc::downgrade(&helper);
+    disk.while_waited_for(move || {
+        if let Some(helper) = waiting.upgrade() {
+            while helper.lock().unwrap_or_else(PoisonError::into_inner).serve() {}
+        }
+    });
+    let former = MOUNTS.with_borrow_mut(|mounts| {
+        mounts.insert(
+            logs.into(),
+            Rc::new(Mount {
+                in_flight_max,
+                older,
+                disk,
+                room: Cell::new(Room::Plenty),
+                is_replaced: Cell::new(false),
+                begun: Instant::now(),
+                helper,
+            }),
+        )
+    });
+    former.inspect(|former| former.is_replaced.set(true));
+    log
+}
+
+pub fn tree_config() -> TreeConfig {
+    TreeConfig { has_digests: true, ..TreeConfig::default() }
+}
+
+pub fn recovery() -> RecoveryOptions {
+    RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() }
+}
+
+/// What a start finds in these directories.
+pub fn recovered(dirs: &DataDirs) -> Recovered {
+    recover(dirs, &tree_config(), &recovery())
+        .unwrap_or_else(|error| panic!("a crash is never damage: {error}"))
+}
+
+/// What the disk has lies in the directory.
+pub fn lay_down(logs: &Path, files: &Image) {
+    let older = &mount(logs).older;
+    for name in names(logs).filter(|name| !files.contains_key(name) && !older.contains(name)) {
+        fs::remove_file(logs.join(name)).expect("it was listed");
+    }
+    for (name, bytes) in files.iter().filter(|(name, _)| name.starts_with("log.")) {
+        assert!(!older.contains(name), "{name} is taken");
+        fs::write(logs.join(name), bytes).expect("room");
+    }
+}
+
+fn names(logs: &Path) -> impl Iterator<Item = String> {
+    let files = fs::read_dir(logs).expect("a directory of ours").flatten();
+    let names = files.filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with("log."))
+}
+
+/// Power is lost: sectors of the writes in flight are there or not, and so are names.
+pub fn lose_power(logs: &Path, random: &mut Random) {
+    let left = mount(logs).disk.crash(random);
+    lay_down(logs, &left);
+}
+
+impl LogDisk for SimulatedFlusher {
+    type Links = SimulatedLinks;
+
+    fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure> {
+        log.shut()?;
+        lay_down(&dirs.logs, &mount(&dirs.logs).disk.contents());
+        Ok(())
+    }
+
+    fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, _: RawFd) -> Result<(), LogError> {
+        *log = open(&config.log_dir, last, mount(&config.log_dir).in_flight_max);
+        Ok(())
+    }
+}
+
+/// The disks of the servers of one run, gone with it.
+pub struct Disks(ScratchDirectory);
+
+impl Disks {
+    pub fn new() -> Self {
+        Self(ScratchDirectory::new())
+    }
+
+    /// The empty disk of a server.
+    pub fn directories(&self, server: usize) -> DataDirs {
+        let dirs = DataDirs::new(&self.0.of(server), None);
+        dirs.prepare(true).expect("a directory of ours");
+        dirs
+    }
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        MOUNTS.with_borrow_mut(|mounts| mounts.retain(|logs, _| !Path::new(logs).starts_with(self.0.path())));
+    }
+}

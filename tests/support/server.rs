@@ -1,0 +1,485 @@
+//! A server process of either kind, on loopback and on a free port, from start to its end.
+//!
+//! Both kinds read the same zoo.cfg. Readiness is an answer to `srvr` with a mode in it, since that is the one sign
+//! that both give; the end is the end of the process.
+
+use super::{Client, DEADLINE, sleepers};
+use socket2::{Domain, Socket, Type};
+use std::{
+    cell::Cell,
+    collections::VecDeque,
+    fmt::Write as _,
+    fs,
+    io::{Read, Write},
+    net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream},
+    path::{Path, PathBuf},
+    process::{Child, Command, ExitStatus, Stdio},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU16, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+/// Whose server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Apache ZooKeeper 3.8.0, Debian's package `zookeeper`.
+    Apache,
+    /// The binary of this package.
+    Zkfast,
+}
+
+impl Kind {
+    /// The server that the tests are about: zkfast, unless the environment asks for Apache (see the module above).
+    pub fn under_test() -> Self {
+        match std::env::var("ZKFAST_UNDER_TEST").as_deref() {
+            Ok("apache") => Self::Apache,
+            Ok("zkfast") | Err(_) => Self::Zkfast,
+            Ok(other) => panic!("ZKFAST_UNDER_TEST is {other:?}: apache and zkfast are known"),
+        }
+    }
+}
+
+/// What a test wants from its server; the rest of the configuration is the same for all.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// tickTime in milliseconds; sessions may be 2 to 20 ticks long.
+    pub tick_ms: u32,
+    /// Transactions between snapshots.
+    pub snap_count: u32,
+    /// Cores of a zkfast server, always `--overprovisioned`; [`ANY_CORES`] where the test does not depend on them.
+    pub cores: u32,
+    /// Nothing is said of log files and snapshots: not even the number above.
+    pub has_default_files: bool,
+    /// Further lines of zoo.cfg.
+    pub lines: Vec<String>,
+    /// Java's flags, `-Dname=value`; zkfast reads them in `SERVER_JVMFLAGS`.
+    pub java_flags: Vec<String>,
+    /// Limit of open files, if the test wants one.
+    pub open_files_limit: Option<u32>,
+    /// Words in front of the server's command: a program that makes an environment and becomes the server (exec).
+    pub launcher: Vec<String>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            tick_ms: 500,
+            snap_count: 100_000,
+            cores: ANY_CORES,
+            has_default_files: false,
+            lines: Vec::new(),
+            java_flags: Vec::new(),
+            open_files_limit: None,
+            launcher: Vec::new(),
+        }
+    }
+}
+
+/// In [`Settings::cores`]: one of [`CORES`], the next with each server that the test starts. So a server that starts again
+/// on a directory has other cores than before, and the members of an ensemble differ.
+///
+/// Which comes first follows from the test's name, so that a test that runs again has the same. `ZKFAST_TEST_CORES=7`
+/// gives all of them 7.
+pub const ANY_CORES: u32 = 0;
+
+/// One thread that is all; a pipeline and several client cores, between which sessions move; and one client core.
+const CORES: [u32; 3] = [1, 4, 2];
+
+thread_local! {
+    /// What the test on this thread wants in place of any: see [`ask_for_cores`].
+    static CORES_ASKED: Cell<u32> = const { Cell::new(ANY_CORES) };
+    /// Servers that were given any so far.
+    static CORES_GIVEN: Cell<usize> = const { Cell::new(0) };
+}
+
+/// From here on the servers that this thread starts get so many cores where nothing else is said: for ensembles, whose
+/// settings a test does not see. Each test has a thread of its own.
+pub fn ask_for_cores(cores: u32) {
+    CORES_ASKED.set(cores);
+}
+
+/// What `ZKFAST_TEST_CORES` asks for.
+pub fn cores_of_the_run() -> Option<u32> {
+    std::env::var("ZKFAST_TEST_CORES").ok().map(|text| text.parse().expect("ZKFAST_TEST_CORES is a number"))
+}
+
+fn any_cores() -> u32 {
+    if CORES_ASKED.get() != ANY_CORES {
+        return CORES_ASKED.get();
+    }
+    if let Some(cores) = cores_of_the_run() {
+        return cores;
+    }
+    let name = std::thread::current().name().map_or(0, |name| name.bytes().map(usize::from).sum());
+    CORES[(name + CORES_GIVEN.replace(CORES_GIVEN.get() + 1)) % CORES.len()]
+}
+
+/// A running server. Dropping it kills it; its log is shown if the test is failing. A server that panicked fails the test,
+/// however it ends.
+pub struct Server {
+    /// Whose.
+    pub kind: Kind,
+    /// Where it listens.
+    pub address: SocketAddr,
+    /// Of a zkfast server.
+    pub cores: u32,
+    log: PathBuf,
+    /// Where its words begin in that file, behind those of who listened there before, in bytes.
+    log_begin: usize,
+    child: Child,
+}
+
+static PORT_NEXT: AtomicU16 = AtomicU16::new(0);
+
+/// The sockets of the ports that were given last, oldest first.
+static PORTS_HELD: Mutex<VecDeque<Socket>> = Mutex::new(VecDeque::new());
+const PORTS_HELD_MAX: usize = 100;
+
+/// A port that nobody listens on, below the range from which the kernel gives ports to outgoing connections.
+///
+/// It stays bound for a while, so that no other test process is given it before the server listens. The socket does not listen
+/// itself: a process that another test starts at this moment has a copy of it until it runs its program, and the copy of a
+/// listener would keep the port taken for whoever was given it.
+pub fn free_port() -> u16 {
+    const LOWEST: u16 = 10_000;
+    const COUNT: u16 = 20_000;
+    let start = (std::process::id() % 199) as u16 * 100;
+    for _ in 0..COUNT {
+        let port = LOWEST + (start + PORT_NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT;
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        if socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).is_ok() {
+            // From here on it shares the port with whoever is willing to share, as every server is.
+            socket.set_reuse_address(true).expect("an option of every socket");
+            let mut held = PORTS_HELD.lock().unwrap_or_else(PoisonError::into_inner);
+            if held.len() == PORTS_HELD_MAX {
+                held.pop_front();
+            }
+            held.push_back(socket);
+            return port;
+        }
+    }
+    panic!("no free port on loopback");
+}
+
+/// The zoo.cfg that both kinds are started with, written into `home`; the data directory is `home/data`.
+pub fn write_config(home: &Path, port: u16, settings: &Settings) -> PathBuf {
+    let data = home.join("data");
+    fs::create_dir_all(&data).expect("the data directory");
+    let mut text = String::new();
+    let lines = [
+        format!("tickTime={}", settings.tick_ms),
+        format!("dataDir={}", data.display()),
+        format!("clientPort={port}"),
+        "clientPortAddress=127.0.0.1".into(),
+        "admin.enableServer=false".into(),
+        "4lw.commands.whitelist=*".into(),
+        "maxClientCnxns=0".into(),
+    ];
+    let files = [format!("snapCount={}", settings.snap_count), "preAllocSize=1024".into()];
+    let files = if settings.has_default_files { &[][..] } else { &files };
+    for line in lines.iter().chain(files).chain(&settings.lines) {
+        writeln!(text, "{line}").expect("a String takes everything");
+    }
+    let path = home.join(format!("zoo-{port}.cfg"));
+    fs::write(&path, text).expect("zoo.cfg");
+    path
+}
+
+/// Where the words of a server in `home` are that listens on `port`, of whatever kind it was.
+pub fn log_path(home: &Path, port: u16) -> PathBuf {
+    home.join(format!("server-{port}.log"))
+}
+
+/// The command that starts a server of `kind` with `config`, without its outputs.
+pub fn command(kind: Kind, config: &Path, settings: &Settings) -> Command {
+    let mut words: Vec<String> = match kind {
+        Kind::Apache => {
+            let mut words = super::script::java_words(&["org.apache.zookeeper.server.quorum.QuorumPeerMain"]);
+            drop(words.splice(1..1, settings.java_flags.iter().cloned()));
+            words
+        }
+        Kind::Zkfast => {
+            let cores = if settings.cores == ANY_CORES { any_cores() } else { settings.cores }.to_string();
+            [crate::program(), "--cores", &cores, "--overprovisioned"].map(String::from).to_vec()
+        }
+    };
+    words.push(config.display().to_string());
+    words.splice(0..0, settings.launcher.iter().cloned());
+    let mut command = match settings.open_files_limit {
+        None => Command::new(&words[0]),
+        Some(limit) => {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]).arg(&words[0]);
+            shell
+        }
+    };
+    command.args(&words[1..]).stdin(Stdio::null());
+    if kind == Kind::Zkfast && !settings.java_flags.is_empty() {
+        command.env("SERVER_JVMFLAGS", settings.java_flags.join(" "));
+    }
+    command
+}
+
+impl Server {
+    /// Starts a server on `home/data` and waits until it serves.
+    pub fn start(kind: Kind, home: &Path, settings: &Settings) -> Self {
+        let server = Self::spawn(kind, home, free_port(), settings);
+        server.ready()
+    }
+
+    /// Starts a server on a port that the test chose, and waits until it serves.
+    pub fn start_at(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
+        Self::spawn(kind, home, port, settings).ready()
+    }
+
+    /// Starts a server in an environment in which it may find that it cannot serve: its exit status and words then.
+    pub fn start_or_refuse(
+        kind: Kind,
+        home: &Path,
+        settings: &Settings,
+    ) -> Result<Self, (ExitStatus, String)> {
+        Self::spawn(kind, home, free_port(), settings).ready_or_ended()
+    }
+
+    /// Starts a server on a port that the test chose and does not wait: a member of an ensemble serves once a quorum of
+    /// them runs.
+    pub fn launch(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
+        let server = Self::spawn(kind, home, port, settings);
+        if kind == Kind::Apache {
+            sleepers::add(server.address);
+        }
+        server
+    }
+
+    /// Starts a server and kills it after `life`, whatever it is doing then.
+    pub fn start_and_kill(kind: Kind, home: &Path, settings: &Settings, life: Duration) {
+        let server = Self::spawn(kind, home, free_port(), settings);
+        // Nothing is polled or awaited: this is the instant of the kill.
+        std::thread::sleep(life);
+        server.kill();
+    }
+
+    fn spawn(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
+        let config = write_config(home, port, settings);
+        let log = log_path(home, port);
+        let output = fs::OpenOptions::new().create(true).append(true).open(&log).expect("the server's log");
+        let log_begin = output.metadata().expect("the length of the log").len() as usize;
+        let cores = if settings.cores == ANY_CORES { any_cores() } else { settings.cores };
+        let child = command(kind, &config, &Settings { cores, ..settings.clone() })
+            .stdout(output.try_clone().expect("a second handle"))
+            .stderr(output)
+            .spawn()
+            .unwrap_or_else(|error| panic!("cannot start a {kind:?} server: {error}"));
+        Self { kind, address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), cores, log, log_begin, child }
+    }
+
+    fn ready(self) -> Self {
+        let kind = self.kind;
+        self.ready_or_ended().unwrap_or_else(|(status, text)| {
+            panic!("the {kind:?} server ended before it served: {status}\n{text}")
+        })
+    }
+
+    fn ready_or_ended(mut self) -> Result<Self, (ExitStatus, String)> {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            // Apache leaves some connections that come while it starts without an answer: ask again soon.
+            let answer = four_letter_within(self.address, "srvr", Duration::from_millis(500));
+            if answer.is_some_and(|text| text.contains("\nMode: ")) {
+                return Ok(self);
+            }
+            if let Some(status) = self.child.try_wait().expect("the state of a child") {
+                return Err((status, self.log_text()));
+            }
+            assert!(
+                Instant::now() < deadline,
+                "the {:?} server does not serve\n{}",
+                self.kind,
+                self.log_text()
+            );
+            // Polled: the kernel tells nobody that a port opened.
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// A new session of `timeout_ms` with this server.
+    pub fn client(&self, timeout_ms: i32) -> Client {
+        Client::connect(self.address, timeout_ms)
+    }
+
+    /// The answer to a four-letter word, sent as `nc` sends it: the sending side is closed first (O124).
+    pub fn four_letter(&self, word: &str) -> Option<String> {
+        four_letter(self.address, word)
+    }
+
+    /// One value of `mntr`.
+    pub fn monitor(&self, key: &str) -> Option<String> {
+        let text = self.four_letter("mntr")?;
+        text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('\t').map(String::from))
+    }
+
+    /// kill -9, and the end of the process.
+    pub fn kill(mut self) {
+        self.child.kill().expect("kill -9");
+        self.child.wait().expect("the end of a killed server");
+    }
+
+    /// SIGTERM, and the exit status.
+    pub fn stop(mut self) -> ExitStatus {
+        terminate(&self.child);
+        wait(&mut self.child, DEADLINE).unwrap_or_else(|| {
+            panic!("the {:?} server ignores SIGTERM for {DEADLINE:?}\n{}", self.kind, self.log_text())
+        })
+    }
+
+    /// The exit status of a server that should end by itself.
+    pub fn ended(&mut self) -> ExitStatus {
+        wait(&mut self.child, DEADLINE).unwrap_or_else(|| panic!("the {:?} server goes on", self.kind))
+    }
+
+    /// Whether the process still runs.
+    pub fn is_running(&mut self) -> bool {
+        self.child.try_wait().expect("the state of a child").is_none()
+    }
+
+    /// What it says that it is (`Mode:` of `srvr`): `None` while it serves nobody.
+    pub fn mode(&self) -> Option<String> {
+        let answer = four_letter_within(self.address, "srvr", Duration::from_millis(500))?;
+        answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+    }
+
+    /// Stops the process where it is (SIGSTOP), or lets it go on (SIGCONT).
+    pub fn freeze(&self, is_frozen: bool) {
+        send(&self.child, if is_frozen { "STOP" } else { "CONT" });
+        // The signal is only on its way: until one thread has had a CPU to take it, the others go on.
+        let deadline = Instant::now() + DEADLINE;
+        while is_frozen && self.has_live_thread() {
+            assert!(Instant::now() < deadline, "the server does not stop");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Whether a thread runs, or sleeps until somebody wakes it.
+    fn has_live_thread(&self) -> bool {
+        let tasks = fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten().flatten();
+        let mut stats = tasks.filter_map(|task| fs::read_to_string(task.path().join("stat")).ok());
+        stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'S'])))
+    }
+
+    /// Asks what it does (SIGQUIT), as for Java's thread dump.
+    pub fn ask_for_state(&self) {
+        send(&self.child, "QUIT");
+    }
+
+    /// Sends a signal by its name, such as `HUP`.
+    pub fn signal(&self, name: &str) {
+        send(&self.child, name);
+    }
+
+    /// Process id.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Resident memory in KiB.
+    pub fn resident_kib(&self) -> u64 {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("a running server");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS");
+        line.trim().trim_end_matches(" kB").parse().expect("KiB")
+    }
+
+    /// Waits for a line of this life that has all of these words: lines are written behind the answers.
+    pub fn await_log(&self, words: &[&str]) {
+        let deadline = Instant::now() + DEADLINE;
+        while !self.log_text().lines().any(|line| words.iter().all(|word| line.contains(word))) {
+            assert!(Instant::now() < deadline, "no line has {words:?}:\n{}", self.log_text());
+            // Polled: the server tells nobody when a line is in the file.
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Everything that the server wrote to stdout and stderr since this start. What it said in earlier lives is in the
+    /// file at [`log_path`], and proves nothing of this one.
+    pub fn log_text(&self) -> String {
+        let bytes = fs::read(&self.log).unwrap_or_default();
+        String::from_utf8_lossy(bytes.get(self.log_begin..).unwrap_or_default()).into_owned()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        sleepers::remove(self.address);
+        if self.child.try_wait().is_ok_and(|status| status.is_none()) {
+            let _ = self.child.kill();
+            let _ = self.child.wait();
+        }
+        if std::thread::panicking() {
+            // Without the frames of Java's stack traces, which would leave room for little else.
+            let text: String =
+                self.log_text().split_inclusive('\n').filter(|line| !line.starts_with("\tat ")).collect();
+            let start = text.len().saturating_sub(8_000);
+            let start = (start..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+            eprintln!(
+                "--- end of the log of the {:?} server on {}, --cores {} ---\n{}",
+                self.kind,
+                self.address,
+                self.cores,
+                &text[start..]
+            );
+        } else {
+            // A panic in one thread need not show in what the others answer.
+            let text = self.log_text();
+            assert!(
+                !text.contains("panicked at"),
+                "the {:?} server on {} panicked ({}):\n{text}",
+                self.kind,
+                self.address,
+                self.log.display()
+            );
+        }
+    }
+}
+
+/// The answer of whoever listens on `address` to a four-letter word; `None` if nobody does or it is cut off.
+pub fn four_letter(address: SocketAddr, word: &str) -> Option<String> {
+    four_letter_within(address, word, DEADLINE)
+}
+
+/// The same with a limit on each wait.
+pub fn four_letter_within(address: SocketAddr, word: &str, limit: Duration) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    stream.set_read_timeout(Some(limit)).expect("a read timeout");
+    stream.write_all(word.as_bytes()).ok()?;
+    stream.shutdown(Shutdown::Write).ok()?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text).ok()?;
+    Some(text)
+}
+
+/// SIGTERM to a child that has not been waited for, so that its pid is still its own.
+pub fn terminate(child: &Child) {
+    send(child, "TERM");
+}
+
+fn send(child: &Child, signal: &str) {
+    let status = Command::new("/bin/sh").args(["-c", &format!("kill -{signal} {}", child.id())]).status();
+    assert!(status.is_ok_and(|status| status.success()), "SIG{signal} to {}", child.id());
+}
+
+/// Waits for the end of a child, at most `limit`.
+pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
+    let deadline = Instant::now() + limit;
+    loop {
+        if let Some(status) = child.try_wait().expect("the state of a child") {
+            return Some(status);
+        }
+        if Instant::now() > deadline {
+            return None;
+        }
+        // Polled: std has no wait with a limit, and a helper thread per wait would outlive the test.
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
