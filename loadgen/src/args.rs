@@ -1,15 +1,16 @@
 //! The command line.
 
 use crate::{
-    access::AccessArgs,
-    compare::{Budget, budget},
-    hosts::Hosts,
-    keys::{DEPTH_LIMIT, KeySpace, Popularity, popularity},
-    mix::{Mix, Pace, Plan, Stream, mix},
-    operation::Operation,
+    connection::{access::AccessArgs, hosts::Hosts},
+    output::compare::{Budget, budget},
     run::Settings,
-    traffic::Phases,
     units::{ByteRange, byte_range, count, duration, duration_nanos, rate, seed},
+    workload::{
+        keys::{DEPTH_LIMIT, KeySpace, Popularity, popularity},
+        mix::{Mix, Pace, Plan, Stream, mix},
+        operation::Operation,
+        traffic::Phases,
+    },
 };
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Parser, Subcommand};
@@ -202,7 +203,7 @@ pub struct RunArgs {
     /// Write the results as JSON to this file; - is standard output
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub json: Option<PathBuf>,
-    /// Write a report with status snapshots to this file
+    /// Write a report with pictures to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub html: Option<PathBuf>,
     /// Write response times per second as an HdrHistogram log to this file

@@ -2,15 +2,18 @@
 
 use crate::{
     args::{Command, CommandLine, CompareArgs, FindMaxArgs, RunArgs, ScenarioArgs},
-    clock::nanos,
-    compare, find_max,
+    find_max,
     find_max::{Objective, Search},
-    hdr_log::interval_log,
-    layout,
-    live::{Live, tell},
-    page::page,
-    report::Report,
+    measure::clock::nanos,
+    output::{
+        compare,
+        hdr_log::interval_log,
+        live::{Live, tell},
+        page::page,
+        report::Report,
+    },
     run, scenario,
+    workload::layout,
 };
 use anyhow::{Context, ensure};
 use serde::Serialize;

@@ -1,12 +1,14 @@
 //! The highest rate at which a latency objective holds, found by bisection.
 
 use crate::{
-    clock::{Nanos, SECOND},
-    mix::{Pace, Plan, Stream},
-    report::Report,
+    measure::{
+        clock::{Nanos, SECOND},
+        timeline::Second,
+    },
+    output::report::Report,
     run::{self, Settings, Watcher},
-    timeline::Second,
     units::{show_count, show_nanos, three_digits},
+    workload::mix::{Pace, Plan, Stream},
 };
 use std::{
     fmt::Write,
@@ -290,7 +292,10 @@ mod tests {
         for busy in [
             Report { client_utilisation: 0.9, ..report() },
             Report {
-                schedule_lag_ns: crate::report::Latency { p99: 9_000_000, ..report().schedule_lag_ns },
+                schedule_lag_ns: crate::output::report::Latency {
+                    p99: 9_000_000,
+                    ..report().schedule_lag_ns
+                },
                 ..report()
             },
         ] {

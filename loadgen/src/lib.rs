@@ -6,42 +6,17 @@
 //! alone: it must measure any server, so it knows nothing about how ours is made.
 #![forbid(unsafe_code)]
 
-pub mod access;
 pub mod args;
-pub mod chart;
-pub mod claim;
-pub mod client;
-pub mod clock;
 pub mod command;
-pub mod compare;
+pub mod connection;
 mod deprecated;
-pub mod engine;
-pub mod facts;
-pub mod fan_out;
 pub mod find_max;
-pub mod gathering;
-pub mod hdr_log;
-pub mod hosts;
-pub mod keys;
-pub mod layout;
-pub mod link;
-pub mod live;
-pub mod missing;
-pub mod mix;
-pub mod operation;
-pub mod page;
-pub mod paths;
-pub mod presence;
-pub mod process;
-pub mod recipe;
-pub mod record;
-pub mod reply;
-pub mod report;
+pub mod measure;
+pub mod output;
 pub mod run;
 pub mod scenario;
-pub mod stamp;
-pub mod storm;
-pub mod timeline;
-pub mod traffic;
 pub mod units;
-pub mod verify;
+pub mod workload;
+
+#[doc(hidden)]
+pub use deprecated::moved::*;

@@ -1,7 +1,7 @@
 //! The command `loadgen`.
 
 use clap::Parser;
-use loadgen::{args::CommandLine, command, live::tell};
+use loadgen::{args::CommandLine, command, output::live::tell};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -3,22 +3,23 @@
 #[doc(hidden)]
 pub use crate::deprecated::run::*;
 use crate::{
-    claim::Claim,
-    client::Client,
-    clock::{Clock, Nanos, SECOND},
-    engine::Engine,
-    facts::ServerFacts,
-    hosts::Hosts,
-    layout,
-    link::Link,
-    mix::{Pace, Plan},
-    operation::{Operation, put_path},
-    process::{self, Usage},
-    record::{Interval, Measured, Recorder, histogram},
-    stamp::Expectation,
-    timeline::{self, Timeline},
-    traffic::{Phases, Shared, Traffic},
-    verify::{Findings, Witness},
+    connection::{client::Client, engine::Engine, hosts::Hosts, link::Link},
+    measure::{
+        clock::{Clock, Nanos, SECOND},
+        facts::ServerFacts,
+        process::{self, Usage},
+        record::{Interval, Measured, Recorder, histogram},
+        timeline::{self, Timeline},
+    },
+    workload::{
+        claim::Claim,
+        layout,
+        mix::{Pace, Plan},
+        operation::{Operation, put_path},
+        stamp::Expectation,
+        traffic::{Phases, Shared, Traffic},
+        verify::{Findings, Witness},
+    },
 };
 use anyhow::{Context, anyhow};
 use std::{

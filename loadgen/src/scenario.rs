@@ -4,10 +4,11 @@
 pub use crate::deprecated::scenario::*;
 use crate::{
     args::ScenarioArgs,
-    fan_out::{Rereads, Watched},
-    hosts::Hosts,
-    layout, process,
+    connection::hosts::Hosts,
+    measure::process,
     run::{self, Watcher},
+    scenario::fan_out::{Rereads, Watched},
+    workload::layout,
 };
 use anyhow::{anyhow, bail};
 use std::sync::{
@@ -15,8 +16,11 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+pub mod fan_out;
 mod outcome;
+pub mod recipe;
 mod stage;
+pub mod storm;
 
 pub use outcome::{SCHEMA, ScenarioOutcome};
 use stage::{Stage, plain_run};

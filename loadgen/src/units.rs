@@ -1,6 +1,6 @@
 //! What people write on a command line: `50k/s`, `30s`, `100..1k`. Each parser says what to write instead.
 
-use crate::clock::{Nanos, SECOND, nanos};
+use crate::measure::clock::{Nanos, SECOND, nanos};
 use std::time::Duration;
 
 /// Splits `12.5abc` into the number and the rest.

@@ -7,12 +7,10 @@ use clap::Parser;
 use fake::{Fake, Manner};
 use loadgen::{
     args::{Command, CommandLine},
-    compare,
-    page::page,
-    report::Report,
+    measure::timeline::Second,
+    output::{compare, page::page, report::Report},
     run::{self, Watcher},
     scenario,
-    timeline::Second,
 };
 use std::{
     net::TcpListener,
@@ -363,9 +361,8 @@ fn the_measured_part_begins_with_a_whole_second() {
 #[test]
 fn a_root_that_another_generator_uses_is_refused() {
     use loadgen::{
-        client::Client,
-        hosts::Hosts,
-        operation::{Mode, put_create},
+        connection::{client::Client, hosts::Hosts},
+        workload::operation::{Mode, put_create},
     };
     let fake = Fake::start(Manner::Honest);
     load("--writes 100/s -c 1 -d 100ms --warmup 0s --keep", &fake.address);
@@ -416,7 +413,12 @@ fn of_two_generators_that_begin_at_once_one_goes_on() {
 
 /// The sessions of a run whose claim meets another one's: what is left when both have looked at the same moment.
 fn load_claimed_elsewhere(line: &str, hosts: &str) -> anyhow::Result<()> {
-    use loadgen::{claim::Claim, clock::Clock, engine::Engine, hosts::Hosts, link::Link, recipe::Recipe};
+    use loadgen::{
+        connection::{engine::Engine, hosts::Hosts, link::Link},
+        measure::clock::Clock,
+        scenario::recipe::Recipe,
+        workload::claim::Claim,
+    };
     let settings = CommandLine::try_parse_from(["loadgen"].into_iter().chain(line.split(' '))).unwrap();
     let plan = settings.run.settings()?.plan;
     let mut link = Link::new(0, 0, 0);

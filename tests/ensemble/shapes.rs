@@ -125,8 +125,7 @@ fn works(kinds: &[Kind; 3], shape: Shape) -> Cluster {
 #[test]
 fn servers_meet_over_ipv6() {
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        println!("this machine has no ::1: not tried");
-        return;
+        return support::skip::because("this machine has no IPv6 loopback");
     }
     let zkfast = Kind::under_test();
     works(&[zkfast, zkfast, Kind::Apache], Shape { host: Some("[::1]"), ..Shape::default() });

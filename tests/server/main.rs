@@ -1,4 +1,4 @@
-//! One server, with the tests' own client. Nothing here needs Java.
+//! One server, with the tests' own client.
 
 mod bad_input;
 mod durability;

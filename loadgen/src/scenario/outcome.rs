@@ -1,7 +1,7 @@
 //! What came of a scenario: for people and as JSON.
 
 use crate::{
-    report::{Latency, Report},
+    output::report::{Latency, Report},
     units::{show_count, show_nanos, three_digits},
 };
 use hdrhistogram::Histogram;

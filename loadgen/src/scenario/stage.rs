@@ -3,18 +3,24 @@
 use super::{SESSION_TIMEOUT_MS, ScenarioOutcome};
 use crate::{
     args::{CommandLine, ScenarioArgs},
-    claim::Claim,
-    client::Client,
-    clock::{Clock, SECOND, nanos},
-    engine::{Engine, Load},
-    fan_out::{Extent, FanOut, Rereads, Watched},
-    hosts::Hosts,
-    link::Link,
-    recipe::Recipe,
-    record::histogram,
-    report::Report,
+    connection::{
+        client::Client,
+        engine::{Engine, Load},
+        hosts::Hosts,
+        link::Link,
+    },
+    measure::{
+        clock::{Clock, SECOND, nanos},
+        record::histogram,
+    },
+    output::report::Report,
     run::{self, Watcher},
-    storm::{Aftermath, Storm},
+    scenario::{
+        fan_out::{Extent, FanOut, Rereads, Watched},
+        recipe::Recipe,
+        storm::{Aftermath, Storm},
+    },
+    workload::claim::Claim,
 };
 use anyhow::anyhow;
 use clap::Parser;

@@ -5,10 +5,12 @@ use clap::Parser;
 
 use loadgen::{
     args::CommandLine,
-    compare::{self, budget},
-    report::Report,
+    measure::timeline::Second,
+    output::{
+        compare::{self, budget},
+        report::Report,
+    },
     run::{self, Watcher},
-    timeline::Second,
 };
 use std::{
     fs::{File, OpenOptions},

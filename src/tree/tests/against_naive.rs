@@ -437,7 +437,7 @@ fn check_nodes<'t>(naive: &NaiveTree, find: impl Fn(&str) -> Option<NodeRef<'t>>
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
-    /// Any difference between replicas, views or a replay begins as a difference from this simple status snapshot.
+    /// Any difference between replicas, views or a replay begins as a difference from this simple model.
     #[test]
     fn the_tree_is_the_naive_tree(steps in prop::collection::vec(step(), 1..25)) {
         let mut world = World::new();

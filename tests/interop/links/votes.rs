@@ -398,8 +398,7 @@ fn callers_are_refused_while_the_quorum_port_is_taken() {
 #[test]
 fn peers_are_reached_at_any_of_their_addresses() {
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        eprintln!("this machine has no IPv6 loopback: nothing to test");
-        return;
+        return support::skip::because("this machine has no IPv6 loopback");
     }
     let nobody =
         TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map(|listener| port_of(&listener)).expect("a port");

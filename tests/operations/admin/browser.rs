@@ -105,7 +105,7 @@ impl Browser {
         self.call("Input.insertText", json!({ "text": text }));
     }
 
-    /// The page fits a phone in the dark and a queue by day. `ZKFAST_PICTURES` names a folder for status snapshots of both.
+    /// The page fits a phone in the dark and a desktop by day. `ZKFAST_PICTURES` names a folder for screenshots of both.
     pub fn look(&mut self, name: &str) {
         for (width, height, scheme) in [(390, 1300, "dark"), (1400, 850, "light")] {
             self.call(

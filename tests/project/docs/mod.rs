@@ -37,8 +37,8 @@ fn commands_do_what_the_pages_say() {
         for page in pages.iter().filter(|page| page.blocks().iter().any(Block::is_run)) {
             scope.spawn(|| match session::run(page) {
                 Ok(out) => println!("{}:\n{out}", page.path),
-                Err(why) => assert!(
-                    std::env::var_os("ZKFAST_DOCS_SKIP").is_some(),
+                Err(why) if std::env::var_os("ZKFAST_DOCS_SKIP").is_some() => support::skip::because(why),
+                Err(why) => panic!(
                     "this machine does not let the test have a network (ZKFAST_DOCS_SKIP=1 skips it): {why}"
                 ),
             });

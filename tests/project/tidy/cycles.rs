@@ -135,7 +135,7 @@ fn cycles_are_found_and_families_are_none() {
     check(
         &[
             ("src/edge/a.rs", "use super::{b::{B, C as D}, z};"),
-            ("src/edge/b.rs", "use super::edge::c::C;"),
+            ("src/edge/b.rs", "use crate::edge::c::C;"),
             ("src/edge/c.rs", "fn f(a: super::a::A) {}"),
             ("src/edge/z.rs", "// super::a\n#[cfg(test)]\nmod tests { use super::super::a; }"),
         ],
@@ -146,9 +146,9 @@ fn cycles_are_found_and_families_are_none() {
         ],
     );
     check(&[("src/edge/mod.rs", "pub use self::a::A;"), ("src/edge/a.rs", "use super::B;")], &[]);
-    check(&[("src/tree/a.rs", "use super::b::B;"), ("src/wire/b.rs", "use super::a::A;")], &[]);
+    check(&[("src/tree/a.rs", "use crate::b::B;"), ("src/wire/b.rs", "use crate::a::A;")], &[]);
     check(
-        &[("src/wire/a.rs", "use super::b::B;"), ("src/wire/b.rs", "use super::a;")],
+        &[("src/wire/a.rs", "use crate::b::B;"), ("src/wire/b.rs", "use crate::a;")],
         &["src/wire/a.rs -> src/wire/b.rs", "src/wire/b.rs -> src/wire/a.rs"],
     );
 }

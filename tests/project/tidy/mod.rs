@@ -131,23 +131,23 @@ fn a_wrong_import_is_found_in_every_form() {
         let found = rules::wrong_imports(path, source);
         assert_eq!(found.len(), expected, "{path}: {source}: {found:?}");
     };
-    check("src/edge/deliver.rs", "use super::pipeline::commit;", 1);
-    check("src/edge/deliver.rs", "use super::{config::limits, pipeline::{commit, submit}, storage};", 2);
+    check("src/edge/deliver.rs", "use crate::pipeline::commit;", 1);
+    check("src/edge/deliver.rs", "use crate::{config::limits, pipeline::{commit, submit}, storage};", 2);
     check("src/edge/deliver.rs", "let x = crate::storage::TxnLog::open();", 1);
     check(
         "src/edge/deliver.rs",
-        "use super::cores::lanes; // crate::pipeline\nlet s = \"crate::pipeline\";",
+        "use crate::cores::lanes; // crate::pipeline\nlet s = \"crate::pipeline\";",
         0,
     );
     check("src/edge/deliver.rs", "use super::super::pipeline;", 1);
     check("src/edge/deliver.rs", "use super::reads; use super::super::edge::reads;", 0);
     check("src/status/mod.rs", "use super::pipeline::Pipeline;", 1);
     check("src/tree/prepare.rs", "use zkfast_zab::Node;", 1);
-    check("src/tree/prepare.rs", "use super::zab; use zkfast_wire::Zxid;", 0);
+    check("src/tree/prepare.rs", "use crate::zab; use zkfast_wire::Zxid;", 0);
     check("src/zab/node.rs", "fn f(tree: &zkfast_tree::Tree) {}", 1);
     check(
         "src/pipeline/effects.rs",
-        "use zkfast_tree::Tree;\nuse zkfast_zab::Node;\nuse super::edge::deliver;",
+        "use zkfast_tree::Tree;\nuse zkfast_zab::Node;\nuse crate::edge::deliver;",
         1,
     );
     check("loadgen/src/main.rs", "use zkfast_wire::Zxid; use zkfast::config;", 1);
@@ -185,7 +185,7 @@ fn a_stray_wall_clock_is_found() {
     check("src/links/peer.rs", "use std::time::{Duration, SystemTime};", 1);
     check("src/links/peer.rs", "let until = std::time::UNIX_EPOCH + LIMIT;", 1);
     check("src/pipeline/sessions.rs", "let now_ms = self.wall_ms;", 1);
-    check("src/pipeline/roles/expiry.rs", "use super::cores::clock; let now_ms = clock::wall_ms();", 1);
+    check("src/pipeline/roles/expiry.rs", "use crate::cores::clock; let now_ms = clock::wall_ms();", 1);
     check("src/zab/node.rs", "clock_gettime(ClockId::Realtime)", 1);
     check("src/zab/node.rs", "// wall_ms\nlet name = \"SystemTime\";", 0);
     check("src/pipeline/roles/leader.rs", "let time_ms = self.wall_ms;", 0);

@@ -8,10 +8,10 @@ mod secured;
 use clap::Parser;
 use loadgen::{
     args::{Command, CommandLine},
-    report::Report,
+    measure::timeline::Second,
+    output::report::Report,
     run::{self, Watcher},
     scenario,
-    timeline::Second,
 };
 use std::{
     sync::{

@@ -2,7 +2,7 @@
 
 use super::{ALL, Acts};
 use clap::Parser;
-use loadgen::{args::CommandLine, report::Report, run};
+use loadgen::{args::CommandLine, output::report::Report, run};
 use std::{fs, path::Path, sync::Arc};
 use support::{
     Kind, Server, Settings,

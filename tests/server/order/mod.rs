@@ -319,7 +319,7 @@ fn pings_wait_in_line_and_unknown_operations_end_the_connection() {
     client.submit_as(Xid(77), 4_711, &[]);
     client.flush().expect("an open connection");
     match client.next() {
-        Some(Incoming::Reply { xid: 77, err: -6, body, .. }) => assert_eq!(body, []),
+        Some(Incoming::Reply { xid: 77, err: -6, body, .. }) => assert_eq!(body, b""),
         other => panic!("operation 4711 was answered with {other:?}"),
     }
     assert_eq!(client.next(), None, "and then the connection ends");

@@ -10,7 +10,7 @@ use crate::{
     table::Sample,
 };
 use anyhow::{Context, ensure};
-use loadgen::mix::{Pace, Stream, mix};
+use loadgen::workload::mix::{Pace, Stream, mix};
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpStream,

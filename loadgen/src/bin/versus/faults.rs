@@ -3,13 +3,15 @@
 use crate::group::Group;
 use anyhow::{Context, ensure};
 use loadgen::{
-    hosts::Hosts,
-    keys::{KeySpace, Popularity},
-    mix::{Pace, Plan, Stream, mix},
+    connection::hosts::Hosts,
+    measure::timeline::Second,
     run::{self, Settings, Watcher},
-    timeline::Second,
-    traffic::Phases,
     units::ByteRange,
+    workload::{
+        keys::{KeySpace, Popularity},
+        mix::{Pace, Plan, Stream, mix},
+        traffic::Phases,
+    },
 };
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -62,7 +64,7 @@ pub fn lose_follower(group: &mut Group, round: usize) -> anyhow::Result<Disturba
     let list = group.hosts.list.iter().enumerate().filter(|(at, _)| *at != victim);
     let hosts = Hosts { list: list.map(|(_, host)| host.clone()).collect(), ..group.hosts.clone() };
     let [warmup, before, after] = SECONDS;
-    let nanos = |seconds| loadgen::clock::nanos(Duration::from_secs(seconds));
+    let nanos = |seconds| loadgen::measure::clock::nanos(Duration::from_secs(seconds));
     let stream = Stream { rate: RATE, mix: mix("set").map_err(anyhow::Error::msg)? };
     let settings = Settings {
         hosts: Arc::new(hosts),

@@ -1,12 +1,14 @@
 //! The servers that one side of a comparison consists of: one alone, or an ensemble of three on loopback.
 
-use crate::servers::{ANSWER_TIMEOUT, Make, Member, Place, Server, free_ports};
+use crate::servers::{ANSWER_TIMEOUT, EnsembleMember, Make, Place, Server, free_ports};
 use anyhow::{Context, anyhow, ensure};
 use loadgen::{
-    client::{Client, four_letter_word},
-    hosts::Hosts,
-    operation::{Mode, put_create},
-    process::{cpu_of_threads, usage_of_all},
+    connection::{
+        client::{Client, four_letter_word},
+        hosts::Hosts,
+    },
+    measure::process::{cpu_of_threads, usage_of_all},
+    workload::operation::{Mode, put_create},
 };
 use std::{
     fmt::Write,
@@ -51,7 +53,7 @@ impl Group {
         }
         for (index, port) in ports.into_iter().enumerate() {
             let id = u8::try_from(index + 1)?;
-            let member = Some(Member { id, server_lines: server_lines.clone() });
+            let member = Some(EnsembleMember { id, server_lines: server_lines.clone() });
             members.push(Server::spawn(
                 make,
                 Place { directory: directory.join(id.to_string()), port, member, lines: String::new() },

@@ -3,14 +3,16 @@
 use crate::{group::Group, secure, servers::Make, table::Sample};
 use anyhow::ensure;
 use loadgen::{
-    keys::{KeySpace, Popularity},
-    mix::{Pace, Plan, mix},
-    operation::Operation,
-    report::Report,
+    measure::timeline::Second,
+    output::report::Report,
     run::{self, Settings, Watcher},
-    timeline::Second,
-    traffic::Phases,
     units::ByteRange,
+    workload::{
+        keys::{KeySpace, Popularity},
+        mix::{Pace, Plan, mix},
+        operation::Operation,
+        traffic::Phases,
+    },
 };
 use std::{
     path::Path,
@@ -185,7 +187,7 @@ pub fn load(
 ) -> anyhow::Result<Sample> {
     let (creates, is_open) = (pace.has(Operation::Create), matches!(pace, Pace::Open { .. }));
     let root = if creates { format!("/loadgen{pair}") } else { "/loadgen".to_owned() };
-    let nanos = loadgen::clock::nanos;
+    let nanos = loadgen::measure::clock::nanos;
     let settings = Settings {
         hosts: Arc::new(group.hosts.clone()),
         plan: Arc::new(Plan {

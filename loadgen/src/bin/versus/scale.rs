@@ -3,15 +3,14 @@
 use crate::servers::{Make, Server, free_port};
 use anyhow::{Context, anyhow};
 use loadgen::{
-    client::Client,
-    clock::Clock,
-    engine::Engine,
-    fan_out::{Extent, FanOut, Rereads, Round, Watched},
-    keys::KeySpace,
-    layout::{Values, create_all},
-    link::Link,
-    process,
+    connection::{client::Client, engine::Engine, link::Link},
+    measure::{clock::Clock, process},
+    scenario::fan_out::{Extent, FanOut, Rereads, Round, Watched},
     units::ByteRange,
+    workload::{
+        keys::KeySpace,
+        layout::{Values, create_all},
+    },
 };
 use std::{
     path::Path,

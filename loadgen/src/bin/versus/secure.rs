@@ -5,7 +5,7 @@ use crate::{
     servers::{Make, Server, free_ports},
 };
 use anyhow::{Context, ensure};
-use loadgen::{access::AccessArgs, client::Client, hosts::Hosts};
+use loadgen::connection::{access::AccessArgs, client::Client, hosts::Hosts};
 use std::{
     fs,
     path::Path,

@@ -1,7 +1,7 @@
 //! Starting and stopping the servers that are compared, each on its own port and directory.
 
 use anyhow::{Context, bail};
-use loadgen::{client::Client, hosts::Hosts};
+use loadgen::connection::{client::Client, hosts::Hosts};
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
@@ -108,14 +108,14 @@ pub struct Place {
     /// For clients.
     pub port: u16,
     /// What it is in an ensemble, if it is in one.
-    pub member: Option<Member>,
+    pub member: Option<EnsembleMember>,
     /// Further lines of its `zoo.cfg`, which win over those before.
     pub lines: String,
 }
 
 /// A member of an ensemble.
 #[derive(Clone, Debug)]
-pub struct Member {
+pub struct EnsembleMember {
     /// `myid`.
     pub id: u8,
     /// The lines `server.N=...` of all members.

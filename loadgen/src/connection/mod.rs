@@ -1,0 +1,10 @@
+//! Reaching servers: addresses, logins, sessions, and the loop that serves their sockets.
+
+pub mod access;
+pub mod client;
+pub mod engine;
+pub mod hosts;
+pub mod link;
+pub mod presence;
+pub mod reply;
+pub mod startup;

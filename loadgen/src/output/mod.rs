@@ -1,0 +1,8 @@
+//! What a run shows: progress, the report, its charts and files, and the comparison of runs.
+
+pub mod chart;
+pub mod compare;
+pub mod hdr_log;
+pub mod live;
+pub mod page;
+pub mod report;

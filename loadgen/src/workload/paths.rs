@@ -1,0 +1,50 @@
+//! Where the nodes of a load stand beneath its root; those of its key space are [`keys`](crate::workload::keys)'.
+
+use crate::workload::keys::put_digits;
+
+/// Appends the path of node `number` that connection `link` creates.
+pub fn put_created_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
+    put_below(root, "/created/c", out);
+    put_numbers(link, number, 9, out);
+}
+
+/// Appends the path of a sequential node, without its number.
+pub fn put_sequence_path(root: &str, out: &mut Vec<u8>) {
+    put_below(root, "/sequence/s-", out);
+}
+
+/// Appends the path of the parent of all ephemeral nodes.
+pub fn put_ephemeral_directory(root: &str, out: &mut Vec<u8>) {
+    put_below(root, "/ephemeral", out);
+}
+
+/// Appends the path of the ephemeral node `number` of connection `link`.
+pub fn put_ephemeral_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
+    put_below(root, "/ephemeral/e", out);
+    put_numbers(link, number, 9, out);
+}
+
+/// Appends the path of node `place` of those that connection `link` alone watches.
+pub fn put_watched_path(root: &str, link: u64, place: u64, out: &mut Vec<u8>) {
+    put_below(root, "/watched/w", out);
+    put_numbers(link, place, 3, out);
+}
+
+/// Appends the path of the node whose children are listed.
+pub fn put_list_path(root: &str, out: &mut Vec<u8>) {
+    put_below(root, "/list", out);
+}
+
+#[inline]
+fn put_below(root: &str, rest: &str, out: &mut Vec<u8>) {
+    out.extend_from_slice(root.as_bytes());
+    out.extend_from_slice(rest.as_bytes());
+}
+
+/// The end of a name that is one connection's own: `00007-012`.
+#[inline]
+fn put_numbers(link: u64, number: u64, digits: usize, out: &mut Vec<u8>) {
+    put_digits(link, 5, out);
+    out.push(b'-');
+    put_digits(number, digits, out);
+}
