@@ -3,7 +3,7 @@
 //!
 //! The tests run against zkfast. With `ZKFAST_UNDER_TEST=apache` in the environment they run against Apache
 //! ZooKeeper instead: a test that fails there is wrong about ZooKeeper, not about zkfast.
-#![allow(missing_docs, reason = "for tests only")]
+#![allow(missing_docs, clippy::should_implement_trait, reason = "for tests only")]
 
 pub mod authority;
 pub mod client;
