@@ -113,10 +113,10 @@ pub struct CompareArgs {
     pub before: String,
     /// JSON of the runs to compare with it
     pub after: String,
-    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a figure such as errors>0; may be repeated
+    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as errors>0; may be repeated
     #[arg(long, value_name = "BUDGET", value_parser = budget)]
     pub fail_if: Vec<Budget>,
-    /// Let --fail-if judge changes of fewer than 4 runs a side by blocks of 5 s; identical servers may fail it
+    /// Let --fail-if compare changes of fewer than 4 runs a side by blocks of 5 s; identical servers may fail it
     #[arg(long)]
     pub by_blocks: bool,
 }
@@ -203,13 +203,13 @@ pub struct RunArgs {
     /// Write the results as JSON to this file; - is standard output
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub json: Option<PathBuf>,
-    /// Write a report with pictures to this file
+    /// Write a report with charts to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub html: Option<PathBuf>,
     /// Write response times per second as an HdrHistogram log to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub hlog: Option<PathBuf>,
-    /// Exit with 1 if a figure of this run is beyond a limit, such as errors>0, p99>5ms or ops/s<40k; may be repeated
+    /// Exit with 1 if a measurement of this run is beyond a limit, such as errors>0, p99>5ms or ops/s<40k; may be repeated
     #[arg(long, value_name = "BUDGET", value_parser = budget, help_heading = "Output")]
     pub fail_if: Vec<Budget>,
     /// No lines while it runs

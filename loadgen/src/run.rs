@@ -94,7 +94,7 @@ pub struct Outcome {
     pub server_gone: bool,
     /// Ended by Ctrl-C.
     pub interrupted: bool,
-    /// What could not be done behind the load; whole sentences.
+    /// What could not be done after the load; whole sentences.
     pub troubles: Vec<String>,
 }
 

@@ -165,7 +165,7 @@ impl Daemon {
         OpenOptions::new().create(true).append(true).open(&self.output)
     }
 
-    /// Why the server ended, for whoever started it.
+    /// Why the server ended, for the process that started it.
     fn last_words(&self) -> String {
         let text = fs::read(&self.output).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
@@ -179,7 +179,7 @@ impl Daemon {
         print!("Stopping zookeeper ... ");
         flush();
         match (self.running(), fs::read_to_string(&self.pid_file)) {
-            // One in the foreground has no file, and is left to whoever watches over it.
+            // One in the foreground has no file, and is left to the supervisor that watches over it.
             (Some(pid), text) if text.is_ok() || words_of(pid).contains(&"--detached".into()) => {
                 if let Err(error) = terminate(pid) {
                     // Its file stays, for somebody who may.
@@ -318,7 +318,7 @@ pub fn detach() {
     }
 }
 
-/// Tells whoever waits in [`Daemon::start`] that the server is up.
+/// Tells the process that waits in [`Daemon::start`] that the server is up.
 pub fn announce(is_detached: bool) {
     if is_detached {
         // Nobody may be waiting any more.

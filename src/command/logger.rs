@@ -1,10 +1,10 @@
 //! Log lines on standard error, written by a thread of their own.
 //!
 //! A core that logs must never wait for a terminal or a pipe that nobody reads: its line goes into a bounded queue, and
-//! when that is full it is dropped and counted. Lines of level error are different: whoever logs one waits (for a
+//! when that is full it is dropped and counted. Lines of level error are different: the thread that logs one waits (for a
 //! second at most) until it is out, because the process may be about to end.
 //!
-//! The shape is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:room] - text` (row O120), or a JSON object each with
+//! The shape is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:module] - text` (row O120), or a JSON object each with
 //! `ZKFAST_LOG_FORMAT=json`. `ZKFAST_LOG` chooses the least level: error, warn, info (default), debug or trace.
 //!
 //! Where standard error is a file, [`reopen`] goes on in a new one of its name: the old one was moved away.
@@ -32,7 +32,7 @@ enum Message {
     Line(String),
     /// Answered when all before it is written.
     Flush(Sender<()>),
-    /// What comes behind this goes to a new file.
+    /// What comes after this goes to a new file.
     Reopen,
 }
 
@@ -93,7 +93,7 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Goes on in a new file, if standard error is one: whoever moved the old one away asks for it.
+/// Goes on in a new file, if standard error is one: the tool that moved the old one away asks for it.
 pub fn reopen() {
     if let Some(lines) = LINES.get() {
         let _ = lines.send_timeout(Message::Reopen, TIMEOUT);
@@ -250,7 +250,7 @@ mod tests {
         assert!(end.starts_with("myid:1] - INFO  [") && end.contains(":handshake] - text with"), "{line}");
     }
 
-    /// Danger: whoever collects the lines by program stumbles over one.
+    /// Danger: a collector that collects the lines by program stumbles over one.
     /// Danger: a name in a certificate or a login writes a line that never happened.
     #[test]
     fn a_message_forges_no_line() {

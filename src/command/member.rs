@@ -70,7 +70,7 @@ fn committed(last: Zxid, dirs: &DataDirs) -> Zxid {
     committed
 }
 
-/// What the disk says of the ensemble's members, unless this server's lines are newer: whoever gives it others than it was started
+/// What the disk says of the ensemble's members, unless this server's lines are newer: an operator who gives it others than it was started
 /// with last knows of all that is there. Otherwise a whole ensemble would abstain for ever after such a change.
 fn members(tree: &Tree, dirs: &DataDirs, own: &Ensemble) -> Option<Bytes> {
     let text = tree.node("/zookeeper/config").and_then(|node| node.data()).map(Bytes::copy_from_slice);

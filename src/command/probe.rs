@@ -158,7 +158,7 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
     (notes, secure)
 }
 
-/// Host, if it has one, and port behind the `;` of a server line.
+/// Host, if it has one, and port after the `;` of a server line.
 fn client_part(lines: &Lines, key: &str) -> Option<(Option<String>, String)> {
     let (_, client) = lines.get(key)?.split_once(';')?;
     match client.trim().rsplit_once(':') {

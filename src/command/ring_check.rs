@@ -19,7 +19,7 @@ pub(super) fn ring_works() -> Result<(), StartError> {
 pub(super) fn raise_to_hard(resource: Resource) -> u64 {
     let now = getrlimit(resource);
     if now.current != now.maximum {
-        // A refusal leaves the old limit, which is what the caller judges.
+        // A refusal leaves the old limit, which is what the caller checks.
         let _ = setrlimit(resource, Rlimit { current: now.maximum, maximum: now.maximum });
     }
     getrlimit(resource).current.unwrap_or(u64::MAX)

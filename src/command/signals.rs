@@ -88,7 +88,7 @@ impl SignalWatch {
         }
     }
 
-    /// For whoever has another reason to stop the server.
+    /// For a caller that has another reason to stop the server.
     pub fn stopper(&self) -> Sender<StopCause> {
         self.stop.clone()
     }

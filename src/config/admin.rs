@@ -33,7 +33,7 @@ pub struct HttpAddress {
 pub enum Https {
     /// It does not.
     Off,
-    /// `admin.portUnification`: with whoever begins with it.
+    /// `admin.portUnification`: with a client that begins with it.
     Offered,
     /// `admin.forceHttps`: with everybody.
     Forced,
@@ -171,7 +171,7 @@ mod tests {
         );
     }
 
-    /// Danger: whoever can ask for the configuration can do everything.
+    /// Danger: a client that can ask for the configuration can do everything.
     #[test]
     fn no_secret_is_shown() {
         let file = b"# a comment\ntickTime = 5\nssl.keyStore.password=first\nDigestAuthenticationProvider.superDigest=a:b\n";

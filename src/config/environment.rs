@@ -118,7 +118,7 @@ impl Environment {
         self.get(name).filter(|value| !value.to_string_lossy().contains(shell::UNKNOWN)).map(PathBuf::from)
     }
 
-    /// Where the value of a variable comes from, for whoever must correct it: a file, or the variable itself.
+    /// Where the value of a variable comes from, for the operator who must correct it: a file, or the variable itself.
     pub fn origin(&self, name: &str) -> PathBuf {
         self.set_by.get(name).cloned().unwrap_or_else(|| name.into())
     }

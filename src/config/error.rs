@@ -1,4 +1,4 @@
-//! The one error of this room: where, what is wrong, and what to write instead.
+//! The one error of this module: where, what is wrong, and what to write instead.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -55,7 +55,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
 /// How a warning says what becomes of [`not_a_value`].
 pub(super) const NOT_MEANT: &str = "is taken for a part of the value, as with Apache";
 
-/// What in a value was probably not meant to be a part of it: this format knows no comment behind a value and no quotes.
+/// What in a value was probably not meant to be a part of it: this format knows no comment after a value and no quotes.
 pub(super) fn not_a_value(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {

@@ -276,7 +276,7 @@ impl Settings {
     }
 }
 
-/// A value for the advice to whoever wrote `text`: the number in it, or a usual one. Where a unit follows, the number is not
+/// A value for the advice to the operator who wrote `text`: the number in it, or a usual one. Where a unit follows, the number is not
 /// what was meant: `2s` is not 2 milliseconds.
 fn example(key: &str, text: &str, default: i32) -> Option<i32> {
     let bare = text.trim_start_matches(['"', '\'', ' ', '=']);

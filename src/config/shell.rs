@@ -1,6 +1,6 @@
 //! What a file of shell assignments sets, read without a shell: `java.env` and `zookeeper-env.sh` (row O108).
 //!
-//! Understood are assignments, also behind `export`, with quotes, `+=`, `$NAME`, `${NAME}` and `${NAME:-default}`; that is
+//! Understood are assignments, also after `export`, with quotes, `+=`, `$NAME`, `${NAME}` and `${NAME:-default}`; that is
 //! what such files have. Anything else would need a shell to be run: it is passed over and named to the caller. A value
 //! that a command would give stands as [`UNKNOWN`] in its word.
 
@@ -375,7 +375,7 @@ mod tests {
         );
     }
 
-    /// Danger: what stands behind a condition is taken for said.
+    /// Danger: what stands after a condition is taken for said.
     #[test]
     fn what_needs_a_shell_is_passed_over_and_named() {
         check(

@@ -30,7 +30,7 @@ impl fmt::Debug for Password {
 /// A key store or a trust store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoreKeys {
-    /// With what its keys begin, such as `ssl.keyStore`, for whoever must be told of it.
+    /// With what its keys begin, such as `ssl.keyStore`, for an operator who must be told of it.
     pub name: String,
     /// `.location`.
     pub location: PathBuf,
@@ -57,7 +57,7 @@ pub enum ClientAuth {
 pub struct HostChecks {
     /// `ssl.hostnameVerification`: that of a server that this one calls.
     pub of_called: bool,
-    /// `ssl.clientHostnameVerification`: that of whoever calls.
+    /// `ssl.clientHostnameVerification`: that of the server that calls.
     pub of_callers: bool,
     /// `ssl.allowReverseDnsLookup`: where only an address is known, its name counts too.
     pub looks_up: bool,

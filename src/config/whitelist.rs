@@ -1,4 +1,4 @@
-//! Which four-letter words may run: `4lw.commands.whitelist` (row O43, `FourLetterCommands.isEnabled`).
+//! Which four-letter commands may run: `4lw.commands.whitelist` (row O43, `FourLetterCommands.isEnabled`).
 
 use std::collections::BTreeSet;
 

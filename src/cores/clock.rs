@@ -116,7 +116,7 @@ impl Clock {
         }
     }
 
-    /// The time behind it, where somebody moves that.
+    /// The time after it, where somebody moves that.
     pub(super) const fn manual_time(&self) -> Option<&'static ManualTime> {
         match self.source {
             Source::Machine(_) => None,
@@ -151,7 +151,7 @@ impl Clock {
     }
 }
 
-/// Milliseconds since 1970 by the machine's calendar; may leap. For ctime, mtime and TTL alone, and in few rooms:
+/// Milliseconds since 1970 by the machine's calendar; may leap. For ctime, mtime and TTL alone, and in few modules:
 /// `WALL_CLOCK_ROOMS` in `tests/project/tidy/rules.rs`.
 pub fn wall_ms() -> i64 {
     SystemTime::now()

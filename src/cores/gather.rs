@@ -1,9 +1,9 @@
-//! A collector that travels round all client cores for the four-letter words that need lists from each of them
+//! A collector that travels round all client cores for the four-letter commands that need lists from each of them
 //! ([`Needs`](crate::status::four_letter::Needs)), and for `crst`, which each of them must act on.
 //!
-//! Whoever is asked makes it: a client core for one of its connections, or a thread that serves no clients, over HTTP, which
+//! The thread that is asked makes it: a client core for one of its connections, or a thread that serves no clients, over HTTP, which
 //! gives it to a client core. The pipeline adds what it alone knows and hands it to every core, each adds its rows, and
-//! whoever finds that none is missing sends it back. No core ever reads another's tables.
+//! the core that finds that none is missing sends it back. No core ever reads another's tables.
 
 use super::reply_address::ConnectionId;
 use crate::status::{

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 /// A question.
 #[derive(Clone, Debug)]
 pub enum Inquiry {
-    /// What the cores know, as a four-letter word tells it.
+    /// What the cores know, as a four-letter command tells it.
     Rows(Arc<Gather>),
     /// Eyes on the tree.
     Tree(Arc<ReadHandleRequest>),

@@ -10,7 +10,7 @@
 //! only if they are empty. The producer: (a) pushes, (b) fence, (c) reads `asleep`. With both fences sequentially
 //! consistent, either (3) sees the push of (a), or (c) sees the flag of (1). There is no third order.
 //!
-//! A producer may say that it *owes* the lane something: a value that others have got already, or one for which there was no room.
+//! A producer may say that it *owes* the lane something: a value that others have got already, or one for which there was no space.
 //! A consumer that finds it so is rung when the lane is whole again.
 //!
 //! The eventfd is watched edge-triggered and never read: each write wakes once, and its count of 64 bits does not run
@@ -58,7 +58,7 @@ pub struct Sleeper {
     epoll: OwnedFd,
 }
 
-/// Proof that whoever pushes will ring, for as long as it lives: the core may block.
+/// Proof that a producer that pushes will ring, for as long as it lives: the core may block.
 #[derive(Debug)]
 pub struct Asleep<'a> {
     flag: &'a AtomicBool,
@@ -137,13 +137,13 @@ impl BellEnd {
     /// Has `epoll` report each ring of this bell as an event with `data`; there is nothing to be read.
     ///
     /// # Errors
-    /// If the kernel has no room for another watched descriptor (`fs.epoll.max_user_watches`).
+    /// If the kernel has no space for another watched descriptor (`fs.epoll.max_user_watches`).
     pub fn watch_in(&self, epoll: impl AsFd, data: u64) -> io::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
         Ok(epoll::add(epoll, self, epoll::EventData::new_u64(data), flags)?)
     }
 
-    /// Before the core blocks: raises the flag, so that whoever pushes rings, unless `is_idle` denies, after the flag is
+    /// Before the core blocks: raises the flag, so that a producer that pushes rings, unless `is_idle` denies, after the flag is
     /// up, that there is nothing to do. The flag is down again when the proof is dropped.
     pub fn fall_asleep(&self, is_idle: impl FnOnce() -> bool) -> Option<Asleep<'_>> {
         let flag = &self.doorbell.shared.asleep;

@@ -1,7 +1,7 @@
-//! The tree, for a thread that serves no clients: it borrows a read handle on it, and looks by itself.
+//! Read access to the tree for a thread that serves no clients, such as the AdminServer's.
 //!
-//! The order travels through a client core to the pipeline, which owns the tree and answers with a value. What is read then costs
-//! neither of them anything but the old versions that the borrower may still need: it gives the a read handle back soon.
+//! The request travels through a client core to the pipeline, which owns the tree and answers with a handle. Reading then costs
+//! neither of them anything, but old versions are kept while the handle exists: drop it soon.
 
 use std::{
     fmt,
@@ -10,7 +10,7 @@ use std::{
 use zkfast_tree::{Reader, SnapshotWriter};
 use zkfast_wire::Zxid;
 
-/// What somebody wants to look at the tree with.
+/// Which kind of handle is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadHandleKind {
     /// For some nodes, at the newest state.
@@ -23,7 +23,7 @@ pub enum ReadHandleKind {
     CommittedLog,
 }
 
-/// What he gets.
+/// The answer.
 pub enum ReadHandle {
     /// For some nodes.
     Reader(Reader),
@@ -38,7 +38,7 @@ pub enum ReadHandle {
     },
 }
 
-/// The order, and the place of its answer.
+/// The request, and the slot for its answer.
 pub struct ReadHandleRequest {
     wanted: ReadHandleKind,
     lent: Mutex<Option<ReadHandle>>,
@@ -46,7 +46,7 @@ pub struct ReadHandleRequest {
 }
 
 impl ReadHandleRequest {
-    /// An order; `wake` is called when it is answered.
+    /// A request; `wake` is called when it is answered.
     pub fn new(wanted: ReadHandleKind, wake: Box<dyn Fn() + Send + Sync>) -> Self {
         Self { wanted, lent: Mutex::default(), wake }
     }

@@ -1,4 +1,4 @@
-//! DER (ITU-T X.690), as far as certificates and key stores need it: elements one behind the other, none copied.
+//! DER (ITU-T X.690), as far as certificates and key stores need it: elements one after the other, none copied.
 //!
 //! Lengths are definite and below 4 GiB, tags are one byte. Nothing panics on bytes,
 //! and no length is trusted.
@@ -42,7 +42,7 @@ pub struct Element<'a> {
     pub whole: &'a [u8],
 }
 
-/// Elements that stand one behind the other. Each method that reads one gives `None`, and takes nothing, where there is no
+/// Elements that stand one after the other. Each method that reads one gives `None`, and takes nothing, where there is no
 /// such element.
 #[derive(Clone, Copy, Debug)]
 pub struct Elements<'a>(&'a [u8]);

@@ -77,7 +77,7 @@ struct HandshakeJob {
     deadline: Instant,
 }
 
-/// A caller's greeting, and what was heard behind the proof.
+/// A caller's greeting, and what was received after the proof.
 type Finding = (HandshakeId, io::Result<(Option<Greeting>, Vec<u8>)>);
 
 /// Threads that take jobs from one queue. They end with it.

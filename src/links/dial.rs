@@ -73,7 +73,7 @@ pub(super) struct Dial {
 }
 
 impl Dial {
-    /// Begins to reach whoever listens at one of `hosts`. The caller asks for its [`progress`](Self::progress) next.
+    /// Begins to reach the server that listens at one of `hosts`. The caller asks for its [`progress`](Self::progress) next.
     pub(super) fn start(
         owner: DialOwner,
         hosts: impl IntoIterator<Item = HostPort>,

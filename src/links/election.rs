@@ -4,7 +4,7 @@
 //! knocks: it connects, says who it is, closes, and the other one dials back.
 //!
 //! For each peer one message at most waits, the newest (Q16): what a server said about an older vote is of no use. Nor is it
-//! said again when a connection is made anew, as Apache does: the order hears of the connection, and says what it means now,
+//! said again when a connection is made again, as Apache does: the order hears of the connection, and says what it means now,
 //! in place of what may wait.
 
 use super::{
@@ -190,7 +190,7 @@ impl ElectionPort {
         }
         let peer = self.peers.get_mut(&id).expect("inserted above");
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
-        // Whoever has no number counts as larger than all: it has Long.MAX_VALUE on the wire.
+        // A server that has no number counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
             return self.adopt(id, caller, Vec::new(), context, events);
         }

@@ -14,7 +14,7 @@ const FAREWELL: Duration = Duration::from_secs(1);
 pub(super) struct Exchange<'a> {
     pub(super) stream: &'a SharedStream,
     pub(super) deadline: Instant,
-    /// Read and not yet decoded. What is left at the end belongs to whoever gets the connection.
+    /// Read and not yet decoded. What is left at the end belongs to the owner that gets the connection.
     pub(super) heard: Vec<u8>,
     /// Of [`SharedStream::READ_BYTES_MIN`] at least.
     pub(super) scratch: &'a mut [u8],

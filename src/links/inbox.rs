@@ -13,7 +13,7 @@ use zkfast_wire::{
 const IDENTITIES_BYTES_MAX: usize = 64 << 10;
 
 /// Bytes of the data, and of the identities, of a packet to a leader until it serves the learner: FOLLOWERINFO or
-/// OBSERVERINFO has 20, ACKEPOCH 4, ACK none. Whoever reaches the port may say that it is a learner.
+/// OBSERVERINFO has 20, ACKEPOCH 4, ACK none. Any peer that reaches the port may say that it is a learner.
 const JOINING_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Inbox {
         self.kept_bytes() > HEAD_BYTES + 2 * JOINING_BYTES_MAX
     }
 
-    /// Takes what was read; `take` gets each whole packet and says whether to go on. If it does not, what is behind that
+    /// Takes what was read; `take` gets each whole packet and says whether to go on. If it does not, what is after that
     /// packet comes back.
     pub(super) fn feed(
         &mut self,
@@ -115,7 +115,7 @@ mod tests {
         quorum::{ForwardedRequest, LearnerInfo},
     };
 
-    /// Danger: whoever reaches the port, and says that it is a learner, has this server keep 16 MiB for each connection.
+    /// Danger: a peer that reaches the port, and says that it is a learner, has this server keep 16 MiB for each connection.
     #[test]
     fn nothing_long_is_kept_for_a_learner_that_is_not_served() {
         let info = LearnerInfo {

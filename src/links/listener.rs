@@ -2,7 +2,7 @@
 //!
 //! Both are bound as soon as the links are opened: a learner that elected this server before this server knows it waits
 //! on an open link (`zab` parks it) instead of being refused. Apache binds its quorum port when it leads. While the
-//! quorum port is taken the election port refuses: whoever is heard may be elected, and then nobody gets through to it.
+//! quorum port is taken the election port refuses: a server that is received may be elected, and then nobody gets through to it.
 
 use super::{
     LinkError,
@@ -33,7 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a port is not bound yet.
 enum Failure {
-    /// The own name has no address yet: there is nothing to bind, and whoever writes names may come late.
+    /// The own name has no address yet: there is nothing to bind, and the service that writes names may come late.
     Name(String),
     Bind(String),
 }

@@ -13,9 +13,9 @@ use zkfast_wire::login::{LoginPacket, LoginStatus};
 /// Tokens that a caller may send, as with Apache. Kerberos needs three.
 const STEPS_MAX: usize = 6;
 
-/// How this server judges logins, and logs in itself.
+/// How this server checks logins, and logs in itself.
 pub(super) struct PeerLogins {
-    /// Judges callers.
+    /// Checks callers.
     acceptor: Acceptor,
     pub(super) stage: SaslStage,
     /// With what this server logs in where it calls; `None` if it does not.

@@ -1,6 +1,6 @@
-//! Looks up host names, anew for each dial (row Q18), on threads of their own: a resolver may hang for half a minute.
+//! Looks up host names, again for each dial (row Q18), on threads of their own: a resolver may hang for half a minute.
 //!
-//! One lookup per name runs at a time; whoever asks meanwhile waits for the same answer. A name that does not resolve is
+//! One lookup per name runs at a time; a caller that asks meanwhile waits for the same answer. A name that does not resolve is
 //! an ordinary failure of a dial: in a cluster that is being started it is the rule.
 
 use super::{poller::Waker, threads::Threads};

@@ -28,7 +28,7 @@ enum Part {
     Run { bytes: Vec<u8>, sent: usize, packets: u64, gap: Option<usize> },
     /// A record, or a piece of what a thread read.
     Shared(Bytes),
-    /// More pieces to come; nothing behind it leaves before its end.
+    /// More pieces to come; nothing after it leaves before its end.
     Stream(StreamEnd),
     /// When everything before this has left, the transfer through this zxid is done.
     Mark(Zxid),
@@ -41,7 +41,7 @@ enum Part {
 pub(super) enum WriteOutcome {
     /// Nothing is left.
     All,
-    /// More could leave as soon as the socket has room.
+    /// More could leave as soon as the socket has space.
     Some,
     /// The next byte comes from a thread that has not produced it yet.
     Starved,
@@ -74,7 +74,7 @@ impl Outbox {
         self.waiting_bytes
     }
 
-    /// Packets of which a part at least is still here, those behind them in one run included.
+    /// Packets of which a part at least is still here, those after them in one run included.
     pub(super) const fn waiting_packets(&self) -> u64 {
         self.waiting_packets
     }
@@ -250,7 +250,7 @@ impl Outbox {
     }
 
     fn take_sent(&mut self, mut sent: usize, done: &mut Vec<Zxid>) {
-        // Pieces lie at the head, in front of their stream; what is counted lies behind it or there is none.
+        // Pieces lie at the head, in front of their stream; what is counted lies after it or there is none.
         let of_pieces = sent.min(self.piece_bytes);
         self.piece_bytes -= of_pieces;
         self.waiting_bytes -= sent - of_pieces;

@@ -26,7 +26,7 @@ pub(super) struct Ready {
     pub(super) token: Token,
     /// Bytes, an end or an error can be read.
     pub(super) readable: bool,
-    /// There is room to write, or the connection attempt has ended.
+    /// There is space to write, or the connection attempt has ended.
     pub(super) writable: bool,
 }
 

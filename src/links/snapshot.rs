@@ -1,9 +1,9 @@
 //! The snapshot that follows SNAP on a learner's link (row Q54). A thread of the driver reads it straight from the socket,
 //! while the pipeline leaves that socket alone.
 //!
-//! The ends cannot be misused: [`SnapshotReader`] gives the bytes of the snapshot and nothing behind it; its
+//! The ends cannot be misused: [`SnapshotReader`] gives the bytes of the snapshot and nothing after it; its
 //! [`finish`](ImageReader::finish) gives an [`SnapshotEnd`], and only
-//! [`PeerLinks::resume`](super::PeerLinks::resume) with that lets the packets behind the snapshot in. Dropping either closes the
+//! [`PeerLinks::resume`](super::PeerLinks::resume) with that lets the packets after the snapshot in. Dropping either closes the
 //! link.
 
 use super::poller::Waker;
@@ -74,7 +74,7 @@ pub struct SnapshotReader {
 #[must_use = "without it the link is closed"]
 pub struct SnapshotEnd {
     hold: Hold,
-    /// What was read of the packets behind the snapshot.
+    /// What was read of the packets after the snapshot.
     behind: Bytes,
 }
 
@@ -134,7 +134,7 @@ impl SnapshotReader {
             if self.read(&mut [0])? > 0 {
                 return Err(self.broken("the snapshot has trailing bytes"));
             }
-            assert!(self.signed, "the end of the image is told after its signature was seen");
+            assert!(self.signed, "the end of the snapshot is reported after its signature was seen");
         }
         let behind = Bytes::from(std::mem::take(&mut self.buffer)).slice(self.given..);
         Ok(SnapshotEnd { hold: self.hold, behind })
@@ -160,7 +160,7 @@ impl SnapshotReader {
         self.buffer.truncate(before + *outcome.as_ref().unwrap_or(&0));
         match outcome {
             Ok(0) => {
-                self.hold.reason = "it went down in the middle of its image".to_owned();
+                self.hold.reason = "the link went down in the middle of the snapshot".to_owned();
                 Err(io::ErrorKind::UnexpectedEof.into())
             }
             Ok(_) => Ok(()),
@@ -217,7 +217,7 @@ impl SnapshotEnd {
         self.hold.link
     }
 
-    /// What was read behind the snapshot; the link is no longer held.
+    /// What was read after the snapshot; the link is no longer held.
     pub fn release(mut self) -> Bytes {
         self.hold.released = true;
         std::mem::take(&mut self.behind)

@@ -76,7 +76,7 @@ impl StreamEnd {
     }
 }
 
-/// The fields go in this order: whoever is woken at the end finds the channel closed.
+/// The fields go in this order: the thread that is woken at the end finds the channel closed.
 struct Producer {
     sender: SyncSender<Item>,
     starved: Arc<AtomicBool>,

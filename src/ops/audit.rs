@@ -31,7 +31,7 @@ const BATCH_WINDOW: Duration = Duration::from_millis(5);
 /// Lines are written together up to so many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The audit log of this process. Dropped, it writes what waits. If nobody has said by then that the server serves, it could not.
+/// The audit log of this process. Dropped, it writes what waits. If nobody has sent by then that the server serves, it could not.
 #[derive(Debug)]
 pub struct AuditLog {
     sender: AuditSender,
@@ -41,7 +41,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Begins to write to `path`, behind what is there.
+    /// Begins to write to `path`, after what is there.
     ///
     /// # Errors
     /// The file cannot be opened, or no thread can be had.
@@ -59,7 +59,7 @@ impl AuditLog {
         Ok(Self { sender, has_started: false, ended })
     }
 
-    /// For whoever has something to tell.
+    /// For a thread that has something to tell.
     pub fn sender(&self) -> AuditSender {
         self.sender.clone()
     }
@@ -142,7 +142,7 @@ impl AuditWriter {
                 "{lost} lines of the audit log are missing, because it could not be written fast enough"
             );
             log::error!("{}: {told}", self.path.display());
-            // Shaped as the others are, so that whoever reads them by program finds it.
+            // Shaped as the others are, so that a program that reads them by program finds it.
             let _ = writeln!(self.text, "{} ERROR {LOGGER}: {told}", self.date);
         }
     }
@@ -165,7 +165,7 @@ impl AuditWriter {
                         );
                     }
                     thread::sleep(REST);
-                    // Whoever makes room moves the file away. What is open would keep its room.
+                    // An operator who makes space moves the file away. What is open would keep its space.
                     if let Ok(file) = open(&self.path) {
                         self.file = file;
                     }

@@ -2,7 +2,7 @@
 //! O123). What may go is `storage::purge`'s to decide.
 //!
 //! Where zoo.cfg says nothing of it Apache removes nothing, ever, and disks fill. So does zkfast in a directory that others
-//! made. One that it made itself it tidies up unasked: here at the start, and behind each snapshot (`pipeline`).
+//! made. One that it made itself it tidies up unasked: here at the start, and after each snapshot (`pipeline`).
 
 use std::io;
 use std::sync::Arc;

@@ -132,7 +132,7 @@ mod tests {
         }
     }
 
-    /// Danger: whoever comes from Apache with a backup cannot have it back.
+    /// Danger: an operator who comes from Apache with a backup cannot have it back.
     #[test]
     fn a_snapshot_of_apache_s_says_itself_what_it_is() {
         let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/apache-3.9.5-plain");

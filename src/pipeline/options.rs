@@ -123,7 +123,7 @@ pub trait LogDisk: Flusher + Sized {
     /// As [`TxnLog::shut`].
     fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure>;
 
-    /// Opens the log again behind `last`, after a cut or a snapshot; `wake` is the eventfd to which a finished write adds 1.
+    /// Opens the log again after `last`, after a cut or a snapshot; `wake` is the eventfd to which a finished write adds 1.
     ///
     /// # Errors
     /// If the files cannot be opened: the process must end.

@@ -40,9 +40,9 @@ pub struct SnapshotPolicy {
     pub loaded_bytes: u64,
     /// Its last transaction.
     pub loaded_zxid: Zxid,
-    /// Transactions of the log that were replayed behind it, which the next start would have to replay again.
+    /// Transactions of the log that were replayed after it, which the next start would have to replay again.
     pub replayed: u64,
-    /// Behind each snapshot the old ones go, with their logs, and this is told how far.
+    /// After each snapshot the old ones go, with their logs, and this is told how far.
     pub purges: Option<Arc<PurgeMark>>,
 }
 
@@ -318,7 +318,7 @@ mod tests {
         assert!(snapshots.is_due());
     }
 
-    /// Danger: the first snapshot after a restart writes a large tree anew for the sake of a short log.
+    /// Danger: the first snapshot after a restart writes a large tree again for the sake of a short log.
     #[test]
     fn the_log_must_have_grown_by_the_loaded_image_before_the_next() {
         let data = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The end that judges a login.
+//! The end that checks a login.
 
 use crate::{
     digest,
@@ -47,7 +47,7 @@ impl Acceptor {
     }
 }
 
-/// One login, at the end that judges it.
+/// One login, at the end that checks it.
 pub struct Accepting(Stage);
 
 enum Stage {
@@ -61,7 +61,7 @@ impl Accepting {
     /// Takes the next token; there are three at most.
     ///
     /// # Errors
-    /// If it proves nothing. Behind that, and behind a proof, every token is refused.
+    /// If it proves nothing. After that, and after a proof, every token is refused.
     pub fn step(&mut self, token: &[u8]) -> Result<LoginStep, Refusal> {
         let (step, stage) = match std::mem::replace(&mut self.0, Stage::Over) {
             // The server speaks first: what the client began with does not count.

@@ -52,7 +52,7 @@ pub(crate) fn challenge(audience: Audience, nonce: &str) -> Vec<u8> {
     format!("realm=\"{}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess", audience.realm).into()
 }
 
-/// Judges the response to the challenge with `nonce`.
+/// Checks the response to the challenge with `nonce`.
 pub(crate) fn verify(
     audience: Audience,
     nonce: &str,
@@ -127,7 +127,7 @@ pub(crate) fn respond(
     Ok((token, owed))
 }
 
-/// Judges the server's last token.
+/// Checks the server's last token.
 pub(crate) fn confirm(owed: &str, token: &[u8]) -> Result<(), Refusal> {
     let is_right = Directives::parse(token)?.required("rspauth")?.ct_eq(owed.as_bytes());
     if is_right.into() { Ok(()) } else { Err(Refusal::new("the server does not know the password")) }

@@ -208,7 +208,7 @@ pub(crate) enum GssUsage {
 }
 
 impl GssCredential {
-    /// That of `name`, or of whoever has one in `places`: `keytab`, `client_keytab`, `ccache`.
+    /// That of `name`, or of the principal that has one in `places`: `keytab`, `client_keytab`, `ccache`.
     pub(crate) fn acquire(
         name: Option<&GssName>,
         usage: GssUsage,

@@ -203,7 +203,7 @@ impl Scanner<'_> {
         Some(letter)
     }
 
-    /// The next letter behind spaces and comments.
+    /// The next letter after spaces and comments.
     fn peek(&mut self) -> Result<Option<char>, JaasError> {
         loop {
             let mut ahead = self.letters.clone();

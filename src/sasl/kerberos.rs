@@ -7,7 +7,7 @@ use crate::{
 };
 use std::ffi::{CStr, CString};
 
-/// The bit for "no security layer", and no room for one.
+/// The bit for "no security layer", and no space for one.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
 
 /// The default realm of `krb5.conf`, if the library is there and finds one.

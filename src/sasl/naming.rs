@@ -15,7 +15,7 @@ pub struct Principal<'a> {
 }
 
 impl<'a> Principal<'a> {
-    /// `None` without a realm, with more parts, and with a backslash, behind which `/` and `@` part nothing.
+    /// `None` without a realm, with more parts, and with a backslash, after which `/` and `@` part nothing.
     pub fn parse(name: &'a str) -> Option<Self> {
         let (own, realm) = name.split_once('@')?;
         let (primary, host) =
@@ -69,7 +69,7 @@ impl Naming {
         Ok(Self { rules, default_realm: None, removes_host: false, removes_realm: false })
     }
 
-    /// The identity of whoever has proved `name`. Where no rule fits, that is the whole name: `alice` of another realm is
+    /// The identity of the client that has proved `name`. Where no rule fits, that is the whole name: `alice` of another realm is
     /// not ours. Apache then believes the name that the client asked to act as.
     pub fn identity(&self, name: &str) -> String {
         let shortened = Principal::parse(name).and_then(|principal| {
@@ -129,7 +129,7 @@ impl Rule {
     }
 }
 
-/// `format` with each `$digit` replaced, and each letter behind a backslash as it is.
+/// `format` with each `$digit` replaced, and each letter after a backslash as it is.
 fn fill<'a>(format: &str, value: impl Fn(usize) -> Option<&'a str>) -> Option<String> {
     let (mut filled, mut letters) = (String::new(), format.chars());
     while let Some(letter) = letters.next() {

@@ -43,7 +43,7 @@ impl Refusal {
         Self(letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect())
     }
 
-    /// A token came behind the last one, or behind a refusal.
+    /// A token came after the last one, or after a refusal.
     pub(crate) fn over() -> Self {
         Self::new("the login is over")
     }

@@ -1,4 +1,4 @@
-//! What a core does at this moment, for whoever asks a server that seems to hang.
+//! What a core does at this moment, for an operator who asks a server that seems to hang.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -1,4 +1,4 @@
-//! Four-letter words: a status snapshot of the server in, Apache's text out (rows O43, O72-O87).
+//! Four-letter commands: a status snapshot of the server in, Apache's text out (rows O43, O72-O87).
 //!
 //! Pure. The connection that reads the word calls [`Word::parse`], checks the whitelist with [`refusal`], fetches what
 //! [`Word::needs`] and does what [`Word::act`] says, calls [`render`], writes the text and closes. It must also answer
@@ -66,9 +66,9 @@ pub enum Act {
     Tell,
     /// [`super::MetricsRegistry::reset`].
     ResetServer,
-    /// Every core starts the counts of its connections anew.
+    /// Every core starts the counts of its connections again.
     ResetConnections,
-    /// [`super::MetricsRegistry::set_trace_mask`], with the eight bytes behind the word.
+    /// [`super::MetricsRegistry::set_trace_mask`], with the eight bytes after the word.
     SetTraceMask,
 }
 
@@ -91,9 +91,9 @@ words! {
     Dirs = "dirs", Numbers;
     /// Every connection in full.
     Cons = "cons", Connections;
-    /// Start the counts of all connections anew.
+    /// Start the counts of all connections again.
     Crst = "crst", Numbers;
-    /// Start the counts of the server anew.
+    /// Start the counts of the server again.
     Srst = "srst", Numbers;
     /// Watches, counted.
     Wchs = "wchs", Watches;
@@ -103,7 +103,7 @@ words! {
     Wchp = "wchp", Watches;
     /// Sessions and ephemerals.
     Dump = "dump", Sessions;
-    /// Digests of the tree behind some of the last transactions.
+    /// Digests of the tree after some of the last transactions.
     Hash = "hash", Digests;
     /// The trace mask. It chooses what Apache traces; here it is kept and told, and nothing else.
     Gtmk = "gtmk", Numbers;

@@ -23,7 +23,7 @@ pub struct Traffic {
 pub struct LinkMetrics {
     /// Its number.
     pub link: u64,
-    /// Who is at the other end, if it has said so.
+    /// Who is at the other end, if it has sent so.
     pub server: Option<ServerId>,
     /// Where the other end is.
     pub address: SocketAddr,

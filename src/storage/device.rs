@@ -7,7 +7,7 @@
 //! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync | 1 |
 //!
 //! Where there is no ring to be had, threads write; under a seccomp filter none is asked for.
-//! Keys force either choice. The figures are in docs/design-decisions.md,
+//! Keys force either choice. The measurements are in docs/design-decisions.md,
 //! "Log writes".
 
 use super::{

@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-/// One write of the log. Its memory belongs to whoever has this.
+/// One write of the log. Its memory belongs to the thread that has this.
 #[derive(Debug)]
 pub struct LogWrite<F = Arc<SegmentFile>> {
     /// Counts the writes of a log. One that is made again keeps its number.
@@ -76,11 +76,11 @@ pub trait Directory: Send + 'static {
 
     /// Makes a new, empty file.
     fn create(&mut self, name: &str) -> io::Result<Self::File>;
-    /// Makes sure that the first `bytes` bytes of the file have room on the disk; they read as zeros.
+    /// Makes sure that the first `bytes` bytes of the file have space on the disk; they read as zeros.
     fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
     /// Bytes that the file system has left for this process; quotas are not seen.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Whether what was reserved can be written again and again without further room.
+    /// Whether what was reserved can be written again and again without further space.
     fn overwrites_in_place(&self) -> bool;
     /// Whether the first write of a place takes one more block and no more flushes than a later one.
     fn first_write_is_cheap(&self) -> bool {
@@ -105,7 +105,7 @@ pub trait Directory: Send + 'static {
 /// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
 pub const PREPARED_PREFIX: &str = "prepared-";
 
-/// Whether a segment with reserved room lies unused in `directory`: a log that is opened there gets that room.
+/// Whether a segment with reserved space lies unused in `directory`: a log that is opened there gets that space.
 pub fn has_prepared(directory: &Path) -> bool {
     std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
         let mut header = [0; LOG_HEADER.len()];
@@ -172,8 +172,8 @@ pub(crate) fn writes_through(directory: &Path) -> bool {
     read("fua").trim() == "1" || read("write_cache").trim() == "write through"
 }
 
-/// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Room that was
-/// reserved there is room for the first write alone.
+/// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Space that was
+/// reserved there is space for the first write alone.
 const COPY_ON_WRITE: [u32; 4] = [0x9123_683e, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
 
 /// The real directory of logs.
@@ -209,7 +209,7 @@ impl LogDirectory {
             first_write_is_cheap: lacks_journal(path) && !writes_through(path),
             zero_chunk,
         };
-        // First: on a full disk theirs is all the room that there is.
+        // First: on a full disk theirs is all the space that there is.
         directory.remove_prepared_segments().map_err(io_error("remove a prepared segment"))?;
         directory.direct = directory.probe_direct().map_err(io_error("create a file"))?;
         Ok(directory)

@@ -25,7 +25,7 @@ pub enum LogError {
         /// What the kernel said.
         source: io::Error,
     },
-    /// There is no room for the first segment.
+    /// There is no space for the first segment.
     #[error(
         "no space for a log segment of {bytes} bytes in {}: {source}; free space there (zkCleanup.sh removes old \
          snapshots and logs)",

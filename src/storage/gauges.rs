@@ -1,4 +1,4 @@
-//! What the log does at this moment, for whoever asks while the pipeline hangs: one writer, plain loads and stores.
+//! What the log does at this moment, for a thread that asks while the pipeline hangs: one writer, plain loads and stores.
 
 use super::segment::log_name;
 use std::{
@@ -40,7 +40,7 @@ impl Default for LogGauges {
 }
 
 impl LogGauges {
-    /// A file with room for so many bytes is written to from here on.
+    /// A file with space for so many bytes is written to from here on.
     pub(super) fn begin_file(&self, first: Zxid, reserved_bytes: u64) {
         self.first.store(first.0, Relaxed);
         self.reserved_bytes.store(reserved_bytes, Relaxed);
@@ -54,7 +54,7 @@ impl LogGauges {
         self.flight_bytes.store(bytes as u64, Relaxed);
     }
 
-    /// It found no room, and will be made again.
+    /// It found no space, and will be made again.
     pub(super) fn starve(&self) {
         self.lacks_space.store(true, Relaxed);
     }

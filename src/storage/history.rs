@@ -26,7 +26,7 @@ use zkfast_wire::Zxid;
 /// (docs/design-decisions.md, "Learners that catch up").
 const READ_BYTES: usize = 128 << 10;
 
-/// Checksum and length in front of a transaction; one byte stands behind it.
+/// Checksum and length in front of a transaction; one byte stands after it.
 const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
 
 /// Why a stretch of history cannot be told.
@@ -50,7 +50,7 @@ pub enum HistoryError {
 pub struct LogReader {
     files: std::vec::IntoIter<NamedFile>,
     file: Option<File>,
-    /// Offset in the file of the byte behind the buffer's last one.
+    /// Offset in the file of the byte after the buffer's last one.
     offset: u64,
     buffer: Vec<u8>,
     at: usize,
@@ -122,7 +122,7 @@ impl LogReader {
         self.last_offset
     }
 
-    /// The next record: header, body and perhaps a digest. `None` behind the last one.
+    /// The next record: header, body and perhaps a digest. `None` after the last one.
     ///
     /// # Errors
     /// [`HistoryError`]: what was handed out so far is right, and the rest cannot be told.

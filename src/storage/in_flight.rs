@@ -28,7 +28,7 @@ pub(super) enum Cargo {
 #[derive(Debug)]
 enum Stage<F> {
     Writing,
-    /// The disk had no room for it.
+    /// The disk had no space for it.
     Starved(LogWrite<F>, LogFailure),
     Written(LogWrite<F>),
 }
@@ -84,7 +84,7 @@ impl<F> InFlightWrites<F> {
         self.first + self.all.len() as u64 - 1
     }
 
-    /// A write is over: durable, or with this `lack` of room.
+    /// A write is over: durable, or with this `lack` of space.
     pub(super) fn end(&mut self, write: LogWrite<F>, lack: Option<LogFailure>) {
         let (_, stage) = &mut self.all[(write.number - self.first) as usize];
         assert!(matches!(stage, Stage::Writing), "the flusher finishes what was started");
@@ -102,7 +102,7 @@ impl<F> InFlightWrites<F> {
         Some((flight, write))
     }
 
-    /// What the disk said of the oldest write that waits for room.
+    /// What the disk said of the oldest write that waits for space.
     pub(super) fn lack(&self) -> Option<&LogFailure> {
         self.all.iter().find_map(|(_, stage)| match stage {
             Stage::Starved(_, failure) => Some(failure),

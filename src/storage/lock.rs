@@ -53,7 +53,7 @@ impl DirectoryLock {
         let path = directory.join(LOCK_NAME);
         let io_error = |source| LockError::Io { path: path.clone(), source };
         loop {
-            // Not truncated before it is ours: the holder's words are for whoever comes second.
+            // Not truncated before it is ours: the holder's words are for a second server that comes second.
             let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
             let (mut file, is_foreign) = match opened {
                 Ok(file) => (file, false),

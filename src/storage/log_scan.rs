@@ -1,7 +1,7 @@
 //! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
 //!
-//! It judges the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
-//! first. The files may belong to a running zkfast: the end of a log that its writer has locked is not judged.
+//! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
+//! first. The files may belong to a running zkfast: the end of a log that its writer has locked is not checked.
 
 use super::{
     data_dirs::{NamedFile, log_zxid},
@@ -239,7 +239,7 @@ impl<'a> Reading<'a> {
         }))
     }
 
-    /// Judges what follows the last good record, which is `last`.
+    /// Checks what follows the last good record, which is `last`.
     fn check_end(
         &self,
         path: &Path,

@@ -1,6 +1,6 @@
 //! Files mapped for reading.
 //!
-//! Named room for `unsafe`: a map is a slice only as long as nobody cuts or changes the file. The promise rests on the
+//! Named module for `unsafe`: a map is a slice only as long as nobody cuts or changes the file. The promise rests on the
 //! data directory's lock (one server per directory) and on order: this server cuts a file only when its map is gone.
 
 use memmap2::{Advice, Mmap};

@@ -1,6 +1,6 @@
 //! What survives: the transaction log, snapshots, epoch files, and the road back from them.
 //!
-//! | room | what it is | lives on |
+//! | module | what it is | lives on |
 //! |---|---|---|
 //! | `txnlog` | the append side of the log: window, flush, report | the pipeline core |
 //! | `log_config` | what the log is opened with | before serving |
@@ -16,16 +16,16 @@
 //! | `history` | reads the logs while the server runs, for learners | helpers |
 //! | `replay` | reads the logs back, cuts a torn tail, truncates | before serving |
 //! | `snapshot`, `compression` | writes, finds and verifies snapshots | a helper thread |
-//! | `recovery` | newest valid snapshot and the log behind it | before serving |
+//! | `recovery` | newest valid snapshot and the log after it | before serving |
 //! | `purge`, `cut_off`, `epochs`, `proven`, `member_lines`, `origin`, `lock`, `data_dirs` | the rest of a data directory | helpers |
 //! | `small_file` | replaces a small file as a whole | the caller |
 //! | `misnamed` | files that hold data under a name which no server reads | before serving |
 //! | `log_scan`, `snapshot_scan` | read one file after the other in bounded memory, and change nothing | tools, purge |
 //! | `log_repair`, `backup_file`, `restore` | a repaired log; the format of backups; new data directories | tools |
-//! | `map` | files mapped for reading | whoever reads |
+//! | `map` | files mapped for reading | the thread that reads |
 //!
 //! Promises: nothing is reported durable before its bytes *and the name of its file* are; a write that fails is never
-//! retried, unless there was no room for it; what Apache ZooKeeper wrote is read, and what is written here Apache reads. This room knows nothing
+//! retried, unless there was no space for it; what Apache ZooKeeper wrote is read, and what is written here Apache reads. This module knows nothing
 //! of sockets, clients or peers, and nothing of what a znode means.
 
 pub(crate) mod backup_file;

@@ -1,6 +1,6 @@
 //! `zkfast.origin`: this `version-2` directory was empty when zkfast began to use it, so that everything in it is its own.
 //!
-//! What zkfast made it may also tidy up unasked. In a directory of Apache's it may not: whoever runs that has ways of their own
+//! What zkfast made it may also tidy up unasked. In a directory of Apache's it may not: an operator who runs that has ways of their own
 //! to keep backups and to remove what is old, and expects every file where it was.
 
 use super::{

@@ -7,7 +7,7 @@
 //! zeroed is handed over as it is: the writer does not wait for zeros, it only writes a little slower without them,
 //! unless the disk is nearly full. Where there is no journal to spare, zeros wait while the log writes long batches.
 //!
-//! A full disk is nothing to end for: what cannot be made, named or synced for want of room is tried again, and whoever
+//! A full disk is nothing to end for: what cannot be made, named or synced for lack of space is tried again, and a caller that
 //! writes to the log is told meanwhile that there is none.
 //!
 //! Promise: answers come in the order of the requests, and `Named` only when the name is durable.
@@ -32,7 +32,7 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
-/// Requests under way: a name, a trim and a stop for each of two segments, and room to spare.
+/// Requests under way: a name, a trim and a stop for each of two segments, and space to spare.
 pub const REQUESTS_MAX: usize = 8;
 
 /// Answers not yet taken: one per request, and a prepared segment.
@@ -45,7 +45,7 @@ pub const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 /// the longest batches.
 pub const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
 
-/// A segment that grows with use has room for so many times what the one before was given: a busy server has its large
+/// A segment that grows with use has space for so many times what the one before was given: a busy server has its large
 /// ones after the third.
 const GROWTH_FACTOR: u64 = 4;
 
@@ -58,13 +58,13 @@ const GROWTH_BYTES: u64 = 64 << 20;
 /// journal.
 const LONG_BATCH_BYTES: u64 = 32 * 1024;
 
-/// How long zeros wait behind such a batch: several flushes. A segment that is wanted meanwhile comes as much later.
+/// How long zeros wait after such a batch: several flushes. A segment that is wanted meanwhile comes as much later.
 const LONG_BATCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long to wait before asking again for space that was not there.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
 
-/// Between two looks at what is left of a disk on which each write needs new room. A disk that is written to at 600 MB/s
+/// Between two looks at what is left of a disk on which each write needs new space. A disk that is written to at 600 MB/s
 /// loses no more than [`GROWTH_BYTES`] meanwhile.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -112,7 +112,7 @@ pub struct Segment<F> {
     pub file: F,
     /// Counts segments of this process.
     pub sequence: u64,
-    /// Bytes for which there is room on the disk.
+    /// Bytes for which there is space on the disk.
     pub reserved_bytes: u64,
     /// Bytes from the start that are zero-written.
     pub zeroed_bytes: u64,
@@ -126,15 +126,15 @@ pub struct Shared<F> {
     wanted: AtomicBool,
     /// It wrote a long batch since the helper last looked.
     wrote_long: AtomicBool,
-    /// There was no room for the next segment.
+    /// There was no space for the next segment.
     space_is_low: AtomicBool,
-    /// The next segment has its room and the disk more ([`GROWTH_BYTES`]), or it is not for want of room that there is none:
+    /// The next segment has its space and the disk more ([`GROWTH_BYTES`]), or it is not for lack of space that there is none:
     /// the one in use may grow past its end until it comes.
     may_grow: AtomicBool,
     /// The writer may sleep: wake it with the next answer.
     wake_wanted: AtomicBool,
     wake: Option<Arc<OwnedFd>>,
-    /// So many looks find no room, whatever the helper says.
+    /// So many looks find no space, whatever the helper says.
     #[cfg(test)]
     low_looks: std::sync::atomic::AtomicU32,
 }
@@ -155,7 +155,7 @@ impl<F> Shared<F> {
         })
     }
 
-    /// A helper that finds room for the next segment behind so many looks of the writer.
+    /// A helper that finds space for the next segment after so many looks of the writer.
     #[cfg(test)]
     pub(crate) fn find_space_after(&self, looks: u32) {
         self.low_looks.store(looks, Ordering::Relaxed);
@@ -183,7 +183,7 @@ impl<F> Shared<F> {
         self.wanted.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the disk had no room for the next segment.
+    /// Whether the disk had no space for the next segment.
     pub fn space_is_low(&self) -> bool {
         #[cfg(test)]
         {
@@ -264,9 +264,9 @@ pub struct Preparer<D: Directory> {
     /// Their largest size, where it follows from use.
     grows_to: Option<u64>,
     next_sequence: u64,
-    /// When the next segment was made there was room for [`GROWTH_BYTES`] more.
+    /// When the next segment was made there was space for [`GROWTH_BYTES`] more.
     has_free_space: bool,
-    /// A segment for whose name there was no room.
+    /// A segment for whose name there was no space.
     unnamed: Option<Unnamed>,
     /// There was no file descriptor for the next segment, and that was said.
     lacks_files: bool,
@@ -291,7 +291,7 @@ fn prepared_name(sequence: u64) -> String {
     format!("{}{sequence}", disk::PREPARED_PREFIX)
 }
 
-/// Whether there was no room for what was to be written. That passes (R15).
+/// Whether there was no space for what was to be written. That passes (R15).
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -328,7 +328,7 @@ impl<D: Directory> Preparer<D> {
     /// Makes the first segment, zero-written up to `zeroed_bytes`, while the server starts.
     pub fn first_segment(&mut self, zeroed_bytes: u64) -> io::Result<Segment<D::File>> {
         let mut segment = match self.create() {
-            // Enough to start and to serve reads. Writes are refused until there is room for the next one.
+            // Enough to start and to serve reads. Writes are refused until there is space for the next one.
             Err(error) if is_full(&error) => {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
                 self.create_sized(BLOCK_BYTES as u64)?
@@ -342,7 +342,7 @@ impl<D: Directory> Preparer<D> {
         Ok(segment)
     }
 
-    /// The next segment, as large as it should be or, on a disk that is nearly full, as large as there is room for,
+    /// The next segment, as large as it should be or, on a disk that is nearly full, as large as there is space for,
     /// down to [`SEGMENT_BYTES_MIN`]: what is left of the disk is used before writes are refused.
     fn create(&mut self) -> io::Result<Segment<D::File>> {
         let mut bytes = self.segment_bytes;
@@ -403,7 +403,7 @@ impl<D: Directory> Preparer<D> {
                 true
             }
             Request::Trim { segment, bytes } => {
-                // Zeros behind the last record are harmless, so a failure to cut them is too; a failure to sync is
+                // Zeros after the last record are harmless, so a failure to cut them is too; a failure to sync is
                 // not, but all records in it were durable before.
                 let _ = self.directory.trim(&segment.file, bytes);
                 true
@@ -423,7 +423,7 @@ impl<D: Directory> Preparer<D> {
         }
     }
 
-    /// Gives a segment its name, durably; or notes that there was no room for it. Its records wait for that.
+    /// Gives a segment its name, durably; or notes that there was no space for it. Its records wait for that.
     fn name(&mut self, mut segment: Unnamed) {
         let to = log_name(segment.first);
         let mut attempt = || {
@@ -448,7 +448,7 @@ impl<D: Directory> Preparer<D> {
         }
     }
 
-    /// Where each write needs room of its own a reserve says nothing: then what the disk has left decides.
+    /// Where each write needs space of its own a reserve says nothing: then what the disk has left decides.
     fn check_free_space(&mut self) -> Step {
         if self.directory.overwrites_in_place() {
             return Step::Idle { again: None };
@@ -458,7 +458,7 @@ impl<D: Directory> Preparer<D> {
         Step::Idle { again: Some(SPACE_CHECK_INTERVAL) }
     }
 
-    /// There was no room for the next segment: it is made again later.
+    /// There was no space for the next segment: it is made again later.
     fn give_way(&mut self, now: Instant) -> Step {
         self.shared.space_is_low.store(true, Ordering::Relaxed);
         self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
@@ -511,7 +511,7 @@ impl<D: Directory> Preparer<D> {
             },
             Stage::Zeroing(mut segment) => {
                 let is_wanted = self.shared.wanted.load(Ordering::Relaxed);
-                // On a disk that is nearly full a write into space without zeros may fail for want of a block to note them
+                // On a disk that is nearly full a write into space without zeros may fail for lack of a block to note them
                 // in, and the log with it: such a segment is zeroed first.
                 let may_lack_zeros = self.has_free_space;
                 if is_wanted && may_lack_zeros || segment.zeroed_bytes == segment.reserved_bytes {

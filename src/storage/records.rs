@@ -1,7 +1,7 @@
 //! The records of one log file, read from its bytes (rows P6, P7, P9).
 //!
 //! Pure. Reading never fails: it ends, and [`Ending`] says why. What an ending means, a torn tail or damage, depends
-//! on what lies behind it and is decided in `tail`.
+//! on what lies after it and is decided in `tail`.
 
 use super::segment::{LOG_HEADER, RECORD_END, RECORD_OVERHEAD_BYTES, checksum};
 use std::fmt;
@@ -12,7 +12,7 @@ use zkfast_wire::{TxnHeader, Zxid};
 pub struct Record<'a> {
     /// File offset of its first byte.
     pub offset: usize,
-    /// File offset behind its last byte.
+    /// File offset after its last byte.
     pub end: usize,
     /// From its header.
     pub zxid: Zxid,
@@ -23,11 +23,11 @@ pub struct Record<'a> {
 /// Why reading stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// Length 0, as in the zeros behind the last record.
+    /// Length 0, as in the zeros after the last record.
     ZeroLength,
     /// The file ends inside a record, or where one would begin.
     EndOfFile,
-    /// A whole record, but the byte behind it is not 'B'.
+    /// A whole record, but the byte after it is not 'B'.
     NoEndByte,
     /// A whole record whose checksum does not match.
     Checksum,
@@ -55,7 +55,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Starts behind the file header.
+    /// Starts after the file header.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, offset: LOG_HEADER.len().min(bytes.len()) }
     }

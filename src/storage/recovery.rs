@@ -1,6 +1,6 @@
-//! The road back: the newest valid snapshot and every transaction behind it (rows P10, P15, P29-P32).
+//! The road back: the newest valid snapshot and every transaction after it (rows P10, P15, P29-P32).
 //!
-//! Runs once, before anybody is served. Nothing on the disk changes before snapshot and logs were read and judged;
+//! Runs once, before anybody is served. Nothing on the disk changes before snapshot and logs were read and checked;
 //! what then changes (a torn tail is cut, an empty log removed) may be interrupted and done again.
 //!
 //! Promises: a tree that holds every acknowledged transaction, or a refusal that names file, offset and zxid.
@@ -156,7 +156,7 @@ pub struct SkippedSnapshot {
 
 /// What recovery found.
 pub struct Recovered {
-    /// The state behind the last transaction.
+    /// The state after the last transaction.
     pub tree: Tree,
     /// Last zxid on the disk, committed or not (P31).
     pub last: Zxid,
@@ -273,7 +273,7 @@ pub fn recover(
 
 /// A snapshot that was passed over and whose state the logs do not lead to, with the last transaction before it.
 ///
-/// One that was never finished counts only if the logs go on behind it: its server died while it wrote it, maybe as a
+/// One that was never finished counts only if the logs go on after it: its server died while it wrote it, maybe as a
 /// learner whose log does not lead there, and had promised nothing on its strength yet.
 fn first_lost(skipped: &[SkippedSnapshot], replayed: &Replayed) -> Option<(usize, Zxid)> {
     skipped.iter().enumerate().find_map(|(index, skipped)| {

@@ -1,7 +1,7 @@
 //! Reads the logs back, from the right file to the last record, and says what must be repaired (rows P9, P10, P15,
 //! P31).
 //!
-//! Reading and repairing are two steps: nothing on the disk changes before everything was read and judged, and each
+//! Reading and repairing are two steps: nothing on the disk changes before everything was read and checked, and each
 //! repair may be interrupted and done again.
 //!
 //! Promises: records come in strictly rising zxid order; none that was logged is missing, from the snapshot on, as far as
@@ -74,7 +74,7 @@ pub enum ReplayError {
         after: Zxid,
         /// The last transaction that was in the log when the file was begun.
         previous: Zxid,
-        /// The first one behind it.
+        /// The first one after it.
         found: Zxid,
     },
     /// A file operation failed.
@@ -105,7 +105,7 @@ fn io_error<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) 
 /// Something on the disk that the next server must not find as it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Repair {
-    /// Cut a torn tail: nothing behind `bytes` was acknowledged.
+    /// Cut a torn tail: nothing after `bytes` was acknowledged.
     Cut {
         /// The log file.
         path: PathBuf,
@@ -132,9 +132,9 @@ pub enum Repair {
 pub struct Gap {
     /// The transaction before.
     pub after: Zxid,
-    /// The one behind.
+    /// The one after it.
     pub found: Zxid,
-    /// The file of the one behind.
+    /// The file of the one after it.
     pub path: PathBuf,
     /// How it came about, as far as the files can tell.
     pub cause: GapCause,
@@ -190,7 +190,7 @@ pub enum GapCause {
 /// What was read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replayed {
-    /// The last zxid in the logs, or the one to start behind.
+    /// The last zxid in the logs, or the one to start after.
     pub last: Zxid,
     /// Records handed out.
     pub records: u64,
@@ -389,7 +389,7 @@ pub fn repair(dirs: &DataDirs, replayed: &Replayed) -> Result<(), ReplayError> {
     sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))
 }
 
-/// Cuts the logs behind `keep`, the last transaction to stay (P14), as a leader demands of a follower whose tail was
+/// Cuts the logs after `keep`, the last transaction to stay (P14), as a leader demands of a follower whose tail was
 /// never committed. Later files go first, newest first, so that an interruption leaves a longer log but never a hole
 /// (ZOOKEEPER-3701: a truncation that fails must be seen to fail). No log may be open.
 ///

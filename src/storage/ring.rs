@@ -1,6 +1,6 @@
-//! io_uring for the log: the writes in flight, each of which wakes whoever sleeps when it ends.
+//! io_uring for the log: the writes in flight, each of which wakes the thread that sleeps when it ends.
 //!
-//! Lives on the pipeline core. Named room for `unsafe`: the kernel reads memory that Rust must not free or change
+//! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
 //! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only
 //! with its completion, and dropping the ring waits for it.
 //!

@@ -8,14 +8,14 @@
 //!
 //! Two additions, out of sight of other readers. The dbid, which no reader verifies (P5) and Apache writes as 0, says
 //! whose file this is. And the last 32 bytes of the block in which a flush ends hold a *flush mark*, at least 12 zero
-//! bytes behind the last record; Apache stops at the zero length before it. Only the newest mark survives (the next flush
+//! bytes after the last record; Apache stops at the zero length before it. Only the newest mark survives (the next flush
 //! rewrites that block), and that is the one recovery needs. It says
 //! - where the flush began and ended, and how much of it is zeros of its own: that tells a torn flush, which nobody was
 //!   told of, from damage to records that were acknowledged;
 //! - which transaction was the last in the log before this file: that tells a lost file from a zxid that no transaction
 //!   ever had.
 //!
-//! Writes that are in flight together have no room for flush marks (`txnlog/overlap`). The last 32 bytes of the file hold a
+//! Writes that are in flight together have no space for flush marks (`txnlog/overlap`). The last 32 bytes of the file hold a
 //! *progress mark* for them, which says how far the file was durable when they began. It goes when the file is trimmed.
 //!
 //! Pure: bytes in, bytes out.
@@ -99,7 +99,7 @@ pub const fn block_floor(bytes: u64) -> u64 {
 pub struct FlushMark {
     /// File offset of the first record that the flush completed: all before it was durable when the flush began. Below 2^48.
     pub begin: u64,
-    /// File offset behind the last record of the flush. Below 2^48.
+    /// File offset after the last record of the flush. Below 2^48.
     pub end: u64,
     /// The last transaction in the log before the first one of this file; the same in every mark of a file.
     pub previous: Zxid,
@@ -113,7 +113,7 @@ impl FlushMark {
         Self::file_end(end) - MARK_BYTES as u64
     }
 
-    /// File offset behind that mark: so long is a finished file.
+    /// File offset after that mark: so long is a finished file.
     pub const fn file_end(end: u64) -> u64 {
         block_ceiling(end + (MARK_GAP_BYTES + MARK_BYTES) as u64)
     }
@@ -162,7 +162,7 @@ impl FlushMark {
 /// How far a file was durable when a write began. Laid out as a flush mark with another magic, which ends where its block does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProgressMark {
-    /// File offset behind the last record that was durable, with all before it.
+    /// File offset after the last record that was durable, with all before it.
     pub durable: u64,
     /// As [`FlushMark::previous`].
     pub previous: Zxid,

@@ -263,7 +263,7 @@ impl StoredSnapshot {
         SnapshotFile::open_as(&self.writing.path, Compression::Plain)?.load(config, self.writing.zxid)
     }
 
-    /// Gives it its name, durably. The log must have been cut behind its zxid before (ZOOKEEPER-2872, 3642).
+    /// Gives it its name, durably. The log must have been cut after its zxid before (ZOOKEEPER-2872, 3642).
     ///
     /// # Errors
     /// What the system says.
@@ -298,7 +298,7 @@ pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
 /// Removes every snapshot and every log but the snapshot at `zxid`, durably: what a snapshot of another server took the
 /// place of is no part of the history that it begins.
 ///
-/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 behind it. 2. It snapshots,
+/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 after it. 2. It snapshots,
 /// restarts, and reads its logs from its oldest snapshot on, to know what it can tell to others: 1:1 to 1:5, then 3:5,
 /// with no gap within an epoch. 3. It is elected and sends a learner that ends at 1:5 the rest, from 3:5. Four
 /// transactions are lost there for ever (ZOOKEEPER-3642, 4925).
@@ -554,7 +554,7 @@ impl SnapshotFile {
         let bytes = self.bytes();
         let (mut tree, consumed) = snapshot::load(config, &bytes[SNAPSHOT_HEADER.len()..])?;
         let seal_at = SNAPSHOT_HEADER.len() + consumed;
-        // With trailers behind it this is an inner seal; without, it was verified already.
+        // With trailers after it this is an inner seal; without, it was verified already.
         if seal_at + SEAL_BYTES != bytes.len() {
             check_seal(bytes, seal_at)?;
         }
@@ -572,7 +572,7 @@ impl SnapshotFile {
 /// Zxid, version and digest.
 const DIGEST_BYTES: usize = 8 + 4 + 8;
 
-/// The digest behind the nodes' seal, if there is one (P25): zxid, version, digest. Behind it comes a seal of its own,
+/// The digest after the nodes' seal, if there is one (P25): zxid, version, digest. After it comes a seal of its own,
 /// which tells it from the last zxid that may stand there instead (P26). Version 1 had a string, and is not compared.
 pub(super) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
     if !bytes.get(DIGEST_BYTES..DIGEST_BYTES + SEAL_BYTES)?.ends_with(b"\x00\x00\x00\x01/") {

@@ -10,15 +10,15 @@
 //! hold zeros of its own; how many portions of the flush do is in the mark, so a lost one makes more than that.
 //!
 //! Writes that are in flight together (`txnlog/overlap`) leave a progress mark in place of theirs. A hole before the offset that it
-//! names is damage (0). Behind it they are judged as one flush without a mark (8): they are no longer than one, and have no
+//! names is damage (0). After it they are checked as one flush without a mark (8): they are no longer than one, and have no
 //! sector of zeros of their own.
 //!
-//! | # | whose file | newest mark | first bad byte | behind it | verdict |
+//! | # | whose file | newest mark | first bad byte | after it | verdict |
 //! |---|---|---|---|---|---|
 //! | 0 | with a progress mark | any | before its offset, or the length of a whole record | anything | damage |
 //! | 1 | any | ends there, or none | anything | only zeros | clean |
-//! | 2 | any | any | at or behind its end | anything | torn: a later flush |
-//! | 3 | any | any | inside | a good record behind its end | damage: it had completed |
+//! | 2 | any | any | at or after its end | anything | torn: a later flush |
+//! | 3 | any | any | inside | a good record after its end | damage: it had completed |
 //! | 4 | any | any | inside | an older mark, or more zeros than the mark says | torn: that flush |
 //! | 5 | any | any | inside | no more than that | damage |
 //! | 6 | any | any | before its beginning | anything | damage |
@@ -28,7 +28,7 @@
 //! | 10 | another's | none | anything | a lost sector, no good record | torn |
 //! | 11 | any | none | anything | else | damage |
 //!
-//! What stays ambiguous: bytes of the very last flush, or behind the offset of a progress mark, that rotted
+//! What stays ambiguous: bytes of the very last flush, or after the offset of a progress mark, that rotted
 //! into nothing but zeros, a whole sector of them, are
 //! taken for a sector that never arrived (4); so is damage to that flush where its mark is gone as well (8), and to the
 //! last record of another server's log, whose zeros nobody counted (10). Not ambiguous: flipped bits anywhere in a log
@@ -53,7 +53,7 @@ const FLUSH_BYTES_MAX: usize = HALF_BYTES;
 /// What the end of a log file means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Nothing but zeros (and a mark) behind the last record.
+    /// Nothing but zeros (and a mark) after the last record.
     Clean,
     /// A flush that was never acknowledged: cut it.
     Torn,
@@ -61,7 +61,7 @@ pub enum Verdict {
     Damage,
 }
 
-/// Judges what lies at and behind `end`, the offset behind the last good record, where reading stopped with `ending`;
+/// Checks what lies at and after `end`, the offset after the last good record, where reading stopped with `ending`;
 /// `last` is the zxid before it.
 pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
     if progress(bytes)
@@ -106,7 +106,7 @@ pub fn progress(bytes: &[u8]) -> Option<ProgressMark> {
 }
 
 /// Whether the bad record at `at` has its checksum and its end byte with another length. No lost sector does that, and a length
-/// that reaches into the zeros behind the log would pass for one.
+/// that reaches into the zeros after the log would pass for one.
 fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
     let Some((prefix, rest)) = bytes[at..].split_first_chunk::<12>() else { return false };
     let expected = u64::from_be_bytes(*prefix.first_chunk().expect("12 bytes"));
@@ -125,7 +125,7 @@ pub fn previous(bytes: &[u8]) -> Option<Zxid> {
     if is_own(bytes) { previous_of_blocks(bytes, 0) } else { None }
 }
 
-/// The same of whole blocks that begin at `offset` of a file of ours; what is behind the last whole one counts for nothing.
+/// The same of whole blocks that begin at `offset` of a file of ours; what is after the last whole one counts for nothing.
 pub fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
     let blocks = bytes.chunks_exact(BLOCK_BYTES).enumerate();
     // All marks of a file say the same, and lie near its end.
@@ -152,7 +152,7 @@ fn sector_end(bytes: &[u8], at: usize) -> usize {
     (at + 1).next_multiple_of(SECTOR_BYTES).min(bytes.len())
 }
 
-/// Ends of the blocks behind `from`, and of the block in which it lies.
+/// Ends of the blocks after `from`, and of the block in which it lies.
 fn block_ends(bytes: &[u8], from: usize) -> impl Iterator<Item = usize> {
     let first = from / BLOCK_BYTES * BLOCK_BYTES + BLOCK_BYTES;
     (first..=bytes.len()).step_by(BLOCK_BYTES)
@@ -162,12 +162,12 @@ fn mark_before(bytes: &[u8], block_end: usize) -> Option<FlushMark> {
     FlushMark::decode(bytes[..block_end].last_chunk::<MARK_BYTES>()?, block_end as u64)
 }
 
-/// The mark with the highest end in the blocks at and behind `from`.
+/// The mark with the highest end in the blocks at and after `from`.
 fn newest_mark(bytes: &[u8], from: usize) -> Option<FlushMark> {
     block_ends(bytes, from).filter_map(|end| mark_before(bytes, end)).max_by_key(|mark| mark.end)
 }
 
-/// Whether nothing but zeros and marks lies at and behind `from`.
+/// Whether nothing but zeros and marks lies at and after `from`.
 fn is_blank(bytes: &[u8], from: usize) -> bool {
     let mut at = from;
     for block_end in block_ends(bytes, from).chain([bytes.len()]) {
@@ -211,13 +211,13 @@ fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
     .min(bytes.len());
     portions(start, end).any(|portion| {
         let zeros_end = without_mark(bytes, sector_end(bytes, portion.start));
-        // We write whole sectors: one with anything behind the record has arrived.
+        // We write whole sectors: one with anything after the record has arrived.
         let zeros_end = if is_own(bytes) { zeros_end } else { zeros_end.min(portion.end) };
         is_zero(&bytes[portion.start..zeros_end.max(portion.start)])
     })
 }
 
-/// Offset and end of the first good record that begins at or behind `from` and is newer than `last`.
+/// Offset and end of the first good record that begins at or after `from` and is newer than `last`.
 pub(super) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<(usize, usize)> {
     let shortest = RECORD_OVERHEAD_BYTES + TxnHeader::ENCODED_BYTES;
     let mut at = from;
@@ -238,7 +238,7 @@ pub(super) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<
     None
 }
 
-/// End of the last good record behind the bad one at `at`; `at` if there is none.
+/// End of the last good record after the bad one at `at`; `at` if there is none.
 fn last_good_record_behind(bytes: &[u8], at: usize, last: Zxid) -> usize {
     let (mut found, mut from) = (at, at + 1);
     while let Some((_, end)) = good_record_from(bytes, from, last) {
@@ -376,7 +376,7 @@ mod tests {
         }
     }
 
-    /// Danger: Apache's server refuses such a log, and we would cut off 300 acknowledged records behind one of zeros.
+    /// Danger: Apache's server refuses such a log, and we would cut off 300 acknowledged records after one of zeros.
     #[test]
     fn damage_among_the_records_of_another_server_is_never_cut() {
         let lengths: Vec<usize> = [2000].into_iter().chain([100; 300]).collect();

@@ -7,10 +7,10 @@
 //! Promises: reported durable <= written <= appended, in zxid order; nothing is reported before the name of its file
 //! is durable too; after the first failure every call fails. It must not know what a transaction means.
 //!
-//! A write for which the disk has no room is no failure: nothing of it was reported, its bytes are all in the window, and
+//! A write for which the disk has no space is no failure: nothing of it was reported, its bytes are all in the window, and
 //! the disk holds what a crash in the middle of it would have left. So the same bytes are written to the same place again
-//! until there is room. Segments are reserved ahead, so this is met only where an overwrite needs room of its own: on
-//! btrfs behind a snapshot of the volume, on XFS behind `cp --reflink`.
+//! until there is space. Segments are reserved ahead, so this is met only where an overwrite needs space of its own: on
+//! btrfs after a snapshot of the volume, on XFS after `cp --reflink`.
 //!
 //! The worked failure behind the name rule: 1. A segment is created as `prepared-7`. 2. Records are flushed into it
 //! and acknowledged. 3. The power fails before the rename to `log.<zxid>` is durable. 4. Recovery looks for `log.*`
@@ -42,7 +42,7 @@ use zkfast_wire::Zxid;
 
 /// How long a log that is to be closed waits at most for the name of its file, on a full disk.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two tries of a write for which the disk had no room.
+/// Between two tries of a write for which the disk had no space.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(250);
 /// Such tries of a log that is to be closed, one after the other.
 const SETTLING_TRIES: u32 = 2;
@@ -62,7 +62,7 @@ pub struct Flushed {
     pub elapsed_ns: u64,
 }
 
-/// Whether the disk has room for more records.
+/// Whether the disk has space for more records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reserve {
     /// It has.
@@ -81,7 +81,7 @@ struct Current<F> {
     name: String,
     /// File offset of the filling half's first byte.
     base: u64,
-    /// File offset behind the last record of which all is written or in flight. Before `base` where the next one is so in part.
+    /// File offset after the last record of which all is written or in flight. Before `base` where the next one is so in part.
     written: u64,
     records: u64,
     /// The last record of the log before this file's first.
@@ -115,9 +115,9 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     is_open: bool,
     /// Batches since the log last had nothing to write.
     streak: u32,
-    /// When writes that found no room are made again.
+    /// When writes that found no space are made again.
     retry_at: Instant,
-    /// A write found no room, and those that were in flight then are not all durable yet.
+    /// A write found no space, and those that were in flight then are not all durable yet.
     lacks_space: bool,
     current: Current<F::File>,
     /// The next segment, once the helper has handed it over.
@@ -209,18 +209,18 @@ impl<F: Flusher> TxnLog<F> {
             || (is_standard && self.filling.fits(transaction_bytes.saturating_add(taken_bytes)))
     }
 
-    /// Whether the disk had no room for the next segment, or for the write under way: refuse writes, go on with reads. The
+    /// Whether the disk had no space for the next segment, or for the write under way: refuse writes, go on with reads. The
     /// segment in use still has its reserved space. Looked at again twice a second.
     pub fn space_is_low(&self) -> bool {
         self.lacks_space || self.shared.space_is_low()
     }
 
-    /// Whether what was appended cannot become durable before the disk has room again: who waits for that waits long.
+    /// Whether what was appended cannot become durable before the disk has space again: who waits for that waits long.
     pub fn is_starved(&self) -> bool {
         self.lacks_space || self.held.is_some() && self.shared.space_is_low()
     }
 
-    /// Whether a record of `transaction_bytes` surely fits into what is reserved of the segment in use, behind
+    /// Whether a record of `transaction_bytes` surely fits into what is reserved of the segment in use, after
     /// everything that was appended. False before that segment has its name: on a full disk that may fail.
     pub fn has_reserve(&self, transaction_bytes: usize) -> bool {
         !self.lacks_space
@@ -238,7 +238,7 @@ impl<F: Flusher> TxnLog<F> {
     /// grows into space that nobody has reserved would fail in the middle of a record on a disk that is nearly full.
     ///
     /// When the answer first is [`Reserve::Unknown`], a half of the window still fits. Go by the answer and do not look again: the
-    /// helper may find room at any moment, of which nothing is reserved yet.
+    /// helper may find space at any moment, of which nothing is reserved yet.
     #[must_use = "a second look may see something else"]
     pub fn reserve(&mut self, transaction_bytes: usize) -> Reserve {
         let is_known = self.ready.is_some() || self.is_reserved(transaction_bytes);
@@ -316,7 +316,7 @@ impl<F: Flusher> TxnLog<F> {
     /// Whether the next batch, which begins with a record of `transaction_bytes`, should go to a new file, if there is
     /// one.
     fn wants_next_segment(&mut self, transaction_bytes: usize) -> bool {
-        // The one block with which a server started on a full disk: the room that has come since is the next segment's.
+        // The one block with which a server started on a full disk: the space that has come since is the next segment's.
         if self.current.records == 0 && self.current.segment.reserved_bytes == BLOCK_BYTES as u64 {
             self.take_answers();
             return self.ready.is_some();
@@ -435,12 +435,12 @@ impl<F: Flusher> TxnLog<F> {
         }
     }
 
-    /// There may be room: a write that found none is made again with the next flush, however short ago the last try was.
+    /// There may be space: a write that found none is made again with the next flush, however short ago the last try was.
     pub fn retry_now(&mut self) {
         self.retry_at = self.flusher.now();
     }
 
-    /// The writes that found no room once more, if it is time: the same bytes to the same places.
+    /// The writes that found no space once more, if it is time: the same bytes to the same places.
     #[cold]
     fn write_again(&mut self) -> Result<(), LogFailure> {
         while self.flusher.now() >= self.retry_at
@@ -563,7 +563,7 @@ impl<F: Flusher> TxnLog<F> {
     /// [`LogFailure`]: end the process.
     pub fn arm_wake(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
-        // Nothing wakes for room: who sleeps looks again soon enough.
+        // Nothing wakes for space: who sleeps looks again soon enough.
         if !self.in_flight_writes.is_empty() {
             self.flusher.wake_when_finished();
         }
@@ -583,7 +583,7 @@ impl<F: Flusher> TxnLog<F> {
     /// Makes everything appended durable and waits for it. For shutdown and changes of role only: it blocks.
     ///
     /// # Errors
-    /// [`LogFailure`]: end the process. A disk without room is one here, too.
+    /// [`LogFailure`]: end the process. A disk without space is one here, too.
     pub fn settle(&mut self) -> Result<(), LogFailure> {
         let (mut tries, begun) = (0, Instant::now());
         while self.is_busy() {

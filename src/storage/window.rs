@@ -5,7 +5,7 @@
 //! in flight and the next batch, which checksumming block layers punish), and a batch is always one contiguous write. Each further
 //! batch that may be in flight has one more such "half".
 //!
-//! A half is *owned* by whoever may touch it: the log while it is being filled, the flusher while it is in flight.
+//! A half is *owned* by the thread that may touch it: the log while it is being filled, the flusher while it is in flight.
 
 use super::segment::{
     BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, MARK_GAP_BYTES, RECORD_OVERHEAD_BYTES, is_zero, portions,
@@ -72,7 +72,7 @@ impl Half {
         self.filled_bytes
     }
 
-    /// Whether a record of `transaction_bytes` still fits, with the mark behind it.
+    /// Whether a record of `transaction_bytes` still fits, with the mark after it.
     pub fn fits(&self, transaction_bytes: usize) -> bool {
         self.filled_bytes
             .saturating_add(transaction_bytes)

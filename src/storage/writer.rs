@@ -6,7 +6,7 @@
 //! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]).
 //!
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) looks at `finished`; who has written (a)
-//! raises `finished`, (b) fences, (c) looks at `wake_wanted`. Whoever comes second sees the other's flag.
+//! raises `finished`, (b) fences, (c) looks at `wake_wanted`. The thread that comes second sees the other's flag.
 
 use super::{
     disk::{Durability, EndedWrite, LogWrite},
@@ -263,7 +263,7 @@ mod tests {
             if round % 2 == 0 {
                 writer.wait();
             }
-            // A wake-up of the round before may come late: whoever finds nothing arms again.
+            // A wake-up of the round before may come late: a thread that finds nothing arms again.
             let (job, outcome) = loop {
                 writer.wake_when_finished();
                 sleep(&wake);

@@ -1,4 +1,4 @@
-//! A four-letter word for a server of one's own that speaks TLS alone: whoever asks has its configuration.
+//! A four-letter command for a server of one's own that speaks TLS alone: the tool that asks has its configuration.
 
 use super::{
     credentials::own_keys, own_keys::OwnKeys, provider::provider, reasons::io_reason,
@@ -42,7 +42,7 @@ pub fn ask(stream: &mut TcpStream, keys: &TlsKeys, word: &str, bytes_max: u64) -
     Ok(text)
 }
 
-/// Takes the server that has this certificate, whatever it is called and whoever has signed it.
+/// Takes the server that has this certificate, whatever it is called and no matter who has signed it.
 #[derive(Debug)]
 struct Itself(Arc<OwnKeys>);
 

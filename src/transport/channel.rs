@@ -34,7 +34,7 @@ pub(super) enum ChannelState {
     Shaking,
     /// Both may speak.
     Open,
-    /// The other side has said that it sends no more.
+    /// The other side has sent that it sends no more.
     Over,
 }
 
@@ -113,7 +113,7 @@ impl Channel {
         now.len()
     }
 
-    /// Whether the other side has said something that nobody took yet.
+    /// Whether the other side has sent something that nobody took yet.
     pub(super) fn has_early(&self) -> bool {
         !self.early.is_empty()
     }

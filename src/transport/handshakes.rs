@@ -1,4 +1,4 @@
-//! Handshakes of TLS, on threads of their own: a signature takes a thousand times as long as a read of the tree, and whoever
+//! Handshakes of TLS, on threads of their own: a signature takes a thousand times as long as a read of the tree, and anybody who
 //! serves clients must not wait for it.
 //!
 //! Each thread does one step at a time, a client's last steps before another one's first: so in a storm of reconnects some are
@@ -95,7 +95,7 @@ pub enum HandshakeError {
     Refused(Error),
     /// Its certificate names none of these: its address, and what that is called.
     OtherHost(Vec<String>),
-    /// The system has no room.
+    /// The system has no space.
     System(io::Error),
 }
 
@@ -186,12 +186,12 @@ impl<G: Send + 'static> Handshakes<G> {
     /// Gives a connection, whose socket must not block, to the thread that has the fewest.
     ///
     /// # Panics
-    /// If there is no room: [`Self::has_room`] is asked before.
+    /// If there is no space: [`Self::has_room`] is asked before.
     pub fn give(&self, socket: OwnedFd, opening: Opening, caller: G) {
         let queue =
             self.queues.iter().min_by_key(|queue| queue.callers.load(SeqCst)).expect("one thread at least");
         queue.callers.fetch_add(1, SeqCst);
-        assert!(queue.waiting.push((socket, opening, caller)).is_ok(), "whoever gives has asked for room");
+        assert!(queue.waiting.push((socket, opening, caller)).is_ok(), "the caller has checked has_room");
         queue.ring();
     }
 }
@@ -292,7 +292,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
         for event in events {
             let (name, flags) = (event.data.u64(), event.flags);
             if name == BELL {
-                // Whoever rings has put something there before.
+                // The thread that rings has put something there before.
                 let _ = rustix::io::read(&self.queue.bell, &mut [0; 8]);
                 continue;
             }
@@ -437,7 +437,7 @@ fn host_check(socket: impl AsFd, credentials: &Credentials) -> Option<HostCheck>
 }
 
 impl<G> Caller<G> {
-    /// Takes what it has said, and answers.
+    /// Takes what it has sent, and answers.
     fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Outcome {
         let gone = || Outcome::Over(Err(HandshakeError::Gone));
         if self.channel.is_none() && self.tag.is_some() {

@@ -52,7 +52,7 @@ pub(super) fn not_named(hosts: &[String]) -> String {
     )
 }
 
-/// Whoever owns an address may call it anything, so the name must lead back to it.
+/// The party that owns an address may call it anything, so the name must lead back to it.
 fn name_of(address: IpAddr) -> Option<String> {
     let name = dns_lookup::lookup_addr(&address).ok()?;
     let mut addresses = (name.as_str(), 0).to_socket_addrs().ok()?;

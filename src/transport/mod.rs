@@ -1,6 +1,6 @@
-//! Connections as the rooms above see them: bytes in, bytes out, whether TLS is between them or not.
+//! Connections as the modules above see them: bytes in, bytes out, whether TLS is between them or not.
 //!
-//! [`Stream`] is a connection that was accepted. Whoever owns it watches its socket and says what the kernel told of it.
+//! [`Stream`] is a connection that was accepted. The thread that owns it watches its socket and says what the kernel told of it.
 //! [`Handshakes`] makes a secure one of a socket, on threads of its own, with the [`Credentials`] that the configuration names.
 //! [`SharedStream`] carries the same records between servers, where two threads use one connection and either side may call.
 //! Absent on purpose: what the bytes mean, who may do what, and any wait on a thread that serves somebody.

@@ -66,7 +66,7 @@ impl SharedStream {
         self.channel.get().map(|channel| channel.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sends what a write has sealed and the socket has not taken. Whether some of it still waits for room.
+    /// Sends what a write has sealed and the socket has not taken. Whether some of it still waits for space.
     ///
     /// # Errors
     /// If the connection is broken.
@@ -131,7 +131,7 @@ impl SharedStream {
         Ok((count > 0).then_some(first == [HANDSHAKE]))
     }
 
-    /// Shakes hands with a caller, and checks its host if the keys say so. What it has said behind the handshake.
+    /// Shakes hands with a caller, and checks its host if the keys say so. What it has sent after the handshake.
     ///
     /// # Errors
     /// As [`Self::read_by`], or with a [`HandshakeError`] in it.

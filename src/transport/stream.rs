@@ -1,6 +1,6 @@
 //! One connection, plain or TLS, and what the kernel has told of its socket.
 //!
-//! Sockets are watched edge-triggered: the kernel says once that there is something to read or room to write, and what
+//! Sockets are watched edge-triggered: the kernel says once that there is something to read or space to write, and what
 //! it said is remembered here until a call finds otherwise. So a connection whose input is held back costs nothing, and
 //! nothing is asked of the kernel but what moves bytes.
 
@@ -41,7 +41,7 @@ pub(super) struct Descriptor<S = OwnedFd> {
     socket: S,
     /// There may be something to read.
     pub(super) has_input: bool,
-    /// The kernel has said that the other side is gone or sends no more: behind the last byte there is an end to be
+    /// The kernel has sent that the other side is gone or sends no more: after the last byte there is an end to be
     /// found, of which nothing more will be said.
     has_end: bool,
     /// It took no more; the kernel will say when it does again.
@@ -62,7 +62,7 @@ pub enum Received {
 /// What writing gave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sent {
-    /// So many bytes were taken; if not all, the kernel will say when there is room.
+    /// So many bytes were taken; if not all, the kernel will say when there is space.
     Bytes(usize),
     /// The connection is broken.
     Broken,
@@ -93,7 +93,7 @@ impl Stream {
         self.channel.is_some()
     }
 
-    /// The kernel tells something new. Whether there is room to write for which somebody waited.
+    /// The kernel tells something new. Whether there is space to write for which somebody waited.
     pub fn note_ready(&mut self, flags: EventFlags) -> bool {
         self.socket.note_ready(flags)
     }
@@ -108,12 +108,12 @@ impl Stream {
         self.socket.is_full
     }
 
-    /// Whether bytes that it took wait for room in the socket. [`Self::send`] sends them, also with nothing behind them.
+    /// Whether bytes that it took wait for space in the socket. [`Self::send`] sends them, also with nothing after them.
     pub fn holds_back(&self) -> bool {
         self.channel.as_ref().is_some_and(|channel| !channel.unsent.is_empty())
     }
 
-    /// Reads once. With TLS `buffer` must have room for a record.
+    /// Reads once. With TLS `buffer` must have space for a record.
     pub fn receive(&mut self, buffer: &mut [u8]) -> Received {
         if !self.socket.has_input {
             return Received::Nothing;
@@ -155,7 +155,7 @@ pub(super) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
         return Received::End;
     }
     RECORDS.with_borrow_mut(|records| {
-        // What is in records is shorter than they are, so it has room.
+        // What is in records is shorter than they are, so it has space.
         let most = records.len().min(buffer.len());
         let kept = channel.restore(&mut records[..most]);
         let received = socket.receive(&mut records[kept..most]);
@@ -176,7 +176,7 @@ pub(super) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
             return Received::End;
         }
         if taken > 0 {
-            // Of the end behind it the kernel will not tell.
+            // Of the end after it the kernel will not tell.
             socket.has_input |= channel.state == ChannelState::Over;
             return Received::Bytes(taken);
         }

@@ -10,7 +10,7 @@ use crate::{
 };
 use zkfast_wire::{Stat, Zxid};
 
-/// One core's a read handle on the tree. `Send`, not shared: one for each client core.
+/// One core's read handle on the tree. `Send`, not shared: one for each client core.
 pub struct Reader {
     reading: ZnodeReader,
     books: InterestBooks,

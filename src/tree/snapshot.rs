@@ -89,7 +89,7 @@ impl SnapshotWriter {
     /// Between two calls the snapshot holds nothing but its view: the writer frees whatever that does not need, however long
     /// the bytes take to wherever they go.
     pub fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
-        assert!(self.reading.rouse(), "nobody forsakes an image");
+        assert!(self.reading.rouse(), "a snapshot's view is never revoked");
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Sessions { sessions, written, lists } => put_sessions(sessions, written, lists, out),
             Stage::Lists { lists, written } => put_lists(lists, written, out),

@@ -7,7 +7,7 @@
 //! server.2=[fe80::1]:2888:3888:observer
 //! version=100000000
 //! ```
-//! Host names stay as written: whoever dials them resolves them, at each dial anew (Q18). So a name that does not
+//! Host names stay as written: the code that dials them resolves them, at each dial again (Q18). So a name that does not
 //! resolve yet is no error here.
 
 use crate::ids::ServerId;

@@ -1,5 +1,5 @@
 //! Frames recorded between real clients and Apache's server, read and written again byte for byte. They are never recorded
-//! anew to make a test pass.
+//! again to make a test pass.
 
 use crate::{
     ConnectRequest, ConnectResponse, Decoder, OpCode, Reply, ReplyHeader, Request, RequestHeader,

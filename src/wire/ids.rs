@@ -50,7 +50,7 @@ impl fmt::Debug for Zxid {
 pub struct Epoch(pub i64);
 
 impl Epoch {
-    /// The last one that zxids have room for. Behind it they would be negative, and older than all others.
+    /// The last one that zxids have room for. After it they would be negative, and older than all others.
     pub const LAST: Self = Self(i32::MAX as i64);
 }
 

@@ -1,6 +1,6 @@
 //! The packets in which servers log in with each other by SASL (row A27; `QuorumAuthPacket`).
 //!
-//! On the quorum port they come first; on the election port, behind the greeting. The caller begins.
+//! On the quorum port they come first; on the election port, after the greeting. The caller begins.
 
 use crate::jute::{DecodeError, Decoder, Reason};
 use bytes::BufMut;
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(LoginPacket::decode(&success).unwrap(), Some((expected, 16)));
     }
 
-    /// Danger: whoever reaches the port ends the server, or has it wait for gigabytes.
+    /// Danger: a peer that reaches the port ends the server, or has it wait for gigabytes.
     #[test]
     fn a_million_inputs_neither_panic_nor_ask_for_more_than_the_bound() {
         // Knuth's generator of MMIX, with the seed 27.

@@ -30,7 +30,7 @@ pub enum MultiResult<'a> {
     Data(Option<&'a [u8]>, Stat),
     /// getChildren, in a multiRead.
     Children(Vec<Cow<'a, str>>),
-    /// The code of this part: 0 before the failing part, its own code at it, -2 behind it.
+    /// The code of this part: 0 before the failing part, its own code at it, -2 after it.
     Error(ErrorCode),
 }
 

@@ -115,7 +115,7 @@ ops! {
     SetAcl = 7, class: Write, part_of: Nothing, audit: SetAcl;
     /// Names of the children.
     GetChildren = 8, class: Local, part_of: MultiRead, audit: Nothing;
-    /// Barrier behind the leader's last proposal.
+    /// Barrier after the leader's last proposal.
     Sync = 9, class: Special, part_of: Nothing, audit: Nothing;
     /// Keep-alive.
     Ping = 11, class: Local, part_of: Nothing, audit: Nothing;

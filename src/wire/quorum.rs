@@ -628,7 +628,7 @@ mod tests {
         ]
     }
 
-    /// Danger: a packet is read as another one, or its end is missed and everything behind it is garbage.
+    /// Danger: a packet is read as another one, or its end is missed and everything after it is garbage.
     #[test]
     fn packets_lie_back_to_back_and_end_where_their_fields_end() {
         let mut stream = Vec::new();

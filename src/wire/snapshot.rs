@@ -102,7 +102,7 @@ impl SnapshotExtent {
             Field::Id => "image.acls.id",
             Field::Path | Field::PathByte => "image.node.path",
             Field::Data => "image.node.data",
-            Field::End => "the end of the image",
+            Field::End => "the end of the snapshot",
         };
         let offset = usize::try_from(self.offset).unwrap_or(usize::MAX).saturating_add(at - 4);
         DecodeError { expected, offset, reason }
@@ -217,7 +217,7 @@ mod tests {
         out
     }
 
-    /// Danger: packets behind a snapshot are taken for its nodes, or its last nodes for packets.
+    /// Danger: packets after a snapshot are taken for its nodes, or its last nodes for packets.
     #[test]
     fn the_end_is_found_whatever_the_pieces() {
         let mut stream = snapshot();

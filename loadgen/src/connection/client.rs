@@ -15,7 +15,7 @@ pub const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it may take to accept and to answer the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a four-letter word: its answer is worth a line in a report, not a wait.
+/// The same for a four-letter command: its answer is worth a line in a report, not a wait.
 const WORD_TIMEOUT: Duration = Duration::from_secs(2);
 /// What to write instead of a port that is not one for clients.
 const RIGHT_PORT: &str = "give the client port without TLS with --hosts host:port (clientPort in zoo.cfg, usually 2181), or the \
@@ -73,7 +73,7 @@ impl Client {
     /// Sends one request and waits for its reply.
     ///
     /// # Errors
-    /// If the connection is lost, or closed for want of a login; another error code of the server is not an error here.
+    /// If the connection is lost, or closed for lack of a login; another error code of the server is not an error here.
     pub fn call(
         &mut self,
         op: OpCode,
@@ -292,7 +292,7 @@ pub fn too_large() -> &'static str {
      smaller values (--value, --multi-parts)"
 }
 
-/// Sends a four-letter word and returns the answer, empty if the server says nothing.
+/// Sends a four-letter command and returns the answer, empty if the server says nothing.
 ///
 /// # Errors
 /// If the server cannot be reached.

@@ -3,7 +3,7 @@
 //! One epoll set, one read buffer for all links, one `recv` and one `send` per link and wake-up however many requests
 //! they carry. Sends follow some receives together: then a server that sleeps is woken once for all of them. Plain epoll
 //! and not glommio, because the generator shares the machine with the server it measures:
-//! docs/design-decisions.md, "Load generator", has the figures.
+//! docs/design-decisions.md, "Load generator", has the measurements.
 
 use crate::{
     connection::{
@@ -56,7 +56,7 @@ pub enum Loss {
     Protocol(String),
     /// The server does not know the session any more.
     Expired,
-    /// Nothing was heard for two thirds of the session timeout.
+    /// Nothing was received for two thirds of the session timeout.
     Silent,
 }
 

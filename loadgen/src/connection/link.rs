@@ -59,7 +59,7 @@ pub enum Phase {
     Idle,
     /// TCP handshake under way.
     Connecting,
-    /// ConnectRequest sent; TLS before it and SASL behind it belong here.
+    /// ConnectRequest sent; TLS before it and SASL after it belong here.
     Handshaking,
     /// Session established.
     Ready,
@@ -149,7 +149,7 @@ impl Link {
         self.phase == Phase::Ready
     }
 
-    /// Bytes that wait for room in the socket.
+    /// Bytes that wait for space in the socket.
     pub fn unsent(&self) -> usize {
         self.out.len() - self.out_sent
     }
@@ -170,7 +170,7 @@ impl Link {
     }
 
     /// Appends closeSession, counted from `intended` and, as service time, from `began`; the server closes the connection
-    /// behind its answer.
+    /// after its answer.
     ///
     /// # Panics
     /// If the link is not ready.
@@ -274,7 +274,7 @@ impl Link {
         }
     }
 
-    /// Reads once into `buffer` behind what was kept; returns how many bytes of `buffer` are filled now.
+    /// Reads once into `buffer` after what was kept; returns how many bytes of `buffer` are filled now.
     ///
     /// 0 new bytes (the server closed) is an error of kind `UnexpectedEof`; nothing to read is `WouldBlock`.
     pub(crate) fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {

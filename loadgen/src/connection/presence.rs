@@ -11,7 +11,7 @@ pub struct Presence(Mutex<State>);
 struct State {
     up: usize,
     window: Option<Window>,
-    /// Since when none is up; only behind one that was lost.
+    /// Since when none is up; only after one that was lost.
     since: Option<Nanos>,
     /// Of the window, nanoseconds without any, up to the last one that came back.
     without: Nanos,

@@ -7,7 +7,7 @@ use zkfast_wire::{
     request::MultiHeader,
 };
 
-/// A reply or event: its header and the body behind it.
+/// A reply or event: its header and the body after it.
 #[derive(Clone, Copy, Debug)]
 pub struct RawReply<'a> {
     /// The request's number, or -1 for an event, -2 for a ping.
@@ -51,7 +51,7 @@ impl<'a> RawReply<'a> {
             return Ok(ErrorCode::OK);
         }
         let mut code = ErrorCode(decoder.i32("ErrorResult.err")?);
-        // Parts before the failed one say 0, those behind it RUNTIMEINCONSISTENCY.
+        // Parts before the failed one say 0, those after it RUNTIMEINCONSISTENCY.
         while code.is_ok() || code == ErrorCode::RUNTIME_INCONSISTENCY {
             let header = MultiHeader::decode(&mut decoder)?;
             if header.done {

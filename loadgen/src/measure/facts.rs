@@ -1,4 +1,4 @@
-//! What the figures depend on: the machine of the generator, and what the server says about itself.
+//! What the measurements depend on: the machine of the generator, and what the server says about itself.
 
 use crate::connection::{client::four_letter_word, hosts::Hosts};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl Machine {
     }
 }
 
-/// The value behind `name` and a colon.
+/// The value after `name` and a colon.
 fn field(text: &str, name: &str) -> Option<String> {
     let line = text.lines().find(|line| line.starts_with(name))?;
     Some(line.split_once(':')?.1.trim().to_owned())

@@ -74,7 +74,7 @@ pub fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
     Ok(status_field(&status, "VmHWM:").unwrap_or(0) * 1024)
 }
 
-/// utime + stime: fields 14 and 15, counted behind the name, which may hold spaces and brackets.
+/// utime + stime: fields 14 and 15, counted after the name, which may hold spaces and brackets.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat[stat.rfind(')')? + 1..].split_ascii_whitespace().skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)

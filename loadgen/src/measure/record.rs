@@ -163,7 +163,7 @@ impl Recorder {
     }
 
     /// An operation belongs to the window in which it was meant to be sent (in a closed loop: was sent), however late
-    /// its answer: what the warm-up has left behind is in no figure, and what the end cuts off is in them.
+    /// its answer: what the warm-up has left behind is in no measurement, and what the end cuts off is in them.
     fn counts(&self, intended: Nanos) -> bool {
         self.window.holds(intended)
     }
@@ -271,7 +271,7 @@ pub struct Measured {
     pub errors: BTreeMap<(Operation, String), u64>,
     /// How late requests left the generator for reasons of its own.
     pub lag: Histogram<u64>,
-    /// Established connections that were lost behind the warm-up, by reason.
+    /// Established connections that were lost after the warm-up, by reason.
     pub losses: BTreeMap<&'static str, u64>,
     /// What went wrong, by name: the first few.
     pub notes: Vec<String>,

@@ -75,7 +75,7 @@ impl Default for Timeline {
 }
 
 impl Timeline {
-    /// An empty one of a run whose second `first_counted` is the first behind the warm-up.
+    /// An empty one of a run whose second `first_counted` is the first after the warm-up.
     pub fn new(first_counted: u64) -> Self {
         Self { entries: Vec::new(), limit: ENTRIES_LIMIT, width: 1, first_counted }
     }
@@ -109,7 +109,7 @@ impl Timeline {
         Ok(())
     }
 
-    /// Puts an entry behind the others, or into the last one if both lie in one stretch of the present width.
+    /// Puts an entry after the others, or into the last one if both lie in one stretch of the present width.
     fn append(&mut self, entry: Entry) -> anyhow::Result<()> {
         let stretch = |entry: &Entry| {
             let from = if entry.warmup { 0 } else { self.first_counted };

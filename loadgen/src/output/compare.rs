@@ -2,7 +2,7 @@
 //!
 //! With at least four runs on both sides, a run is a sample. With fewer, blocks of five seconds of the runs are. Blocks of
 //! one run are not independent of each other, and what differs from run to run is not in them: the output says so, and
-//! budgets of changes are not judged by them unless that is asked for. The test is Mann and Whitney's U, two-sided: it
+//! budgets of changes are not checked by them unless that is asked for. The test is Mann and Whitney's U, two-sided: it
 //! asks nothing about how latencies are distributed. Several metrics are several chances to be wrong: their
 //! probabilities are corrected by Holm's method. Failures are not tested: one more is one more.
 
@@ -83,7 +83,7 @@ impl Metric {
     }
 
     /// Whether this is a latency beyond `limit` for all who would have asked while there was no server. A closed loop
-    /// asks nothing then; in an open one what was due is in the figures.
+    /// asks nothing then; in an open one what was due is in the measurements.
     fn hides_halt(self, report: &Report, limit: f64) -> bool {
         let tail = match self {
             Self::P50 => 0.5,
@@ -422,7 +422,7 @@ fn family<'a>(lines: &'a [Line], budgets: &[Budget]) -> Vec<&'a Line> {
     lines.iter().filter(|line| line.is_tested()).filter(limited).collect()
 }
 
-/// Whether budgets of changes can be judged by so many runs.
+/// Whether budgets of changes can be checked by so many runs.
 ///
 /// # Errors
 /// If the samples would be blocks of seconds, which find differences between runs of one server, and nobody has asked for
@@ -468,7 +468,7 @@ pub fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<()> {
 /// Whether a single run can be held against these budgets, so that nobody learns it after the run.
 ///
 /// # Errors
-/// If a budget compares two runs, or needs a figure that the run will not have.
+/// If a budget compares two runs, or needs a measurement that the run will not have.
 pub fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
     for budget in budgets {
         ensure!(
@@ -509,7 +509,7 @@ pub fn exceeded_alone(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec
     Ok(failed)
 }
 
-/// What is wrong with runs as a whole, so that no budget may hold: figures of nothing look good.
+/// What is wrong with runs as a whole, so that no budget may hold: measurements of nothing look good.
 pub fn dead(before: &[Report], after: &[Report]) -> Vec<String> {
     let of = |name: &str, set: &[Report]| {
         let why = |report: &Report| match report.failed() {
@@ -524,7 +524,7 @@ pub fn dead(before: &[Report], after: &[Report]) -> Vec<String> {
 }
 
 /// The budgets that are exceeded: changes by a significant difference (Holm's method over the metrics that budgets
-/// limit) or by any where significance cannot be told, figures and failures by any.
+/// limit) or by any where significance cannot be told, measurements and failures by any.
 pub fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
     let family = family(lines, budgets);
     let corrected = holm(&family);

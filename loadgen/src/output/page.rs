@@ -99,7 +99,7 @@ fn about(report: &Report) -> Markup {
     let mix = mix_text(report);
     let machine = &report.machine;
     html! {
-        // Unless the heading has said it.
+        // Unless the heading has sent it.
         @if mix != title(report) { p.about.mix { (mix) } }
         p.about {
             (loop_text) " on " (load.connections) " connections to " (load.hosts)

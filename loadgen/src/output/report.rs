@@ -46,7 +46,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// The usual figures of a histogram.
+    /// The usual measurements of a histogram.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let quantile = |q| histogram.value_at_quantile(q);
         Self {
@@ -125,7 +125,7 @@ pub struct Verification {
     pub violations: BTreeMap<String, (u64, Vec<String>)>,
 }
 
-/// Connections that were lost in the counted part or behind it, and the server with them.
+/// Connections that were lost in the counted part or after it, and the server with them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct Losses {
     /// Established connections that were lost, whether or not something was in flight on them.
@@ -180,7 +180,7 @@ pub struct Report {
     pub verification: Option<Verification>,
     /// Ended early.
     pub interrupted: bool,
-    /// What the reader must know before quoting the figures.
+    /// What the reader must know before quoting the measurements.
     pub remarks: Vec<String>,
 }
 
@@ -220,7 +220,7 @@ pub struct LoadFacts {
 }
 
 impl Report {
-    /// Puts the figures together.
+    /// Puts the measurements together.
     pub fn new(settings: &Settings, outcome: &Outcome) -> Self {
         let measured = &outcome.measured;
         let open_loop = matches!(settings.plan.pace, Pace::Open { .. });
@@ -284,7 +284,7 @@ impl Report {
         report
     }
 
-    /// The whole seconds of the measured part: neither of the warm-up, nor cut short by the end, nor behind it.
+    /// The whole seconds of the measured part: neither of the warm-up, nor cut short by the end, nor after it.
     pub fn whole_seconds(&self) -> impl Iterator<Item = &SecondResult> {
         let first = self.timeline.iter().find(|second| !second.warmup).map_or(0, |second| second.second);
         let end = first + (self.seconds + 1e-6) as u64;
@@ -302,7 +302,7 @@ impl Report {
         self.verification.as_ref().is_none_or(|found| found.violations.is_empty())
     }
 
-    /// Why the run as a whole has failed, whatever its figures are.
+    /// Why the run as a whole has failed, whatever its measurements are.
     pub fn failed(&self) -> Option<&'static str> {
         if self.losses.server_gone {
             Some("the server was gone at the end")
@@ -313,12 +313,12 @@ impl Report {
         }
     }
 
-    /// Whether the generator was too busy, or too late, for its figures to be the server's.
+    /// Whether the generator was too busy, or too late, for its measurements to be the server's.
     pub fn generator_was_the_limit(&self) -> bool {
         self.client_utilisation > UTILISATION_MOST || self.schedule_lag_ns.p99 > LAG_MOST
     }
 
-    /// Says when the generator, not the server, set the figures.
+    /// Says when the generator, not the server, set the measurements.
     fn remark(&mut self, settings: &Settings) {
         let mut remarks = Vec::new();
         if self.interrupted {
@@ -385,7 +385,7 @@ impl Report {
         self.remarks.append(&mut remarks);
     }
 
-    /// The figures as a table for people.
+    /// The measurements as a table for people.
     pub fn table(&self) -> String {
         let mut out = String::new();
         let columns = ["operation", "ops", "ops/s", "errors", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
@@ -470,7 +470,7 @@ impl Report {
 }
 
 impl Losses {
-    /// A sentence for each thing that a reader of figures must know.
+    /// A sentence for each thing that a reader of measurements must know.
     fn show(&self, seconds: f64) -> Vec<String> {
         let mut out = Vec::new();
         if self.lost > 0 {

@@ -17,7 +17,7 @@ pub struct ScenarioOutcome {
     scenario: &'static str,
     about: &'static str,
     sessions: usize,
-    /// Single figures, such as the number of locks a second.
+    /// Single measurements, such as the number of locks a second.
     figures: Vec<Figure>,
     /// Distributions.
     latencies: Vec<Distribution>,
@@ -64,7 +64,7 @@ impl ScenarioOutcome {
         self.interrupted = interrupted;
     }
 
-    /// A single figure.
+    /// A single measurement.
     pub(super) fn figure(&mut self, name: &'static str, value: f64, unit: &'static str) {
         self.figures.push(Figure { name, value, unit });
     }

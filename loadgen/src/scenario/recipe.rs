@@ -47,7 +47,7 @@ struct Watch {
     node: String,
     /// When it was left, or last looked after.
     since: Nanos,
-    /// The server has said that it is left.
+    /// The server has sent that it is left.
     is_left: bool,
 }
 
@@ -182,7 +182,7 @@ impl Recipe {
         }
     }
 
-    /// Whoever has the lowest number holds the lock; the others watch the one in front of them.
+    /// The contender that has the lowest number holds the lock; the others watch the one in front of them.
     fn decide(&mut self, link: &mut Link, names: &[impl AsRef<str>], now: Nanos) {
         let own = self.contenders[link.index].node.clone();
         let in_front = names.iter().map(AsRef::as_ref).filter(|name| *name < own.as_str()).max();

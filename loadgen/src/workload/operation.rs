@@ -61,9 +61,9 @@ operations! {
     Event = "event";
     /// A whole step of a recipe, such as one lock taken and given back.
     Step = "step";
-    /// A read that `--verify` adds; it is in no figure.
+    /// A read that `--verify` adds; it is in no measurement.
     Check = "check";
-    /// The node that says whose a root is; it is in no figure.
+    /// The node that says whose a root is; it is in no measurement.
     Claim = "claim";
 }
 

@@ -46,7 +46,7 @@ use watching::{WATCHED_FROM, Watches};
 /// How long sessions may take to be closed at the end.
 const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
 
-/// Bytes of requests, of all connections together, that may wait for room in the sockets.
+/// Bytes of requests, of all connections together, that may wait for space in the sockets.
 const UNSENT_BYTES_LIMIT: usize = 128 << 20;
 /// What each connection may keep at least.
 const UNSENT_BYTES_EACH: usize = 64 << 10;
@@ -173,12 +173,12 @@ pub struct Traffic {
     chooser: Chooser,
     schedule: Schedule,
     core: usize,
-    /// Links `..regular` carry requests, those behind are for session churn.
+    /// Links `..regular` carry requests, those after are for session churn.
     regular: usize,
     tallies: Vec<Tally>,
     errands: Vec<Errand>,
     startup: Startup,
-    /// Bytes that may wait for room in the socket of a connection before it gets no more requests.
+    /// Bytes that may wait for space in the socket of a connection before it gets no more requests.
     unsent_limit: usize,
     /// Whether the counted part has begun.
     counting: bool,
@@ -287,7 +287,7 @@ impl Traffic {
                 return Turn::Until(now);
             };
             if due.at > now {
-                // Whatever had to wait for room has been sent.
+                // Whatever had to wait for space has been sent.
                 self.blocked = false;
                 return Turn::Until(due.at);
             }

@@ -173,7 +173,7 @@ fn copy_files(
     if left_out > 0 {
         printer.note(format_args!(
             "warning: {left_out} transactions after {last} are left out, because the files do not say that they were committed. \
-             Clients may have been told that they were; --whole-log takes them"
+             They may have been acknowledged to clients; --whole-log takes them"
         ));
     }
     if let Some(finding) = missing_end(dirs, stored, last).filter(|_| left_out == 0) {

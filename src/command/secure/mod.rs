@@ -2,7 +2,7 @@
 //!
 //! Changes no configuration. A second run adds what is missing: files, and names in the certificates of servers.
 //! Servers and clients have an authority each,
-//! for whoever has a certificate that the ports of the ensemble trust can take part in it.
+//! for a client that has a certificate that the ports of the ensemble trust can take part in it.
 
 mod authority;
 
@@ -55,7 +55,7 @@ pub(super) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), Star
     folder.provide(&client, true, || clients.issue(&arguments.client, &[], arguments.days))?;
     let mut text: String = holders.iter().map(|holder| server_lines(holder, cfg, &folder)).collect();
     text += &client_lines(&holders, cfg, &folder.path("ca.pem"), &folder.path(&client));
-    // Whoever has closed the pipe can ask again.
+    // A reader that has closed the pipe can ask again.
     let _ = std::io::stdout().write_all(text.as_bytes());
     Ok(())
 }

@@ -53,7 +53,7 @@ impl QuorumTls {
     /// The same for the election port and the quorum port.
     ///
     /// # Errors
-    /// As [`Self::keys_for`]. A trust store is always needed: whoever is called shows a certificate.
+    /// As [`Self::keys_for`]. A trust store is always needed: the server that is called shows a certificate.
     pub fn keys_between_servers(&self) -> Result<TlsKeys, ConfigError> {
         self.keys_for(if self.is_on { "sslQuorum" } else { "portUnification" }, ClientAuth::Need)?;
         self.keys.clone()
@@ -82,7 +82,7 @@ pub struct QuorumSasl {
     pub service_principal: String,
     /// `quorum.auth.learner.saslLoginContext`: the section of the JAAS file with which this server logs in.
     pub learner_section: String,
-    /// `quorum.auth.server.saslLoginContext`: the section by which it judges callers.
+    /// `quorum.auth.server.saslLoginContext`: the section by which it checks callers.
     pub server_section: String,
 }
 

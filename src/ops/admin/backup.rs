@@ -61,7 +61,7 @@ pub struct Paces {
 }
 
 impl Paces {
-    /// Apache reads the interval for snapshots in microseconds (`Commands.SnapshotCommand`). Whoever takes one every minute can do
+    /// Apache reads the interval for snapshots in microseconds (`Commands.SnapshotCommand`). An operator who takes one every minute can do
     /// that here, too.
     ///
     /// Only a restore that succeeded counts, and that restarts the server: `is_restored` says that this start follows one.
@@ -211,7 +211,7 @@ impl Service {
 
     async fn write_snapshot(&self) -> Result<(Zxid, Export), String> {
         let ReadHandle::Image(snapshot) = self.handle(ReadHandleKind::Image).await? else {
-            unreachable!("an image was asked for")
+            unreachable!("a snapshot was asked for")
         };
         let (dirs, options) = (self.sources.dirs.clone(), self.sources.backup.snapshot);
         let writing = tokio::task::spawn_blocking(move || {

@@ -45,7 +45,7 @@ pub struct Files {
 pub struct Command {
     /// Its name first, then those that mean the same.
     pub names: &'static [&'static str],
-    /// The four-letter word that needs the same of the server, and does the same.
+    /// The four-letter command that needs the same of the server, and does the same.
     pub word: Word,
     /// Whether it is answered while the server has no role.
     answers_always: bool,

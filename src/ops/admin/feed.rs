@@ -122,7 +122,7 @@ impl Service {
         };
         let snapshot = match self.handle(ReadHandleKind::CommittedImage).await {
             Ok(ReadHandle::Image(snapshot)) => snapshot,
-            Ok(_) => unreachable!("an image was asked for"),
+            Ok(_) => unreachable!("a snapshot was asked for"),
             Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
         };
         let zxid = snapshot.zxid();

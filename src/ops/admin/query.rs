@@ -2,7 +2,7 @@
 
 use hyper::{Request, body::Incoming};
 
-/// What stands behind the question mark.
+/// What stands after the question mark.
 pub struct Query(Vec<(String, String)>);
 
 impl Query {

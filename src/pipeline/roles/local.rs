@@ -14,18 +14,35 @@ use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId};
 
 /// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes are none.
 fn makes_ephemerals(op: OpCode, body: &[u8]) -> bool {
-    // EPHEMERAL and EPHEMERAL_SEQUENTIAL (OP34).
-    let is_ephemeral = |request: &Request<'_>| match request {
-        Request::Create(OpCode::Create | OpCode::Create2, create) => matches!(create.flags, 1 | 3),
-        _ => false,
-    };
-    if !matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Multi) {
-        return false;
-    }
-    match Request::decode(op, &mut Decoder::new(body)) {
-        Ok(Request::Multi(parts)) => parts.iter().any(is_ephemeral),
-        Ok(request) => is_ephemeral(&request),
-        Err(_) => false,
+    op.is_write() && Request::decode(op, &mut Decoder::new(body)).is_ok_and(|request| is_ephemeral(&request))
+}
+
+fn is_ephemeral(request: &Request<'_>) -> bool {
+    use Request::*;
+    match request {
+        // EPHEMERAL and EPHEMERAL_SEQUENTIAL (OP34).
+        Create(op, create) => matches!(op, OpCode::Create | OpCode::Create2) && matches!(create.flags, 1 | 3),
+        Multi(parts) => parts.iter().any(is_ephemeral),
+        Delete(_) | Check(_) | DeleteContainer(_) | SetData(_) | SetAcl(_) | Reconfig(_)
+        | CreateSession(_) | CloseSession => false,
+        // These are no writes.
+        Exists(_)
+        | GetData(_)
+        | GetAcl(_)
+        | GetChildren(_)
+        | GetChildren2(_)
+        | Sync(_)
+        | Ping
+        | MultiRead(_)
+        | CheckWatches(..)
+        | RemoveWatches(..)
+        | Auth(_)
+        | SetWatches(_)
+        | Sasl(_)
+        | GetEphemerals(_)
+        | GetAllChildrenNumber(_)
+        | AddWatch(..)
+        | WhoAmI => false,
     }
 }
 

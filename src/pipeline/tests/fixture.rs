@@ -294,14 +294,14 @@ impl Fixture {
         shared
     }
 
-    /// Makes a session behind the log's end: the tree has it, and nobody knows when it expires.
+    /// Makes a session after the log's end: the tree has it, and nobody knows when it expires.
     pub(in crate::pipeline) fn make_session(&mut self, session: SessionId, timeout_ms: i32) {
         let next = self.pipeline.state().last_applied().next().expect("few");
         let record = record(&mut self.author, next, session, &Request::CreateSession(timeout_ms));
         self.pipeline.owners.state.apply_unlogged(&record);
     }
 
-    /// Ends a session behind the log's end, as the leader's transaction does.
+    /// Ends a session after the log's end, as the leader's transaction does.
     pub(in crate::pipeline) fn end_session(&mut self, session: SessionId) {
         let next = self.pipeline.state().last_applied().next().expect("few");
         let record = record(&mut self.author, next, session, &Request::CloseSession);

@@ -3,7 +3,7 @@
 use super::*;
 use std::sync::{Mutex, atomic::AtomicU64};
 
-/// A disk with so many bytes left behind what was reserved.
+/// A disk with so many bytes left after what was reserved.
 #[derive(Clone)]
 struct Disk {
     free_bytes: Arc<AtomicU64>,
@@ -120,7 +120,7 @@ fn a_segment_grows_only_where_there_is_room_behind_the_next_one() {
         preparer.step(now);
         assert_eq!(shared.may_grow(), has_free_space, "{free_bytes} left");
         assert!(!shared.space_is_low());
-        // Whoever must not grow gets the next one with all its zeros, and soon.
+        // A segment that must not grow gets the next one with all its zeros, and soon.
         shared.want();
         let segment = prepared(&mut preparer, now);
         assert_eq!(segment.zeroed_bytes == segment.reserved_bytes, !has_free_space);
@@ -202,7 +202,7 @@ fn a_name_waits_for_room() {
     assert!(!shared.space_is_low());
 }
 
-/// Danger: where each write needs room of its own, a log that has reserved its segment dies of a full disk.
+/// Danger: where each write needs space of its own, a log that has reserved its segment dies of a full disk.
 #[test]
 fn what_is_left_decides_where_nothing_is_written_in_place() {
     for overwrites_in_place in [true, false] {

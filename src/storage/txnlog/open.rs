@@ -21,7 +21,7 @@ use zkfast_wire::Zxid;
 const FIRST_ZEROED_BYTES: u64 = 8 * 1024 * 1024;
 
 impl TxnLog {
-    /// Opens the log behind `last`, the last zxid that recovery found: the next record goes to a new file, an older
+    /// Opens the log after `last`, the last zxid that recovery found: the next record goes to a new file, an older
     /// one is never appended to. `wake` is an eventfd; see [`TxnLog::arm_wake`]. It is duplicated.
     ///
     /// Prepared files of an earlier process are removed, the first segment is made, the helper thread is started.
@@ -81,7 +81,7 @@ impl TxnLog {
         Ok(log)
     }
 
-    /// Goes on behind `last` in a new file, after [`TxnLog::shut`] and whatever was done to the files.
+    /// Goes on after `last` in a new file, after [`TxnLog::shut`] and whatever was done to the files.
     ///
     /// # Errors
     /// As [`TxnLog::open`]; the log stays shut then.

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A *sealed* write takes all records, ends with a flush mark (F), and is alone in flight. An *open* write leaves its last block to
-//! the next write, with the records that end there; so other open ones may join it. It has no room for a mark: a progress mark (P)
+//! the next write, with the records that end there; so other open ones may join it. It has no space for a mark: a progress mark (P)
 //! goes to the segment's last block beside it, one at a time, and must be durable before that write counts. When the open writes
 //! are over and little has come, a sealed one takes the rest. A finished file is the same either way.
 //!
@@ -87,7 +87,7 @@ impl<F: Flusher> TxnLog<F> {
             && self.flying_bytes() + self.pending.bytes <= half_bytes
             // A file with a progress mark and no record would not be removed as an empty one.
             && current.written > LOG_HEADER.len() as u64
-            // The sealed write behind this one cannot go to another file.
+            // The sealed write after this one cannot go to another file.
             && current.written + self.pending.bytes + half_bytes < current.segment.reserved_bytes
             && !self.filling.has_leading_zero_portion(current.written.saturating_sub(current.base) as usize)
             && !self.wants_next_segment(0)

@@ -181,7 +181,7 @@ mod tests {
         [head, named(2), shown.clone(), named(1), with_length(&hidden), vec![0, 0, 0, 1], shown].concat()
     }
 
-    /// The store with the seal that Java puts behind its entries.
+    /// The store with the seal that Java puts after its entries.
     fn sealed(entries: &[u8]) -> Vec<u8> {
         let seal = Sha1::new().chain_update("Mighty Aphrodite").chain_update(entries).finalize();
         [entries, &seal].concat()

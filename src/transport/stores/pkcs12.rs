@@ -194,7 +194,7 @@ impl Bags {
     }
 }
 
-/// The certificate that goes with a key, and behind it that of each one's issuer, as far as they are there.
+/// The certificate that goes with a key, and after it that of each one's issuer, as far as they are there.
 fn chain(key: &Labels, all: &[(Labels, CertificateDer<'static>)]) -> Vec<CertificateDer<'static>> {
     let is_own = |labels: &Labels| match &key.key_id {
         Some(id) => labels.key_id.as_ref() == Some(id),

@@ -180,7 +180,7 @@ fn hard_limits_refuse_and_soft_limits_tell() {
     let (failing, behind) = (server.prepare(&multi), server.prepare(&create("/a/9", 0, 0)));
     server.tree.apply(&failing).unwrap();
     assert!(matches!(server.tree.apply(&behind).unwrap().answer, Answer::Created { .. }));
-    // T28, T30: before the quota whether the node exists, behind it the version.
+    // T28, T30: before the quota whether the node exists, after it the version.
     assert_eq!(server.run(&create("/a/9", 0, 0)), Answer::Error(ErrorCode::NODE_EXISTS));
     let other_version =
         |bytes| Request::SetData(SetDataRequest { path: "/a/9".into(), data: Some(bytes), version: 7 });
@@ -281,7 +281,7 @@ proptest! {
                 }
             }
         }
-        // P32: whoever loads the snapshot counts the same.
+        // P32: a server that loads the snapshot counts the same.
         for record in records {
             server.tree.apply(&record).unwrap();
         }

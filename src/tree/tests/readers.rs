@@ -141,7 +141,7 @@ fn write_snapshot(mut snapshot: SnapshotWriter) {
     check(zxid.0, |path| tree.node(path));
 }
 
-/// Freed too early, a version turns into another node's bytes under a reader's a read handle; never freed, memory grows with
+/// Freed too early, a version turns into another node's bytes while it is being read; never freed, memory grows with
 /// every set.
 #[test]
 fn every_view_stays_whole_while_the_writer_goes_on() {

@@ -136,7 +136,7 @@ fn counters_only_move_forward() {
     assert_eq!(server.create_txn("/p/a", 9).answer, Answer::Error(ErrorCode::NODE_EXISTS));
     let stat = server.tree.node("/p").unwrap().persisted();
     assert_eq!((stat.cversion, stat.pzxid), (9, Zxid(server.zxid)));
-    // The list is the transaction's (P30): what set it since comes again behind it.
+    // The list is the transaction's (P30): what set it since comes again after it.
     let mode = CreateTxnMode::Create { ephemeral: false };
     let txn = CreateTxn { path: "/p/a".into(), data: None, acl: private(), parent_cversion: 9, mode };
     assert_eq!(server.apply(&Txn::Create(txn)).answer, Answer::Error(ErrorCode::NODE_EXISTS));
@@ -622,7 +622,7 @@ fn an_image_one_transaction_ahead_of_its_digest_is_not_damaged() {
     assert_eq!(damaged.digest_mismatches(), (2, Some(third)));
 }
 
-/// P34: `hash` shows the digest behind each 128th transaction.
+/// P34: `hash` shows the digest after each 128th transaction.
 #[test]
 fn every_128th_digest_is_remembered() {
     let mut server = Server::new();

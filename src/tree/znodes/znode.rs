@@ -1,4 +1,4 @@
-//! The records that znodes are made of, as they lie in memory. Part of the version store, the one room with `unsafe`.
+//! The records that znodes are made of, as they lie in memory. Part of the version store, the one module with `unsafe`.
 //!
 //! ```text
 //! Slot  84 bytes + path        one incarnation of a path, from its creation to its deletion; 8 more if it has an owner
@@ -47,7 +47,7 @@ pub(super) const SLOT_ALIGN: usize = 16;
 const LOADED: u32 = 1 << 31;
 /// Bit of `name_offset` that marks an ephemeral: what an owner means depends on the server's settings (T18), once.
 const EPHEMERAL: u32 = 1 << 30;
-/// Bit of `name_offset` that marks a node whose stored owner is not 0: it lies behind the path.
+/// Bit of `name_offset` that marks a node whose stored owner is not 0: it lies after the path.
 const OWNED: u32 = 1 << 29;
 
 /// One incarnation of a path. The path's bytes follow `crc`, and those of the owner follow the path.
@@ -169,7 +169,7 @@ impl Slot {
             crc: AtomicU32::new(0),
         };
         // SAFETY: the memory is ours alone, aligned for Slot (16 >= 8) and as long as the struct, and as the path and
-        // the owner behind `crc`. The struct's padding overlaps the path, so the path is written last.
+        // the owner after `crc`. The struct's padding overlaps the path, so the path is written last.
         unsafe {
             slot.write(value);
             let start = slot.as_ptr().cast::<u8>().add(PATH_OFFSET);
@@ -239,7 +239,7 @@ impl Slot {
     /// # Safety
     /// `slot` came from [`Slot::allocate`] and is not freed.
     unsafe fn stored_owner(slot: *const Self) -> i64 {
-        // SAFETY: a slot with the flag has the owner behind its path, never written after `allocate`.
+        // SAFETY: a slot with the flag has the owner after its path, never written after `allocate`.
         unsafe {
             if (*slot).name_offset_and_flags & OWNED == 0 {
                 return 0;
@@ -413,7 +413,7 @@ impl Version {
             length_and_flags,
             changed: ChangedSpace([]),
         };
-        // SAFETY: the memory is ours alone, aligned, and `layout` made room for all three parts. The struct's padding
+        // SAFETY: the memory is ours alone, aligned, and `layout` made space for all three parts. The struct's padding
         // may overlap the data, so the data is written last.
         unsafe {
             version.write(value);

@@ -1,4 +1,4 @@
-//! The rules of this repository that the compiler does not know: directions of imports, rooms for `unsafe`, sizes, names.
+//! The rules of this repository that the compiler does not know: directions of imports, modules for `unsafe`, sizes, names.
 //!
 //! Walks the whole repository, so a new file is under the rules from its first line. `rules` has the rules and their
 //! tables, each with a small test below that shows it can fail.
@@ -84,13 +84,13 @@ fn one_name_is_one_type() {
 }
 
 #[test]
-fn unsafe_stays_in_its_rooms_with_its_reasons() {
+fn unsafe_stays_in_its_modules_with_its_reasons() {
     check(is_rust, rules::wrong_unsafe);
 }
 
 /// R16. Danger: a correction of the machine's clock expires sessions, or makes servers give up their leader.
 #[test]
-fn the_wall_clock_stays_in_its_rooms() {
+fn the_wall_clock_stays_in_its_modules() {
     check(is_rust, rules::wrong_clock);
 }
 
@@ -116,11 +116,11 @@ fn tests_do_not_sleep() {
 }
 
 #[test]
-fn floors_lie_above_what_they_import() {
-    let position = |name: &str| rules::FLOORS.iter().position(|(other, _)| *other == name);
-    for (room, allowed) in rules::FLOORS {
+fn layers_lie_above_what_they_import() {
+    let position = |name: &str| rules::LAYERS.iter().position(|(other, _)| *other == name);
+    for (module, allowed) in rules::LAYERS {
         for lower in *allowed {
-            assert!(position(lower) < position(room), "{room} imports {lower}, which is not below it");
+            assert!(position(lower) < position(module), "{module} imports {lower}, which is not below it");
         }
     }
 }

@@ -5,10 +5,10 @@ use super::bare::bare;
 /// One thing that is wrong: line (from 1) and words.
 pub type Finding = (usize, String);
 
-/// Which rooms a room may import. A crate of the workspace is a room like any other. The order is the floors of
+/// Which modules a module may import. A crate of the workspace is a module like any other. The order is the layers of
 /// `src/ARCHITECTURE.md`: command > ops > pipeline, edge > storage, links, cores > status, transport > config, identity >
 /// tree, zab, client > wire, sasl.
-pub const FLOORS: &[(&str, &[&str])] = &[
+pub const LAYERS: &[(&str, &[&str])] = &[
     ("wire", &[]),
     ("mutation", &[]),
     ("sasl", &[]),
@@ -47,7 +47,7 @@ pub const FLOORS: &[(&str, &[&str])] = &[
 ];
 
 /// Where `unsafe` may stand, and why it is needed there. A folder ends in `/`.
-pub const UNSAFE_ROOMS: &[(&str, &str)] = &[
+pub const UNSAFE_MODULES: &[(&str, &str)] = &[
     (
         "src/storage/ring.rs",
         "hands buffers to the kernel, which writes them to disk after the call has returned",
@@ -61,7 +61,7 @@ pub const UNSAFE_ROOMS: &[(&str, &str)] = &[
 
 /// Where the wall clock may be read, and what for (R16): whoever sets it must not expire sessions, end a wait or decide an
 /// election. Whatever lasts is measured with a clock that only goes forward.
-pub const WALL_CLOCK_ROOMS: &[(&str, &str)] = &[
+pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/cores/clock.rs", "reads it"),
     ("src/pipeline/context.rs", "reads it once a turn"),
     ("src/pipeline/mod.rs", "starts the reaper"),
@@ -91,13 +91,13 @@ const NOT_NOUNS: &[&str] = &["util", "utils", "common", "helper", "helpers", "ma
 /// Lines that a file may have.
 pub const LINES_MAX: usize = 800;
 
-/// The room that `path` (from the root of the repository) lies in, `None` outside `src/` and at its top.
-pub fn room(path: &str) -> Option<&str> {
-    let (room, _) = path.strip_prefix("src/")?.split_once('/')?;
-    Some(room)
+/// The module that `path` (from the root of the repository) lies in, `None` outside `src/` and at its top.
+pub fn top_module(path: &str) -> Option<&str> {
+    let (module, _) = path.strip_prefix("src/")?.split_once('/')?;
+    Some(module)
 }
 
-/// Rooms that this file imports, with the line of each import.
+/// Modules that this file imports, with the line of each import.
 pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
     let code = bare(source);
     let mut found = Vec::new();
@@ -108,17 +108,18 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
         match head {
             "zkfast_wire" | "zkfast_tree" | "zkfast_zab" | "zkfast_sasl" | "zkfast_client"
             | "zkfast_mutation" => found.push((line, head["zkfast_".len()..].to_owned())),
-            // In a crate of its own, `crate` is that room itself.
+            // In a crate of its own, `crate` is that module itself.
             "crate" if !in_own_crate(path) => {
                 found.extend(names_after(&code[at + 2..]).into_iter().map(|name| (line, name)));
             }
             "zkfast" => found.extend(names_after(&code[at + 2..]).into_iter().map(|name| (line, name))),
             "super" => {
-                // A path that climbs out of its room must name `crate` instead, so that this rule can see it.
-                let out =
-                    names_after(&code[at + 2..]).into_iter().filter(|name| room(path) != Some(name.as_str()));
+                // A path that climbs out of its module must name `crate` instead, so that this rule can see it.
+                let out = names_after(&code[at + 2..])
+                    .into_iter()
+                    .filter(|name| top_module(path) != Some(name.as_str()));
                 found.extend(
-                    out.filter(|name| is_room(name) && climbs_out(path, before)).map(|name| (line, name)),
+                    out.filter(|name| is_module(name) && climbs_out(path, before)).map(|name| (line, name)),
                 );
             }
             _ => {}
@@ -128,15 +129,15 @@ pub fn imports(path: &str, source: &str) -> Vec<(usize, String)> {
 }
 
 fn in_own_crate(path: &str) -> bool {
-    matches!(room(path), Some("wire" | "tree" | "zab" | "sasl" | "client" | "mutation"))
+    matches!(top_module(path), Some("wire" | "tree" | "zab" | "sasl" | "client" | "mutation"))
         || path.starts_with("loadgen/")
 }
 
-fn is_room(name: &str) -> bool {
-    FLOORS.iter().any(|(room, _)| *room == name)
+fn is_module(name: &str) -> bool {
+    LAYERS.iter().any(|(module, _)| *module == name)
 }
 
-/// Does the last of the `super`s in `before` leave the room? `super` in `mod.rs` does, the second one elsewhere.
+/// Does the last of the `super`s in `before` leave the module? `super` in `mod.rs` does, the second one elsewhere.
 fn climbs_out(path: &str, before: &str) -> bool {
     let supers = 1 + before.strip_suffix("super").map_or(0, |start| usize::from(start.ends_with("super::")));
     supers >= if path.ends_with("/mod.rs") { 1 } else { 2 }
@@ -175,15 +176,15 @@ fn names_after(code: &str) -> Vec<String> {
     names
 }
 
-/// Imports against the direction of the floors.
+/// Imports against the direction of the layers.
 pub fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
-    let (from, allowed): (&str, &[&str]) = match room(path) {
-        Some(room) => match FLOORS.iter().find(|(name, _)| *name == room) {
+    let (from, allowed): (&str, &[&str]) = match top_module(path) {
+        Some(module) => match LAYERS.iter().find(|(name, _)| *name == module) {
             Some((name, allowed)) => (name, allowed),
             None => {
                 return vec![(
                     1,
-                    format!("room {room} is not in the table of floors (tests/project/tidy/rules.rs)"),
+                    format!("module {module} is not in the table of layers (tests/project/tidy/rules.rs)"),
                 )];
             }
         },
@@ -194,15 +195,16 @@ pub fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
     let words = |name: &str| format!("{from} must not import {name}: it may import {}", allowed.join(", "));
     imports(path, source)
         .into_iter()
-        .filter(|(_, name)| is_room(name) && name != from && !allowed.contains(&name.as_str()))
+        .filter(|(_, name)| is_module(name) && name != from && !allowed.contains(&name.as_str()))
         .map(|(line, name)| (line, words(&name)))
         .collect()
 }
 
-/// `unsafe` outside its rooms, and inside them without the reason why it is sound.
+/// `unsafe` outside its modules, and inside them without the reason why it is sound.
 pub fn wrong_unsafe(path: &str, source: &str) -> Vec<Finding> {
-    let allowed =
-        UNSAFE_ROOMS.iter().any(|(name, _)| *name == path || (name.ends_with('/') && path.starts_with(name)));
+    let allowed = UNSAFE_MODULES
+        .iter()
+        .any(|(name, _)| *name == path || (name.ends_with('/') && path.starts_with(name)));
     let code = bare(source);
     let lines: Vec<&str> = source.lines().collect();
     let mut findings = Vec::new();
@@ -215,7 +217,7 @@ pub fn wrong_unsafe(path: &str, source: &str) -> Vec<Finding> {
             if !allowed {
                 findings.push((
                     index + 1,
-                    "unsafe outside its rooms (UNSAFE_ROOMS in tests/project/tidy/rules.rs)".to_owned(),
+                    "unsafe outside its modules (UNSAFE_MODULES in tests/project/tidy/rules.rs)".to_owned(),
                 ));
             } else if !comment_above(&lines, index).contains(wanted) {
                 findings.push((index + 1, format!("unsafe without a `{wanted}` text right above it")));
@@ -225,12 +227,12 @@ pub fn wrong_unsafe(path: &str, source: &str) -> Vec<Finding> {
     findings
 }
 
-/// The wall clock outside its rooms and outside tests.
+/// The wall clock outside its modules and outside tests.
 pub fn wrong_clock(path: &str, source: &str) -> Vec<Finding> {
     const NAMES: &[&str] =
         &["SystemTime", "UNIX_EPOCH", "CLOCK_REALTIME", "Realtime", "RealtimeCoarse", "wall_ms"];
     let is_product = path.starts_with("src/") && !path.contains("/tests/");
-    if !is_product || WALL_CLOCK_ROOMS.iter().any(|(name, _)| *name == path) {
+    if !is_product || WALL_CLOCK_MODULES.iter().any(|(name, _)| *name == path) {
         return Vec::new();
     }
     let found = |line: &str| words(line).any(|(word, _)| NAMES.contains(&word));
@@ -239,7 +241,7 @@ pub fn wrong_clock(path: &str, source: &str) -> Vec<Finding> {
         .lines()
         .enumerate()
         .filter(|(_, line)| found(line))
-        .map(|(index, _)| (index + 1, "the wall clock outside its rooms (WALL_CLOCK_ROOMS)".to_owned()))
+        .map(|(index, _)| (index + 1, "the wall clock outside its modules (WALL_CLOCK_MODULES)".to_owned()))
         .collect()
 }
 
@@ -270,7 +272,7 @@ fn comment_above(lines: &[&str], index: usize) -> String {
     text
 }
 
-/// A file that outgrew its room, or does not say at its head what it is.
+/// A file that is too long, or does not say at its head what it is.
 pub fn wrong_shape(source: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     let lines = source.lines().count();

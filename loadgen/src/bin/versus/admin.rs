@@ -1,6 +1,6 @@
 //! What requests to the AdminServer do to writes: one server under a steady load, by turns without them and with them.
 //!
-//! Whoever asks needs a CPU too, and so does whoever answers. So in a third turn the same requests go to a second server, which has
+//! The client that asks needs a CPU too, and so does the server that answers. So in a third turn the same requests go to a second server, which has
 //! nothing else to do: what that does to the first one, any neighbour would.
 
 use crate::{

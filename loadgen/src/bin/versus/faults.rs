@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// Writes a second: far from what three servers of either kind can do on two CPUs, so that the figures are about the
+/// Writes a second: far from what three servers of either kind can do on two CPUs, so that the measurements are about the
 /// death and not about who has which CPU.
 const RATE: f64 = 1000.0;
 /// Connections, spread over the survivors.

@@ -90,7 +90,7 @@ impl Group {
         self.members.iter().for_each(Server::pause);
     }
 
-    /// Lets them run again, and waits until all of them open sessions: an ensemble that was halted for long elects anew.
+    /// Lets them run again, and waits until all of them open sessions: an ensemble that was halted for long elects again.
     ///
     /// # Errors
     /// If they do not.

@@ -55,7 +55,7 @@ struct Arguments {
     /// Cores of zkfast
     #[arg(long, default_value_t = 2)]
     cores: usize,
-    /// Compare Apache with itself, to see how far the figures can be trusted
+    /// Compare Apache with itself, to see how far the measurements can be trusted
     #[arg(long)]
     self_test: bool,
     /// Another zkfast binary that takes Apache's place: how a change does beside the state before it

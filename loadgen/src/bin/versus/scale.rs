@@ -56,7 +56,7 @@ pub fn nodes(make: &Make, directory: &Path, count: u64) -> anyhow::Result<Nodes>
     let load_s = began.elapsed().as_secs_f64();
     client.close();
     let resident_mb = megabytes(process::usage(server.pid())?.resident_bytes);
-    // The start is timed from the start of the process; the read comes right behind its first handshake.
+    // The start is timed from the start of the process; the read comes right after its first handshake.
     let server = server.restart()?;
     let began = Instant::now();
     let mut client = Client::connect(&server.hosts.list[0], 30_000)?;

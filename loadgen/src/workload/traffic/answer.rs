@@ -50,7 +50,7 @@ impl Traffic {
             Operation::Set if request.key >= WATCHED_FROM => {
                 self.watched_set_answered(request.key, code.is_ok() && is_whole, now);
             }
-            // The server closes the connection behind this answer; so do we.
+            // The server closes the connection after this answer; so do we.
             Operation::Session => {
                 link.phase = Phase::Idle;
                 self.session_over(link.index);

@@ -211,7 +211,7 @@ impl Traffic {
         link.close_session(tally.session_intended, tally.session_began, now);
     }
 
-    /// A session of the churn is over: whoever had to wait for that goes on.
+    /// A session of the churn is over: a request that had to wait for that goes on.
     pub(super) fn session_over(&mut self, link: usize) {
         let owner = self.tallies[link].session_owner;
         if owner < self.regular {

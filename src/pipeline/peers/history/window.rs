@@ -78,7 +78,7 @@ impl Window {
     ) -> impl ExactSizeIterator<Item = &(Zxid, Bytes)> {
         assert!(
             after >= self.base,
-            "records after {after} are asked for, the window begins behind {}",
+            "records after {after} are asked for, the window begins after {}",
             self.base
         );
         let start = self.records.partition_point(|(zxid, _)| *zxid <= after);
