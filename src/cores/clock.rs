@@ -152,7 +152,7 @@ impl Clock {
 }
 
 /// Milliseconds since 1970 by the machine's calendar; may leap. For ctime, mtime and TTL alone, and in few modules:
-/// `WALL_CLOCK_ROOMS` in `tests/project/tidy/rules.rs`.
+/// `WALL_CLOCK_MODULES` in `tests/project/tidy/rules.rs`.
 pub fn wall_ms() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
