@@ -79,6 +79,233 @@ pub mod clock {
     }
 }
 
+pub mod edge {
+    use crate::{
+        config::{Whitelist, ZooCfg, protection::Protection},
+        cores::{
+            audit::AuditSender,
+            clock::Clock,
+            lanes::{BellEnd, LaneReceiver, LaneSender},
+            messages::{Delivery, Submission, Touched},
+            stage_times::StageTimes,
+        },
+        edge::{
+            AccessRules, ClientCoreParts, ClientTimeouts, ConnectionLimits, EdgeConfig, EdgeShared,
+            LogThrottle, Logins, Phase, Refused, RequestReporting, core::Core,
+        },
+        status::CoreCounters,
+    };
+    use std::{net::IpAddr, sync::Arc, time::Duration};
+    use zkfast_tree::Reader;
+
+    #[deprecated = "use `edge::ClientInbox`"]
+    pub type Arrivals = crate::edge::ClientInbox;
+    #[deprecated = "use `edge::ClientAcceptor`"]
+    pub type Door = crate::edge::ClientAcceptor;
+    #[deprecated = "use `edge::ClientPort`"]
+    pub type Entrance = crate::edge::ClientPort;
+    #[deprecated = "use `edge::AcceptThread`"]
+    pub type Reception = crate::edge::AcceptThread;
+
+    pub mod census {
+        #[deprecated = "use `edge::EdgeShared`"]
+        pub type EdgeShared = crate::edge::EdgeShared;
+        #[deprecated = "use `edge::LogThrottle`"]
+        pub type RareLine = crate::edge::LogThrottle;
+        #[deprecated = "use `edge::Refused`"]
+        pub type Refused = crate::edge::Refused;
+    }
+
+    #[deprecated = "use `EdgeConfig`"]
+    #[derive(Clone, Debug)]
+    pub struct EdgeOptions {
+        pub client_cores: usize,
+        pub serves_from_start: bool,
+        pub looks_out: bool,
+        pub clock: Clock,
+        pub tick_ms: u32,
+        pub frame_bytes_limit: usize,
+        pub session_timeout_ms_min: i32,
+        pub session_timeout_ms_max: i32,
+        pub connections_per_host_limit: u32,
+        pub connections_limit: u32,
+        pub connections_by_files: u32,
+        pub sessionless_timeout_ms: u64,
+        pub outstanding_limit: usize,
+        pub whitelist: Whitelist,
+        pub skip_acl: bool,
+        pub super_digest: Option<String>,
+        pub super_subject: Option<String>,
+        pub logins: Option<Logins>,
+        pub sasl_anybody: Option<String>,
+        pub detection_timeout: Duration,
+        pub protection: Protection,
+        pub audit: Option<AuditSender>,
+        pub slow_request_ns: u64,
+        pub trail: Option<Arc<StageTimes>>,
+    }
+
+    impl EdgeOptions {
+        pub fn new(cfg: &ZooCfg, client_cores: usize, looks_out: bool, clock: Clock) -> Self {
+            let new = EdgeConfig::new(cfg, client_cores, looks_out, clock);
+            Self {
+                client_cores: new.client_cores,
+                serves_from_start: new.serves_from_start,
+                looks_out: new.busy_polls,
+                clock: new.clock,
+                tick_ms: new.tick_ms,
+                frame_bytes_limit: new.frame_bytes_limit,
+                outstanding_limit: new.outstanding_limit,
+                whitelist: new.whitelist,
+                protection: new.protection,
+                session_timeout_ms_min: new.timeouts.session_ms_min,
+                session_timeout_ms_max: new.timeouts.session_ms_max,
+                sessionless_timeout_ms: new.timeouts.sessionless_ms,
+                detection_timeout: new.timeouts.tls_detection,
+                connections_per_host_limit: new.connection_limits.per_host,
+                connections_limit: new.connection_limits.total,
+                connections_by_files: new.connection_limits.by_files,
+                skip_acl: new.access.skip_acl,
+                super_digest: new.access.super_digest,
+                super_subject: new.access.super_subject,
+                logins: new.access.logins,
+                sasl_anybody: new.access.any_sasl_user,
+                audit: new.reporting.audit,
+                slow_request_ns: new.reporting.slow_request_ns,
+                trail: new.reporting.stage_times,
+            }
+        }
+    }
+
+    impl From<Arc<EdgeOptions>> for EdgeConfig {
+        fn from(old: Arc<EdgeOptions>) -> Self {
+            let old = Arc::unwrap_or_clone(old);
+            Self {
+                client_cores: old.client_cores,
+                serves_from_start: old.serves_from_start,
+                busy_polls: old.looks_out,
+                clock: old.clock,
+                tick_ms: old.tick_ms,
+                frame_bytes_limit: old.frame_bytes_limit,
+                outstanding_limit: old.outstanding_limit,
+                whitelist: old.whitelist,
+                protection: old.protection,
+                timeouts: ClientTimeouts {
+                    session_ms_min: old.session_timeout_ms_min,
+                    session_ms_max: old.session_timeout_ms_max,
+                    sessionless_ms: old.sessionless_timeout_ms,
+                    tls_detection: old.detection_timeout,
+                },
+                connection_limits: ConnectionLimits {
+                    per_host: old.connections_per_host_limit,
+                    total: old.connections_limit,
+                    by_files: old.connections_by_files,
+                },
+                access: AccessRules {
+                    skip_acl: old.skip_acl,
+                    super_digest: old.super_digest,
+                    super_subject: old.super_subject,
+                    logins: old.logins,
+                    any_sasl_user: old.sasl_anybody,
+                },
+                reporting: RequestReporting {
+                    audit: old.audit,
+                    slow_request_ns: old.slow_request_ns,
+                    stage_times: old.trail,
+                },
+            }
+        }
+    }
+
+    #[deprecated = "use `ClientCoreParts`"]
+    pub struct EdgeCore {
+        pub index: u16,
+        pub options: Arc<EdgeOptions>,
+        pub arrivals: Arrivals,
+        pub reader: Reader,
+        pub submissions: LaneSender<Submission>,
+        pub touches: LaneSender<Vec<Touched>>,
+        pub deliveries: LaneReceiver<Delivery>,
+        pub bell: BellEnd,
+        pub counters: Arc<CoreCounters>,
+        pub shared: Arc<EdgeShared>,
+    }
+
+    impl From<EdgeCore> for ClientCoreParts {
+        fn from(old: EdgeCore) -> Self {
+            Self {
+                index: old.index,
+                config: old.options.into(),
+                inbox: old.arrivals,
+                reader: old.reader,
+                submissions: old.submissions,
+                touches: old.touches,
+                deliveries: old.deliveries,
+                bell: old.bell,
+                counters: old.counters,
+                shared: old.shared,
+            }
+        }
+    }
+
+    #[doc(hidden)]
+    impl EdgeShared {
+        #[deprecated = "`ClientAcceptor` counts connections"]
+        pub fn enter(&self, host: IpAddr, options: &EdgeOptions) -> Result<(), Refused> {
+            self.add_connection(host, EdgeConfig::from(Arc::new(options.clone())).connection_limits)
+        }
+
+        #[deprecated = "`ClientCore` counts connections out"]
+        pub fn leave(&self, host: IpAddr) {
+            self.remove_connection(host);
+        }
+
+        #[deprecated = "`AcceptThread` assigns connections to cores"]
+        pub fn seat(&self, cores: usize, may: impl Fn(usize) -> bool) -> usize {
+            self.assign_core(cores, may)
+        }
+
+        #[deprecated = "`ClientCore` counts connections out"]
+        pub fn unseat(&self, core: usize) {
+            self.release_core(core);
+        }
+    }
+
+    #[doc(hidden)]
+    impl LogThrottle {
+        #[deprecated = "use `allow`"]
+        pub fn may_say(&mut self, now_ms: u64) -> Option<u64> {
+            self.allow(now_ms)
+        }
+    }
+
+    #[doc(hidden)]
+    impl Core {
+        #[deprecated = "`rouse` does this"]
+        pub fn forsaken(&mut self) {
+            self.start_over_evicted();
+        }
+    }
+
+    #[doc(hidden)]
+    impl Phase {
+        #[deprecated = "use `Phase::Collecting`"]
+        #[expect(non_upper_case_globals, reason = "it was a variant")]
+        pub const Gathering: Self = Self::Collecting;
+    }
+
+    /// Danger: a caller's literal no longer compiles, or one of its values does not reach the core.
+    #[test]
+    fn flat_options_convert() {
+        let cfg = ZooCfg::standalone(std::path::Path::new("/nowhere"), 0, &Default::default()).unwrap();
+        let mut config = EdgeConfig::new(&cfg, 3, true, Clock::start());
+        let defaults = EdgeOptions::new(&cfg, 3, true, config.clock);
+        let flat = Arc::new(EdgeOptions { tick_ms: 7, session_timeout_ms_min: 9, ..defaults });
+        (config.tick_ms, config.timeouts.session_ms_min) = (7, 9);
+        assert_eq!(format!("{:?}", EdgeConfig::from(flat)), format!("{config:?}"));
+    }
+}
+
 pub mod gather {
     #[deprecated = "use `cores::gather::Gather`"]
     pub type Gather = crate::cores::gather::Gather;

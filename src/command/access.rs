@@ -6,7 +6,7 @@ use crate::{
         sasl::{JAAS_KEY, SASL_PROVIDER},
         tls::ClientAuth,
     },
-    edge::{Entrance, Logins},
+    edge::{ClientPort, Logins},
     transport::Opening,
 };
 use zkfast_sasl::{Acceptor, Audience};
@@ -71,7 +71,7 @@ fn prepare(cfg: &ZooCfg) -> Result<Logins, ConfigError> {
 }
 
 /// Logs for each port what it takes to be served there, in the easiest way that it allows.
-pub(super) fn tell(cfg: &ZooCfg, entrances: &[Entrance], logins: Option<&Logins>) {
+pub(super) fn tell(cfg: &ZooCfg, entrances: &[ClientPort], logins: Option<&Logins>) {
     let enforced = &cfg.protection.enforced_schemes;
     // Everybody has an address, and any password makes a digest.
     let is_open =

@@ -8,7 +8,7 @@ use crate::{
         tls::{ClientAuth, TlsKeys},
     },
     cores::{audit::AuditSender, inquiry::Inquiry, lanes::Doorbell},
-    edge::{Arrivals, digest_identity},
+    edge::{ClientInbox, digest_identity},
     ops::admin::{Admin, BackupOptions, Context, Identify, Offer, Sources, start_in},
     status::MetricsRegistry,
     storage::DataDirs,
@@ -28,7 +28,7 @@ pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 pub fn serve_http(
     cfg: &ZooCfg,
     registry: Arc<MetricsRegistry>,
-    cores: Vec<(Arrivals, Doorbell)>,
+    cores: Vec<(ClientInbox, Doorbell)>,
     dirs: &DataDirs,
     backup: BackupOptions,
     audit: Option<AuditSender>,
@@ -140,7 +140,7 @@ fn identify(cfg: &ZooCfg) -> Identify {
 }
 
 /// Gives it to the first core that takes it.
-fn inquire(cores: &[(Arrivals, Doorbell)], inquiry: &Inquiry) -> bool {
+fn inquire(cores: &[(ClientInbox, Doorbell)], inquiry: &Inquiry) -> bool {
     let taker = cores.iter().find(|(arrivals, _)| arrivals.inquire(inquiry));
     taker.inspect(|(_, doorbell)| doorbell.ring()).is_some()
 }

@@ -24,7 +24,7 @@ use crate::{
         lease::Lease,
         placement::Placement,
     },
-    edge::{Arrivals, Door, EdgeOptions, EdgeShared, Entrance, Logins, Reception},
+    edge::{AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, Logins},
     links::LinkSecurity,
     ops::{admin::BackupOptions, audit::AuditLog, purge},
     pipeline::StopFlag,
@@ -159,8 +159,8 @@ impl Authentication {
 struct Cores {
     threads: Vec<JoinHandle<()>>,
     acceptor: Option<JoinHandle<()>>,
-    entrances: Vec<Entrance>,
-    inboxes: Vec<(Arrivals, Doorbell)>,
+    entrances: Vec<ClientPort>,
+    inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
     purged: Arc<PurgeMark>,
     stop: Arc<StopFlag>,
@@ -175,7 +175,7 @@ impl Cores {
     fn start(
         options: &ServeOptions,
         dirs: &DataDirs,
-        entrances: Vec<Entrance>,
+        entrances: Vec<ClientPort>,
         authentication: Authentication,
         audit: Option<AuditSender>,
         purges_unasked: bool,
@@ -200,14 +200,12 @@ impl Cores {
         let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
         let throttle = cfg.protection.connection_throttle.clone();
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
-        let edge_options = Arc::new(EdgeOptions {
-            audit: audit.clone(),
-            trail: stage_times.clone(),
-            logins: authentication.logins,
-            ..EdgeOptions::new(cfg, count, wiring::busy_polls(options), clock)
-        });
+        let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
+        edge_config.access.logins = authentication.logins;
+        edge_config.reporting.audit = audit.clone();
+        edge_config.reporting.stage_times = stage_times.clone();
         let wiring = Wiring { options, dirs, registry, clock, lease, stage_times, audit, bell, purged };
-        let mut clients = wiring.client_cores(&edge_options, &shared, &mut data.tree, &mut bell_end)?;
+        let mut clients = wiring.client_cores(&edge_config, &shared, &mut data.tree, &mut bell_end)?;
         let pipeline =
             wiring.pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref())?;
         let Wiring { registry, bell, purged, .. } = wiring;
@@ -220,14 +218,14 @@ impl Cores {
         });
 
         let inboxes = clients.inboxes;
-        let door = Door::new(edge_options, shared, registry.reception());
+        let client_acceptor = ClientAcceptor::new(edge_config, shared, registry.reception());
         // Before any thread is pinned, so that the acceptor may run on any CPU.
-        let acceptor = Reception::open(
+        let acceptor = AcceptThread::open(
             entrances.clone(),
             authentication.credentials,
             &mut clients.cores,
             inboxes.clone(),
-            door,
+            client_acceptor,
         )
         .map_err(StartError::descriptors)?
         .map(|acceptor| std::thread::Builder::new().name("accept".to_owned()).spawn(move || acceptor.run()))
@@ -281,7 +279,7 @@ impl Cores {
 }
 
 /// The port that takes clients without TLS; 0 if there is none.
-fn plain_port(entrances: &[Entrance]) -> u16 {
+fn plain_port(entrances: &[ClientPort]) -> u16 {
     let plain = entrances.iter().find(|entrance| entrance.opening != Some(Opening::Secure));
     plain.and_then(|entrance| entrance.listener.local_addr().ok()).map_or(0, |address| address.port())
 }
@@ -310,20 +308,20 @@ fn open_audit(options: &ServeOptions) -> Result<Option<AuditLog>, StartError> {
 }
 
 /// The ports for clients, held for as long as the server lives.
-fn bind(options: &ServeOptions) -> Result<Vec<Entrance>, StartError> {
+fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError> {
     let plain = if options.cfg.tls.is_unified { Some(Opening::Either) } else { None };
     let wanted = [(options.client_address, plain), (options.secure_address, Some(Opening::Secure))];
     let wanted = wanted.into_iter().filter_map(|(address, opening)| Some((address?, opening)));
     let listen = |(address, opening)| {
         let listener = address::listen(address, options.cfg.client_listen_backlog)
             .map_err(|error| StartError::listen(address, opening == Some(Opening::Secure), error))?;
-        Ok(Entrance { listener: Arc::new(listener), opening })
+        Ok(ClientPort { listener: Arc::new(listener), opening })
     };
     wanted.map(listen).collect()
 }
 
 /// Where clients connect, and what is to be known of it.
-fn shown(entrance: &Entrance) -> String {
+fn shown(entrance: &ClientPort) -> String {
     let Ok(address) = entrance.listener.local_addr() else { return "a port".to_owned() };
     let speech = match entrance.opening {
         None => "",

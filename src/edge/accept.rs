@@ -4,17 +4,17 @@
 //! has the fewest. If each core had a listener (SO_REUSEPORT), the kernel would spread connections by a hash, 6 to 16 of 70
 //! to each of 7 cores; one that does not run would get its share of them; and a second server could take the same port.
 //!
-//! A core finds its new connections in its [`Arrivals`] and is rung like for anything else. Those that speak TLS come to it when
+//! A core finds its new connections in its [`ClientInbox`] and is rung like for anything else. Those that speak TLS come to it when
 //! their handshake is over (`transport/handshakes`).
 //!
-//! With one client core and no TLS there is nothing to choose and nothing to wait for. That core stands at the door itself, which
+//! With one client core and no TLS there is nothing to choose and nothing to wait for. That core accepts connections itself, which
 //! saves each connection the way over another thread.
 
 use super::{
-    ClientCore, EdgeOptions,
+    ClientCore, EdgeConfig,
     auth::certified,
-    census::RareLine,
-    door::{AtDoor, Door, Guest, REST_MS},
+    listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket},
+    log_throttle::LogThrottle,
 };
 use crate::{
     config::limits,
@@ -42,10 +42,10 @@ use zkfast_wire::Id;
 /// How long a core may leave its new connections where they are, milliseconds. Then others get them.
 const STALL_MS: u64 = 1000;
 
-/// Between two looks at what the cores have taken, while something waits for them, and for room for handshakes.
-const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+/// Between two checks of what the cores have taken while their inboxes are not empty, and of a full handshake queue.
+const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
-/// A connection that was let in, and is counted.
+/// A connection that was accepted, and is counted.
 #[derive(Debug)]
 pub(super) struct Accepted {
     pub(super) stream: Stream,
@@ -57,23 +57,23 @@ pub(super) struct Accepted {
 
 /// Where a client core finds its new connections.
 #[derive(Clone, Debug)]
-pub struct Arrivals(Arc<WorkQueue>);
+pub struct ClientInbox(Arc<InboxQueues>);
 
 #[derive(Debug)]
-struct WorkQueue {
+struct InboxQueues {
     waiting: ArrayQueue<Accepted>,
     /// What threads that serve no clients ask of the cores: this one passes it on.
     inquiries: ArrayQueue<Inquiry>,
-    /// The core did not take what it was given; it says so itself when it runs again.
+    /// The core did not take what it was given; it clears this itself when it runs again.
     is_stalled: AtomicBool,
 }
 
 /// Inquiries that wait for a core at once.
 const INQUIRIES_MAX: usize = 16;
 
-impl Default for Arrivals {
+impl Default for ClientInbox {
     fn default() -> Self {
-        Self(Arc::new(WorkQueue {
+        Self(Arc::new(InboxQueues {
             waiting: ArrayQueue::new(limits::INBOX_SLOTS),
             inquiries: ArrayQueue::new(INQUIRIES_MAX),
             is_stalled: AtomicBool::new(false),
@@ -81,7 +81,7 @@ impl Default for Arrivals {
     }
 }
 
-impl Arrivals {
+impl ClientInbox {
     pub(super) fn is_empty(&self) -> bool {
         self.0.waiting.is_empty() && self.0.inquiries.is_empty()
     }
@@ -105,26 +105,26 @@ impl Arrivals {
     }
 }
 
-/// The side of the thread that fills an arrivals.
+/// The accept thread's end of an inbox.
 #[derive(Debug)]
-struct Seat {
-    arrivals: Arrivals,
+struct InboxSender {
+    inbox: ClientInbox,
     doorbell: Doorbell,
     given: u64,
-    /// How many had been taken at the last look, and since when that is so though some wait, milliseconds of the server's
+    /// How many had been taken at the last check, and since when that is so though some wait, milliseconds of the server's
     /// clock.
     taken: u64,
     taken_since_ms: u64,
 }
 
-impl Seat {
+impl InboxSender {
     fn is_stalled(&self) -> bool {
-        self.arrivals.0.is_stalled.load(Relaxed)
+        self.inbox.0.is_stalled.load(Relaxed)
     }
 
     /// Whether the core has taken nothing for too long.
     fn stalls(&mut self, now_ms: u64) -> bool {
-        let waiting = self.arrivals.0.waiting.len() as u64;
+        let waiting = self.inbox.0.waiting.len() as u64;
         let taken = self.given - waiting;
         if waiting == 0 || taken != self.taken {
             (self.taken, self.taken_since_ms) = (taken, now_ms);
@@ -136,134 +136,140 @@ impl Seat {
 
 /// A port for clients.
 #[derive(Clone, Debug)]
-pub struct Entrance {
+pub struct ClientPort {
     /// Where they connect.
     pub listener: Arc<TcpListener>,
     /// How their connections begin if TLS is spoken there, or may be.
     pub opening: Option<Opening>,
 }
 
-/// Those who shake hands, by address and host, and what became of them.
-type Visitors = SegQueue<((SocketAddr, IpAddr), Result<Greeted, HandshakeError>)>;
+/// Handshakes that are over, by address and host, with their results.
+type FinishedHandshakes = SegQueue<((SocketAddr, IpAddr), Result<Greeted, HandshakeError>)>;
 
 /// Where connections go that begin with TLS, and come back.
 #[derive(Debug)]
-struct Lobby {
+struct PendingHandshakes {
     handshakes: Handshakes<(SocketAddr, IpAddr)>,
-    over: Arc<Visitors>,
+    over: Arc<FinishedHandshakes>,
     /// Rung for each.
     bell: Arc<OwnedFd>,
 }
 
-impl Lobby {
-    fn open(credentials: Credentials, options: &EdgeOptions) -> io::Result<Self> {
-        let over = Arc::new(Visitors::new());
+impl PendingHandshakes {
+    fn open(credentials: Credentials, config: &EdgeConfig) -> io::Result<Self> {
+        let over = Arc::new(FinishedHandshakes::new());
         let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let told: Told<(SocketAddr, IpAddr)> = {
+        let on_finished: Told<(SocketAddr, IpAddr)> = {
             let (over, bell) = (Arc::clone(&over), Arc::clone(&bell));
-            Arc::new(move |visitor, result| {
-                over.push((visitor, result));
+            Arc::new(move |sender, result| {
+                over.push((sender, result));
                 // It fails only if nobody has listened for 2^64 - 2 rings.
                 let _ = rustix::io::write(&bell, &1u64.to_ne_bytes());
             })
         };
-        let handshakes = Handshakes::start(credentials, options.detection_timeout, &told)?;
+        let handshakes = Handshakes::start(credentials, config.timeouts.tls_detection, &on_finished)?;
         Ok(Self { handshakes, over, bell })
     }
 }
 
-/// Lets connections in and hands them out.
+/// Accepts connections and hands them out.
 #[derive(Debug)]
-pub struct Reception {
-    entrances: Vec<Entrance>,
-    lobby: Option<Lobby>,
-    seats: Vec<Seat>,
-    door: Door,
-    failures: RareLine,
+pub struct AcceptThread {
+    ports: Vec<ClientPort>,
+    pending: Option<PendingHandshakes>,
+    senders: Vec<InboxSender>,
+    acceptor: ClientAcceptor,
+    failures: LogThrottle,
 }
 
-impl Reception {
-    /// What is to run on a thread of its own, unless the only one of `cores` lets its connections in itself from now on.
-    /// `arrivals` are those of the cores in their order, each with what wakes its core. `credentials` are needed where an
-    /// entrance speaks TLS.
+impl AcceptThread {
+    /// What is to run on a thread of its own, unless the only one of `cores` accepts its connections itself from now on.
+    /// `inboxes` are those of the cores in their order, each with what wakes its core. `credentials` are needed where a
+    /// port speaks TLS.
     ///
     /// # Errors
     /// If a listener cannot be made non-blocking, or the system has no thread or file descriptor left.
     pub fn open(
-        entrances: Vec<Entrance>,
+        ports: Vec<ClientPort>,
         credentials: Option<Credentials>,
         cores: &mut [ClientCore],
-        arrivals: Vec<(Arrivals, Doorbell)>,
-        door: Door,
+        inboxes: Vec<(ClientInbox, Doorbell)>,
+        acceptor: ClientAcceptor,
     ) -> io::Result<Option<Self>> {
-        for entrance in &entrances {
-            entrance.listener.set_nonblocking(true)?;
+        for port in &ports {
+            port.listener.set_nonblocking(true)?;
         }
-        if let ([core], [Entrance { listener, opening: None }]) = (cores, &entrances[..]) {
-            return core.stand_at(door, Arc::clone(listener)).map(|()| None);
+        if let ([core], [ClientPort { listener, opening: None }]) = (cores, &ports[..]) {
+            return core.listen_on(acceptor, Arc::clone(listener)).map(|()| None);
         }
-        let lobby = credentials.map(|credentials| Lobby::open(credentials, &door.options)).transpose()?;
-        let seat = |(arrivals, doorbell)| Seat { arrivals, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
-        let seats = arrivals.into_iter().map(seat).collect();
-        Ok(Some(Self { entrances, lobby, seats, door, failures: RareLine::default() }))
+        let pending = credentials
+            .map(|credentials| PendingHandshakes::open(credentials, &acceptor.config))
+            .transpose()?;
+        let sender =
+            |(inbox, doorbell)| InboxSender { inbox, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
+        let senders = inboxes.into_iter().map(sender).collect();
+        Ok(Some(Self { ports, pending, senders, acceptor, failures: LogThrottle::default() }))
     }
 
-    /// Lets connections in until the listeners are shut down.
+    /// Accepts connections until the listeners are shut down.
     ///
     /// # Panics
     /// If the kernel refuses to wait, which no state of this process explains.
     pub fn run(mut self) {
         memory::stay_small();
-        let clock: Clock = self.door.options.clock;
+        let clock: Clock = self.acceptor.config.clock;
         while self.is_open() {
-            let has_waiting = self.seats.iter().any(|seat| !seat.arrivals.0.waiting.is_empty());
-            let has_room = self.lobby.as_ref().is_none_or(|lobby| lobby.handshakes.has_room());
-            let ready = match self.wait((has_waiting || !has_room).then_some(&LOOK), has_room) {
-                Ok(ready) => ready,
-                Err(Errno::INTR) => Vec::new(),
-                Err(error) => panic!("the client port cannot be waited for: {error}"),
-            };
-            for entrance in ready {
-                self.accept(&entrance, clock.now_ms());
+            let has_waiting = self.senders.iter().any(|sender| !sender.inbox.0.waiting.is_empty());
+            let may_handshake = self.pending.as_ref().is_none_or(|pending| pending.handshakes.has_room());
+            let ready =
+                match self.wait((has_waiting || !may_handshake).then_some(&CHECK_INTERVAL), may_handshake) {
+                    Ok(ready) => ready,
+                    Err(Errno::INTR) => Vec::new(),
+                    Err(error) => panic!("the client port cannot be waited for: {error}"),
+                };
+            for port in ready {
+                self.accept(&port, clock.now_ms());
             }
-            self.take_greeted(clock.now_ms());
-            self.look_after(clock.now_ms());
+            self.take_finished_handshakes(clock.now_ms());
+            self.reassign_stalled(clock.now_ms());
         }
     }
 
     fn is_open(&self) -> bool {
-        self.entrances.iter().all(|entrance| socket_acceptconn(&entrance.listener).unwrap_or(false))
+        self.ports.iter().all(|port| socket_acceptconn(&port.listener).unwrap_or(false))
     }
 
-    /// Waits for somebody. The entrances where somebody is; those for TLS only if there is room for a handshake.
-    fn wait(&self, limit: Option<&Timespec>, has_room: bool) -> Result<Vec<Entrance>, Errno> {
-        let open: Vec<&Entrance> =
-            self.entrances.iter().filter(|entrance| has_room || entrance.opening.is_none()).collect();
-        let bell =
-            self.lobby.as_ref().map(|lobby| PollFd::from_borrowed_fd(lobby.bell.as_fd(), PollFlags::IN));
+    /// Waits for a connection. Returns the ports that have one; those for TLS only if another handshake may begin.
+    fn wait(&self, limit: Option<&Timespec>, may_handshake: bool) -> Result<Vec<ClientPort>, Errno> {
+        let open: Vec<&ClientPort> =
+            self.ports.iter().filter(|port| may_handshake || port.opening.is_none()).collect();
+        let bell = self
+            .pending
+            .as_ref()
+            .map(|pending| PollFd::from_borrowed_fd(pending.bell.as_fd(), PollFlags::IN));
         let mut polled: Vec<PollFd<'_>> =
-            open.iter().map(|entrance| PollFd::new(&entrance.listener, PollFlags::IN)).chain(bell).collect();
+            open.iter().map(|port| PollFd::new(&port.listener, PollFlags::IN)).chain(bell).collect();
         poll(&mut polled, limit)?;
         let is_ready = |(polled, _): &(&PollFd<'_>, _)| !polled.revents().is_empty();
-        Ok(polled.iter().zip(open).filter(is_ready).map(|(_, entrance)| entrance.clone()).collect())
+        Ok(polled.iter().zip(open).filter(is_ready).map(|(_, port)| port.clone()).collect())
     }
 
-    /// Takes in who waits.
-    fn accept(&mut self, entrance: &Entrance, now_ms: u64) {
+    /// Accepts the connections that wait.
+    fn accept(&mut self, port: &ClientPort, now_ms: u64) {
         for _ in 0..limits::ACCEPTS_PER_TURN {
-            if entrance.opening.is_some()
-                && !self.lobby.as_ref().is_some_and(|lobby| lobby.handshakes.has_room())
+            if port.opening.is_some()
+                && !self.pending.as_ref().is_some_and(|pending| pending.handshakes.has_room())
             {
                 return;
             }
-            let Guest { socket, peer, host } = match self.door.open(&entrance.listener, now_ms) {
-                AtDoor::Guest(guest) => guest,
-                AtDoor::Gone => continue,
-                AtDoor::Nobody => return,
-                AtDoor::Trouble => return std::thread::sleep(Duration::from_millis(REST_MS)),
+            let NewSocket { socket, peer, host } = match self.acceptor.accept(&port.listener, now_ms) {
+                AcceptOutcome::New(new) => new,
+                AcceptOutcome::Gone => continue,
+                AcceptOutcome::Empty => return,
+                AcceptOutcome::Failed => return std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)),
             };
-            match (entrance.opening, &self.lobby) {
-                (Some(opening), Some(lobby)) => lobby.handshakes.give(socket, opening, (peer, host)),
+            match (port.opening, &self.pending) {
+                (Some(opening), Some(pending)) => pending.handshakes.give(socket, opening, (peer, host)),
                 _ => {
                     let (stream, proved) = (Stream::plain(socket), Vec::new());
                     self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
@@ -273,28 +279,28 @@ impl Reception {
     }
 
     /// Hands those out whose handshakes are over.
-    fn take_greeted(&mut self, now_ms: u64) {
-        let Some(lobby) = &self.lobby else { return };
-        self.door.counters.tls_handshakes.set(lobby.handshakes.count() as u64);
-        // Before they are looked at: who comes behind the last one rings again.
-        let _ = rustix::io::read(&lobby.bell, &mut [0; 8]);
-        let over = Arc::clone(&lobby.over);
+    fn take_finished_handshakes(&mut self, now_ms: u64) {
+        let Some(pending) = &self.pending else { return };
+        self.acceptor.counters.tls_handshakes.set(pending.handshakes.count() as u64);
+        // Before the queue is read: a handshake that ends afterwards rings again.
+        let _ = rustix::io::read(&pending.bell, &mut [0; 8]);
+        let over = Arc::clone(&pending.over);
         while let Some(((peer, host), result)) = over.pop() {
             match result {
                 Ok(Greeted { stream, subject }) => {
-                    let proved =
-                        subject.map_or_else(Vec::new, |subject| certified(subject, &self.door.options));
+                    let proved = subject
+                        .map_or_else(Vec::new, |subject| certified(subject, &self.acceptor.config.access));
                     if let Some(id) = proved.first() {
                         log::info!("Authenticated Id '{}' for scheme 'x509' ({peer}).", id.id);
                     }
                     self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
                 }
                 Err(error) => {
-                    self.door.shared.leave(host);
-                    self.door.counters.unsuccessful_handshakes.increment();
-                    if let Some(unsaid) = self.failures.may_say(now_ms) {
+                    self.acceptor.shared.remove_connection(host);
+                    self.acceptor.counters.unsuccessful_handshakes.increment();
+                    if let Some(suppressed) = self.failures.allow(now_ms) {
                         log::warn!(
-                            "Unsuccessful handshake with {peer} ({unsaid} more since the last line): {error}."
+                            "Unsuccessful handshake with {peer} ({suppressed} more since the last line): {error}."
                         );
                     }
                 }
@@ -305,45 +311,46 @@ impl Reception {
     /// Gives a connection to the core that has the fewest, of those that run.
     fn hand_out(&mut self, mut accepted: Accepted, mut now_ms: u64) {
         loop {
-            let core = self.door.shared.seat(self.seats.len(), |core| !self.seats[core].is_stalled());
-            let seat = &mut self.seats[core];
-            if seat.arrivals.0.waiting.is_empty() {
-                seat.taken_since_ms = now_ms;
+            let core =
+                self.acceptor.shared.assign_core(self.senders.len(), |core| !self.senders[core].is_stalled());
+            let sender = &mut self.senders[core];
+            if sender.inbox.0.waiting.is_empty() {
+                sender.taken_since_ms = now_ms;
             }
-            match seat.arrivals.0.waiting.push(accepted) {
+            match sender.inbox.0.waiting.push(accepted) {
                 Ok(()) => {
-                    seat.given += 1;
-                    seat.doorbell.ring();
+                    sender.given += 1;
+                    sender.doorbell.ring();
                     return;
                 }
                 Err(back) => accepted = back,
             }
-            // More come than it takes in. Those behind wait in the kernel's queue.
-            self.door.shared.unseat(core);
-            std::thread::sleep(Duration::from_millis(REST_MS));
-            now_ms = self.door.options.clock.now_ms();
-            self.look_after(now_ms);
+            // More come than it takes in. Later ones wait in the kernel's queue.
+            self.acceptor.shared.release_core(core);
+            std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS));
+            now_ms = self.acceptor.config.clock.now_ms();
+            self.reassign_stalled(now_ms);
             if !self.is_open() {
-                self.door.shared.leave(accepted.host);
+                self.acceptor.shared.remove_connection(accepted.host);
                 return;
             }
         }
     }
 
     /// Takes connections back from cores that do not run.
-    fn look_after(&mut self, now_ms: u64) {
-        for core in 0..self.seats.len() {
-            let seat = &mut self.seats[core];
-            if !seat.stalls(now_ms) {
+    fn reassign_stalled(&mut self, now_ms: u64) {
+        for core in 0..self.senders.len() {
+            let sender = &mut self.senders[core];
+            if !sender.stalls(now_ms) {
                 continue;
             }
-            seat.arrivals.0.is_stalled.store(true, Relaxed);
-            if self.seats.iter().all(Seat::is_stalled) {
-                // There is nobody to whom they could go.
+            sender.inbox.0.is_stalled.store(true, Relaxed);
+            if self.senders.iter().all(InboxSender::is_stalled) {
+                // No other core could take them.
                 continue;
             }
-            while let Some(accepted) = self.seats[core].arrivals.0.waiting.pop() {
-                self.door.shared.unseat(core);
+            while let Some(accepted) = self.senders[core].inbox.0.waiting.pop() {
+                self.acceptor.shared.release_core(core);
                 self.hand_out(accepted, now_ms);
             }
         }
@@ -361,80 +368,80 @@ mod tests {
     };
     use std::{net::TcpStream, path::Path};
 
-    struct Hall {
-        reception: Reception,
-        arrivals: Vec<Arrivals>,
+    struct Fixture {
+        thread: AcceptThread,
+        inboxes: Vec<ClientInbox>,
         address: SocketAddr,
         clients: Vec<TcpStream>,
         _bells: Vec<BellEnd>,
     }
 
-    impl Hall {
+    impl Fixture {
         fn new(cores: usize) -> Self {
             let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
-            let options = EdgeOptions::new(&cfg, cores, false, Clock::start());
+            let config = EdgeConfig::new(&cfg, cores, false, Clock::start());
             let registry = Arc::new(MetricsRegistry::new(cores, &cfg, 0));
             let throttle = cfg.protection.connection_throttle;
             let shared = EdgeShared::new(Arc::clone(&registry), throttle, Arc::default());
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("its number");
-            let arrivals: Vec<Arrivals> = (0..cores).map(|_| Arrivals::default()).collect();
+            let inboxes: Vec<ClientInbox> = (0..cores).map(|_| ClientInbox::default()).collect();
             let (bells, ends): (Vec<_>, Vec<_>) = (0..cores).map(|_| doorbell().expect("a bell")).unzip();
-            let reception = Reception::open(
-                vec![Entrance { listener: Arc::new(listener), opening: None }],
+            let thread = AcceptThread::open(
+                vec![ClientPort { listener: Arc::new(listener), opening: None }],
                 None,
                 &mut [],
-                arrivals.iter().cloned().zip(bells).collect(),
-                Door::new(Arc::new(options), Arc::new(shared), registry.reception()),
+                inboxes.iter().cloned().zip(bells).collect(),
+                ClientAcceptor::new(config, Arc::new(shared), registry.reception()),
             );
-            let reception = reception.expect("a listener").expect("several cores");
-            Self { reception, arrivals, address, clients: Vec::new(), _bells: ends }
+            let thread = thread.expect("a listener").expect("several cores");
+            Self { thread, inboxes, address, clients: Vec::new(), _bells: ends }
         }
 
         fn connect(&mut self, count: usize) {
             for _ in 0..count {
                 self.clients.push(TcpStream::connect(self.address).expect("it listens"));
-                let entrance = self.reception.entrances[0].clone();
-                self.reception.accept(&entrance, 0);
+                let port = self.thread.ports[0].clone();
+                self.thread.accept(&port, 0);
             }
         }
 
         fn waiting(&self) -> Vec<usize> {
-            self.arrivals.iter().map(|arrivals| arrivals.0.waiting.len()).collect()
+            self.inboxes.iter().map(|inbox| inbox.0.waiting.len()).collect()
         }
     }
 
     /// Danger: one core of seven has a quarter of the clients.
     #[test]
     fn each_core_has_as_many_as_the_others() {
-        let mut hall = Hall::new(7);
-        hall.connect(70);
-        assert_eq!(hall.waiting(), [10; 7]);
+        let mut fixture = Fixture::new(7);
+        fixture.connect(70);
+        assert_eq!(fixture.waiting(), [10; 7]);
         // Two clients of one core leave; the next two are its.
         for _ in 0..2 {
-            let accepted = hall.arrivals[3].take().expect("one of ten");
-            hall.reception.door.shared.leave(accepted.host);
-            hall.reception.door.shared.unseat(3);
+            let accepted = fixture.inboxes[3].take().expect("one of ten");
+            fixture.thread.acceptor.shared.remove_connection(accepted.host);
+            fixture.thread.acceptor.shared.release_core(3);
         }
-        hall.connect(2);
-        assert_eq!(hall.waiting(), [10; 7]);
+        fixture.connect(2);
+        assert_eq!(fixture.waiting(), [10; 7]);
     }
 
     /// Danger: a core gets no CPU, and every new client that is given to it hangs.
     #[test]
-    fn who_is_not_taken_in_goes_to_another_core() {
-        let mut hall = Hall::new(2);
-        hall.connect(4);
-        hall.reception.look_after(1);
-        while hall.arrivals[1].take().is_some() {}
-        hall.reception.look_after(STALL_MS - 1);
-        assert_eq!(hall.waiting(), [2, 0], "it may be busy");
-        hall.reception.look_after(STALL_MS);
-        assert_eq!(hall.waiting(), [0, 2]);
-        hall.connect(2);
-        assert_eq!(hall.waiting(), [0, 4], "it still does not run");
-        assert!(hall.arrivals[0].take().is_none());
-        hall.connect(4);
-        assert_eq!(hall.waiting(), [4, 4], "it runs again, and has the fewest");
+    fn a_connection_that_is_not_taken_goes_to_another_core() {
+        let mut fixture = Fixture::new(2);
+        fixture.connect(4);
+        fixture.thread.reassign_stalled(1);
+        while fixture.inboxes[1].take().is_some() {}
+        fixture.thread.reassign_stalled(STALL_MS - 1);
+        assert_eq!(fixture.waiting(), [2, 0], "it may be busy");
+        fixture.thread.reassign_stalled(STALL_MS);
+        assert_eq!(fixture.waiting(), [0, 2]);
+        fixture.connect(2);
+        assert_eq!(fixture.waiting(), [0, 4], "it still does not run");
+        assert!(fixture.inboxes[0].take().is_none());
+        fixture.connect(4);
+        assert_eq!(fixture.waiting(), [4, 4], "it runs again, and has the fewest");
     }
 }

@@ -1,7 +1,7 @@
 //! How fast connections may become sessions (row R7; Java's `BlueThrottle`): after a failure of the network ten
 //! thousand clients come back at once, and each new session is a transaction.
 //!
-//! Shared by the client cores behind a lock that only handshakes take, and only where the throttle is on.
+//! Shared by the client cores under a lock that only handshakes take, and only where the throttle is on.
 
 use crate::config::protection::ConnectionThrottle;
 use fastrand::Rng;

@@ -16,7 +16,7 @@ use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, jute, multi, reply};
 impl Core {
     /// An answer has come: it leaves now if it is for the head of its queue, else when its turn comes.
     pub(super) fn complete(&mut self, asker: ReplyAddress, completion: Completion<'_>) {
-        if let (Some(audit), Completion::Write(answer, _)) = (&mut self.audit, &completion) {
+        if let (Some(audit), Completion::Write(answer, _)) = (self.request_log.audit(), &completion) {
             audit.answered(asker, answer);
         }
         let Some(mut connection) = self.connections.borrow(asker.connection) else { return };
@@ -106,25 +106,25 @@ impl Core {
         if self.counters.write_picker.picks() {
             self.count_stages(read_at_ns, step);
         }
-        if latency_ns >= self.options.slow_request_ns {
-            self.tell_slow_write(connection, op, latency_ns, step);
+        if latency_ns >= self.config.reporting.slow_request_ns {
+            self.log_slow_write(connection, op, latency_ns, step);
         }
         if matches!(answer, Answer::SessionClosed) {
-            // Whatever the client sent behind it has no session to be done in (C26): nothing of it is done here, and
+            // Whatever the client sent after it has no session to be done in (C26): nothing of it is done here, and
             // nothing is answered. The pipeline refuses writes by itself (S6).
             self.forget_outstanding(&connection.outstanding);
             connection.outstanding = Default::default();
-            connection.finish(self.now_ms());
+            connection.finish(self.clock.now_ms());
         }
     }
 
-    /// The session speaks through another server by now (C28, E26): a client that was told so would go on asking here
+    /// The session has moved to another server (C28, E26): a client that got that error would go on asking here
     /// (ZOOKEEPER-710). It gets what was answered before, no answer to this, and the end of its connection.
     pub(super) fn close_refused(&mut self, connection: &mut Connection, why: &str) {
         log::info!("Closing {}: {why}.", connection.name());
         self.forget_outstanding(&connection.outstanding);
         connection.outstanding = Default::default();
-        connection.finish(self.now_ms());
+        connection.finish(self.clock.now_ms());
         self.counters.connections_dropped.increment();
     }
 }

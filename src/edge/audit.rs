@@ -1,6 +1,6 @@
-//! What this core tells the audit log (O107): each write that a client asked for here, when its answer has come.
+//! What this core sends to the audit log (O107): each write that a client asked for here, when its answer has come.
 //!
-//! What is told of a request is taken from it before it goes to the pipeline, which keeps its body. The answer finds it here,
+//! What is logged of a request is taken from it before it goes to the pipeline, which keeps its body. The answer finds it here,
 //! also when its client has gone meanwhile: the write was done all the same.
 
 use super::connection::Connection;
@@ -85,7 +85,7 @@ impl AuditNotes {
         let Some(place) = of_connection.noted.iter().position(|noted| noted.xid == asker.xid) else { return };
         of_connection.noted.drain(..place);
         let noted = of_connection.noted.pop_front().expect("the one at that place");
-        tell_all(noted, answer, |event| self.sender.tell(event));
+        emit_all(noted, answer, |event| self.sender.tell(event));
     }
 
     /// The connection is closed. What it asked may be done yet.
@@ -105,7 +105,7 @@ impl AuditNotes {
 }
 
 /// The lines of a write with this answer.
-fn tell_all(noted: Noted, answer: &Answer, mut tell: impl FnMut(AuditEvent)) {
+fn emit_all(noted: Noted, answer: &Answer, mut emit: impl FnMut(AuditEvent)) {
     let done = |mut event: AuditEvent, path: Option<&str>| {
         event.result = AuditResult::Success;
         // A sequential node has another name than was asked for.
@@ -116,20 +116,20 @@ fn tell_all(noted: Noted, answer: &Answer, mut tell: impl FnMut(AuditEvent)) {
     };
     let failed = |answer: &MultiAnswer| matches!(answer, MultiAnswer::Error(code) if *code != ErrorCode::OK);
     match answer {
-        Answer::Error(_) => tell(noted.whole),
-        Answer::Multi(answers) if answers.iter().any(failed) => tell(noted.whole),
+        Answer::Error(_) => emit(noted.whole),
+        Answer::Multi(answers) if answers.iter().any(failed) => emit(noted.whole),
         Answer::Multi(answers) => {
             for (place, part) in noted.parts {
                 let path = match answers.get(place) {
                     Some(MultiAnswer::Created { path, .. }) => Some(&**path),
                     _ => None,
                 };
-                tell(done(part, path));
+                emit(done(part, path));
             }
         }
-        Answer::Created { path, .. } => tell(done(noted.whole, Some(path))),
+        Answer::Created { path, .. } => emit(done(noted.whole, Some(path))),
         Answer::Empty | Answer::Stat(_) | Answer::SessionCreated { .. } | Answer::SessionClosed => {
-            tell(done(noted.whole, None));
+            emit(done(noted.whole, None));
         }
     }
 }

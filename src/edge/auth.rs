@@ -1,6 +1,6 @@
-//! Who a client is: auth packets and certificates, and what they prove (rows A1-A7, A9, A11, A18, A19, A21, C21).
+//! A client's identities: auth packets and certificates, and what they prove (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
-use super::{EdgeOptions, connection::Connection, core::Core, replies::write_reply};
+use super::{AccessRules, connection::Connection, core::Core};
 use crate::config::{
     limits,
     protection::{DigestAlgorithm, NameVerdict},
@@ -36,8 +36,8 @@ pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String
 }
 
 /// The identities that a certificate with this subject proves (A9), that of a super user among them (A7).
-pub(super) fn certified(subject: String, options: &EdgeOptions) -> Vec<Id<'static>> {
-    let is_super = options.super_subject.as_ref() == Some(&subject);
+pub(super) fn certified(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
+    let is_super = access.super_subject.as_ref() == Some(&subject);
     let more = is_super.then(|| Id { scheme: Cow::Borrowed("super"), id: Cow::Owned(subject.clone()) });
     [Id { scheme: Cow::Borrowed("x509"), id: Cow::Owned(subject) }].into_iter().chain(more).collect()
 }
@@ -46,7 +46,7 @@ pub(super) fn certified(subject: String, options: &EdgeOptions) -> Vec<Id<'stati
 pub fn user_name(id: &Id<'_>) -> String {
     match &*id.scheme {
         "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
-        // That of a certificate is told beside it.
+        // That of a certificate is listed beside it.
         "super" => String::new(),
         _ => id.id.clone().into_owned(),
     }
@@ -58,21 +58,12 @@ fn are_too_many(old: &[Id<'_>], new: &[Id<'_>]) -> bool {
     lengths.clone().count() > limits::IDENTITIES_MAX || lengths.sum::<usize>() > limits::IDENTITY_BYTES_MAX
 }
 
-/// As much of a stranger's text as a line of the log takes.
+/// As much of an unauthenticated client's text as a line of the log takes.
 fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
 }
 
 impl Core {
-    /// A warning that anybody can cause: one a second.
-    pub(super) fn tell_of_stranger(&mut self, line: std::fmt::Arguments<'_>) {
-        match self.stranger_line.may_say(self.now_ms()) {
-            None => {}
-            Some(0) => log::warn!("{line}"),
-            Some(unsaid) => log::warn!("{line} {unsaid} more were turned away since the last such line."),
-        }
-    }
-
     /// Answers an auth packet at once, ahead of what is outstanding.
     pub(super) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) {
         let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
@@ -81,18 +72,22 @@ impl Core {
             return connection.kill();
         };
         let proved = match (&*request.scheme, request.auth) {
-            ("digest", Some(credentials)) if self.options.protection.digest_enabled => {
-                let id = digest_identity(credentials, self.options.protection.digest_algorithm);
-                let is_super =
-                    self.options.super_digest.iter().any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
+            ("digest", Some(credentials)) if self.config.protection.digest_enabled => {
+                let id = digest_identity(credentials, self.config.protection.digest_algorithm);
+                let is_super = self
+                    .config
+                    .access
+                    .super_digest
+                    .iter()
+                    .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
                 let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
-                // A6: the one who knows the password behind `superDigest` may do everything.
+                // A6: a client that knows the password after `superDigest` may do everything.
                 let more = is_super.then_some(Id::new("super", ""));
                 Some(more.into_iter().chain([own]).collect::<Vec<_>>())
             }
             // The address is proved already.
             ("ip", _) => Some(Vec::new()),
-            ("ensemble", name) => match self.options.protection.ensemble_names.judge(name) {
+            ("ensemble", name) => match self.config.protection.ensemble_names.judge(name) {
                 NameVerdict::NoScheme => None,
                 NameVerdict::Skipped => {
                     self.counters.ensemble_names_skipped.increment();
@@ -105,11 +100,14 @@ impl Core {
                 NameVerdict::Wrong => {
                     self.counters.ensemble_names_wrong.increment();
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
-                    self.tell_of_stranger(format_args!(
-                        "Closing {}: it expects the ensemble {:?}.",
-                        connection.name(),
-                        beginning(&name)
-                    ));
+                    self.request_log.warn_refused(
+                        self.clock.now_ms(),
+                        format_args!(
+                            "Closing {}: it expects the ensemble {:?}.",
+                            connection.name(),
+                            beginning(&name)
+                        ),
+                    );
                     return connection.kill();
                 }
             },
@@ -118,10 +116,13 @@ impl Core {
         match proved {
             Some(ids) if are_too_many(&connection.identities, &ids) => {
                 self.counters.auth_failed.increment();
-                self.tell_of_stranger(format_args!(
-                    "Closing {}: it has too many identities, or too long ones.",
-                    connection.name()
-                ));
+                self.request_log.warn_refused(
+                    self.clock.now_ms(),
+                    format_args!(
+                        "Closing {}: it has too many identities, or too long ones.",
+                        connection.name()
+                    ),
+                );
                 self.reply_outside(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
                 self.end(connection);
             }
@@ -132,11 +133,14 @@ impl Core {
             }
             None => {
                 self.counters.auth_failed.increment();
-                self.tell_of_stranger(format_args!(
-                    "Closing {}: authentication failed, scheme {:?}.",
-                    connection.name(),
-                    beginning(&request.scheme)
-                ));
+                self.request_log.warn_refused(
+                    self.clock.now_ms(),
+                    format_args!(
+                        "Closing {}: authentication failed, scheme {:?}.",
+                        connection.name(),
+                        beginning(&request.scheme)
+                    ),
+                );
                 self.reply_outside(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
                 self.end(connection);
             }
@@ -145,16 +149,19 @@ impl Core {
 
     /// A18: whether the connection may ask for anything but authentication.
     pub(super) fn may_ask(&self, connection: &Connection, op: Option<OpCode>) -> bool {
-        self.options.protection.enforced_schemes.is_empty()
+        self.config.protection.enforced_schemes.is_empty()
             || matches!(op, Some(OpCode::Auth | OpCode::Sasl))
-            || connection.identities.iter().any(|id| self.options.protection.enforces(&id.scheme))
+            || connection.identities.iter().any(|id| self.config.protection.enforces(&id.scheme))
     }
 
     pub(super) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
-        self.tell_of_stranger(format_args!(
-            "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
-            connection.name()
-        ));
+        self.request_log.warn_refused(
+            self.clock.now_ms(),
+            format_args!(
+                "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
+                connection.name()
+            ),
+        );
         self.reply_outside(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
         self.end(connection);
     }
@@ -168,7 +175,7 @@ impl Core {
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         let header = ReplyHeader { xid, zxid: Zxid::ZERO, err };
-        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| body(out));
+        self.replies.write(connection, header, |out, _| body(out));
     }
 }
 

@@ -1,14 +1,17 @@
 //! One client's connection, and the table of a core's connections.
 //!
 //! A slot is used again after its connection has gone; the generation in a [`ConnectionId`] counts the uses, so that
-//! an answer for the former user of a slot finds nobody.
+//! an answer for the former user of a slot finds no connection.
 
-use super::{out_buffer::OutBuffer, outstanding::Outstanding};
-use crate::cores::{
-    clock,
-    messages::{ConnectionId, Touched},
+use super::{
+    activity::ConnectionActivity, backpressure::Hold, out_buffer::OutBuffer, outstanding::Outstanding,
 };
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use crate::cores::messages::{ConnectionId, Touched};
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::SocketAddr,
+    sync::Arc,
+};
 use zkfast_sasl::Accepting;
 use zkfast_wire::{Id, SessionId, Zxid};
 
@@ -24,8 +27,8 @@ pub enum Phase {
     },
     /// The session is there.
     Serving,
-    /// A four-letter word waits for rows of the other cores.
-    Gathering,
+    /// A four-letter command waits for rows of the other cores.
+    Collecting,
     /// Nothing more is read; what lies in the out-buffer is sent, then the socket is closed.
     Finishing,
     /// To be closed at once.
@@ -39,13 +42,13 @@ pub enum LoginStage {
     Untried,
     /// Its last token is answered.
     Begun(Box<Accepting>),
-    /// Another thread judges a token.
-    Away,
+    /// Another thread verifies a token.
+    Verifying,
 }
 
-/// Figures of one connection, for `cons`.
+/// Statistics of one connection, for `cons`.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct ConnectionStats {
     /// Packets received.
     pub received: u64,
     /// Packets sent.
@@ -71,13 +74,13 @@ pub struct Figures {
     pub answered: u64,
 }
 
-impl Figures {
-    /// Figures of a new connection.
+impl ConnectionStats {
+    /// Statistics of a new connection.
     pub fn new() -> Self {
         Self { last_cxid: -1, ..Self::default() }
     }
 
-    /// Starts anew (`crst`). Java then shows -1 for the zxid too.
+    /// Starts again (`crst`). Java then shows -1 for the zxid too.
     pub fn reset(&mut self) {
         *self = Self { last_zxid: Zxid(-1), ..Self::new() };
     }
@@ -114,7 +117,7 @@ pub struct Connection {
     pub session: SessionId,
     /// Negotiated timeout, milliseconds.
     pub timeout_ms: i32,
-    /// Who the client has proved to be; shared with the writes that are under way (G16).
+    /// The identities that the client has proved; shared with the writes that are under way (G16).
     pub identities: Arc<[Id<'static>]>,
     /// Changes that it missed while it was away and may not read: path, and the number of the event. They are sent if it authenticates.
     pub(super) withheld: BTreeSet<(Box<str>, i32)>,
@@ -126,32 +129,16 @@ pub struct Connection {
     pub output: OutBuffer,
     /// What waits to be answered.
     pub outstanding: Outstanding,
-    /// Whether its input is held back until there is room (see `throttle`).
-    pub is_held: bool,
-    /// Since when, nanoseconds of the server's clock; 0 while its input is taken in as it comes.
-    pub held_since_ns: u64,
-    /// While what was held back is taken in: whether it was held for longer than `throttled_op_wait_time` (R8).
-    pub was_held_too_long: bool,
-    /// Whether it is in the core's list of connections to flush.
-    pub is_dirty: bool,
-    /// An event is among what it has not been sent.
-    pub has_event: bool,
-    /// Whether it is in the core's list of sessions to touch.
-    pub is_touched: bool,
-    /// When its last packet came, milliseconds of the server's clock.
-    pub last_packet_ms: u64,
-    /// When something last came or went, or when it began to finish, milliseconds of the server's clock.
-    pub last_io_ms: u64,
-    /// When it was accepted, milliseconds of the server's clock.
-    pub accepted_ms: u64,
-    /// When it was accepted, wall clock, milliseconds since 1970.
-    pub accepted_wall_ms: i64,
+    /// Whether its input is held back (see `throttle`).
+    pub(super) hold: Hold,
+    /// When it last received and sent.
+    pub(super) activity: ConnectionActivity,
     /// For `cons`.
-    pub figures: Figures,
+    pub stats: ConnectionStats,
 }
 
 impl Connection {
-    /// A connection from `peer`, of whom nothing is known but its address. `now_ms` is the core's clock.
+    /// A connection from `peer`, of which nothing is known but its address. `now_ms` is the core's clock.
     pub fn accepted(id: ConnectionId, peer: SocketAddr, now_ms: u64) -> Self {
         Self {
             id,
@@ -166,17 +153,9 @@ impl Connection {
             input: Vec::new(),
             output: OutBuffer::default(),
             outstanding: Outstanding::default(),
-            is_held: false,
-            held_since_ns: 0,
-            was_held_too_long: false,
-            is_dirty: false,
-            has_event: false,
-            is_touched: false,
-            last_packet_ms: now_ms,
-            last_io_ms: now_ms,
-            accepted_ms: now_ms,
-            accepted_wall_ms: clock::wall_ms(),
-            figures: Figures::new(),
+            hold: Hold::default(),
+            activity: ConnectionActivity::new(now_ms),
+            stats: ConnectionStats::new(),
         }
     }
 
@@ -192,20 +171,20 @@ impl Connection {
         self.identities = Arc::from(identities);
     }
 
-    /// When it was heard of, for the pipeline.
+    /// When its last packet came, for the pipeline.
     pub fn touched(&self) -> Touched {
         Touched {
             connection: self.id,
             session: self.session,
             timeout_ms: self.timeout_ms,
-            at_ms: self.last_packet_ms,
+            at_ms: self.activity.last_packet_ms(),
             is_copy: false,
         }
     }
 
     /// Whether anything more shall be read from its socket now.
     pub fn wants_input(&self) -> bool {
-        matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.is_held
+        matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_held()
     }
 
     /// Whether the socket shall be closed as soon as the out-buffer is empty, or at once.
@@ -223,7 +202,7 @@ impl Connection {
     pub fn finish(&mut self, now_ms: u64) {
         if self.phase != Phase::Dead {
             self.phase = Phase::Finishing;
-            self.last_io_ms = now_ms;
+            self.activity.note_io(now_ms);
         }
         self.input = Vec::new();
     }
@@ -234,17 +213,21 @@ impl Connection {
     /// - Without a session: that long after it was accepted (S14).
     /// - With one: its timeout after the last byte, rounded up to whole sessionless timeouts as Apache does (S13). Its
     ///   session ends when its own time comes.
-    /// - While it finishes: its timeout after the last byte that it took. A four-letter word's answer may be long, and
+    /// - While it finishes: its timeout after the last byte that it took. A four-letter command's answer may be long, and
     ///   its reader slow.
-    /// - A word that waits for the other cores waits for this server, not for its client.
+    /// - A command that waits for the other cores waits for this server, not for its client.
     pub fn idle_until_ms(&self, sessionless_ms: u64) -> u64 {
         let has_session = self.session != SessionId(0);
         let session_ms = u64::from(self.timeout_ms.unsigned_abs());
         match self.phase {
-            Phase::Gathering | Phase::Dead => u64::MAX,
-            Phase::Finishing => self.last_io_ms + if has_session { session_ms } else { sessionless_ms },
-            _ if has_session => (self.last_io_ms + session_ms + 1).next_multiple_of(sessionless_ms.max(1)),
-            _ => self.accepted_ms + sessionless_ms,
+            Phase::Collecting | Phase::Dead => u64::MAX,
+            Phase::Finishing => {
+                self.activity.last_io_ms() + if has_session { session_ms } else { sessionless_ms }
+            }
+            _ if has_session => {
+                (self.activity.last_io_ms() + session_ms + 1).next_multiple_of(sessionless_ms.max(1))
+            }
+            _ => self.activity.accepted_ms() + sessionless_ms,
         }
     }
 
@@ -254,7 +237,7 @@ impl Connection {
         self.input = Vec::new();
     }
 
-    /// Its user in words, for log lines.
+    /// Its client and session, for log lines.
     pub fn name(&self) -> String {
         match self.session {
             SessionId(0) => format!("{} (no session)", self.peer),
@@ -276,12 +259,38 @@ pub struct Connections {
     core: u16,
     slots: Vec<Slot>,
     free: Vec<u32>,
+    by_session: HashMap<SessionId, ConnectionId>,
 }
 
 impl Connections {
     /// An empty table.
     pub fn new(core: u16) -> Self {
-        Self { core, slots: Vec::new(), free: Vec::new() }
+        Self { core, slots: Vec::new(), free: Vec::new(), by_session: HashMap::new() }
+    }
+
+    /// The index of their core.
+    pub fn core(&self) -> u16 {
+        self.core
+    }
+
+    /// The session is served over this connection from now on.
+    pub fn bind(&mut self, session: SessionId, id: ConnectionId) {
+        self.by_session.insert(session, id);
+    }
+
+    /// The session has no connection here any more. Returns the one that it had.
+    pub fn unbind(&mut self, session: SessionId) -> Option<ConnectionId> {
+        self.by_session.remove(&session)
+    }
+
+    /// The same if that is `id`. Returns whether it was.
+    pub fn unbind_if(&mut self, session: SessionId, id: ConnectionId) -> bool {
+        self.by_session.get(&session) == Some(&id) && self.unbind(session).is_some()
+    }
+
+    /// The same for all sessions.
+    pub fn unbind_all(&mut self) {
+        self.by_session.clear();
     }
 
     /// Puts a new connection, which `make` makes, into a free slot.
@@ -311,7 +320,7 @@ impl Connections {
     }
 
     /// Takes a connection out of its slot for a while, so that it can be worked on beside the table. It must come
-    /// back through [`Self::put_back`] before anybody else looks for it.
+    /// back through [`Self::put_back`] before it is looked up again.
     pub fn borrow(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         let entry = self.slots.get_mut(id.slot as usize)?;
         if entry.generation == id.generation { entry.connection.take() } else { None }
@@ -348,7 +357,7 @@ mod tests {
         Connection::accepted(id, "127.0.0.1:1".parse().unwrap(), 0)
     }
 
-    /// Danger: an answer for a closed connection reaches whoever got its slot.
+    /// Danger: an answer for a closed connection reaches the one that got its slot.
     #[test]
     fn a_late_answer_finds_nobody() {
         let mut table = Connections::new(3);
@@ -363,13 +372,13 @@ mod tests {
         assert_eq!(table.iter().count(), 1);
     }
 
-    /// Danger: whoever looks for the last request of an idle client sees none, for it pings.
+    /// Danger: an operator who looks for the last request of an idle client sees none, for it pings.
     #[test]
     fn a_ping_is_not_the_last_request() {
-        let mut figures = Figures::new();
-        figures.note(3, 7, Zxid(5), 10, 100);
-        figures.note(11, -2, Zxid(6), 20, 200);
-        assert_eq!((figures.last_op, figures.last_cxid, figures.last_zxid), (11, 7, Zxid(6)));
+        let mut stats = ConnectionStats::new();
+        stats.note(3, 7, Zxid(5), 10, 100);
+        stats.note(11, -2, Zxid(6), 20, 200);
+        assert_eq!((stats.last_op, stats.last_cxid, stats.last_zxid), (11, 7, Zxid(6)));
     }
 
     #[test]

@@ -1,21 +1,25 @@
 //! The state of one client core, without sockets: bytes of requests in, bytes of replies and events out.
 //!
 //! Lives on its core's thread alone. Promises, by the order in which it does things: a session's requests are
-//! answered in their order; an event stands before any reply that shows what it tells of (W16), and behind the reply
+//! answered in their order; an event stands before any reply that shows its change (W16), and after the reply
 //! that set its watch (W18); a reply shows the tree as of one transaction, never between two.
 //!
 //! The view changes only in [`Core::drain`]; between two drains everything that a connection reads is of one moment.
 
 use super::{
-    EdgeOptions, EdgeShared,
-    audit::AuditNotes,
-    census::RareLine,
+    EdgeConfig, EdgeShared,
+    backpressure::Backpressure,
+    cached_clock::CachedClock,
     connection::{Connection, Connections, Phase},
-    lists::Lists,
+    downlink::Downlink,
+    kerberos::KerberosWorker,
+    liveness::Liveness,
+    mode::ServingMode,
     outstanding::Outstanding,
-    tickets::Tickets,
-    uplink::{Load, Uplink},
-    watches::{Interests, WatchTable},
+    reply_writer::ReplyWriter,
+    request_log::RequestLog,
+    uplink::Uplink,
+    watch_registry::WatchRegistry,
 };
 use crate::{
     config::limits,
@@ -25,83 +29,36 @@ use crate::{
     },
     status::CoreCounters,
 };
-use std::{
-    collections::{HashMap, VecDeque},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{net::SocketAddr, sync::Arc};
 use zkfast_tree::Reader;
-use zkfast_wire::{Id, SessionId, Zxid, frame};
+use zkfast_wire::{Id, Zxid, frame};
 
-/// The state of a client core.
+/// The state of a client core. Each part has an owner with private fields; the methods of `Core` connect them.
 pub struct Core {
-    pub(super) index: u16,
-    pub(super) options: Arc<EdgeOptions>,
+    pub(super) config: EdgeConfig,
     pub(super) shared: Arc<EdgeShared>,
     pub(super) counters: Arc<CoreCounters>,
+    pub(super) clock: CachedClock,
+    pub(super) mode: ServingMode,
     pub(super) reader: Reader,
     pub(super) uplink: Uplink,
-    pub(super) touches: LaneSender<Vec<Touched>>,
-    pub(super) deliveries: LaneReceiver<Delivery>,
+    pub(super) downlink: Downlink,
     pub(super) connections: Connections,
-    pub(super) watches: WatchTable,
-    pub(super) by_session: HashMap<SessionId, ConnectionId>,
-    pub(super) load: Load,
-    pub(super) held: VecDeque<ConnectionId>,
-    pub(super) rearm: Vec<ConnectionId>,
-    answered: Vec<ConnectionId>,
-    /// Those that were sent events and nothing else.
-    notified: VecDeque<ConnectionId>,
-    /// Those whose sessions were heard of since the last sweep.
-    pub(super) touched: Vec<ConnectionId>,
-    /// The same of connections that have closed since, each of which the pipeline had to let in. [`Submission::Gone`] says it too, but
-    /// may wait behind requests while sessions expire.
-    pub(super) last_touches: Vec<Touched>,
-    /// One of them must not wait for the next sweep.
-    pub(super) has_late_touch: bool,
-    pub(super) spare: Vec<Vec<u8>>,
-    /// Slots of those who watch for an event: empty between two events.
-    pub(super) watchers: Vec<u32>,
-    pub(super) lists: Lists,
-    /// `None` while nobody asks for an audit log.
-    pub(super) audit: Option<AuditNotes>,
-    pub(super) slow_line: RareLine,
-    pub(super) stranger_line: RareLine,
+    pub(super) liveness: Liveness,
+    pub(super) backpressure: Backpressure,
+    pub(super) watches: WatchRegistry,
+    pub(super) replies: ReplyWriter,
+    pub(super) request_log: RequestLog,
     /// `None` unless clients log in with Kerberos.
-    pub(super) tickets: Option<Tickets>,
-    pub(super) event: Vec<u8>,
-    /// Bytes of connections' buffers that were freed since the last sweep.
-    pub(super) freed_bytes: usize,
-    pub(super) now_ns: u64,
-    /// Short reads that were answered since the clock was last looked at.
-    pub(super) reads_since_look: u32,
-    /// When the last sweep was, milliseconds of the server's clock.
-    pub(super) swept_at_ms: u64,
-    /// No connection counts as idle for longer than since then.
-    pub(super) idle_from_ms: u64,
-    /// Whether clients may have sessions here now: always, alone; in an ensemble, while this server has a role.
-    pub(super) is_serving: bool,
-    /// They may only read (S16).
-    pub(super) is_read_only: bool,
-    is_stopping: bool,
-    /// The tree keeps nothing for this core's reader; it waits for another one.
-    pub(super) is_forsaken: bool,
-    /// Its lane lacked something at the last drain: clients of other cores may know more than its view shows.
-    pub(super) is_behind: bool,
-}
-
-/// The tree, told what a core watches.
-pub(super) struct TreeInterests<'a> {
-    pub(super) reader: &'a Reader,
-    pub(super) core: u16,
+    pub(super) kerberos: Option<KerberosWorker>,
 }
 
 impl Core {
     /// The state of client core `index`.
-    #[allow(clippy::too_many_arguments, reason = "each is a part that somebody else has made")]
+    #[allow(clippy::too_many_arguments, reason = "the caller makes each part")]
     pub fn new(
         index: u16,
-        options: Arc<EdgeOptions>,
+        config: impl Into<EdgeConfig>,
         shared: Arc<EdgeShared>,
         counters: Arc<CoreCounters>,
         mut reader: Reader,
@@ -109,76 +66,47 @@ impl Core {
         touches: LaneSender<Vec<Touched>>,
         deliveries: LaneReceiver<Delivery>,
     ) -> Self {
-        assert!(reader.rouse(), "nobody is given up before the first turn");
+        assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
-        let is_serving = options.serves_from_start;
-        let audit = options.audit.clone().map(AuditNotes::new);
+        let config = config.into();
         Self {
-            index,
-            options,
-            shared,
-            counters,
+            clock: CachedClock::new(config.clock),
+            mode: if config.serves_from_start { ServingMode::ReadWrite } else { ServingMode::NotServing },
             reader,
             uplink: Uplink::new(submissions),
-            touches,
-            deliveries,
+            downlink: Downlink::new(deliveries),
             connections: Connections::new(index),
-            watches: WatchTable::default(),
-            by_session: HashMap::new(),
-            load: Load::default(),
-            held: VecDeque::new(),
-            rearm: Vec::new(),
-            answered: Vec::new(),
-            notified: VecDeque::new(),
-            touched: Vec::new(),
-            last_touches: Vec::new(),
-            has_late_touch: false,
-            spare: Vec::new(),
-            watchers: Vec::new(),
-            lists: Lists::default(),
-            audit,
-            slow_line: RareLine::default(),
-            stranger_line: RareLine::default(),
-            tickets: None,
-            event: Vec::new(),
-            freed_bytes: 0,
-            now_ns: 0,
-            reads_since_look: 0,
-            swept_at_ms: 0,
-            idle_from_ms: 0,
-            is_serving,
-            is_read_only: false,
-            is_stopping: false,
-            is_forsaken: false,
-            is_behind: false,
+            liveness: Liveness::new(touches),
+            backpressure: Backpressure::default(),
+            watches: WatchRegistry::new(index, Arc::clone(&counters)),
+            replies: ReplyWriter::new(Arc::clone(&counters)),
+            request_log: RequestLog::new(config.reporting.audit.clone()),
+            kerberos: None,
+            config,
+            shared,
+            counters,
         }
     }
 
-    /// Looks at the clock: at the start of whatever happens.
-    pub(super) fn look_at_clock(&mut self) {
-        self.now_ns = self.options.clock.now_ns();
-        self.reads_since_look = 0;
-    }
-
-    /// Milliseconds of the server's clock when it was last looked at.
-    pub(super) fn now_ms(&self) -> u64 {
-        self.now_ns / 1_000_000 + 1
+    /// Which client core this is, from 0.
+    pub(super) fn index(&self) -> u16 {
+        self.connections.core()
     }
 
     /// The name of a connection of this core.
     pub fn id_of(&self, slot: u32, generation: u32) -> ConnectionId {
-        ConnectionId { core: self.index, slot, generation }
+        ConnectionId { core: self.index(), slot, generation }
     }
 
     /// A new connection. The caller has counted it against the limits.
     pub fn accepted(&mut self, peer: SocketAddr) -> ConnectionId {
-        self.look_at_clock();
-        let now_ms = self.now_ms();
+        self.clock.refresh();
+        let now_ms = self.clock.now_ms();
         self.counters.connections.increment();
         self.connections.insert(|id| Connection::accepted(id, peer, now_ms))
     }
 
-    /// A new connection speaks TLS, and has proved by its certificate who it is, if it has shown one.
+    /// A new connection speaks TLS, and has proved an identity by its certificate, if it has shown one.
     pub(super) fn secured(&mut self, id: ConnectionId, proved: Vec<Id<'static>>) {
         if let Some(connection) = self.connections.get(id) {
             connection.is_secure = true;
@@ -189,9 +117,9 @@ impl Core {
     /// Bytes came in.
     pub fn received(&mut self, id: ConnectionId, bytes: &[u8]) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        self.look_at_clock();
+        self.clock.refresh();
         self.counters.bytes_received.add(bytes.len() as u64);
-        self.touch(&mut connection);
+        self.liveness.touch(&mut connection, self.clock.now_ms());
         if connection.input.is_empty() {
             let taken = self.take_in(&mut connection, bytes);
             if taken < bytes.len() && !connection.is_ending() {
@@ -224,8 +152,8 @@ impl Core {
     /// The socket has ended or broken.
     pub fn hung_up(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
-        // A four-letter word is answered although its sender has closed its half (O124).
-        if !matches!(connection.phase, Phase::Finishing | Phase::Gathering) {
+        // A four-letter command is answered although its sender has closed its half (O124).
+        if !matches!(connection.phase, Phase::Finishing | Phase::Collecting) {
             // Held-back frames are whole; half a frame is the sign of a broken client or of something in between.
             let rest = &connection.input;
             if !connection.is_ending()
@@ -248,88 +176,50 @@ impl Core {
     pub fn closed(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.remove(id) else { return };
         self.counters.connections.decrement();
-        self.freed_bytes += connection.output.capacity() + connection.input.capacity();
+        self.replies.closed(&connection);
         self.forget_outstanding(&connection.outstanding);
-        let now_ms = self.now_ms();
-        if let Some(audit) = &mut self.audit {
+        let now_ms = self.clock.now_ms();
+        if let Some(audit) = self.request_log.audit() {
             audit.closed(id, now_ms);
         }
-        if !self.watches.is_empty() {
-            let mut interests = TreeInterests { reader: &self.reader, core: self.index };
-            self.watches.remove_connection(id.slot, &mut interests);
-            self.note_watches();
+        self.watches.remove_connection(&self.reader, id);
+        if self.connections.unbind_if(connection.session, id) {
+            let touch = self.liveness.note_closed(&connection);
+            self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard: touch });
         }
-        if self.by_session.get(&connection.session) == Some(&id) {
-            self.by_session.remove(&connection.session);
-            // The list of who was heard of finds it no more.
-            let heard = connection.is_touched.then(|| connection.touched());
-            if !connection.outstanding.ends_session() {
-                self.last_touches.extend(heard.map(|heard| Touched { is_copy: true, ..heard }));
-            }
-            self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard });
-        }
-    }
-
-    /// Behind each change of the table of watches: mntr tells how many there are.
-    pub(super) fn note_watches(&self) {
-        self.counters.watches.set(self.watches.total() as u64);
     }
 
     pub(super) fn forget_outstanding(&mut self, outstanding: &Outstanding) {
         for waiting in outstanding.iter() {
-            self.load.requests -= 1;
-            self.load.bytes -= waiting.body_bytes as usize;
+            self.backpressure.remove_request(waiting.body_bytes as usize);
             self.give_back_large(waiting.body_bytes as usize);
         }
-        self.counters.outstanding.set(self.load.requests as u64);
+        self.counters.outstanding.set(self.backpressure.requests() as u64);
     }
 
     /// Ends [`Connections::borrow`], and remembers what must be sent or closed.
     pub(super) fn put_back(&mut self, mut connection: Box<Connection>) {
-        let is_dirty = !connection.output.unsent().is_empty() || connection.is_ending();
-        if is_dirty && !connection.is_dirty {
-            connection.is_dirty = true;
-            self.answered.push(connection.id);
+        if !connection.output.unsent().is_empty() || connection.is_ending() {
+            self.replies.mark_dirty(&mut connection);
         }
         connection.outstanding.shrink();
         self.connections.put_back(connection);
     }
 
-    /// Has the connection looked at when the turn ends.
+    /// Has the connection flushed when the turn ends.
     pub fn mark_dirty(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id)
-            && !connection.is_dirty
-        {
-            connection.is_dirty = true;
-            self.answered.push(id);
-        }
-    }
-
-    /// As [`Self::mark_dirty`], for a connection that was told of an event: it may wait for a later turn, so that an
-    /// event with ten thousand watchers does not hold up everybody's answers.
-    pub(super) fn mark_notified(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get(id)
-            && !connection.is_dirty
-        {
-            connection.is_dirty = true;
-            self.notified.push_back(id);
+        if let Some(connection) = self.connections.get(id) {
+            self.replies.mark_dirty(connection);
         }
     }
 
     /// Connections with something to send or to be closed; each is named once until it is dirty again. Whether some
     /// were left for the next turn.
     pub fn take_dirty(&mut self, out: &mut Vec<ConnectionId>) -> bool {
-        let notified = self.notified.len().min(limits::TOLD_PER_TURN);
-        for id in self.answered.drain(..).chain(self.notified.drain(..notified)) {
-            if let Some(connection) = self.connections.get(id) {
-                connection.is_dirty = false;
-                out.push(id);
-            }
-        }
-        !self.notified.is_empty()
+        self.replies.take_dirty(&mut self.connections, out)
     }
 
-    /// What a connection has to send, and whether it shall be closed behind that. Nothing to send means now.
+    /// What a connection has to send, and whether it shall be closed after that. Nothing to send means now.
     pub fn output(&mut self, id: ConnectionId) -> Option<(&[u8], Phase)> {
         let connection = self.connections.get(id)?;
         let unsent = if connection.phase == Phase::Dead { &[] } else { connection.output.unsent() };
@@ -339,54 +229,45 @@ impl Core {
     /// The socket took `count` bytes.
     pub fn sent(&mut self, id: ConnectionId, count: usize) {
         self.counters.bytes_sent.add(count as u64);
-        let now_ms = self.now_ms();
+        let now_ms = self.clock.now_ms();
         if let Some(connection) = self.connections.get(id) {
-            connection.last_io_ms = now_ms;
-            connection.output.advance(count);
-            connection.has_event &= !connection.output.unsent().is_empty();
-            self.freed_bytes += connection.output.give_back(&mut self.spare);
+            connection.activity.note_io(now_ms);
+            self.replies.sent(connection, count);
         }
     }
 
     /// Whether the connection's socket should be read now.
     pub fn wants_input(&mut self, id: ConnectionId) -> bool {
-        !self.is_stopping && self.connections.get(id).is_some_and(|connection| connection.wants_input())
+        !self.is_stopping() && self.connections.get(id).is_some_and(|connection| connection.wants_input())
     }
 
     /// Whether there is news from the pipeline.
     pub fn has_deliveries(&self) -> bool {
-        !self.deliveries.is_empty() || self.is_behind && self.deliveries.is_whole()
+        self.downlink.has_news()
     }
 
-    /// Whether some input waits for room.
+    /// Whether some input is held back.
     pub fn has_held(&self) -> bool {
-        !self.held.is_empty()
+        self.backpressure.held_count() > 0
     }
 
-    /// Whether the pipeline has said that the server stops.
+    /// Whether the pipeline has delivered `Stop`.
     pub fn is_stopping(&self) -> bool {
-        self.is_stopping
+        self.mode == ServingMode::Stopping
     }
 
-    pub(super) fn stop(&mut self) {
-        self.is_stopping = true;
-    }
-
-    /// The end of a turn, before the sockets are written to: what waited for room goes on, and the pipeline is woken.
+    /// The end of a turn, before the sockets are written to: what was held back goes on, and the pipeline is woken.
     pub fn end_turn(&mut self) {
         self.uplink.pump();
-        if !self.held.is_empty() {
-            self.look_at_clock();
+        if self.has_held() {
+            self.clock.refresh();
             self.release_held();
         }
-        // The last place in the lane is the sweep's.
-        if self.has_late_touch && self.touches.room() > 1 {
-            self.send_touches();
-        }
+        self.liveness.send_late_touches(&mut self.connections);
         self.uplink.ring();
     }
 
-    /// Tells the tree's writer what this core has seen: when nothing borrowed from the tree is held. Once a turn.
+    /// Shows the tree's writer what this core has seen: when nothing borrowed from the tree is held. Once a turn.
     pub fn publish(&mut self) {
         if self.reader.is_awake() {
             self.reader.publish();
@@ -402,35 +283,14 @@ impl Core {
 
     /// After the core has slept.
     pub fn rouse(&mut self) {
-        // One that was given up before waits for another reader.
-        let is_news = !std::mem::replace(&mut self.is_forsaken, !self.reader.rouse());
-        if self.is_forsaken && is_news {
-            self.forsaken();
+        if !self.reader.rouse() && self.mode != ServingMode::Evicted {
+            self.mode.enter(ServingMode::Evicted);
+            self.start_over_evicted();
         }
     }
 
     /// The zxid that replies carry now.
     pub fn view(&self) -> Zxid {
         self.reader.view()
-    }
-}
-
-impl Interests for TreeInterests<'_> {
-    fn watch(&mut self, path: &str, recursive: bool) {
-        let core = u32::from(self.core);
-        if recursive {
-            self.reader.set_recursive_interest(path, core);
-        } else {
-            self.reader.set_interest(path, core);
-        }
-    }
-
-    fn unwatch(&mut self, path: &str, recursive: bool) {
-        let core = u32::from(self.core);
-        if recursive {
-            self.reader.clear_recursive_interest(path, core);
-        } else {
-            self.reader.clear_interest(path, core);
-        }
     }
 }

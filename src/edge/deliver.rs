@@ -1,17 +1,17 @@
-//! What the pipeline says, done in the order in which it is said (src/ARCHITECTURE.md, "The walk of a write").
+//! The pipeline's deliveries, handled in their order (src/ARCHITECTURE.md, "The walk of a write").
 //!
-//! Each committed transaction is lived through by itself: the view moves to it; its events go out; its answer goes to
-//! the one who asked; then whatever waited behind that answer runs, at this very view. So
+//! Each committed transaction is delivered by itself: the view moves to it; its events go out; its answer goes to
+//! the connection that asked; then whatever waited after that answer runs, at this very view. So
 //! 1. a client that pipelines write, read, write gets the read as of the first write, although both writes may have
 //!    been committed in one batch;
-//! 2. an event precedes every reply that shows what it tells of (W16), its own write's answer included (W17);
+//! 2. an event precedes every reply that shows its change (W16), its own write's answer included (W17);
 //! 3. a watch that a read leaves between two transactions of a batch fires for the second (W18).
 
 use super::{
     answers::Completion,
     connection::Phase,
-    core::{Core, TreeInterests},
-    lists::Lists,
+    core::Core,
+    mode::ServingMode,
     sweep::{NO_LEASE, has_lease},
 };
 use crate::{
@@ -23,28 +23,28 @@ use zkfast_tree::{Answer, Reader};
 use zkfast_wire::SessionId;
 
 impl Core {
-    /// Does everything that the pipeline has said so far; whether there was anything.
+    /// Handles all deliveries in the lane; whether there was anything.
     pub fn drain(&mut self) -> bool {
-        // Asked first: then the lane has all that anybody was told before the last bytes came.
-        let is_whole = self.deliveries.is_whole();
+        // Asked first: then the lane has every write that any client had seen before the last bytes came.
+        let is_whole = self.downlink.is_whole();
         let has_any = self.take_deliveries();
-        self.is_behind = !is_whole && !Mutation::BehindUnnoticed.is_on();
-        if has_any && !self.deliveries.is_whole() {
-            self.uplink.tell_of_room();
+        self.downlink.note_drained(is_whole);
+        if has_any && !self.downlink.is_whole() {
+            self.uplink.note_free_slots();
         }
         has_any
     }
 
     fn take_deliveries(&mut self) -> bool {
-        if self.deliveries.is_empty() {
+        if self.downlink.is_empty() {
             return false;
         }
-        self.look_at_clock();
+        self.clock.refresh();
         // Bounded by the lane: what comes while this runs is for the next turn.
         for _ in 0..limits::COMMIT_LANE_SLOTS {
-            let Some(delivery) = self.deliveries.pop() else { break };
+            let Some(delivery) = self.downlink.pop() else { break };
             match delivery {
-                Delivery::Batch(batch) => self.live_through(&batch),
+                Delivery::Batch(batch) => self.deliver_batch(&batch),
                 Delivery::Resumed { connection, session, timeout_ms } => {
                     self.resumed(connection, session, timeout_ms);
                 }
@@ -57,8 +57,8 @@ impl Core {
                     self.complete(asker, Completion::Write(&Answer::Error(code), None));
                 }
                 Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
-                Delivery::Serve(reader) => self.begin_serving(*reader, false),
-                Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, true),
+                Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
+                Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
                 Delivery::NotReadOnly { connection } => self.not_read_only(connection),
                 Delivery::LocalClosed { asker, session } => {
                     self.complete(asker, Completion::Write(&Answer::SessionClosed, None));
@@ -72,51 +72,50 @@ impl Core {
                 Delivery::StartOver => self.start_over(),
                 Delivery::Gather(gather) => self.add_rows(gather),
                 Delivery::Gathered(gather) => self.gathered(&gather),
-                Delivery::Stop => self.stop(),
+                Delivery::Stop => self.mode.enter(ServingMode::Stopping),
             }
         }
         true
     }
 
-    /// A member of an ensemble has found its place in it, or has looked for one in vain.
-    fn begin_serving(&mut self, reader: Reader, is_read_only: bool) {
+    /// A member of an ensemble has a role, or serves reads because it found none.
+    fn begin_serving(&mut self, reader: Reader, mode: ServingMode) {
         assert!(self.watches.is_empty(), "watches went with their connections");
-        self.is_read_only = is_read_only;
-        self.is_serving = true;
+        self.mode.enter(mode);
         self.take_reader(reader);
     }
 
-    /// From here on the core reads through this one, unless it has been given up meanwhile.
+    /// From here on the core reads through this one, unless it has been evicted meanwhile.
     fn take_reader(&mut self, reader: Reader) {
         self.reader = reader;
         // Of another history, maybe.
-        self.lists = Lists::default();
-        self.is_forsaken = false;
+        self.replies.forget_lists();
+        self.mode.end_eviction();
         self.rouse();
     }
 
-    /// The role of this member ended: whoever is connected finds another server, or this one again when it serves
+    /// The role of this member ended: each client finds another server, or this one again when it serves
     /// (Q59). What was asked and not answered is lost with the connection, as it is with Apache's.
     fn stop_serving(&mut self) {
         self.drop_clients();
         self.uplink.send(Submission::Quiet);
     }
 
-    /// This core was given up, since it did not run, and runs again: it has missed what happened meanwhile, and its clients
+    /// This core was evicted, since it did not run, and runs again: it has missed what happened meanwhile, and its clients
     /// have gone elsewhere.
     fn start_over(&mut self) {
-        log::warn!("client core {} did not run for a while: closing its connections", self.index);
+        log::warn!("client core {} did not run for a while: closing its connections", self.index());
         self.drop_clients();
         self.uplink.send(Submission::StartedOver);
     }
 
-    /// The tree keeps nothing for this core any more: it may not read, and not even live through what it was told last.
-    pub fn forsaken(&mut self) {
-        while let Some(delivery) = self.deliveries.pop() {
+    /// The tree keeps nothing for this core any more: it may not read, not even to handle the deliveries in its lane.
+    pub(crate) fn start_over_evicted(&mut self) {
+        while let Some(delivery) = self.downlink.pop() {
             match delivery {
                 Delivery::Gather(gather) => self.add_rows(gather),
                 Delivery::Gathered(gather) => self.gathered(&gather),
-                Delivery::Stop => self.stop(),
+                Delivery::Stop => self.mode.enter(ServingMode::Stopping),
                 _ => {}
             }
         }
@@ -124,13 +123,12 @@ impl Core {
     }
 
     fn drop_clients(&mut self) {
-        self.is_serving = false;
+        self.mode.stop_serving();
         let ids: Vec<ConnectionId> = self.connections.iter().map(|connection| connection.id).collect();
         for id in ids {
             // At once, not when the socket is closed, and also of those that are about to be: the watches' interests are noted in
             // a tree that may be replaced before that.
-            let mut interests = TreeInterests { reader: &self.reader, core: self.index };
-            self.watches.remove_connection(id.slot, &mut interests);
+            self.watches.remove_connection(&self.reader, id);
             if let Some(connection) = self.connections.get(id)
                 && matches!(connection.phase, Phase::Opening { .. } | Phase::Serving)
             {
@@ -139,12 +137,11 @@ impl Core {
                 self.mark_dirty(id);
             }
         }
-        self.note_watches();
-        self.by_session.clear();
-        self.forget_touched();
+        self.connections.unbind_all();
+        self.liveness.forget_all(&mut self.connections);
     }
 
-    fn live_through(&mut self, batch: &CommitBatch) {
+    fn deliver_batch(&mut self, batch: &CommitBatch) {
         for step in &batch.steps {
             self.reader.set_view(step.zxid);
             if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
@@ -153,7 +150,7 @@ impl Core {
                 }
             }
             if let Some((asker, answer)) = &step.answer
-                && asker.connection.core == self.index
+                && asker.connection.core == self.index()
             {
                 self.answer_step(*asker, answer, step);
             }
@@ -180,10 +177,10 @@ impl Core {
         match self.connections.borrow(id) {
             Some(mut connection) => {
                 self.opened(&mut connection, session, timeout_ms);
-                // The client counts its time from this answer, and could not speak while it waited.
-                let waited_ms = self.now_ms().saturating_sub(connection.last_packet_ms);
+                // The client counts its time from this answer, and could not send while it waited.
+                let waited_ms = self.clock.now_ms().saturating_sub(connection.activity.last_packet_ms());
                 if waited_ms > u64::from(timeout_ms.unsigned_abs()) / 4 {
-                    self.touch(&mut connection);
+                    self.liveness.touch(&mut connection, self.clock.now_ms());
                 }
                 self.put_back(connection);
             }
@@ -194,7 +191,7 @@ impl Core {
 
     fn resumed(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
         // A deposed leader resumes sessions by its own table. This one may have expired, and its client would trust its locks.
-        if !has_lease(&self.shared.pulse, self.now_ms(), timeout_ms)
+        if !has_lease(&self.shared.pulse, self.clock.now_ms(), timeout_ms)
             && let Some(connection) = self.connections.get(id)
         {
             log::info!("Closing {}: {NO_LEASE}.", connection.name());
@@ -208,10 +205,9 @@ impl Core {
 
     fn close_at_once(&mut self, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::SessionMoved {
-            // That it was heard of is no news of the session, which may have another timeout where it is now.
+            // Its last touch is out of date: the session may have another timeout where it is now.
             if let Some(connection) = self.connections.get(id) {
-                connection.is_touched = false;
-                self.touched.retain(|touched| *touched != id);
+                self.liveness.forget(connection);
             }
             // Whatever it sent lies in the lane by now, and it is not read from any more.
             self.uplink.send(Submission::Closed { connection: id });
@@ -224,7 +220,7 @@ impl Core {
             CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
             CloseReason::PassedOver => return self.passed_over(id),
         };
-        // It is said for each request that was on its way.
+        // It is delivered for each request that was on its way.
         let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_dead()) else {
             return;
         };
@@ -247,19 +243,17 @@ impl Core {
     /// connection closes (C24). One whose session expired is gone: its connection closes at once, whatever it has not
     /// read (R13).
     fn session_ended(&mut self, session: SessionId, asked_by: Option<ConnectionId>) {
-        let Some(id) = self.by_session.remove(&session) else { return };
+        let Some(id) = self.connections.unbind(session) else { return };
         let Some(mut connection) = self.connections.borrow(id) else { return };
         self.forget_outstanding(&connection.outstanding);
         connection.outstanding = Default::default();
         if asked_by == Some(id) {
-            connection.finish(self.now_ms());
+            connection.finish(self.clock.now_ms());
         } else {
             connection.kill();
             self.counters.connections_dropped.increment();
         }
         self.put_back(connection);
-        let mut interests = TreeInterests { reader: &self.reader, core: self.index };
-        self.watches.remove_connection(id.slot, &mut interests);
-        self.note_watches();
+        self.watches.remove_connection(&self.reader, id);
     }
 }

@@ -7,6 +7,7 @@
 use super::{
     connection::{Connection, Phase},
     core::Core,
+    mode::ServingMode,
     outstanding::{Outcome, Waiting, What},
 };
 use crate::{
@@ -53,7 +54,7 @@ impl Core {
     pub(super) fn take_in(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
         let mut chunk = Chunk::new(bytes);
         let (mut taken, mut fetched) = (0, 0);
-        let until_ns = self.now_ns + limits::TIME_PER_CONNECTION_NS;
+        let until_ns = self.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
         while taken < bytes.len() {
             let rest = &bytes[taken..];
             match connection.phase {
@@ -72,12 +73,12 @@ impl Core {
                         self.hold(connection);
                         break;
                     }
-                    // The clock is looked at behind reads.
-                    if self.now_ns > until_ns {
-                        self.hold_for_others(connection);
+                    // The clock is read after reads.
+                    if self.clock.now_ns() > until_ns {
+                        self.preempt(connection);
                         break;
                     }
-                    match frame::cut(rest, self.options.frame_bytes_limit) {
+                    match frame::cut(rest, self.config.frame_bytes_limit) {
                         Ok(None) => break,
                         Ok(Some(payload)) => {
                             let start = taken + frame::LENGTH_BYTES;
@@ -94,15 +95,15 @@ impl Core {
                         }
                     }
                 }
-                // C13: what comes behind the ConnectRequest waits for its answer.
-                Phase::Opening { .. } | Phase::Gathering => break,
+                // C13: what comes after the ConnectRequest waits for its answer.
+                Phase::Opening { .. } | Phase::Collecting => break,
                 Phase::Finishing | Phase::Dead => return bytes.len(),
             }
         }
         taken
     }
 
-    /// R1: closes without a reply, as Apache does, but says in the log who and what it was.
+    /// R1: closes without a reply, as Apache does, but logs the client and the request.
     fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: frame::FrameTooLong) {
         self.counters.large_requests_rejected.increment();
         self.counters.connections_dropped.increment();
@@ -116,7 +117,7 @@ impl Core {
 
     fn take_frame(&mut self, connection: &mut Connection, chunk: &mut Chunk<'_>, range: Range<usize>) {
         self.counters.packets_received.increment();
-        connection.figures.received += 1;
+        connection.stats.received += 1;
         let payload = &chunk.bytes[range.clone()];
         let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else {
             log::warn!("Closing {}: a frame of {} bytes has no header.", connection.name(), payload.len());
@@ -132,17 +133,17 @@ impl Core {
         if self.counters.request_picker.picks() {
             self.counters.picked.keep(connection.session, connection.peer, op, body);
         }
-        if self.options.protection.is_large(payload.len()) && !self.has_room_for_large(payload.len()) {
+        if self.config.protection.is_large(payload.len()) && !self.has_room_for_large(payload.len()) {
             return self.refuse_large(connection, payload.len());
         }
-        if connection.was_held_too_long && op.is_some_and(may_be_throttled) {
+        if connection.hold.is_overdue() && op.is_some_and(may_be_throttled) {
             self.counters.throttled.increment();
             self.wait(connection, header.xid, 0, What::Throttled);
             return self.advance(connection);
         }
         // S16: the end of a session is all that a read-only server takes.
         if let Some(op) = op
-            && self.is_read_only
+            && self.mode == ServingMode::ReadOnly
             && (op == OpCode::Sync || op.is_write() && op != OpCode::CloseSession)
         {
             let refusal = Outcome::Write(op, Answer::Error(ErrorCode::NOT_READ_ONLY));
@@ -163,7 +164,7 @@ impl Core {
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
             Some(op) if op.is_local() => {
                 if connection.outstanding.is_empty() {
-                    self.answer_local(connection, op, header.xid, body, self.now_ns);
+                    self.answer_local(connection, op, header.xid, body, self.clock.now_ns());
                 } else {
                     let body = chunk.share(body_range);
                     self.wait(connection, header.xid, body.len(), What::Local(op, body));
@@ -185,18 +186,16 @@ impl Core {
     /// Gives a request its place in the queue.
     fn wait(&mut self, connection: &mut Connection, xid: Xid, body_bytes: usize, what: What) {
         self.take_large(body_bytes);
-        self.load.requests += 1;
-        self.load.bytes += body_bytes;
+        self.backpressure.add_request(body_bytes);
         self.counters.outstanding.increment();
         let body_bytes = u32::try_from(body_bytes).expect("jute.maxbuffer is below 4 GiB");
-        connection.outstanding.push(Waiting { xid, read_at_ns: self.now_ns, body_bytes, what });
+        connection.outstanding.push(Waiting { xid, read_at_ns: self.clock.now_ns(), body_bytes, what });
     }
 
     /// Takes the head of the queue out, to be answered now.
     pub(super) fn pop_waiting(&mut self, connection: &mut Connection) -> Option<Waiting> {
         let waiting = connection.outstanding.pop()?;
-        self.load.requests -= 1;
-        self.load.bytes -= waiting.body_bytes as usize;
+        self.backpressure.remove_request(waiting.body_bytes as usize);
         self.give_back_large(waiting.body_bytes as usize);
         self.counters.outstanding.decrement();
         Some(waiting)
@@ -204,7 +203,7 @@ impl Core {
 
     fn submit_write(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
         self.wait(connection, xid, body.len(), What::Write(op));
-        if let Some(audit) = &mut self.audit {
+        if let Some(audit) = self.request_log.audit() {
             audit.note(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {
@@ -247,7 +246,7 @@ impl Core {
         });
     }
 
-    /// An operation that this core answers itself, behind what is outstanding.
+    /// An operation that this core answers itself, after what is outstanding.
     fn answer_in_turn(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
         self.wait(connection, xid, body.len(), What::Local(op, body));
         self.advance(connection);
@@ -256,12 +255,12 @@ impl Core {
     /// Answers from the head of the queue on, as far as nothing has to be waited for.
     ///
     /// Stops when the client does not take its answers: then they wait as requests, which are smaller. But a read in
-    /// front of a write of its own session is answered as long as there is any room: the write may be applied soon,
+    /// front of a write of its own session is answered up to a higher limit: the write may be applied soon,
     /// and the read must not show it (S18).
     ///
-    /// Stops as well when the others have waited long enough, unless a write of its own session is behind the reads.
+    /// Stops as well when the others have waited long enough, unless a write of its own session follows the reads.
     pub(super) fn advance(&mut self, connection: &mut Connection) {
-        let until_ns = self.now_ns + limits::TIME_PER_CONNECTION_NS;
+        let until_ns = self.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
         while let Some(head) = connection.outstanding.head() {
             let is_ready = match &head.what {
                 What::Write(_) | What::Sync(_) | What::Ephemerals => false,
@@ -279,8 +278,8 @@ impl Core {
                 }
                 return;
             }
-            if self.now_ns > until_ns && !connection.outstanding.has_write() {
-                return self.hold_for_others(connection);
+            if self.clock.now_ns() > until_ns && !connection.outstanding.has_write() {
+                return self.preempt(connection);
             }
             self.fetch_for_waiting(&mut connection.outstanding);
             let Some(waiting) = self.pop_waiting(connection) else { return };
@@ -303,16 +302,10 @@ impl Core {
                 What::Refusal => {
                     let header =
                         ReplyHeader { xid: waiting.xid, zxid: Zxid(-1), err: ErrorCode::UNIMPLEMENTED };
-                    super::replies::write_reply(
-                        &mut self.spare,
-                        &self.counters,
-                        connection,
-                        header,
-                        |_, _| {},
-                    );
+                    self.replies.write(connection, header, |_, _| {});
                     self.end(connection);
                 }
-                What::Write(_) | What::Sync(_) | What::Ephemerals => unreachable!("looked at above"),
+                What::Write(_) | What::Sync(_) | What::Ephemerals => unreachable!("excluded above"),
             }
         }
     }
@@ -322,11 +315,11 @@ impl Core {
         self.counters.connections_dropped.increment();
         self.forget_outstanding(&connection.outstanding);
         connection.outstanding = Default::default();
-        connection.finish(self.now_ms());
+        connection.finish(self.clock.now_ms());
     }
 }
 
-/// Operations that a client may be told to send again (R8): not those on which its session hangs, and not
+/// Operations that a client may be asked to send again (R8): not those on which its session hangs, and not
 /// authentication, which never waits.
 const fn may_be_throttled(op: OpCode) -> bool {
     !matches!(
@@ -341,7 +334,7 @@ const fn may_be_throttled(op: OpCode) -> bool {
     )
 }
 
-/// What can be told of a request of which only the beginning is there: operation and path.
+/// What is known of a request of which only the beginning is there: operation and path.
 fn describe(payload: &[u8]) -> String {
     let mut decoder = Decoder::new(payload);
     let Ok(header) = RequestHeader::decode(&mut decoder) else { return String::new() };

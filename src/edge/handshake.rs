@@ -1,9 +1,10 @@
-//! The first bytes of a connection: a ConnectRequest, a four-letter word, or somebody who has the wrong door
+//! The first bytes of a connection: a ConnectRequest, a four-letter command, or another protocol
 //! (rows C2-C14, S10, S14).
 
 use super::{
     connection::{Connection, Phase},
     core::Core,
+    mode::ServingMode,
 };
 use crate::cores::messages::{ConnectionId, Submission};
 use bytes::BufMut;
@@ -12,23 +13,23 @@ use zkfast_wire::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, SessionId, Xid, frame, handshake::PASSWORD_BYTES,
 };
 
-/// Who might be at the door, by the first four bytes (a length in ZooKeeper's protocol).
+/// What the client speaks, by the first four bytes (a length in ZooKeeper's protocol).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Visitor {
+enum Protocol {
     ZooKeeper,
-    FourLetterWord([u8; 4]),
+    FourLetterCommand([u8; 4]),
     Http,
     Tls,
 }
 
-impl Visitor {
+impl Protocol {
     fn of(first: [u8; 4]) -> Self {
         match &first {
             b"GET " | b"POST" | b"HEAD" | b"PUT " | b"OPTI" | b"DELE" | b"PATC" | b"CONN" | b"PRI "
             | b"TRAC" => Self::Http,
             // A TLS record of type handshake, version 3.x.
             [0x16, 0x03, ..] => Self::Tls,
-            word if word.iter().all(u8::is_ascii_lowercase) => Self::FourLetterWord(first),
+            word if word.iter().all(u8::is_ascii_lowercase) => Self::FourLetterCommand(first),
             _ => Self::ZooKeeper,
         }
     }
@@ -38,15 +39,15 @@ impl Core {
     /// Looks at the first bytes of a connection; returns how many were taken.
     pub(super) fn greet(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
         let Some(first) = bytes.first_chunk::<4>() else { return 0 };
-        match Visitor::of(*first) {
+        match Protocol::of(*first) {
             // It may have seen a zxid on another core.
-            Visitor::ZooKeeper if self.is_behind && self.is_serving => {
+            Protocol::ZooKeeper if self.downlink.is_lagging() && self.mode.is_serving() => {
                 self.hold(connection);
                 0
             }
-            Visitor::ZooKeeper => self.greet_client(connection, bytes),
-            Visitor::FourLetterWord(word) => self.answer_word(connection, word, &bytes[word.len()..]),
-            Visitor::Http => {
+            Protocol::ZooKeeper => self.greet_client(connection, bytes),
+            Protocol::FourLetterCommand(word) => self.answer_command(connection, word, &bytes[word.len()..]),
+            Protocol::Http => {
                 log::warn!(
                     "{} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.",
                     connection.peer
@@ -58,31 +59,31 @@ impl Core {
                     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n",
                 );
                 out.extend_from_slice(format!("Content-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
-                self.turn_away(connection);
-                connection.finish(self.now_ms());
+                self.count_failed_handshake();
+                connection.finish(self.clock.now_ms());
                 bytes.len()
             }
-            Visitor::Tls => {
+            Protocol::Tls => {
                 log::warn!(
                     "{} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.",
                     connection.peer
                 );
-                self.turn_away(connection);
+                self.count_failed_handshake();
                 connection.kill();
                 bytes.len()
             }
         }
     }
 
-    fn turn_away(&mut self, _connection: &Connection) {
+    fn count_failed_handshake(&self) {
         self.counters.unsuccessful_handshakes.increment();
         self.counters.connections_dropped.increment();
     }
 
     fn greet_client(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
-        // As long as any other packet (R1): a password may be of any length, and what stands behind the flag is passed
+        // As long as any other packet (R1): a password may be of any length, and what follows the flag is passed
         // over (J5). What has come of it is all that is kept.
-        let payload = match frame::cut(bytes, self.options.frame_bytes_limit) {
+        let payload = match frame::cut(bytes, self.config.frame_bytes_limit) {
             Ok(None) => return 0,
             Ok(Some(payload)) => payload,
             Err(error) => {
@@ -90,13 +91,13 @@ impl Core {
                     "{} does not begin as a ZooKeeper client does ({error}); closed.",
                     connection.peer
                 );
-                self.turn_away(connection);
+                self.count_failed_handshake();
                 connection.kill();
                 return bytes.len();
             }
         };
         self.counters.packets_received.increment();
-        connection.figures.received += 1;
+        connection.stats.received += 1;
         match ConnectRequest::decode(&mut Decoder::new(payload)) {
             Ok(request) => {
                 self.open(connection, &request);
@@ -104,7 +105,7 @@ impl Core {
             }
             Err(error) => {
                 log::warn!("{} sent an unreadable ConnectRequest ({error}); closed.", connection.peer);
-                self.turn_away(connection);
+                self.count_failed_handshake();
                 connection.kill();
                 bytes.len()
             }
@@ -112,14 +113,14 @@ impl Core {
     }
 
     fn open(&mut self, connection: &mut Connection, request: &ConnectRequest<'_>) {
-        if !self.is_serving {
+        if !self.mode.is_serving() {
             // As Apache does while its server is not running: the client shall find another one.
             log::debug!("Closing {}: this server has no role in its ensemble now.", connection.peer);
             self.counters.connections_rejected.increment();
             return connection.kill();
         }
         // C7: it shall find a server that takes writes.
-        if self.is_read_only && request.read_only != Some(true) {
+        if self.mode == ServingMode::ReadOnly && request.read_only != Some(true) {
             log::info!("Refusing session request for not-read-only client {}.", connection.peer);
             self.counters.connections_rejected.increment();
             return connection.kill();
@@ -137,7 +138,7 @@ impl Core {
         }
         // R7: a client that is turned away tries again, here or on another server.
         let is_new = request.session == SessionId(0);
-        if !self.shared.admission.admits(is_new, self.now_ms()) {
+        if !self.shared.admission.admits(is_new, self.clock.now_ms()) {
             log::debug!(
                 "Closing {}: more sessions at once than connection_throttle_tokens.",
                 connection.peer
@@ -145,11 +146,11 @@ impl Core {
             self.counters.connections_rejected.increment();
             return connection.kill();
         }
-        // The answer says whether this server is read-only, and only to a client that knows the field (C3).
-        let read_only = request.read_only.map(|_| self.is_read_only);
+        // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
+        let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
         let timeout_ms = request
             .timeout_ms
-            .clamp(self.options.session_timeout_ms_min, self.options.session_timeout_ms_max);
+            .clamp(self.config.timeouts.session_ms_min, self.config.timeouts.session_ms_max);
         connection.phase = Phase::Opening { read_only };
         let id = connection.id;
         if request.session == SessionId(0) {
@@ -172,7 +173,7 @@ impl Core {
     fn refuse_session(&mut self, connection: &mut Connection) {
         let Phase::Opening { read_only } = connection.phase else { return };
         self.put_response(connection, &ConnectResponse::refused(read_only));
-        connection.finish(self.now_ms());
+        connection.finish(self.clock.now_ms());
     }
 
     /// The pipeline will not let the session be resumed.
@@ -191,7 +192,7 @@ impl Core {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         if matches!(connection.phase, Phase::Opening { .. }) {
             self.reply_code(&mut connection, Xid(0), ErrorCode::NOT_READ_ONLY);
-            connection.finish(self.now_ms());
+            connection.finish(self.clock.now_ms());
         }
         self.put_back(connection);
     }
@@ -202,26 +203,23 @@ impl Core {
         connection.phase = Phase::Serving;
         connection.session = session;
         connection.timeout_ms = timeout_ms;
-        self.by_session.insert(session, connection.id);
+        self.connections.bind(session, connection.id);
         let password = session::password(session);
         self.put_response(connection, &ConnectResponse { timeout_ms, session, password, read_only });
         log::debug!("Established session {session} with {}, timeout {timeout_ms} ms.", connection.peer);
-        self.rearm.push(connection.id);
+        self.backpressure.rearm(connection.id);
         self.go_on(connection);
     }
 
     fn put_response(&mut self, connection: &mut Connection, response: &ConnectResponse) {
-        connection.output.lend(&mut self.spare);
-        frame::write(connection.output.tail(), |out| response.encode(out));
-        connection.figures.sent += 1;
-        self.counters.packets_sent.increment();
+        self.replies.write_packet(connection, |out| frame::write(out, |out| response.encode(out)));
     }
 
-    /// Writes the text of a four-letter word and closes behind it.
+    /// Writes the text of a four-letter command and closes after it.
     pub(super) fn put_text(&mut self, connection: &mut Connection, text: &str) {
         connection.output.tail().put_slice(text.as_bytes());
         self.counters.packets_sent.increment();
-        connection.finish(self.now_ms());
+        connection.finish(self.clock.now_ms());
     }
 }
 
@@ -229,20 +227,20 @@ impl Core {
 mod tests {
     use super::*;
 
-    /// Danger: a browser or a TLS client is taken for a frame of a gigabyte, or a real length for a word.
+    /// Danger: a browser or a TLS client is taken for a frame of a gigabyte, or a real length for a command.
     #[test]
-    fn visitors_are_told_apart_by_four_bytes() {
-        for (first, visitor) in [
-            (*b"GET ", Visitor::Http),
-            (*b"POST", Visitor::Http),
-            (*b"PRI ", Visitor::Http),
-            ([0x16, 3, 1, 2], Visitor::Tls),
-            (*b"ruok", Visitor::FourLetterWord(*b"ruok")),
-            (45i32.to_be_bytes(), Visitor::ZooKeeper),
-            (28i32.to_be_bytes(), Visitor::ZooKeeper),
-            ([0xff, 0xf4, 0xff, 0xfd], Visitor::ZooKeeper),
+    fn protocols_are_recognised_by_four_bytes() {
+        for (first, sender) in [
+            (*b"GET ", Protocol::Http),
+            (*b"POST", Protocol::Http),
+            (*b"PRI ", Protocol::Http),
+            ([0x16, 3, 1, 2], Protocol::Tls),
+            (*b"ruok", Protocol::FourLetterCommand(*b"ruok")),
+            (45i32.to_be_bytes(), Protocol::ZooKeeper),
+            (28i32.to_be_bytes(), Protocol::ZooKeeper),
+            ([0xff, 0xf4, 0xff, 0xfd], Protocol::ZooKeeper),
         ] {
-            assert_eq!(Visitor::of(first), visitor, "{first:?}");
+            assert_eq!(Protocol::of(first), sender, "{first:?}");
         }
     }
 }

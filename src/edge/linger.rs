@@ -23,20 +23,20 @@ const WORTH_BYTES: usize = 8 << 10;
 impl Core {
     /// Whether what a connection has to send is better sent with what it still waits for.
     pub(super) fn may_linger(&mut self, id: ConnectionId) -> bool {
-        let requests = self.load.requests;
+        let requests = self.backpressure.requests();
         requests > CROWD_REQUESTS
             && self.connections.get(id).is_some_and(|connection| {
                 connection.phase == Phase::Serving
                     && !connection.outstanding.is_empty()
                     && requests - connection.outstanding.len() >= CROWD_REQUESTS
-                    && !connection.has_event
-                    && !connection.is_held
+                    && !connection.output.has_event()
+                    && !connection.hold.is_held()
                     && (1..WORTH_BYTES).contains(&connection.output.unsent().len())
             })
     }
 }
 
-/// Connections whose answers linger. Pure: it is told the time.
+/// Connections whose answers linger. Pure: it is given the time.
 #[derive(Debug, Default)]
 pub(super) struct Lingering {
     /// By slot: when its answers are due, nanoseconds; 0 if none linger.
@@ -90,7 +90,7 @@ mod tests {
 
     /// Danger: a connection that is given one answer after the other is never sent any; or the core wakes for what has left.
     #[test]
-    fn the_oldest_answer_says_when_all_are_due() {
+    fn the_oldest_answer_decides_when_all_are_due() {
         let mut lingering = Lingering::default();
         for (slot, now_ns) in [(7, 10), (3, 20), (7, 30), (5, 40)] {
             lingering.keep(id(slot), now_ns);

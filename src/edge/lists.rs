@@ -1,11 +1,11 @@
 //! Long lists of children, kept as they go out (Java has a cache of responses).
 //!
-//! A hundred thousand names are a walk through as many places of memory. When such a list changes, those who watch it
-//! all ask for it at once, so the second to ask leaves a copy for the others. What was listed is told by two numbers
+//! A hundred thousand names are a walk through as many places of memory. When such a list changes, its watchers
+//! all ask for it at once, so the second to ask leaves a copy for the others. What was listed is identified by two numbers
 //! of the node at the reader's view: its creation, and its last change of children (T13). A copy is never out of date:
 //! other numbers are another list.
 //!
-//! One for each client core, bounded in lists and bytes. Whether the asker may read the node is checked before.
+//! One for each client core, bounded in lists and bytes. Whether the client may read the node is checked before.
 
 use crate::config::limits;
 use std::collections::VecDeque;
@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// Danger: a client that was told of a change reads the list from before it, also where a node was deleted
+    /// Danger: a client that was notified of a change reads the list from before it, also where a node was deleted
     /// and created again with as many children.
     #[test]
     fn a_kept_list_is_never_out_of_date() {
@@ -136,7 +136,7 @@ mod tests {
         world.check(&mut lists, "/long");
         world.create("/short");
         world.check(&mut lists, "/short");
-        assert_eq!(lists.lists.len(), 1, "a short list is made anew");
+        assert_eq!(lists.lists.len(), 1, "a short list is built each time");
         for other in 0..=limits::LISTS_MAX {
             let path = format!("/other{other}");
             world.create(&path);
@@ -145,7 +145,7 @@ mod tests {
             }
             world.check(&mut lists, &path);
         }
-        assert!(lists.lists.iter().all(|list| *list.path != *"/long"), "the oldest one has made room");
+        assert!(lists.lists.iter().all(|list| *list.path != *"/long"), "the oldest one was evicted");
         world.check(&mut lists, "/long");
     }
 }

@@ -1,12 +1,12 @@
-//! A client's SASL login: its tokens, their answers, and who it is afterwards (rows A7, A18, A20, A21).
+//! A client's SASL login: its tokens, their answers, and its identity afterwards (rows A7, A18, A20, A21).
 //!
-//! DIGEST-MD5 takes microseconds, and is done on the spot. A token of Kerberos goes to `tickets`; until it is back nothing more
-//! of that connection is taken in, so a request behind a login has its identity.
+//! DIGEST-MD5 takes microseconds, and is done on the spot. A token of Kerberos goes to `kerberos`; until it is back nothing more
+//! of that connection is taken in, so a request after a login has its identity.
 
 use super::{
     connection::{Connection, LoginStage},
     core::Core,
-    tickets::Judged,
+    kerberos::VerifiedToken,
 };
 use std::borrow::Cow;
 use zkfast_sasl::{LoginStep, Refusal};
@@ -21,45 +21,50 @@ impl Core {
             self.counters.connections_dropped.increment();
             return connection.kill();
         };
-        let Some(logins) = &self.options.logins else {
+        let Some(logins) = &self.config.access.logins else {
             return self.reply_token(connection, xid, ErrorCode::OK, None);
         };
-        let mut login = match std::mem::replace(&mut connection.login, LoginStage::Away) {
+        let mut login = match std::mem::replace(&mut connection.login, LoginStage::Verifying) {
             LoginStage::Untried => Box::new(logins.acceptor.begin()),
             LoginStage::Begun(login) => login,
-            LoginStage::Away => unreachable!("nothing is taken in meanwhile"),
+            LoginStage::Verifying => unreachable!("nothing is taken in meanwhile"),
         };
-        let Some(tickets) = &self.tickets else {
+        let Some(kerberos) = &self.kerberos else {
             let step = login.step(token);
-            return self.answer_token(connection, Judged { connection: connection.id, xid, login, step });
+            return self
+                .answer_token(connection, VerifiedToken { connection: connection.id, xid, login, step });
         };
-        if !tickets.hand_in(connection.id, xid, login, token) {
-            // Without a refusal, behind which a client would not try again.
-            self.tell_of_login(connection, "too many wait for Kerberos");
+        if !kerberos.submit(connection.id, xid, login, token) {
+            // Without a refusal, after which a client would not try again.
+            self.warn_failed_login(connection, "too many wait for Kerberos");
             self.counters.connections_dropped.increment();
             connection.kill();
         }
     }
 
     /// Answers the tokens of Kerberos that have come back.
-    pub(super) fn take_judged(&mut self) {
-        while let Some(judged) = self.tickets.as_ref().and_then(|tickets| tickets.take()) {
-            let Some(mut connection) = self.connections.borrow(judged.connection) else { continue };
-            self.look_at_clock();
+    pub(super) fn take_verified_tokens(&mut self) {
+        while let Some(verified) = self.kerberos.as_ref().and_then(|kerberos| kerberos.take()) {
+            let Some(mut connection) = self.connections.borrow(verified.connection) else { continue };
+            self.clock.refresh();
             if !connection.is_ending() {
-                self.answer_token(&mut connection, judged);
+                self.answer_token(&mut connection, verified);
             }
             self.put_back(connection);
         }
     }
 
-    fn answer_token(&mut self, connection: &mut Connection, Judged { xid, login, step, .. }: Judged) {
+    fn answer_token(
+        &mut self,
+        connection: &mut Connection,
+        VerifiedToken { xid, login, step, .. }: VerifiedToken,
+    ) {
         // Kept when it is over too: it refuses whatever follows, so a connection has one try.
         connection.login = LoginStage::Begun(login);
         match step {
             Ok(LoginStep::Challenge(token)) => self.reply_token(connection, xid, ErrorCode::OK, Some(&token)),
             Ok(LoginStep::Proven { token, name }) => {
-                let logins = self.options.logins.as_ref().expect("they have begun this one");
+                let logins = self.config.access.logins.as_ref().expect("they have begun this one");
                 let identity = logins.naming.identity(&name);
                 log::info!(
                     "Successfully authenticated client: authenticationID={};  authorizationID={}. It is {}.",
@@ -79,9 +84,9 @@ impl Core {
 
     fn refuse_login(&mut self, connection: &mut Connection, xid: Xid, refusal: &Refusal) {
         self.counters.auth_failed.increment();
-        self.tell_of_login(connection, &refusal.to_string());
-        let may_stay = self.options.logins.as_ref().is_some_and(|logins| logins.allows_failed);
-        let code = match (self.options.protection.enforces("sasl"), may_stay) {
+        self.warn_failed_login(connection, &refusal.to_string());
+        let may_stay = self.config.access.logins.as_ref().is_some_and(|logins| logins.allows_failed);
+        let code = match (self.config.protection.enforces("sasl"), may_stay) {
             (true, _) => ErrorCode::SESSION_CLOSED_REQUIRE_AUTH,
             (false, false) => ErrorCode::AUTH_FAILED,
             (false, true) => ErrorCode::OK,
@@ -92,11 +97,11 @@ impl Core {
         }
     }
 
-    fn tell_of_login(&mut self, connection: &Connection, reason: &str) {
-        self.tell_of_stranger(format_args!(
-            "Client {} failed to SASL authenticate: {reason}.",
-            connection.name()
-        ));
+    fn warn_failed_login(&mut self, connection: &Connection, reason: &str) {
+        self.request_log.warn_refused(
+            self.clock.now_ms(),
+            format_args!("Client {} failed to SASL authenticate: {reason}.", connection.name()),
+        );
     }
 
     fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {

@@ -1,6 +1,6 @@
 //! Stories about order: a client core driven by bytes, with the real tree and a pipeline that the test plays.
 
-use super::{EdgeOptions, EdgeShared, connection::Phase, core::Core};
+use super::{EdgeConfig, EdgeShared, connection::Phase, core::Core};
 use crate::{
     config::{JavaFlags, ZooCfg, limits},
     cores::{
@@ -62,10 +62,10 @@ fn a_read_between_two_writes_sees_the_first() {
     assert_eq!(zxids, [2, 3, 3, 4, 4]);
 }
 
-/// Danger: a core whose lane was full shows older state than another core has told, or refuses who has seen that; or it has made
-/// room, and the pipeline sleeps on.
+/// Danger: a core whose lane was full shows older state than another core has shown, or refuses a client that has seen that; or it has freed
+/// a slot, and the pipeline sleeps on.
 #[test]
-fn a_core_that_is_behind_takes_nothing_until_it_has_all() {
+fn a_lagging_core_takes_nothing_until_it_has_all() {
     let mut story = Story::new();
     let (id, newcomer) = (story.client(), story.core.accepted("127.0.0.1:4001".parse().unwrap()));
     story.ask(id, 1, &create("/a"));
@@ -76,7 +76,7 @@ fn a_core_that_is_behind_takes_nothing_until_it_has_all() {
     story.core.drain();
     story.core.received(newcomer, &connect(SessionId(0), &[], Zxid(story.last.0 + 1)));
     story.core.end_turn();
-    assert!(!story.bells[0].is_asleep(), "there is room");
+    assert!(!story.bells[0].is_asleep(), "a slot is free");
     story.commit();
     story.ask(id, 2, &get("/a", false));
     assert_eq!((story.got(id).len(), story.phase(newcomer)), (1, Phase::Fresh));
@@ -106,10 +106,10 @@ fn close_session_answers_and_then_closes() {
     assert_eq!(story.got(other).len(), 1);
 }
 
-/// C24, S12. Danger: a session has moved to another server, and its client ends it here. The pipeline hears of the client before it
-/// hears what it asks, and closes the connection without an answer.
+/// C24, S12. Danger: a session has moved to another server, and its client ends it here. The pipeline receives the touch before
+/// the request, and closes the connection without an answer.
 #[test]
-fn who_ends_a_session_is_heard_of_by_that_alone() {
+fn close_session_sends_no_touch() {
     let mut story = Story::new();
     let (ends, stays) = (story.client(), story.client());
     story.core.sweep();
@@ -117,13 +117,13 @@ fn who_ends_a_session_is_heard_of_by_that_alone() {
     story.ask(ends, 1, &Request::CloseSession);
     story.ask(stays, 1, &Request::Ping);
     story.core.sweep();
-    let heard: Vec<_> = std::iter::from_fn(|| story.touches.pop()).flatten().collect();
-    assert_eq!(heard.iter().map(|touched| touched.connection).collect::<Vec<_>>(), [stays]);
+    let touches: Vec<_> = std::iter::from_fn(|| story.touches.pop()).flatten().collect();
+    assert_eq!(touches.iter().map(|touched| touched.connection).collect::<Vec<_>>(), [stays]);
 }
 
-/// S5. Danger: a client is answered and leaves. The word of that waits behind requests, and its session expires meanwhile.
+/// S5. Danger: a client is answered and leaves. Its touch waits after requests, and its session expires meanwhile.
 #[test]
-fn the_last_word_of_a_closed_connection_waits_for_no_request() {
+fn the_last_touch_of_a_closed_connection_waits_for_no_request() {
     let mut story = Story::new();
     let id = story.client();
     story.core.sweep();
@@ -132,15 +132,15 @@ fn the_last_word_of_a_closed_connection_waits_for_no_request() {
     story.core.closed(id);
     for expected in [&[id][..], &[]] {
         story.core.sweep();
-        let heard = std::iter::from_fn(|| story.touches.pop()).flatten();
-        assert_eq!(heard.map(|touched| touched.connection).collect::<Vec<_>>(), expected);
+        let touches = std::iter::from_fn(|| story.touches.pop()).flatten();
+        assert_eq!(touches.map(|touched| touched.connection).collect::<Vec<_>>(), expected);
     }
 }
 
-/// S3, S11. Danger: a client comes back on another core with a shorter timeout and dies. What this core had heard of it before is
-/// told last, and its locks stay for as long as the old timeout was.
+/// S3, S11. Danger: a client comes back on another core with a shorter timeout and dies. This core's earlier touch is
+/// sent last, and its locks stay for as long as the old timeout was.
 #[test]
-fn nobody_hears_of_a_session_that_has_left_this_core() {
+fn a_session_that_has_left_this_core_is_not_touched() {
     let mut story = Story::new();
     let id = story.client();
     story.ask(id, 1, &Request::Ping);
@@ -149,17 +149,17 @@ fn nobody_hears_of_a_session_that_has_left_this_core() {
     story.core.sweep();
     assert!(story.touches.pop().is_none());
     story.core.closed(id);
-    let told: Vec<_> = std::iter::from_fn(|| story.submissions.pop()).collect();
+    let submitted: Vec<_> = std::iter::from_fn(|| story.submissions.pop()).collect();
     assert!(
-        matches!(&told[..], [Submission::Closed { .. }, Submission::Gone { heard: None, .. }]),
-        "{told:?}"
+        matches!(&submitted[..], [Submission::Closed { .. }, Submission::Gone { heard: None, .. }]),
+        "{submitted:?}"
     );
 }
 
-/// C26, S6: what stands behind a closeSession is neither done nor answered, reads no more than writes; what stands before
+/// C26, S6: what follows a closeSession is neither done nor answered, reads no more than writes; what stands before
 /// it is.
 #[test]
-fn nothing_is_done_behind_close_session() {
+fn nothing_is_done_after_close_session() {
     let mut story = Story::new();
     let (id, other) = (story.client(), story.client());
     story.ask(id, 1, &create("/a"));
@@ -175,28 +175,28 @@ fn nothing_is_done_behind_close_session() {
     assert_eq!(story.phase(id), Phase::Finishing);
     story.ask(other, 1, &exists("/b", false));
     assert_eq!(story.got(other)[0].reply(), (1, ErrorCode::NO_NODE));
-    assert_eq!(story.core.load.requests, 0, "what is forgotten is not counted for ever");
+    assert_eq!(story.core.backpressure.requests(), 0, "what is forgotten is not counted for ever");
 }
 
 /// Danger: an answer for a connection that went away reaches the one that got its slot.
 #[test]
-fn a_late_answer_does_not_reach_a_stranger() {
+fn a_late_answer_does_not_reach_another_connection() {
     let mut story = Story::new();
     let gone = story.client();
     story.ask(gone, 1, &create("/a"));
     story.core.hung_up(gone);
     story.core.closed(gone);
-    let stranger = story.core.accepted("127.0.0.1:4001".parse().unwrap());
-    assert_eq!(stranger.slot, gone.slot);
-    story.core.received(stranger, &connect(SessionId(0), &[], Zxid::ZERO));
+    let successor = story.core.accepted("127.0.0.1:4001".parse().unwrap());
+    assert_eq!(successor.slot, gone.slot);
+    story.core.received(successor, &connect(SessionId(0), &[], Zxid::ZERO));
     story.commit();
     // Only its own handshake.
-    assert_eq!(story.take_bytes(stranger).len(), 4 + 37);
+    assert_eq!(story.take_bytes(successor).len(), 4 + 37);
 }
 
-/// C13: a client sends auth and requests right behind its ConnectRequest.
+/// C13: a client sends auth and requests right after its ConnectRequest.
 #[test]
-fn what_stands_behind_the_handshake_waits_for_the_session() {
+fn what_follows_the_handshake_waits_for_the_session() {
     let mut story = Story::new();
     let id = story.core.accepted("127.0.0.1:4000".parse().unwrap());
     let mut bytes = connect(SessionId(0), &[], Zxid::ZERO);
@@ -245,7 +245,7 @@ fn a_session_is_resumed_by_its_password_alone() {
     }
 }
 
-/// C6, G25: who has seen more than this server is sent away without a word.
+/// C6, G25: a client that has seen more than this server is closed without a reply.
 #[test]
 fn a_client_from_the_future_is_closed_silently() {
     let mut story = Story::new();
@@ -270,7 +270,7 @@ fn auth_overtakes_and_does_not_reach_back() {
     let got = story.got(id);
     assert_eq!(got[0].reply(), (1, ErrorCode::INVALID_ACL));
     assert_eq!(got[1].reply(), (2, ErrorCode::OK));
-    // W10: another client may neither read it nor hear of it.
+    // W10: another client may neither read it nor get its events.
     let other = story.client();
     story.ask(other, 1, &get("/late", false));
     assert_eq!(story.got(other)[0].reply(), (1, ErrorCode::NO_AUTH));
@@ -278,14 +278,14 @@ fn auth_overtakes_and_does_not_reach_back() {
     story.got(other);
     story.ask(id, 3, &set("/late", b"secret"));
     story.commit();
-    assert!(story.got(other).is_empty(), "an event tells of a node that the client may not read");
+    assert!(story.got(other).is_empty(), "an event names a node that the client may not read");
     // A19: an unknown scheme is refused, then the connection closes.
     story.ask(other, -4, &Request::Auth(AuthRequest { scheme: "host".into(), auth: Some(b"x") }));
     assert_eq!(story.got(other)[0].reply(), (-4, ErrorCode::AUTH_FAILED));
     assert_eq!(story.phase(other), Phase::Finishing);
 }
 
-/// C21, G16, A1. Danger: a read that waits behind a write is answered with what was proved behind it.
+/// C21, G16, A1. Danger: a read that waits after a write is answered with what was proved after it.
 #[test]
 fn a_read_that_waits_keeps_the_identities_that_it_came_with() {
     let mut story = Story::new();
@@ -315,7 +315,7 @@ fn a_read_that_waits_keeps_the_identities_that_it_came_with() {
     assert_eq!((before[..4].to_vec(), after[..4].to_vec()), (vec![0, 0, 0, 1], vec![0, 0, 0, 2]));
 }
 
-/// S18, C16, OP26, T25. Danger: the number of all nodes is that of another time than the reply says.
+/// S18, C16, OP26, T25. Danger: the number of all nodes is that of another time than the reply shows.
 #[test]
 fn the_number_of_all_nodes_is_of_its_place_among_the_writes() {
     let mut story = Story::new();
@@ -378,7 +378,7 @@ fn an_unreadable_body_is_answered() {
     }
 }
 
-/// C20, S23, G26: pings and syncs keep their place behind earlier writes, and a write behind a sync waits for it.
+/// C20, S23, G26: pings and syncs keep their place after earlier writes, and a write after a sync waits for it.
 #[test]
 fn pings_and_syncs_keep_their_place() {
     let mut story = Story::new();
@@ -397,10 +397,10 @@ fn pings_and_syncs_keep_their_place() {
     assert_eq!(got[5].body(OpCode::GetEphemerals), Reply::Names(vec!["/e".into()]));
 }
 
-/// Danger: a core that gets no CPU is given up a second time in its first sleep with its new reader, goes on as if it had one,
+/// Danger: a core that gets no CPU is evicted a second time in its first sleep with its new reader, goes on as if it had one,
 /// and the first read ends the process.
 #[test]
-fn a_core_that_is_given_up_twice_starts_over_twice() {
+fn a_core_that_is_evicted_twice_starts_over_twice() {
     let mut story = Story::new();
     for _ in 0..2 {
         let reader = Box::new(story.tree.reader_of(0));
@@ -409,6 +409,6 @@ fn a_core_that_is_given_up_twice_starts_over_twice() {
         story.core.rest();
         assert!(story.tree.forsake(0));
         story.core.rouse();
-        assert!(!story.core.is_serving, "it has no reader");
+        assert!(!story.core.mode.is_serving(), "it has no reader");
     }
 }

@@ -5,6 +5,10 @@
 pub struct OutBuffer {
     bytes: Vec<u8>,
     sent: usize,
+    /// It is in the core's list of connections to flush.
+    is_dirty: bool,
+    /// A watch event is among the unsent bytes.
+    has_event: bool,
 }
 
 impl OutBuffer {
@@ -18,12 +22,33 @@ impl OutBuffer {
         &self.bytes[self.sent..]
     }
 
+    /// Marks it as listed for a flush. Returns false if it was.
+    pub fn set_dirty(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_dirty, true)
+    }
+
+    /// It was taken from that list.
+    pub fn clear_dirty(&mut self) {
+        self.is_dirty = false;
+    }
+
+    /// A watch event was appended.
+    pub fn note_event(&mut self) {
+        self.has_event = true;
+    }
+
+    /// Whether a watch event is among the unsent bytes.
+    pub fn has_event(&self) -> bool {
+        self.has_event
+    }
+
     /// Notes that the socket took `count` bytes.
     pub fn advance(&mut self, count: usize) {
         self.sent += count;
         assert!(self.sent <= self.bytes.len(), "more was sent than there was");
         if self.sent == self.bytes.len() {
             self.bytes.clear();
+            self.has_event = false;
             self.sent = 0;
         } else if self.sent > self.bytes.len() / 2 {
             self.bytes.drain(..self.sent);

@@ -1,7 +1,7 @@
 //! The requests of one connection that have not been answered, oldest first (rows C18, S18).
 //!
-//! A reply leaves only from the head. What stands behind an unanswered request waits, reads included, so a read sees
-//! what the write before it did. An answer that comes for a request behind the head (a write behind a `sync` that the
+//! A reply leaves only from the head. What follows an unanswered request waits, reads included, so a read sees
+//! what the write before it did. An answer that comes for a request after the head (a write after a `sync` that the
 //! pipeline still holds back) is kept here until its turn.
 
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub struct Waiting {
 pub enum What {
     /// The pipeline's answer to a write.
     Write(OpCode),
-    /// The pipeline's word that everything proposed before is applied; the path goes into the reply.
+    /// The pipeline's confirmation that everything proposed before is applied; the path goes into the reply.
     Sync(Bytes),
     /// The pipeline's list of ephemeral nodes.
     Ephemerals,
@@ -35,7 +35,7 @@ pub enum What {
     Local(OpCode, Bytes),
     /// The same, with the identities that its connection had when it came: others have been proved since (G16).
     LocalAs(Box<(OpCode, Bytes, Arc<[Id<'static>]>)>),
-    /// Its turn, to be told that it was held back for too long and was not done (R8).
+    /// Its turn, for the error that it was held back for too long and was not done (R8).
     Throttled,
     /// Its turn, to be refused, whereupon the connection closes (C25).
     Refusal,
@@ -90,7 +90,7 @@ fn kept_bytes_of(what: &What) -> usize {
 pub struct Outstanding {
     queue: VecDeque<Waiting>,
     kept_bytes: usize,
-    /// So many at the head were shown by [`Self::look_ahead`].
+    /// So many at the head were shown by [`Self::peek_ahead`].
     shown: usize,
 }
 
@@ -113,7 +113,7 @@ impl Outstanding {
         self.queue.is_empty()
     }
 
-    /// Whether the client has asked for the end of its session, and for nothing behind it.
+    /// Whether the client has asked for the end of its session, and for nothing after it.
     pub fn ends_session(&self) -> bool {
         self.queue.back().is_some_and(|newest| matches!(newest.what, What::Write(OpCode::CloseSession)))
     }
@@ -124,7 +124,7 @@ impl Outstanding {
     }
 
     /// Up to `count` requests from the head on, unless the head is alone or was shown before.
-    pub fn look_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
+    pub fn peek_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
         if self.shown > 0 || self.queue.len() < 2 {
             return None;
         }

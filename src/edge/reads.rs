@@ -3,14 +3,7 @@
 //! All of a read is of one view: the check of the ACL, the data and the stat. A watch is left after the read succeeded
 //! at that view; whatever changes later lies in the lane, because the view moves only when the lane is drained (W18).
 
-use super::{
-    EdgeOptions,
-    auth::user_name,
-    connection::Connection,
-    core::{Core, TreeInterests},
-    replies::write_reply,
-    watches::Modes,
-};
+use super::{AccessRules, auth::user_name, connection::Connection, core::Core, watches::Modes};
 use crate::config::limits;
 use bytes::BufMut;
 use std::borrow::Cow;
@@ -22,16 +15,19 @@ use zkfast_wire::{
     watch::{AddWatchMode, WatcherKind, put_notification},
 };
 
+/// Replies up to this length take about a microsecond.
+const SHORT_REPLY_BYTES: usize = 1024;
+
 /// The tree as one connection may see it.
-struct Sight<'a> {
+struct ClientView<'a, 'i> {
     reader: &'a Reader,
-    identities: &'a [Id<'static>],
-    options: &'a EdgeOptions,
+    identities: &'i [Id<'static>],
+    access: &'a AccessRules,
 }
 
-impl<'a> Sight<'a> {
+impl<'a> ClientView<'a, '_> {
     fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
-        self.options.allows(node.acl(), wanted, self.identities)
+        self.access.allows(node.acl(), wanted, self.identities)
     }
 
     /// The node at `path`, if it exists and the connection has any of `wanted` on it.
@@ -43,7 +39,7 @@ impl<'a> Sight<'a> {
 }
 
 impl Core {
-    /// Answers one of the operations of this room, now, at this core's view.
+    /// Answers one of the operations of this module, now, at this core's view.
     pub(super) fn answer_local(
         &mut self,
         connection: &mut Connection,
@@ -65,25 +61,13 @@ impl Core {
         }
         let reply_bytes = connection.output.unsent().len() - before;
         assert!(reply_bytes > 0, "{op:?} was not answered");
-        self.look_behind_read(op, reply_bytes);
+        let is_short = matches!(op, OpCode::GetData | OpCode::Exists) && reply_bytes <= SHORT_REPLY_BYTES;
+        self.clock.refresh_after_read(is_short);
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);
         self.counters.latencies.record(op, latency_ns);
-        if latency_ns >= self.options.slow_request_ns {
-            self.tell_slow_read(connection, op, latency_ns, body);
+        if latency_ns >= self.config.reporting.slow_request_ns {
+            self.log_slow_read(connection, op, latency_ns, body);
         }
-    }
-
-    /// Looks at the clock behind a read, for its latency and for the share of the others. A look takes a tenth of a short
-    /// read, so of those that follow each other at once every eighth has one: their latencies are up to 2 us too small.
-    fn look_behind_read(&mut self, op: OpCode, reply_bytes: usize) {
-        const SHORT_BYTES_MAX: usize = 1024;
-        const SHORT_READS: u32 = 8;
-        let is_short = matches!(op, OpCode::GetData | OpCode::Exists) && reply_bytes <= SHORT_BYTES_MAX;
-        let reads = self.reads_since_look;
-        if !is_short || reads.is_multiple_of(SHORT_READS) {
-            self.look_at_clock();
-        }
-        self.reads_since_look = reads + 1;
     }
 
     /// Answers a getData that leaves no watch and succeeds; false for any other. Bytes that name a node are text, so this most
@@ -91,11 +75,11 @@ impl Core {
     fn serve_plain_get(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
         let path = jute::leading_buffer(body).filter(|path| body[size_of::<i32>() + path.len()..] == [0]);
         let Some(node) = path.and_then(|path| self.reader.node_named(path)) else { return false };
-        if !self.options.allows(node.acl(), Perms::READ, &connection.identities) {
+        if !self.config.access.allows(node.acl(), Perms::READ, &connection.identities) {
             return false;
         }
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
-        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| {
+        self.replies.write(connection, header, |out, _| {
             reply::put_data(out, node.data(), &node.stat());
         });
         true
@@ -104,8 +88,8 @@ impl Core {
     fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
         match request {
             Request::GetData(PathWatch { path, watch }) => {
-                let left = self.read(connection, xid, |sight, out| {
-                    let node = sight.node(&path, Perms::READ)?;
+                let left = self.read(connection, xid, |view, out| {
+                    let node = view.node(&path, Perms::READ)?;
                     reply::put_data(out, node.data(), &node.stat());
                     Ok(())
                 });
@@ -114,11 +98,11 @@ impl Core {
                 }
             }
             Request::Exists(PathWatch { path, watch }) => {
-                let left = self.read(connection, xid, |sight, out| {
+                let left = self.read(connection, xid, |view, out| {
                     if path.contains('\0') {
                         return Err(ErrorCode::BAD_ARGUMENTS);
                     }
-                    sight.node(&path, Perms::READ)?.stat().encode(out);
+                    view.node(&path, Perms::READ)?.stat().encode(out);
                     Ok(())
                 });
                 // W5: an absent node is watched too.
@@ -126,46 +110,24 @@ impl Core {
                     self.add_watch(connection, &path, Modes::DATA);
                 }
             }
-            Request::GetChildren(PathWatch { path, watch }) => {
-                let mut lists = std::mem::take(&mut self.lists);
-                let left = self.read(connection, xid, |sight, out| {
-                    lists.put(out, &path, &sight.node(&path, Perms::READ)?);
-                    Ok(())
-                });
-                self.lists = lists;
-                if watch && left.is_ok() {
-                    self.add_watch(connection, &path, Modes::CHILD);
-                }
-            }
-            Request::GetChildren2(PathWatch { path, watch }) => {
-                let mut lists = std::mem::take(&mut self.lists);
-                let left = self.read(connection, xid, |sight, out| {
-                    let node = sight.node(&path, Perms::READ)?;
-                    lists.put(out, &path, &node);
-                    node.stat().encode(out);
-                    Ok(())
-                });
-                self.lists = lists;
-                if watch && left.is_ok() {
-                    self.add_watch(connection, &path, Modes::CHILD);
-                }
-            }
+            Request::GetChildren(request) => self.list(connection, xid, &request, false),
+            Request::GetChildren2(request) => self.list(connection, xid, &request, true),
             Request::GetAcl(path) => {
-                let _ = self.read(connection, xid, |sight, out| put_acl(sight, out, &path));
+                let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
             }
             Request::GetAllChildrenNumber(path) => {
-                let _ = self.read(connection, xid, |sight, out| {
+                let _ = self.read(connection, xid, |view, out| {
                     // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
                     let itself = i32::from(path.is_empty());
-                    let node = sight.node(&path, Perms::READ)?;
+                    let node = view.node(&path, Perms::READ)?;
                     // By a walk, for the root too: the pipeline's count is of another moment than this core's view.
                     out.put_i32(itself + node.descendant_count());
                     Ok(())
                 });
             }
             Request::MultiRead(parts) => {
-                let bytes_max = limits::multi_read_bytes(self.options.frame_bytes_limit);
-                let _ = self.read(connection, xid, |sight, out| put_parts(sight, out, &parts, bytes_max));
+                let bytes_max = limits::multi_read_bytes(self.config.frame_bytes_limit);
+                let _ = self.read(connection, xid, |view, out| put_parts(view, out, &parts, bytes_max));
             }
             // C20: whatever the xid was.
             Request::Ping => self.reply_code(connection, Xid::PING, ErrorCode::OK),
@@ -183,7 +145,7 @@ impl Core {
             },
             Request::CheckWatches(path, kind) => {
                 let code = match WatcherKind::from_i32(kind) {
-                    Some(kind) if self.watches.contains(connection.id.slot, &path, Modes::of_kind(kind)) => {
+                    Some(kind) if self.watches.contains(connection.id, &path, Modes::of_kind(kind)) => {
                         ErrorCode::OK
                     }
                     Some(_) => ErrorCode::NO_WATCHER,
@@ -226,19 +188,37 @@ impl Core {
         }
     }
 
-    /// Replies with what `body` writes, or with the code for which it gives up; nothing it wrote then remains.
+    /// Answers a getChildren, or with the node's stat a getChildren2.
+    fn list(&mut self, connection: &mut Connection, xid: Xid, request: &PathWatch<'_>, with_stat: bool) {
+        let view = ClientView {
+            reader: &self.reader,
+            identities: &connection.identities,
+            access: &self.config.access,
+        };
+        let node = match view.node(&request.path, Perms::READ) {
+            Ok(node) => node,
+            Err(code) => return self.reply_code(connection, xid, code),
+        };
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        self.replies.write_children(connection, header, &node, with_stat.then(|| node.stat()));
+        if request.watch {
+            self.add_watch(connection, &request.path, Modes::CHILD);
+        }
+    }
+
+    /// Replies with what `body` writes, or with the code with which it fails; nothing it wrote then remains.
     fn read(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
-        body: impl FnOnce(&Sight<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
+        body: impl FnOnce(&ClientView<'_, '_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         let mut outcome = Ok(());
-        write_reply(&mut self.spare, &self.counters, connection, header, |out, identities| {
-            let sight = Sight { reader: &self.reader, identities, options: &self.options };
+        self.replies.write(connection, header, |out, identities| {
+            let view = ClientView { reader: &self.reader, identities, access: &self.config.access };
             let start = out.len();
-            outcome = body(&sight, out);
+            outcome = body(&view, out);
             if let Err(code) = outcome {
                 out.truncate(start);
                 // The code is the last field of the header in front.
@@ -249,19 +229,15 @@ impl Core {
     }
 
     fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
-        let mut interests = TreeInterests { reader: &self.reader, core: self.index };
-        self.watches.add(connection.id.slot, path, modes, &mut interests);
-        self.note_watches();
+        self.watches.add(&self.reader, connection.id, path, modes);
     }
 
     fn remove_watch(&mut self, connection: &Connection, path: &str, modes: Modes) -> ErrorCode {
-        let mut interests = TreeInterests { reader: &self.reader, core: self.index };
-        let had = self.watches.remove(connection.id.slot, path, modes, &mut interests);
-        self.note_watches();
+        let had = self.watches.remove(&self.reader, connection.id, path, modes);
         if had { ErrorCode::OK } else { ErrorCode::NO_WATCHER }
     }
 
-    /// W20: what happened while the client was away is told now, before the reply, if it may read the node; the rest is watched again.
+    /// W20: what happened while the client was away is sent now, before the reply, if it may read the node; the rest is watched again.
     ///
     /// | list | node is gone | changed since | else |
     /// |---|---|---|---|
@@ -276,11 +252,11 @@ impl Core {
                 Some(mzxid) if mzxid > since => Some(EventKind::NodeDataChanged),
                 Some(_) => None,
             };
-            self.tell_or_watch(connection, path, missed, Modes::DATA);
+            self.notify_or_watch(connection, path, missed, Modes::DATA);
         }
         for path in &request.exist {
             let missed = self.reader.node(path).map(|_| EventKind::NodeCreated);
-            self.tell_or_watch(connection, path, missed, Modes::DATA);
+            self.notify_or_watch(connection, path, missed, Modes::DATA);
         }
         for path in &request.child {
             let missed = match self.reader.node(path).map(|node| node.persisted().pzxid) {
@@ -288,7 +264,7 @@ impl Core {
                 Some(pzxid) if pzxid > since => Some(EventKind::NodeChildrenChanged),
                 Some(_) => None,
             };
-            self.tell_or_watch(connection, path, missed, Modes::CHILD);
+            self.notify_or_watch(connection, path, missed, Modes::CHILD);
         }
         for path in &request.persistent {
             self.add_watch(connection, path, Modes::PERSISTENT);
@@ -300,7 +276,7 @@ impl Core {
         self.reply_code(connection, xid, code);
     }
 
-    fn tell_or_watch(
+    fn notify_or_watch(
         &mut self,
         connection: &mut Connection,
         path: &str,
@@ -332,27 +308,23 @@ impl Core {
         }
     }
 
-    /// That a node is absent is no secret: `exists` tells everybody.
+    /// That a node is absent is no secret: `exists` shows it to any client.
     fn may_read(&self, connection: &Connection, path: &str) -> bool {
         self.reader
             .node(path)
-            .is_none_or(|node| self.options.allows(node.acl(), Perms::READ, &connection.identities))
+            .is_none_or(|node| self.config.access.allows(node.acl(), Perms::READ, &connection.identities))
     }
 
     fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
-        connection.output.lend(&mut self.spare);
         // C19: there is no transaction to name.
-        put_notification(connection.output.tail(), Zxid(-1), kind, path);
-        connection.has_event = true;
-        connection.figures.sent += 1;
-        self.counters.packets_sent.increment();
+        self.replies.write_event(connection, |out| put_notification(out, Zxid(-1), kind, path));
     }
 }
 
 /// OP10: without ADMIN the secrets of digest entries are masked.
-fn put_acl(sight: &Sight<'_>, out: &mut Vec<u8>, path: &str) -> Result<(), ErrorCode> {
-    let node = sight.node(path, Perms::READ.or(Perms::ADMIN))?;
-    if sight.may(&node, Perms::ADMIN) {
+fn put_acl(view: &ClientView<'_, '_>, out: &mut Vec<u8>, path: &str) -> Result<(), ErrorCode> {
+    let node = view.node(path, Perms::READ.or(Perms::ADMIN))?;
+    if view.may(&node, Perms::ADMIN) {
         Acl::encode_list(node.acl(), out);
     } else {
         jute::put_count(out, node.acl().len());
@@ -370,12 +342,12 @@ enum Found<'a> {
 }
 
 impl<'a> Found<'a> {
-    fn by(sight: &Sight<'a>, part: &Request<'_>) -> Self {
+    fn by(view: &ClientView<'a, '_>, part: &Request<'_>) -> Self {
         let (Request::GetData(PathWatch { path, .. }) | Request::GetChildren(PathWatch { path, .. })) = part
         else {
             return Self::Error(ErrorCode::MARSHALLING_ERROR);
         };
-        match sight.node(path, Perms::READ) {
+        match view.node(path, Perms::READ) {
             Ok(node) if matches!(part, Request::GetData(_)) => Self::Data(node),
             Ok(node) => Self::Children(node),
             Err(code) => Self::Error(code),
@@ -404,7 +376,7 @@ impl<'a> Found<'a> {
 /// of a megabyte can name fifty thousand nodes of a megabyte each. Apache has no such bound and no code for it. Looking
 /// stops there, and nothing has been copied by then.
 fn put_parts(
-    sight: &Sight<'_>,
+    view: &ClientView<'_, '_>,
     out: &mut Vec<u8>,
     parts: &[Request<'_>],
     bytes_max: usize,
@@ -412,7 +384,7 @@ fn put_parts(
     let mut left = bytes_max;
     let mut results = Vec::with_capacity(parts.len());
     for part in parts {
-        let found = Found::by(sight, part);
+        let found = Found::by(view, part);
         left = left.checked_sub(found.bytes()).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         results.push(found);
     }

@@ -1,8 +1,7 @@
 //! Replies, as they are written into a connection's out-buffer and counted.
 
 use super::{connection::Connection, core::Core};
-use crate::status::CoreCounters;
-use zkfast_wire::{ErrorCode, Id, ReplyHeader, Xid, reply};
+use zkfast_wire::{ErrorCode, ReplyHeader, Xid};
 
 impl Core {
     /// Writes a reply at this core's view.
@@ -14,7 +13,7 @@ impl Core {
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         let header = ReplyHeader { xid, zxid: self.reader.view(), err };
-        write_reply(&mut self.spare, &self.counters, connection, header, |out, _| body(out));
+        self.replies.write(connection, header, |out, _| body(out));
     }
 
     /// Writes a reply that is no more than its code.
@@ -30,26 +29,8 @@ impl Core {
         xid: Xid,
         read_at_ns: u64,
     ) -> u64 {
-        let latency_ns = self.now_ns.saturating_sub(read_at_ns);
-        connection.figures.note(op, xid.0, self.reader.view(), latency_ns, self.now_ns);
+        let latency_ns = self.clock.now_ns().saturating_sub(read_at_ns);
+        connection.stats.note(op, xid.0, self.reader.view(), latency_ns, self.clock.now_ns());
         latency_ns
     }
-}
-
-/// Writes one reply into a connection's out-buffer; `body` is told for whom.
-pub(super) fn write_reply(
-    spare: &mut Vec<Vec<u8>>,
-    counters: &CoreCounters,
-    connection: &mut Connection,
-    header: ReplyHeader,
-    body: impl FnOnce(&mut Vec<u8>, &[Id<'static>]),
-) {
-    connection.output.lend(spare);
-    let out = connection.output.tail();
-    let before = out.len();
-    reply::write(out, header, |out| body(out, &connection.identities));
-    let reply_bytes = out.len() - before;
-    connection.figures.sent += 1;
-    counters.packets_sent.increment();
-    counters.response_bytes.note(reply_bytes as u64);
 }

@@ -28,9 +28,9 @@ impl Core {
     /// stage of a tenth counts 1 for every tenth write and 0 for the others: the mean is finer than the clock.
     #[cold]
     pub(super) fn count_stages(&self, read_at_ns: u64, step: Option<&Step>) {
-        let (Some(stage_times), Some(step)) = (&self.options.trail, step) else { return };
-        // The pipeline may have come on since this core looked.
-        let now_ns = self.options.clock.now_ns();
+        let (Some(stage_times), Some(step)) = (&self.config.reporting.stage_times, step) else { return };
+        // The pipeline may have come on since this core read the clock.
+        let now_ns = self.config.clock.now_ns();
         let latency_ms = (now_ns / 1_000_000).saturating_sub(read_at_ns / 1_000_000);
         for (stage, ms) in self.counters.stages.iter().zip(stages_ms(
             stage_times,
@@ -44,7 +44,7 @@ impl Core {
 
     /// A write was slow. `step` is its transaction, if that has just been answered.
     #[cold]
-    pub(super) fn tell_slow_write(
+    pub(super) fn log_slow_write(
         &mut self,
         connection: &Connection,
         op: OpCode,
@@ -53,17 +53,19 @@ impl Core {
     ) {
         let path = step.and_then(|step| step.changes.iter().next()).map(|change| change.path.to_string());
         let spans = match step {
-            Some(step) => self.options.trail.as_ref().map_or_else(String::new, |stage_times| {
-                spans(stage_times, step.zxid, latency_ns / 1_000_000, self.now_ms())
-            }),
+            Some(step) => {
+                self.config.reporting.stage_times.as_ref().map_or_else(String::new, |stage_times| {
+                    spans(stage_times, step.zxid, latency_ns / 1_000_000, self.clock.now_ms())
+                })
+            }
             None => "its answer waited for what its session asked before".to_owned(),
         };
-        self.tell_slow(connection, op, path, latency_ns, &spans);
+        self.log_slow(connection, op, path, latency_ns, &spans);
     }
 
     /// A read was slow.
     #[cold]
-    pub(super) fn tell_slow_read(
+    pub(super) fn log_slow_read(
         &mut self,
         connection: &Connection,
         op: OpCode,
@@ -72,7 +74,7 @@ impl Core {
     ) {
         let path = Decoder::new(body).text("path").ok().filter(|path| path.starts_with('/'));
         let path = path.map(|path| path.into_owned());
-        self.tell_slow(
+        self.log_slow(
             connection,
             op,
             path,
@@ -81,7 +83,7 @@ impl Core {
         );
     }
 
-    fn tell_slow(
+    fn log_slow(
         &mut self,
         connection: &Connection,
         op: OpCode,
@@ -90,13 +92,13 @@ impl Core {
         spans: &str,
     ) {
         self.counters.slow_requests.increment();
-        let Some(unsaid) = self.slow_line.may_say(self.now_ms()) else { return };
+        let Some(suppressed) = self.request_log.allow_slow(self.clock.now_ms()) else { return };
         let path = path.map_or(String::new(), |path| {
             // Quoted, so that a path with a line break in it makes no line of its own.
             format!(" of {:?}", path.chars().take(PATH_CHARS_MAX).collect::<String>())
         });
-        let others = if unsaid > 0 {
-            format!(" ({unsaid} others were as slow since the last such line)")
+        let others = if suppressed > 0 {
+            format!(" ({suppressed} others were as slow since the last such line)")
         } else {
             String::new()
         };
@@ -145,7 +147,7 @@ mod tests {
     use Milestone::{Applied, Committed, Durable, Ordered, Proposed, Taken};
 
     #[test]
-    fn the_time_of_a_request_is_told_by_what_it_waited_for() {
+    fn the_time_of_a_request_is_split_by_what_it_waited_for() {
         const NOW_MS: u64 = 10_000;
         // Milestones with how long ago they were.
         let check = |latency_ms, milestones: &[(Milestone, u64)], expected| {

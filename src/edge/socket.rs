@@ -6,7 +6,7 @@ use std::net::IpAddr;
 /// A client's stream with its place among the others of its core.
 pub(super) struct Socket {
     pub(super) stream: Stream,
-    /// Who is connected, for the census.
+    /// The client's address, for the connection counts.
     pub(super) host: IpAddr,
     pub(super) id: ConnectionId,
     /// It stands in the queue of sockets to be read.

@@ -16,9 +16,9 @@ impl Core {
     /// Whether one more request of `connection` may be taken in now.
     pub(super) fn may_take(&self, connection: &Connection) -> bool {
         if !self.uplink.has_room()
-            || self.is_behind
+            || self.downlink.is_lagging()
             || connection.output.unsent().len() >= limits::OUT_BUFFER_BYTES_PAUSE
-            || matches!(connection.login, LoginStage::Away)
+            || matches!(connection.login, LoginStage::Verifying)
         {
             return false;
         }
@@ -26,14 +26,14 @@ impl Core {
         let own = connection.outstanding.len();
         own == 0
             || own < limits::OUTSTANDING_PER_CONNECTION
-                && self.load.requests < self.options.outstanding_limit
-                && self.load.bytes < limits::OUTSTANDING_BYTES_PER_CORE
+                && self.backpressure.requests() < self.config.outstanding_limit
+                && self.backpressure.bytes() < limits::OUTSTANDING_BYTES_PER_CORE
     }
 
     /// R2: whether a large request may be taken in beside those that are in the server.
     pub(super) fn has_room_for_large(&self, bytes: usize) -> bool {
         // Looked at by its body, as it is counted; the header makes no difference at these sizes.
-        let max = self.options.protection.large_requests_bytes_max;
+        let max = self.config.protection.large_requests_bytes_max;
         self.shared.take_large(bytes, max) && {
             self.shared.give_back_large(bytes);
             true
@@ -42,14 +42,14 @@ impl Core {
 
     /// Counts a request that begins to wait, if it is large.
     pub(super) fn take_large(&mut self, body_bytes: usize) {
-        if self.options.protection.is_large(body_bytes + HEADER_BYTES) {
+        if self.config.protection.is_large(body_bytes + HEADER_BYTES) {
             self.shared.take_large(body_bytes, usize::MAX);
         }
     }
 
     /// Counts it out again.
     pub(super) fn give_back_large(&self, body_bytes: usize) {
-        if self.options.protection.is_large(body_bytes + HEADER_BYTES) {
+        if self.config.protection.is_large(body_bytes + HEADER_BYTES) {
             self.shared.give_back_large(body_bytes);
         }
     }
@@ -68,48 +68,33 @@ impl Core {
 
     /// Remembers that input of `connection` waits.
     pub(super) fn hold(&mut self, connection: &mut Connection) {
-        if !connection.is_held {
-            connection.is_held = true;
-            if connection.held_since_ns == 0 {
-                connection.held_since_ns = self.now_ns;
-            }
-            self.held.push_back(connection.id);
-        }
+        self.backpressure.hold(connection.id, &mut connection.hold, self.clock.now_ns());
     }
 
-    /// As [`Self::hold`], for a connection that has had the core for long enough. It does not wait for room, so it has
-    /// not waited too long (R8).
-    pub(super) fn hold_for_others(&mut self, connection: &mut Connection) {
-        connection.held_since_ns = 0;
-        self.hold(connection);
+    /// The same for a connection that has used up its time slice.
+    pub(super) fn preempt(&mut self, connection: &mut Connection) {
+        self.backpressure.preempt(connection.id, &mut connection.hold, self.clock.now_ns());
     }
 
-    /// Takes in what was held back, where there is room now. Each held connection is looked at once.
+    /// Takes in what was held back, where the limits allow it now. Each held connection is tried once.
     pub(super) fn release_held(&mut self) {
-        for _ in 0..self.held.len() {
-            let Some(id) = self.held.pop_front() else { return };
+        for _ in 0..self.backpressure.held_count() {
+            let Some(id) = self.backpressure.pop_held() else { return };
             let Some(mut connection) = self.connections.borrow(id) else { continue };
-            connection.is_held = false;
-            let held_ms = self.now_ns.saturating_sub(connection.held_since_ns) / 1_000_000;
-            if self.options.protection.drops_stale
-                && held_ms > u64::from(connection.timeout_ms.unsigned_abs())
+            let held_ms =
+                connection.hold.release(self.clock.now_ns(), self.config.protection.throttled_wait_ms);
+            if self.config.protection.drops_stale && held_ms > u64::from(connection.timeout_ms.unsigned_abs())
             {
                 self.drop_stale(&mut connection, held_ms);
                 self.put_back(connection);
                 continue;
             }
-            connection.was_held_too_long =
-                self.options.protection.throttled_wait_ms.is_some_and(|most| held_ms > most);
-            // Reads that waited behind a write may have found the out-buffer full: nothing else answers them.
+            // Reads that waited after a write may have found the out-buffer full: nothing else answers them.
             self.advance(&mut connection);
-            if !connection.is_held {
+            if !connection.hold.is_held() {
                 self.go_on(&mut connection);
             }
-            connection.was_held_too_long = false;
-            if !connection.is_held {
-                connection.held_since_ns = 0;
-                self.rearm.push(id);
-            }
+            self.backpressure.end_release(id, &mut connection.hold);
             self.put_back(connection);
         }
     }
@@ -130,6 +115,6 @@ impl Core {
 
     /// Connections whose sockets may be read again.
     pub fn take_rearmed(&mut self, out: &mut Vec<ConnectionId>) {
-        out.append(&mut self.rearm);
+        self.backpressure.take_rearmed(out);
     }
 }

@@ -1,57 +1,79 @@
 //! The turns of one client core: bytes between its sockets and its state.
 //!
 //! A turn waits in epoll if there is nothing to do, then reads each socket that has something, into a buffer that all
-//! of them share. Behind all of them comes the turn's end: requests that waited for room go on, the pipeline is woken,
+//! of them share. After all of them comes the turn's end: requests that were held back go on, the pipeline is woken,
 //! every connection with answers or events is written to, once, and the view is published. So whatever the turn brought
 //! for a connection, answers of the pipeline and reads alike, leaves in one send.
 //!
-//! What the pipeline has said is done after bytes were received and before they are looked at: a client that learned
-//! of a write from another client finds it here, for it was in the lane before anybody was told, or the lane says that it lacks something.
+//! Deliveries are handled after bytes were received and before they are decoded: a client that learned
+//! of a write from another client finds it here, for it was in the lane before any client saw it, or the lane is marked as incomplete.
 
 mod waiting;
 
 use super::{
-    EdgeCore, EdgeOptions, EdgeShared,
-    accept::{Accepted, Arrivals},
+    EdgeConfig, EdgeShared,
+    accept::{Accepted, ClientInbox},
     auth::certified,
+    busy_poll::BusyPoller,
     connection::Phase,
     core::Core,
-    door::{AtDoor, Door, Guest, OwnDoor},
+    kerberos::KerberosWorker,
     linger::Lingering,
-    lookout::Lookout,
+    listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
     socket::Socket,
-    tickets::Tickets,
 };
 use crate::{
     config::limits,
     cores::{
         inquiry::{Inquiry, LocalConnection},
-        lanes::BellEnd,
+        lanes::{BellEnd, LaneReceiver, LaneSender},
         memory,
-        messages::{ConnectionId, Submission},
+        messages::{ConnectionId, Delivery, Submission, Touched},
     },
     status::CoreCounters,
     transport::{Received, Sent, Stream, WATCHED},
 };
 use rustix::event::epoll::{self, EventData};
 use std::{collections::VecDeque, io, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration};
+use zkfast_tree::Reader;
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
 
 /// What an event is about if not a connection; no slot has these numbers.
 const BELL: u64 = u64::MAX;
-const DOOR: u64 = u64::MAX - 1;
+const LISTENER: u64 = u64::MAX - 1;
+
+/// Everything that a client core is made of.
+pub struct ClientCoreParts {
+    /// Its index, from 0.
+    pub index: u16,
+    /// Its configuration.
+    pub config: EdgeConfig,
+    /// Where it finds its new connections.
+    pub inbox: ClientInbox,
+    /// Its view of the tree.
+    pub reader: Reader,
+    /// To the pipeline.
+    pub submissions: LaneSender<Submission>,
+    /// To the pipeline: the sessions that have sent a packet.
+    pub touches: LaneSender<Vec<Touched>>,
+    /// From the pipeline.
+    pub deliveries: LaneReceiver<Delivery>,
+    /// What the pipeline rings when this core sleeps.
+    pub bell: BellEnd,
+    /// Its metrics.
+    pub counters: Arc<CoreCounters>,
+    /// What the client cores share.
+    pub shared: Arc<EdgeShared>,
+}
 
 /// A client core with its sockets. Lives on one thread.
 pub struct ClientCore {
-    options: Arc<EdgeOptions>,
-    shared: Arc<EdgeShared>,
-    counters: Arc<CoreCounters>,
     core: Core,
     bell: BellEnd,
-    arrivals: Arrivals,
-    door: Option<OwnDoor>,
+    inbox: ClientInbox,
+    listener: Option<OwnListener>,
     epoll: OwnedFd,
     /// By slot.
     sockets: Vec<Option<Socket>>,
@@ -64,21 +86,21 @@ pub struct ClientCore {
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     must_go_on: bool,
-    /// More were to be told of an event than the last turn took.
-    has_untold: bool,
-    lookout: Lookout,
+    /// More watchers have an event to send than the last turn flushed.
+    has_unflushed_events: bool,
+    poller: BusyPoller,
 }
 
 impl ClientCore {
-    /// Sets a client core up. Nobody is let in before the first turn.
+    /// Sets a client core up. No connection is accepted before the first turn.
     ///
     /// # Errors
     /// If the process has no file descriptors or threads left.
-    pub fn new(parts: EdgeCore) -> io::Result<Self> {
-        let EdgeCore {
+    pub fn new(parts: impl Into<ClientCoreParts>) -> io::Result<Self> {
+        let ClientCoreParts {
             index,
-            options,
-            arrivals,
+            config,
+            inbox,
             reader,
             submissions,
             touches,
@@ -86,31 +108,19 @@ impl ClientCore {
             bell,
             counters,
             shared,
-        } = parts;
+        } = parts.into();
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
-        let next_sweep_ms = options.clock.now_ms() + shared.pulse.sweep_interval_ms(options.tick_ms);
-        let mut core = Core::new(
-            index,
-            Arc::clone(&options),
-            Arc::clone(&shared),
-            Arc::clone(&counters),
-            reader,
-            submissions,
-            touches,
-            deliveries,
-        );
-        if options.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos()) {
-            core.tickets = Some(Tickets::start(index, bell.doorbell())?);
+        let next_sweep_ms = config.clock.now_ms() + shared.pulse.sweep_interval_ms(config.tick_ms);
+        let mut core = Core::new(index, config, shared, counters, reader, submissions, touches, deliveries);
+        if core.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos()) {
+            core.kerberos = Some(KerberosWorker::start(index, bell.doorbell())?);
         }
         Ok(Self {
-            options,
-            shared,
-            counters,
             core,
             bell,
-            arrivals,
-            door: None,
+            inbox,
+            listener: None,
             epoll,
             sockets: Vec::new(),
             queued: VecDeque::new(),
@@ -119,20 +129,24 @@ impl ClientCore {
             lingering: Lingering::default(),
             next_sweep_ms,
             must_go_on: false,
-            has_untold: false,
-            lookout: Lookout::new(),
+            has_unflushed_events: false,
+            poller: BusyPoller::new(),
         })
     }
 
-    /// From now on this core lets in whoever comes to `listener`.
-    pub(super) fn stand_at(&mut self, door: Door, listener: Arc<TcpListener>) -> io::Result<()> {
+    /// From now on this core accepts the connections of `listener`.
+    pub(super) fn listen_on(
+        &mut self,
+        acceptor: ClientAcceptor,
+        listener: Arc<TcpListener>,
+    ) -> io::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
-        epoll::add(&self.epoll, &listener, EventData::new_u64(DOOR), flags)?;
-        self.door = Some(OwnDoor::new(door, listener));
+        epoll::add(&self.epoll, &listener, EventData::new_u64(LISTENER), flags)?;
+        self.listener = Some(OwnListener::new(acceptor, listener));
         Ok(())
     }
 
-    /// Takes turns until the pipeline says that the server stops.
+    /// Takes turns until the pipeline delivers `Stop`.
     ///
     /// # Panics
     /// As [`Self::turn`].
@@ -144,12 +158,12 @@ impl ClientCore {
         self.close_all();
     }
 
-    /// Whether the pipeline has said that the server stops.
+    /// Whether the pipeline has delivered `Stop`.
     pub fn is_stopping(&self) -> bool {
         self.core.is_stopping()
     }
 
-    /// One turn. It waits for something to do, `limit` at most, unless `may_sleep`, asked after the bell was told that
+    /// One turn. It waits for something to do, `limit` at most, unless `may_sleep`, asked after the bell's flag shows that
     /// this core sleeps, denies that it may.
     ///
     /// # Panics
@@ -158,10 +172,10 @@ impl ClientCore {
         self.wait(limit, may_sleep);
         self.core.drain();
         self.read_queued();
-        let now_ms = self.options.clock.now_ms();
+        let now_ms = self.core.config.clock.now_ms();
         self.take_new();
-        self.let_in(now_ms);
-        self.core.take_judged();
+        self.accept_own(now_ms);
+        self.core.take_verified_tokens();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
             if self.core.has_freed_much() {
@@ -195,7 +209,7 @@ impl ClientCore {
                 // With TLS, what came may not have been for the client.
                 Received::Nothing => break,
                 Received::End => {
-                    // Who has closed its half may still read what is answered, lingering or not.
+                    // A client that has closed its half may still read what is answered, lingering or not.
                     self.flush(id);
                     return self.core.hung_up(id);
                 }
@@ -208,7 +222,7 @@ impl ClientCore {
 
     /// Takes the connections that this core was given since the last turn, and what others want to know.
     fn take_new(&mut self) {
-        while let Some(inquiry) = self.arrivals.take_inquiry() {
+        while let Some(inquiry) = self.inbox.take_inquiry() {
             match inquiry {
                 Inquiry::Rows(gather) => self.core.inquire(gather),
                 Inquiry::Tree(handle_request) => self.core.uplink.send(Submission::Lend(handle_request)),
@@ -216,7 +230,7 @@ impl ClientCore {
             }
         }
         for _ in 0..limits::GREETINGS_PER_TURN {
-            let Some(accepted) = self.arrivals.take() else { return };
+            let Some(accepted) = self.inbox.take() else { return };
             self.take_in(accepted);
         }
         self.must_go_on = true;
@@ -226,32 +240,37 @@ impl ClientCore {
     fn take_local(&mut self, local: &LocalConnection) {
         let host = local.peer.ip().to_canonical();
         let Ok(socket) = local.socket.try_clone() else { return };
-        if self.shared.enter(host, &self.options).is_err() {
-            return self.counters.connections_rejected.increment();
+        if self.core.shared.add_connection(host, self.core.config.connection_limits).is_err() {
+            return self.core.counters.connections_rejected.increment();
         }
-        self.seat_here();
-        let proved = local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &self.options));
+        self.assign_here();
+        let proved = local
+            .subject
+            .clone()
+            .map_or_else(Vec::new, |subject| certified(subject, &self.core.config.access));
         self.take_in(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
     }
 
-    /// Takes in who waits at this core's own door.
-    fn let_in(&mut self, now_ms: u64) {
+    /// Accepts the connections that wait at this core's own listener.
+    fn accept_own(&mut self, now_ms: u64) {
         for _ in 0..limits::OWN_ACCEPTS_PER_TURN {
-            match self.door.as_mut().map_or(AtDoor::Nobody, |door| door.open(now_ms)) {
-                AtDoor::Guest(Guest { socket, peer, host }) => {
-                    self.seat_here();
+            match self.listener.as_mut().map_or(AcceptOutcome::Empty, |listener| listener.accept(now_ms)) {
+                AcceptOutcome::New(NewSocket { socket, peer, host }) => {
+                    self.assign_here();
                     self.take_in(Accepted { stream: Stream::plain(socket), peer, host, proved: Vec::new() });
                 }
-                AtDoor::Gone => {}
-                AtDoor::Nobody | AtDoor::Trouble => return,
+                AcceptOutcome::Gone => {}
+                AcceptOutcome::Empty | AcceptOutcome::Failed => return,
             }
         }
         self.must_go_on = true;
     }
 
-    /// Counts a connection that nobody handed out as this core's.
-    fn seat_here(&self) {
-        self.shared.seat(self.options.client_cores, |core| core == usize::from(self.core.index));
+    /// Counts a connection that did not come through its inbox as this core's.
+    fn assign_here(&self) {
+        self.core
+            .shared
+            .assign_core(self.core.config.client_cores, |core| core == usize::from(self.core.index()));
     }
 
     fn take_in(&mut self, accepted: Accepted) {
@@ -268,7 +287,7 @@ impl ClientCore {
         let name = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
         let watched = epoll::add(&self.epoll, &stream, name, WATCHED);
         let socket = self.sockets[slot].insert(Socket::new(stream, host, id));
-        // What came with the end of a handshake, of which the kernel does not tell.
+        // What came with the end of a handshake, which epoll does not report.
         if socket.must_queue() {
             self.queued.push_back(id);
         }
@@ -278,22 +297,22 @@ impl ClientCore {
         }
     }
 
-    /// Behind all that the turn brought.
+    /// Flushes what the turn brought.
     fn end_turn(&mut self) {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
-        self.has_untold = self.core.take_dirty(&mut ids);
-        self.must_go_on |= self.has_untold;
+        self.has_unflushed_events = self.core.take_dirty(&mut ids);
+        self.must_go_on |= self.has_unflushed_events;
         for id in ids.drain(..) {
             if self.core.may_linger(id) {
-                self.lingering.keep(id, self.core.now_ns);
+                self.lingering.keep(id, self.core.clock.now_ns());
             } else {
                 self.flush(id);
             }
         }
         if self.lingering.next_due_ns().is_some() {
-            self.core.look_at_clock();
-            while let Some(id) = self.lingering.take_due(self.core.now_ns) {
+            self.core.clock.refresh();
+            while let Some(id) = self.lingering.take_due(self.core.clock.now_ns()) {
                 self.flush(id);
             }
         }
@@ -318,7 +337,7 @@ impl ClientCore {
         let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !stream.holds_back()) {
             true
         } else if stream.is_full() {
-            // The kernel will say when there is room, and the connection is flushed again.
+            // Epoll reports when it is writable, and the connection is flushed again.
             return;
         } else {
             let wanted = unsent.len();
@@ -344,8 +363,8 @@ impl ClientCore {
         let Some(mut socket) = self.sockets[id.slot as usize].take() else { return };
         socket.stream.finish();
         self.lingering.forget(id);
-        self.shared.leave(socket.host);
-        self.shared.unseat(usize::from(id.core));
+        self.core.shared.remove_connection(socket.host);
+        self.core.shared.release_core(usize::from(id.core));
         self.core.closed(id);
     }
 

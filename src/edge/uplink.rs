@@ -1,4 +1,4 @@
-//! The way up to the pipeline, with its bound, and what a client core holds of requests that are not answered.
+//! The lane to the pipeline, with its bound.
 
 use crate::{
     config::limits,
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 pub struct Uplink {
     lane: LaneSender<Submission>,
     /// Not empty only while the lane is full; then no request is taken in, so this holds at most one request and
-    /// what the server itself must say of the connections that exist: bounded by their number.
+    /// the core's own messages about its connections: bounded by their number.
     backlog: VecDeque<Submission>,
     must_ring: bool,
     /// Sent since the lane was last rung.
@@ -24,7 +24,7 @@ impl Uplink {
         Self { lane, backlog: VecDeque::new(), must_ring: false, unrung: 0 }
     }
 
-    /// Sends, or keeps until there is room.
+    /// Sends, or keeps until a slot is free.
     pub fn send(&mut self, submission: Submission) {
         if !self.backlog.is_empty() {
             return self.backlog.push_back(submission);
@@ -44,7 +44,7 @@ impl Uplink {
         self.backlog.is_empty()
     }
 
-    /// Sends what was kept, as far as there is room.
+    /// Sends what was kept, as far as it fits.
     pub fn pump(&mut self) {
         while let Some(submission) = self.backlog.pop_front() {
             if let Err(submission) = self.lane.push(submission) {
@@ -54,8 +54,8 @@ impl Uplink {
         }
     }
 
-    /// The pipeline may sleep with something for which this core's lane had no room: the end of the turn wakes it.
-    pub fn tell_of_room(&mut self) {
+    /// The pipeline may sleep with something for which this core's lane had no free slot: the end of the turn wakes it.
+    pub fn note_free_slots(&mut self) {
         self.must_ring = true;
     }
 
@@ -66,13 +66,4 @@ impl Uplink {
             self.lane.ring();
         }
     }
-}
-
-/// What a core holds of requests that are not answered.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Load {
-    /// Requests.
-    pub requests: usize,
-    /// Bytes of their bodies.
-    pub bytes: usize,
 }

@@ -4,10 +4,10 @@
 //! path: so an event reaches a connection once by construction (W3, W12). Records live in arrays that grow in pieces and
 //! are chained by 32-bit index twice, with the other watchers of the path and with the other watches of the connection.
 //! A hash index finds a path; another one finds a pair, but only where a path has several watchers: most have one, which
-//! is then the first of the path's chain. In the same way a byte tells whether a path is watched recursively, and a count is
+//! is then the first of the path's chain. In the same way a byte records whether a path is watched recursively, and a count is
 //! kept only where it is several times. So a million watches of any kind on paths of their own of 24 bytes stay below 95 MB.
 //!
-//! The table tells the tree which paths it cares about *before* the caller reads (see [`Interests`]), so that the
+//! The table registers its paths with the tree *before* the caller reads (see [`Interests`]), so that the
 //! pipeline wakes this core for a change that comes later, and this core sees every change that came before.
 
 mod modes;
@@ -21,7 +21,7 @@ use zkfast_wire::EventKind;
 /// Index that stands for "none" in chains.
 const NONE: u32 = u32::MAX;
 
-/// Whom the table tells which paths are watched.
+/// Where the table registers the paths that are watched.
 pub trait Interests {
     /// The first watch on `path`; `recursive` if it concerns all descendants too.
     fn watch(&mut self, path: &str, recursive: bool);
@@ -39,7 +39,7 @@ struct Watch {
     previous_of_slot: u32,
 }
 
-/// What else a record says, in a byte beside it.
+/// The rest of a record, in a byte beside it.
 #[derive(Clone, Copy, Debug)]
 struct State {
     modes: Modes,
@@ -70,10 +70,10 @@ impl State {
 
 /// How many recursive watches there are on a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Below {
+enum RecursiveCount {
     None,
     One,
-    /// As many as `crowds` says.
+    /// The number is in `recursive_counts`.
     Several,
 }
 
@@ -97,12 +97,12 @@ pub struct WatchTable {
     /// By path: the first of its watches.
     firsts: Chunks<u32>,
     /// By path: what its recursive watches are.
-    below: Chunks<Below>,
+    below: Chunks<RecursiveCount>,
     free_paths: Vec<u32>,
     /// Paths that are watched recursively.
     recursive_paths: usize,
-    /// Number of recursive watches by path, where there are several: where there is one, `below` says all.
-    crowds: HashMap<u32, u32>,
+    /// Number of recursive watches by path, where there are several: where there is one, `below` is enough.
+    recursive_counts: HashMap<u32, u32>,
     /// By connection slot.
     watchers: Vec<Watcher>,
     by_path: HashTable<u32>,
@@ -189,7 +189,7 @@ impl WatchTable {
         if self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged {
             for ancestor in ancestors(path) {
                 if let Some(index) = self.find_path(ancestor)
-                    && self.below[index] != Below::None
+                    && self.below[index] != RecursiveCount::None
                 {
                     self.fire_path(index, Modes::RECURSIVE, Modes(0), interests, notified);
                 }
@@ -226,7 +226,7 @@ impl WatchTable {
     fn begin_event(&mut self) {
         self.event = self.event.wrapping_add(1);
         if self.event == 0 {
-            // After four billion events the stamps start anew.
+            // After four billion events the stamps start again.
             self.watchers.iter_mut().for_each(|watcher| watcher.notified_at = 0);
             self.event = 1;
         }
@@ -243,7 +243,7 @@ impl WatchTable {
         self.total
     }
 
-    /// Whether nobody watches anything.
+    /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -298,7 +298,7 @@ impl WatchTable {
             None => {
                 self.paths.push(path.into());
                 self.firsts.push(NONE);
-                self.below.push(Below::None);
+                self.below.push(RecursiveCount::None);
                 last_of(&self.paths)
             }
         };
@@ -384,45 +384,45 @@ impl WatchTable {
     /// One more recursive watch on a path.
     fn add_recursive(&mut self, path: u32, interests: &mut impl Interests) {
         match self.below[path] {
-            Below::None => {
+            RecursiveCount::None => {
                 interests.watch(&self.paths[path], true);
-                self.below[path] = Below::One;
+                self.below[path] = RecursiveCount::One;
                 self.recursive_paths += 1;
             }
-            Below::One => {
-                self.crowds.insert(path, 2);
-                self.below[path] = Below::Several;
+            RecursiveCount::One => {
+                self.recursive_counts.insert(path, 2);
+                self.below[path] = RecursiveCount::Several;
             }
-            Below::Several => *self.crowd(path) += 1,
+            RecursiveCount::Several => *self.count_on(path) += 1,
         }
     }
 
     /// One less.
     fn remove_recursive(&mut self, path: u32, interests: &mut impl Interests) {
         match self.below[path] {
-            Below::None => unreachable!("each recursive watch is counted"),
-            Below::One => {
-                self.below[path] = Below::None;
+            RecursiveCount::None => unreachable!("each recursive watch is counted"),
+            RecursiveCount::One => {
+                self.below[path] = RecursiveCount::None;
                 self.recursive_paths -= 1;
                 interests.unwatch(&self.paths[path], true);
             }
-            Below::Several => {
-                let crowd = self.crowd(path);
-                *crowd -= 1;
-                if *crowd == 1 {
-                    self.crowds.remove(&path);
-                    self.below[path] = Below::One;
+            RecursiveCount::Several => {
+                let count_on = self.count_on(path);
+                *count_on -= 1;
+                if *count_on == 1 {
+                    self.recursive_counts.remove(&path);
+                    self.below[path] = RecursiveCount::One;
                 }
             }
         }
     }
 
     /// Number of recursive watches on a path that has several.
-    fn crowd(&mut self, path: u32) -> &mut u32 {
-        self.crowds.get_mut(&path).expect("several are counted")
+    fn count_on(&mut self, path: u32) -> &mut u32 {
+        self.recursive_counts.get_mut(&path).expect("several are counted")
     }
 
-    /// Nobody watches anything any more: what a great many watches took is freed.
+    /// The last watch is gone: what a great many watches took is freed.
     fn give_back(&mut self) {
         let (watchers, hasher) = (std::mem::take(&mut self.watchers), self.hasher.clone());
         *self = Self { watchers, hasher, event: self.event, ..Self::default() };
@@ -432,10 +432,7 @@ impl WatchTable {
         let watch = self.watches[index].clone();
         if self.states[index].is_indexed() {
             let hash = self.pair_hash(watch.slot, watch.path);
-            self.by_pair
-                .find_entry(hash, |found| *found == index)
-                .expect("it says that it is indexed")
-                .remove();
+            self.by_pair.find_entry(hash, |found| *found == index).expect("it is marked as indexed").remove();
         }
         match watch.previous_of_path {
             NONE => self.firsts[watch.path] = watch.next_of_path,

@@ -11,7 +11,7 @@ use crate::{
         lease::Lease,
         stage_times::StageTimes,
     },
-    edge::{Arrivals, ClientCore, EdgeCore, EdgeOptions, EdgeShared},
+    edge::{ClientCore, ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared},
     links::{LinkOptions, LinkSecurity, Links},
     pipeline::{CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy},
     status::MetricsRegistry,
@@ -44,7 +44,7 @@ pub(super) struct ClientCores {
     pub(super) lanes: Vec<CoreLanes>,
     pub(super) lane_lengths: Vec<[LaneLength; 2]>,
     /// For new connections, and for questions of the AdminServer.
-    pub(super) inboxes: Vec<(Arrivals, Doorbell)>,
+    pub(super) inboxes: Vec<(ClientInbox, Doorbell)>,
 }
 
 /// With `--cores 1` the pipeline's thread is the client core too.
@@ -60,7 +60,7 @@ impl Wiring<'_> {
     /// A client core that shares the pipeline's thread takes `bell_end`.
     pub(super) fn client_cores(
         &self,
-        options: &Arc<EdgeOptions>,
+        config: &EdgeConfig,
         shared: &Arc<EdgeShared>,
         tree: &mut Tree,
         bell_end: &mut Option<BellEnd>,
@@ -72,18 +72,18 @@ impl Wiring<'_> {
             } else {
                 (self.bell.clone(), bell_end.take().expect("there is one client core"))
             };
-            let arrivals = Arrivals::default();
-            built.inboxes.push((arrivals.clone(), core_bell.clone()));
+            let inbox = ClientInbox::default();
+            built.inboxes.push((inbox.clone(), core_bell.clone()));
             let (submit, submissions) = lane(limits::SUBMIT_LANE_SLOTS, self.bell.clone());
             let (deliver, deliveries) = lane(limits::COMMIT_LANE_SLOTS, core_bell);
             let (touched, touches) = lane(limits::TOUCH_LANE_SLOTS, self.bell.clone());
             built.lane_lengths.push([Box::new(submit.watch()), Box::new(deliver.watch())]);
             built.lanes.push(CoreLanes { touches, submissions, deliveries: deliver });
             let core = u16::try_from(index).expect("at most 63 client cores");
-            let parts = EdgeCore {
+            let parts = ClientCoreParts {
                 index: core,
-                options: Arc::clone(options),
-                arrivals,
+                config: config.clone(),
+                inbox,
                 reader: tree.reader_of(core),
                 submissions: submit,
                 touches: touched,

@@ -9,7 +9,7 @@ fn write_many(story: &mut Story, id: ConnectionId, count: usize) {
 
 /// Danger: a client waits though the core has time for it, for an answer that nothing will follow, or because of its own requests.
 #[test]
-fn only_those_who_wait_for_more_among_many_others() {
+fn only_connections_that_wait_for_more_among_many_others() {
     let check = |others: usize, own: usize, data_bytes: usize, expected: bool| {
         let mut story = Story::with_lane(4 * CROWD_REQUESTS, |_| {});
         let (id, crowd) = (story.client(), story.client());
@@ -29,7 +29,7 @@ fn only_those_who_wait_for_more_among_many_others() {
     check(CROWD_REQUESTS, 1, 10_000, false);
 }
 
-/// Danger: the next in line for a lock hears of it late, because it has a write under way.
+/// Danger: the next in line for a lock is notified late, because it has a write under way.
 #[test]
 fn an_event_takes_all_before_it_along() {
     let mut story = Story::with_lane(4 * CROWD_REQUESTS, |_| {});

@@ -42,15 +42,15 @@ impl Story {
         Self::with(|_| {})
     }
 
-    pub(super) fn with(change: impl FnOnce(&mut EdgeOptions)) -> Self {
+    pub(super) fn with(change: impl FnOnce(&mut EdgeConfig)) -> Self {
         Self::with_lane(64, change)
     }
 
-    /// With room for so many submissions.
-    pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut EdgeOptions)) -> Self {
+    /// With a lane for so many submissions.
+    pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut EdgeConfig)) -> Self {
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
-        let mut options = EdgeOptions::new(&cfg, 1, false, Clock::start());
-        change(&mut options);
+        let mut config = EdgeConfig::new(&cfg, 1, false, Clock::start());
+        change(&mut config);
         let throttle = cfg.protection.connection_throttle.clone();
         let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
         registry.set_serving(true);
@@ -64,7 +64,7 @@ impl Story {
         let counters = registry.core(0);
         let core = Core::new(
             0,
-            Arc::new(options),
+            config,
             Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
             counters,
             tree.reader(),
@@ -100,10 +100,10 @@ impl Story {
         self.core.received(id, &out);
     }
 
-    /// Everything submitted so far becomes one batch; what is no transaction is answered behind it.
+    /// Everything submitted so far becomes one batch; what is no transaction is answered after it.
     pub(super) fn commit(&mut self) {
         let mut steps = Vec::new();
-        let mut behind = Vec::new();
+        let mut later = Vec::new();
         while let Some(submission) = self.submissions.pop() {
             match submission {
                 Submission::OpenSession { connection, timeout_ms } => {
@@ -120,19 +120,19 @@ impl Story {
                     step.closed_session = (op == OpCode::CloseSession).then_some(session);
                     steps.push(step);
                 }
-                Submission::Sync { asker, .. } => behind.push(Delivery::Synced { asker }),
+                Submission::Sync { asker, .. } => later.push(Delivery::Synced { asker }),
                 Submission::ResumeSession { connection, session, password, timeout_ms } => {
-                    behind.push(if password == session::password(session) {
+                    later.push(if password == session::password(session) {
                         Delivery::Resumed { connection, session, timeout_ms }
                     } else {
                         Delivery::Refused { connection }
                     });
                 }
                 Submission::GetEphemerals { asker, .. } => {
-                    behind.push(Delivery::Ephemerals { asker, paths: Arc::from([Box::from("/e")]) });
+                    later.push(Delivery::Ephemerals { asker, paths: Arc::from([Box::from("/e")]) });
                 }
-                Submission::Gather(gather) => behind.push(Delivery::Gather(gather)),
-                Submission::Gathered(gather) => behind.push(Delivery::Gathered(gather)),
+                Submission::Gather(gather) => later.push(Delivery::Gather(gather)),
+                Submission::Gathered(gather) => later.push(Delivery::Gathered(gather)),
                 Submission::Touch(_)
                 | Submission::Gone { .. }
                 | Submission::Closed { .. }
@@ -144,7 +144,7 @@ impl Story {
         if !steps.is_empty() {
             self.deliver(Delivery::Batch(Arc::new(CommitBatch { steps })));
         }
-        behind.into_iter().for_each(|delivery| self.deliver(delivery));
+        later.into_iter().for_each(|delivery| self.deliver(delivery));
         self.core.drain();
         self.core.end_turn();
         self.core.publish();

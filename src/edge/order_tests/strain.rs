@@ -25,7 +25,7 @@ fn impossible_frames_close_their_connection() {
     }
 }
 
-/// R5: with the lane full no more is read, nothing is lost, and it goes on when there is room.
+/// R5: with the lane full no more is read, nothing is lost, and it goes on when a slot is free.
 #[test]
 fn a_full_lane_holds_requests_back_and_loses_none() {
     let mut story = Story::new();
@@ -80,20 +80,20 @@ fn reads_wait_for_a_client_that_does_not_read() {
 #[test]
 fn a_watcher_that_never_reads_is_closed() {
     let mut story = Story::new();
-    let (deaf, writer) = (story.client(), story.client());
+    let (stalled, writer) = (story.client(), story.client());
     let name = format!("/{}", "n".repeat(200_000));
     story.ask(writer, 0, &create(&name));
     story.commit();
-    story.ask(deaf, 1, &Request::AddWatch(name.as_str().into(), 0));
+    story.ask(stalled, 1, &Request::AddWatch(name.as_str().into(), 0));
     for xid in 1..200 {
         story.ask(writer, xid, &set(&name, b"x"));
         story.commit();
         story.got(writer);
-        if story.phase(deaf) == Phase::Dead {
+        if story.phase(stalled) == Phase::Dead {
             return;
         }
     }
-    panic!("{} bytes of events wait for a deaf client", story.core.output(deaf).unwrap().0.len());
+    panic!("{} bytes of events wait for a stalled client", story.core.output(stalled).unwrap().0.len());
 }
 
 /// C12: the older connection of a session closes, the newer one keeps it.
@@ -116,11 +116,11 @@ fn a_moved_session_leaves_its_old_connection() {
     assert_eq!(story.data(new, "/a"), b"0");
 }
 
-/// O124, C14: words are answered also when they need rows of every core, and the connection closes behind them.
+/// O124, C14: four-letter commands are answered also when they need rows of every core, and the connection closes after them.
 #[test]
-fn words_are_answered_and_close() {
+fn four_letter_commands_are_answered_and_close() {
     let whitelist = crate::config::Whitelist::parse(Some("*"), false);
-    let mut story = Story::with(|options| options.whitelist = whitelist);
+    let mut story = Story::with(|config| config.whitelist = whitelist);
     let client = story.client();
     story.ask(client, 1, &exists("/a", true));
     for (word, part) in
@@ -234,39 +234,39 @@ fn drain_submissions(story: &mut Story) {
 /// Sweeps in every one of so many milliseconds that every timeout of `hurry` is over. The milliseconds are made up: the
 /// real ones may pass without this thread.
 fn sweep_for_a_while(story: &mut Story) {
-    story.core.look_at_clock();
+    story.core.clock.refresh();
     for _ in 0..20 {
-        story.core.now_ns += 1_000_000;
+        story.core.clock.advance(1_000_000);
         story.core.sweep_at_this_moment();
     }
 }
 
-/// Timeouts of a few milliseconds for those who have no session.
-fn hurry(options: &mut EdgeOptions) {
-    options.sessionless_timeout_ms = 5;
+/// Timeouts of a few milliseconds for connections that have no session.
+fn hurry(config: &mut EdgeConfig) {
+    config.timeouts.sessionless_ms = 5;
 }
 
 /// R13: Danger: a client that stopped reading expires, and its connection and what it has not read stay for good.
 #[test]
 fn an_expired_session_ends_at_once_whatever_was_not_read() {
     let mut story = Story::new();
-    let (deaf, other) = (story.client(), story.client());
+    let (stalled, other) = (story.client(), story.client());
     story.ask(other, 1, &create("/a"));
     story.commit();
-    story.ask(deaf, 1, &get("/a", false));
-    assert!(!story.core.output(deaf).unwrap().0.is_empty());
-    let session = story.core.connections.get(deaf).unwrap().session;
-    let asker = ReplyAddress { connection: deaf, xid: Xid(0) };
+    story.ask(stalled, 1, &get("/a", false));
+    assert!(!story.core.output(stalled).unwrap().0.is_empty());
+    let session = story.core.connections.get(stalled).unwrap().session;
+    let asker = ReplyAddress { connection: stalled, xid: Xid(0) };
     let mut step = story.step(asker, session, OpCode::CloseSession, &Request::CloseSession, &[]);
     step.answer = None;
     step.closed_session = Some(session);
     story.deliver(Delivery::Batch(Arc::new(CommitBatch { steps: vec![step] })));
     story.core.drain();
-    assert_eq!(story.phase(deaf), Phase::Dead);
+    assert_eq!(story.phase(stalled), Phase::Dead);
     assert_eq!(story.phase(other), Phase::Serving);
 }
 
-/// R9, R13: who asks for its end and does not read the answer has its timeout to do so, counted from what it took.
+/// R9, R13: a client that asks for its end and does not read the answer has its timeout to do so, counted from what it took.
 #[test]
 fn a_closed_session_does_not_wait_for_ever_for_its_reader() {
     let mut story = Story::with(hurry);
@@ -284,7 +284,7 @@ fn a_closed_session_does_not_wait_for_ever_for_its_reader() {
     assert!(ids.contains(&id), "nobody closes its socket");
 }
 
-/// S13: a connection of which nothing is heard is closed; its session lives on until it expires.
+/// S13: a connection that sends nothing is closed; its session lives on until it expires.
 #[test]
 fn a_connection_without_traffic_is_closed() {
     let mut story = Story::with(hurry);
@@ -293,39 +293,39 @@ fn a_connection_without_traffic_is_closed() {
     sweep_for_a_while(&mut story);
     assert_eq!((story.phase(silent), story.phase(patient)), (Phase::Dead, Phase::Serving));
     story.core.closed(silent);
-    let mut is_told = false;
+    let mut is_reported = false;
     while let Some(submission) = story.submissions.pop() {
-        is_told |= matches!(submission, Submission::Gone { connection, .. } if connection == silent);
+        is_reported |= matches!(submission, Submission::Gone { connection, .. } if connection == silent);
     }
-    assert!(is_told, "the session still has an owner");
+    assert!(is_reported, "the session still has an owner");
 }
 
-/// S14, O124: Danger: the long answer of a word is cut off while its client reads it, because the connection is old.
+/// S14, O124: Danger: the long answer of a four-letter command is cut off while its client reads it, because the connection is old.
 #[test]
-fn a_word_is_not_cut_off_while_it_is_read() {
+fn a_four_letter_answer_is_not_cut_off_while_it_is_read() {
     let whitelist = crate::config::Whitelist::parse(Some("*"), false);
-    let mut story = Story::with(|options| {
-        hurry(options);
-        options.whitelist = whitelist;
+    let mut story = Story::with(|config| {
+        hurry(config);
+        config.whitelist = whitelist;
     });
     let [word, gathering, silent] = [(); 3].map(|()| story.core.accepted("127.0.0.1:4000".parse().unwrap()));
     story.core.received(word, b"srvr");
     story.core.received(gathering, b"cons");
     // It goes on reading, at a moment that is never as long ago as the timeout.
-    story.core.connections.get(word).unwrap().last_io_ms = u64::MAX / 2;
+    story.core.connections.get(word).unwrap().activity.note_io(u64::MAX / 2);
     sweep_for_a_while(&mut story);
     assert_eq!(story.phase(word), Phase::Finishing);
-    assert_eq!(story.phase(gathering), Phase::Gathering);
+    assert_eq!(story.phase(gathering), Phase::Collecting);
     assert_eq!(story.phase(silent), Phase::Dead);
-    story.core.connections.get(word).unwrap().last_io_ms = 1;
+    story.core.connections.get(word).unwrap().activity.note_io(1);
     sweep_for_a_while(&mut story);
-    assert_eq!(story.phase(word), Phase::Dead, "a word's reader that does not read");
+    assert_eq!(story.phase(word), Phase::Dead, "a client that does not read");
 }
 
 /// R9: Danger: a packet of some kilobytes has the server copy gigabytes.
 #[test]
 fn a_multi_read_of_too_much_is_refused_before_anything_is_copied() {
-    let mut story = Story::with(|options| options.frame_bytes_limit = 6 << 20);
+    let mut story = Story::with(|config| config.frame_bytes_limit = 6 << 20);
     let id = story.client();
     let large = vec![7; 5 << 20];
     story.ask(id, 1, &create("/a"));
@@ -346,11 +346,11 @@ fn a_multi_read_of_too_much_is_refused_before_anything_is_copied() {
 /// R9: Danger: short requests for long lists, which nobody reads, fill the memory.
 #[test]
 fn lists_of_ephemerals_are_not_kept_without_a_bound() {
-    // Behind an unanswered write they are kept in the queue; else they lie in the out-buffer.
-    for is_behind in [false, true] {
+    // After an unanswered write they are kept in the queue; else they lie in the out-buffer.
+    for is_queued in [false, true] {
         let mut story = Story::new();
         let id = story.client();
-        if is_behind {
+        if is_queued {
             story.ask(id, 0, &create("/a"));
         }
         let paths: Arc<[Box<str>]> = vec![Box::from("/n".repeat(500)); 1000].into();
@@ -371,7 +371,7 @@ fn lists_of_ephemerals_are_not_kept_without_a_bound() {
         let connection = story.core.connections.get(id).unwrap();
         let kept = connection.output.unsent().len() + connection.outstanding.kept_bytes();
         assert!(kept <= limits::OUT_BUFFER_BYTES_MAX + (2 << 20), "{kept} bytes are kept");
-        if is_behind {
+        if is_queued {
             assert_eq!(connection.phase, Phase::Dead);
         }
     }

@@ -1,4 +1,4 @@
-//! Stories about watches: what is told, to whom, and in front of which reply.
+//! Stories about watches: which events are sent, to which connection, and before which reply.
 
 use super::*;
 
@@ -20,9 +20,9 @@ fn a_watch_left_between_two_transactions_fires_for_the_second() {
     assert_eq!(got[3].reply(), (3, ErrorCode::OK));
 }
 
-/// W16: another client's change is told before any reply shows it.
+/// W16: another client's change is notified before any reply shows it.
 #[test]
-fn an_event_precedes_the_data_that_it_tells_of() {
+fn an_event_precedes_the_data_of_its_change() {
     let mut story = Story::new();
     let (watcher, writer) = (story.client(), story.client());
     story.ask(writer, 1, &create("/a"));
@@ -35,16 +35,16 @@ fn an_event_precedes_the_data_that_it_tells_of() {
     let got = story.got(watcher);
     assert!(matches!(got[0], Got::Event(EventKind::NodeDataChanged, ..)), "{got:?}");
     assert!(matches!(got[1].body(OpCode::GetData), Reply::Data(Some(b"new"), _)));
-    // One-shot: the second change is not told.
+    // One-shot: the second change sends no event.
     story.ask(writer, 3, &set("/a", b"newer"));
     story.commit();
     assert!(story.got(watcher).is_empty());
 }
 
 /// W5, W6, W12, W15: absent nodes are watched by exists alone; a deletion reaches data and child watches of one
-/// connection once, and the parent's watchers behind.
+/// connection once, and the parent's watchers afterwards.
 #[test]
-fn creations_and_deletions_reach_whom_they_concern() {
+fn creations_and_deletions_reach_their_watchers() {
     let mut story = Story::new();
     let (watcher, writer) = (story.client(), story.client());
     story.ask(watcher, 1, &exists("/a", true));
@@ -78,9 +78,9 @@ fn creations_and_deletions_reach_whom_they_concern() {
     );
 }
 
-/// W20: what was missed is told before the reply, with zxid -1; the rest is watched.
+/// W20: what was missed is notified before the reply, with zxid -1; the rest is watched.
 #[test]
-fn set_watches_tells_what_was_missed() {
+fn set_watches_sends_what_was_missed() {
     use EventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
     let mut story = Story::new();
     let (id, writer) = (story.client(), story.client());
@@ -124,7 +124,7 @@ fn set_watches_tells_what_was_missed() {
     }
     story.ask(writer, 20, &set("/old", b"1"));
     story.commit();
-    let told: Vec<_> = story
+    let submitted: Vec<_> = story
         .got(id)
         .into_iter()
         .map(|one| match one {
@@ -140,10 +140,10 @@ fn set_watches_tells_what_was_missed() {
         (NodeCreated, "/r/deep"),
         (NodeDataChanged, "/old"),
     ];
-    assert_eq!(told, expected.map(|(kind, path)| (kind, path.to_owned())));
+    assert_eq!(submitted, expected.map(|(kind, path)| (kind, path.to_owned())));
 }
 
-/// W25: `watch_count` of mntr follows the table, whoever changes it, and counts as Apache 3.9's two tables do.
+/// W25: `watch_count` of mntr follows the table, whatever changes it, and counts as Apache 3.9's two tables do.
 #[test]
 fn the_count_of_watches_follows_the_table() {
     let mut story = Story::new();
@@ -179,7 +179,7 @@ fn the_count_of_watches_follows_the_table() {
 /// Danger: a client hangs up in the moment in which this member finds another leader, and the server ends, for the tree that begins
 /// finds watches of the one before.
 #[test]
-fn watches_end_with_the_role_also_of_who_is_leaving() {
+fn watches_end_with_the_role_also_on_closing_connections() {
     let mut story = Story::new();
     let (leaving, closing, staying) = (story.client(), story.client(), story.client());
     for id in [leaving, closing, staying] {

@@ -1,11 +1,11 @@
-//! The beginning of a client core's turn: it naps, looks or sleeps until there is something to do, and notes what the kernel
-//! tells. Each wait asks the kernel once at least.
+//! The beginning of a client core's turn: it naps, busy-polls or sleeps until there is something to do, and notes what epoll
+//! reports. Each wait asks the kernel once at least.
 
-use super::{BELL, ClientCore, DOOR, socket};
+use super::{BELL, ClientCore, LISTENER, socket};
 use crate::{
     config::limits,
     cores::{expectation::LOOK_NS_MAX, lanes::timespec},
-    edge::{door::OwnDoor, lookout::Watchfulness},
+    edge::{busy_poll::IdleAction, listener::OwnListener, mode::ServingMode},
     status::Doing,
 };
 use rustix::{
@@ -24,50 +24,50 @@ const NAP_SLACK_NS: u64 = 1000;
 impl ClientCore {
     /// On the core's thread, before the first turn.
     pub(super) fn prepare_naps(&self) {
-        if self.options.looks_out {
+        if self.core.config.busy_polls {
             // Where the system refuses, the bell ends each nap.
             let _ = rustix::thread::set_current_timer_slack(NonZero::new(NAP_SLACK_NS));
         }
     }
 
-    /// Waits until there is something to do, and notes what the kernel tells.
+    /// Waits until there is something to do, and notes what epoll reports.
     pub(super) fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
-        let begun_ns = self.options.clock.now_ns();
-        self.counters.activity.turn(begun_ns / 1_000_000);
+        let begun_ns = self.core.config.clock.now_ns();
+        self.core.counters.activity.turn(begun_ns / 1_000_000);
         if std::mem::take(&mut self.must_go_on) {
-            self.glance();
+            self.poll_once();
             return;
         }
         let awaits_one = self.awaits_one();
-        if !self.watch(begun_ns) {
+        if !self.poll_before_sleep(begun_ns) {
             self.sleep(begun_ns, limit, may_sleep);
         }
-        if awaits_one && self.options.looks_out && self.core.has_deliveries() {
-            self.lookout.answered(self.options.clock.now_ns() - begun_ns);
+        if awaits_one && self.core.config.busy_polls && self.core.has_deliveries() {
+            self.poller.answered(self.core.config.clock.now_ns() - begun_ns);
         }
     }
 
     /// Whether nothing has come for which the bell rings.
     fn is_idle(&self) -> bool {
-        !self.core.has_deliveries() && self.arrivals.is_empty()
+        !self.core.has_deliveries() && self.inbox.is_empty()
     }
 
     fn awaits_one(&self) -> bool {
-        self.lookout.is_with_one && self.core.load.requests == 1
+        self.poller.is_with_one && self.core.backpressure.requests() == 1
     }
 
-    /// What [`Lookout`] says is to be done before the core sleeps; whether there is something to do then.
-    fn watch(&mut self, begun_ns: u64) -> bool {
-        if !self.options.looks_out {
+    /// Does what [`BusyPoller`] advises before the core sleeps; whether there is something to do then.
+    fn poll_before_sleep(&mut self, begun_ns: u64) -> bool {
+        if !self.core.config.busy_polls {
             return false;
         }
-        match self.lookout.watchfulness(self.core.load.requests) {
-            Watchfulness::Sleeps => false,
-            Watchfulness::Looks => self.look(begun_ns),
-            Watchfulness::Naps(ns) => {
+        match self.poller.idle_action(self.core.backpressure.requests()) {
+            IdleAction::Sleeps => false,
+            IdleAction::Polls => self.busy_poll(begun_ns),
+            IdleAction::Naps(ns) => {
                 self.nap(ns);
-                // One that was given up meanwhile has emptied its lane, and has connections to close.
-                self.look(begun_ns + ns) || self.core.is_forsaken
+                // A core that was evicted meanwhile has emptied its lane, and has connections to close.
+                self.busy_poll(begun_ns + ns) || self.core.mode == ServingMode::Evicted
             }
         }
     }
@@ -76,67 +76,67 @@ impl ClientCore {
     fn nap(&mut self, ns: u64) {
         let Some(asleep) = self.bell.fall_asleep(|| self.is_idle()) else { return };
         self.core.rest();
-        // However it ends, a look follows.
+        // However it ends, a poll follows.
         let _ =
             poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timespec(Duration::from_nanos(ns))));
         drop(asleep);
         self.core.rouse();
     }
 
-    /// Looks for something to do, for a moment from `begun_ns` on; whether there is something.
-    fn look(&mut self, begun_ns: u64) -> bool {
+    /// Busy-polls, for a moment from `begun_ns` on; whether there is something.
+    fn busy_poll(&mut self, begun_ns: u64) -> bool {
         // Once at least, whatever the lane has: the sockets get their turn.
-        if self.glance() {
+        if self.poll_once() {
             return true;
         }
         while !self.core.has_deliveries() {
-            if self.options.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
-                self.lookout.expectation(self.core.load.requests).looked_in_vain();
+            if self.core.config.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
+                self.poller.expectation(self.core.backpressure.requests()).looked_in_vain();
                 return false;
             }
-            // Whoever else wants this CPU, that client perhaps, has it now.
+            // Any other thread that wants this CPU, that client perhaps, has it now.
             std::thread::yield_now();
-            if !self.core.has_deliveries() && self.glance() {
+            if !self.core.has_deliveries() && self.poll_once() {
                 break;
             }
         }
         true
     }
 
-    /// Notes what the kernel has to tell now; whether there was anything.
-    fn glance(&mut self) -> bool {
-        let mut room = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let events = self.events(&mut room, Duration::ZERO);
+    /// Notes what epoll reports now; whether there was anything.
+    fn poll_once(&mut self) -> bool {
+        let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
+        let events = self.events(&mut buffer, Duration::ZERO);
         self.note_events(events);
         !events.is_empty()
     }
 
-    /// Sleeps until the kernel has something to tell or something is due, unless there is something to do already.
+    /// Sleeps until epoll has an event or something is due, unless there is something to do already.
     fn sleep(&mut self, begun_ns: u64, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         let Some(asleep) = self.bell.fall_asleep(|| self.is_idle() && may_sleep()) else {
-            self.glance();
+            self.poll_once();
             return;
         };
         let due_ns = self.lingering.next_due_ns().map(|due_ns| due_ns.saturating_sub(begun_ns));
-        let door_ms = self.door.as_ref().and_then(|door| door.due_ms).unwrap_or(u64::MAX);
-        let left_ms = self.next_sweep_ms.min(door_ms).saturating_sub(self.options.clock.now_ms());
+        let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
+        let left_ms = self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
         self.core.rest();
-        self.counters.activity.go_on(Doing::Asleep);
-        let mut room = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let events = self.events(&mut room, limit);
+        self.core.counters.activity.go_on(Doing::Asleep);
+        let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
+        let events = self.events(&mut buffer, limit);
         drop(asleep);
         self.core.rouse();
-        let now_ns = self.options.clock.now_ns();
-        self.counters.activity.turn(now_ns / 1_000_000);
-        self.lookout.expectation(self.core.load.requests).slept(now_ns - begun_ns);
+        let now_ns = self.core.config.clock.now_ns();
+        self.core.counters.activity.turn(now_ns / 1_000_000);
+        self.poller.expectation(self.core.backpressure.requests()).slept(now_ns - begun_ns);
         self.note_events(events);
     }
 
-    /// What the kernel tells within `limit`.
-    fn events<'a>(&self, room: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
-        let most = if self.has_untold { limits::EVENTS_WHILE_TELLING } else { room.len() };
-        match epoll::wait(&self.epoll, &mut room[..most], Some(&timespec(limit))) {
+    /// What epoll reports within `limit`.
+    fn events<'a>(&self, buffer: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
+        let most = if self.has_unflushed_events { limits::EVENTS_WHILE_TELLING } else { buffer.len() };
+        match epoll::wait(&self.epoll, &mut buffer[..most], Some(&timespec(limit))) {
             Ok((events, _)) => events,
             Err(Errno::INTR) => &[],
             Err(error) => panic!("a client core cannot wait for its sockets: {error}"),
@@ -144,7 +144,7 @@ impl ClientCore {
     }
 
     fn note_events(&mut self, events: &[Event]) {
-        self.lookout.is_with_one = match events {
+        self.poller.is_with_one = match events {
             [] => self.awaits_one(),
             [event] => event.data.u64() != BELL || self.awaits_one(),
             _ => false,
@@ -152,7 +152,7 @@ impl ClientCore {
         for event in events {
             match event.data.u64() {
                 BELL => {}
-                DOOR => self.door.iter_mut().for_each(OwnDoor::knocked),
+                LISTENER => self.listener.iter_mut().for_each(OwnListener::note_ready),
                 name => {
                     let id = self.core.id_of(name as u32, (name >> 32) as u32);
                     let Some(socket) = socket(&mut self.sockets, id) else { continue };

@@ -1,4 +1,4 @@
-//! The table against a naive one, and the rows that say who is told of what.
+//! The table against a naive one, and the rows that define which watcher gets which event.
 
 use super::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ fn fired(table: &mut WatchTable, noted: &mut Noted, path: &str, kind: EventKind)
     notified
 }
 
-/// The trigger table W11-W13, one row a line; W2, W4, W7, W8: who is told once and who always.
+/// The trigger table W11-W13, one row a line; W2, W4, W7, W8: which watches fire once and which always.
 #[test]
 fn each_event_reaches_the_modes_that_it_concerns() {
     use EventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
@@ -50,9 +50,9 @@ fn each_event_reaches_the_modes_that_it_concerns() {
     }
 }
 
-/// G10, W3: a connection that watches a path in several ways hears of it once.
+/// G10, W3: a connection that watches a path in several ways gets one event.
 #[test]
-fn a_connection_hears_of_an_event_once() {
+fn a_connection_gets_an_event_once() {
     let (mut table, mut noted) = (WatchTable::default(), Noted::default());
     for (path, modes) in [
         ("/a/b", Modes::DATA),
@@ -75,9 +75,9 @@ fn a_connection_hears_of_an_event_once() {
     assert_eq!(fired(&mut table, &mut noted, "/a/b", EventKind::NodeDeleted), [0; 0]);
 }
 
-/// Danger: a table that was large and is empty again has lost who watches, or keeps the memory.
+/// Danger: a table that was large and is empty again has lost its watchers, or keeps the memory.
 #[test]
-fn a_large_table_that_empties_begins_anew() {
+fn a_large_table_that_empties_starts_over() {
     let (mut table, mut noted) = (WatchTable::default(), Noted::default());
     for round in 0..3 {
         for number in 0..6_000_u32 {
@@ -108,7 +108,7 @@ fn ancestors_end_at_the_root() {
 }
 
 #[test]
-fn remove_watches_takes_what_its_kind_says() {
+fn remove_watches_takes_the_modes_of_its_kind() {
     let (mut table, mut noted) = (WatchTable::default(), Noted::default());
     let all = Modes::ALL;
     for (kind, left) in [
@@ -187,7 +187,7 @@ fn it_agrees_with_a_naive_table() {
     let recursive =
         naive.iter().filter(|(_, bits)| **bits & 8 != 0).map(|((path, _), _)| (path.clone(), true));
     assert_eq!(noted.0, watched.into_iter().chain(recursive).collect());
-    // Nothing is left of crowds that broke up.
+    // Nothing is left of recursive_counts that broke up.
     (0..5).for_each(|slot| table.remove_connection(slot, &mut noted));
-    assert!(noted.0.is_empty() && table.crowds.is_empty() && table.recursive_paths == 0);
+    assert!(noted.0.is_empty() && table.recursive_counts.is_empty() && table.recursive_paths == 0);
 }

@@ -5,6 +5,7 @@
 
 mod bare;
 mod cycles;
+mod fields;
 mod names;
 mod package;
 mod released;
@@ -75,6 +76,11 @@ fn sources() -> Vec<(String, String)> {
 fn no_two_files_import_each_other() {
     let cycles = cycles::cycles(&sources());
     assert!(cycles.is_empty(), "\n{}", cycles.join("\n"));
+}
+
+#[test]
+fn the_state_of_the_cores_has_owners() {
+    check(fields::applies, |_, source| fields::too_many(source));
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/pipeline/peers/latency.rs", "how old a transaction is by its header, for `mntr`"),
     ("src/pipeline/owners.rs", "times of the node that holds the configuration"),
     ("src/pipeline/state.rs", "times of the node that holds the configuration"),
-    ("src/edge/connection.rs", "since when a connection stands, for `cons`"),
+    ("src/edge/activity.rs", "since when a connection stands, for `cons`"),
     ("src/transport/credentials.rs", "whether a certificate is valid"),
     ("src/transport/own_keys.rs", "whether a certificate is valid"),
     ("src/command/secure/authority.rs", "from when a certificate is valid"),

@@ -21,7 +21,7 @@ use zkfast::{
         lease::Lease,
         messages::ConnectionId,
     },
-    edge::{EdgeOptions, EdgeShared, Phase, core::Core},
+    edge::{EdgeConfig, EdgeShared, Phase, core::Core},
     pipeline::{
         Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
         Work,
@@ -115,12 +115,10 @@ impl Server {
         let is_alone = shape.servers == 1;
         let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
         registry.set_serving(is_alone);
-        let options = Arc::new(EdgeOptions {
-            tick_ms: shape.tick_ms,
-            session_timeout_ms_min: TIMEOUT_MS_MIN as i32,
-            serves_from_start: is_alone,
-            ..EdgeOptions::new(&cfg, shape.cores, false, clock)
-        });
+        let mut config = EdgeConfig::new(&cfg, shape.cores, false, clock);
+        config.tick_ms = shape.tick_ms;
+        config.timeouts.session_ms_min = TIMEOUT_MS_MIN as i32;
+        config.serves_from_start = is_alone;
         let (throttle, lease) =
             (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
@@ -143,9 +141,9 @@ impl Server {
             let (touched, touches) = lanes::lane(4, bell.clone());
             core_lanes.push(CoreLanes { touches, submissions, deliveries });
             let reader = tree.reader_of(index as u16);
-            let (options, shared) = (Arc::clone(&options), Arc::clone(&shared));
+            let (config, shared) = (config.clone(), Arc::clone(&shared));
             let counters = registry.core(index);
-            cores.push(Core::new(index as u16, options, shared, counters, reader, up, touched, down));
+            cores.push(Core::new(index as u16, config, shared, counters, reader, up, touched, down));
         }
         let options = PipelineOptions {
             server_id: id_of(index),

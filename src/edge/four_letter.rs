@@ -1,9 +1,8 @@
-//! Four-letter words on the client port (rows C14, O43, O72-O84, O124): read here, rendered by `status`.
+//! Four-letter commands on the client port (rows C14, O43, O72-O84, O124): read here, rendered by `status`.
 
 use super::{
     connection::{Connection, Phase},
     core::Core,
-    watches::Modes,
 };
 use crate::{
     cores::{
@@ -20,29 +19,34 @@ use zkfast_tree::quota::NamespaceQuota;
 use zkfast_wire::{OpCode, SessionId};
 
 impl Core {
-    /// Answers a word, or finds that it is none. `behind` is what came with it. Returns how many bytes of all were
+    /// Answers a four-letter command, or finds that it is none. `rest` is what came with it. Returns how many bytes of all were
     /// taken.
-    pub(super) fn answer_word(&mut self, connection: &mut Connection, word: [u8; 4], behind: &[u8]) -> usize {
-        let all = word.len() + behind.len();
+    pub(super) fn answer_command(
+        &mut self,
+        connection: &mut Connection,
+        word: [u8; 4],
+        rest: &[u8],
+    ) -> usize {
+        let all = word.len() + rest.len();
         self.counters.packets_received.increment();
         if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask) && self.allows(Word::Stmk) {
-            // Apache looks once for the eight bytes of the mask (O87).
-            let Some(mask) = behind.first_chunk() else {
+            // Apache checks once for the eight bytes of the mask (O87).
+            let Some(mask) = rest.first_chunk() else {
                 log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
                 connection.kill();
                 return all;
             };
             self.shared.board.set_trace_mask(i64::from_be_bytes(*mask));
         }
-        self.answer_whole_word(connection, word);
+        self.run_command(connection, word);
         all
     }
 
     fn allows(&self, word: Word) -> bool {
-        four_letter::refusal(word, &self.options.whitelist).is_none()
+        four_letter::refusal(word, &self.config.whitelist).is_none()
     }
 
-    fn answer_whole_word(&mut self, connection: &mut Connection, word: [u8; 4]) {
+    fn run_command(&mut self, connection: &mut Connection, word: [u8; 4]) {
         let Some(word) = Word::parse(&word) else {
             log::warn!(
                 "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter command; closed.",
@@ -56,8 +60,8 @@ impl Core {
         let is_allowed = self.allows(word);
         if is_allowed && needs_cores(word) && self.shared.board.is_serving() {
             let inquirer = Inquirer::Connection(connection.id);
-            let gather = Gather::new(word, inquirer, self.options.client_cores);
-            connection.phase = Phase::Gathering;
+            let gather = Gather::new(word, inquirer, self.config.client_cores);
+            connection.phase = Phase::Collecting;
             return self.uplink.send(Submission::Gather(Arc::new(gather)));
         }
         let mut status = self.shared.board.status(word);
@@ -67,7 +71,7 @@ impl Core {
         if is_allowed && word.act() == Act::ResetServer {
             self.shared.board.reset();
         }
-        let text = four_letter::render(word, &status, &self.options.whitelist);
+        let text = four_letter::render(word, &status, &self.config.whitelist);
         self.put_text(connection, &text);
     }
 
@@ -95,7 +99,7 @@ impl Core {
     pub(super) fn add_rows(&mut self, gather: Arc<Gather>) {
         let mut rows = Rows::default();
         if gather.word().act() == Act::ResetConnections {
-            self.connections.iter().for_each(|connection| connection.figures.reset());
+            self.connections.iter().for_each(|connection| connection.stats.reset());
         }
         match gather.word().needs() {
             Needs::Numbers | Needs::Digests => {}
@@ -104,12 +108,8 @@ impl Core {
             }
             Needs::Watches => {
                 for connection in self.connections.iter() {
-                    let paths: Vec<String> = self
-                        .watches
-                        .of_connection(connection.id.slot)
-                        .filter(|(_, modes)| modes.any(Modes::DATA_TABLE))
-                        .map(|(path, _)| path.to_owned())
-                        .collect();
+                    let paths: Vec<String> =
+                        self.watches.data_paths(connection.id).map(str::to_owned).collect();
                     if !paths.is_empty() {
                         rows.watches.push((connection.session, paths));
                     }
@@ -121,52 +121,52 @@ impl Core {
         }
     }
 
-    /// A collector has come back: its word can be answered.
+    /// A collector has come back: its command can be answered.
     pub(super) fn gathered(&mut self, gather: &Gather) {
         let Inquirer::Connection(origin) = gather.inquirer() else { return };
         let Some(mut connection) = self.connections.borrow(*origin) else { return };
-        if connection.phase == Phase::Gathering {
+        if connection.phase == Phase::Collecting {
             let mut status = self.shared.board.status(gather.word());
             gather.fill(&mut status);
-            let text = four_letter::render(gather.word(), &status, &self.options.whitelist);
+            let text = four_letter::render(gather.word(), &status, &self.config.whitelist);
             self.put_text(&mut connection, &text);
         }
         self.put_back(connection);
     }
 }
 
-/// Whether a word takes rows, or a deed, of each core.
+/// Whether a command needs rows, or an action, of each core.
 fn needs_cores(word: Word) -> bool {
     word.needs() != Needs::Numbers || word.act() == Act::ResetConnections
 }
 
 fn status(connection: &Connection) -> ConnectionStatus {
-    let figures = &connection.figures;
+    let stats = &connection.stats;
     let ms = |ns: u64| ns / 1_000_000;
     ConnectionStatus {
         peer: connection.peer,
         interest: match (connection.phase, connection.output.unsent().is_empty()) {
-            (Phase::Gathering | Phase::Finishing | Phase::Dead, _) => 0,
+            (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
             (_, true) => 1,
             (_, false) => 5,
         },
         outstanding: connection.outstanding.len() as u64,
-        received: figures.received,
-        sent: figures.sent,
+        received: stats.received,
+        sent: stats.sent,
         is_secure: connection.is_secure,
         session: (connection.session != SessionId(0)).then(|| SessionStatus {
             id: connection.session,
-            last_operation: OpCode::from_i32(figures.last_op).map_or("NA", four_letter::operation_name),
-            established_ms: connection.accepted_wall_ms,
+            last_operation: OpCode::from_i32(stats.last_op).map_or("NA", four_letter::operation_name),
+            established_ms: connection.activity.accepted_wall_ms(),
             timeout_ms: connection.timeout_ms.unsigned_abs(),
-            last_xid: figures.last_cxid.into(),
-            last_zxid: figures.last_zxid,
-            last_response_ms: ms(figures.last_response_ns),
+            last_xid: stats.last_cxid.into(),
+            last_zxid: stats.last_zxid,
+            last_response_ms: ms(stats.last_response_ns),
             latency_ms: [
-                ms(figures.last_latency_ns),
-                ms(figures.min_latency_ns),
-                ms(figures.latency_sum_ns.checked_div(figures.answered).unwrap_or(0)),
-                ms(figures.max_latency_ns),
+                ms(stats.last_latency_ns),
+                ms(stats.min_latency_ns),
+                ms(stats.latency_sum_ns.checked_div(stats.answered).unwrap_or(0)),
+                ms(stats.max_latency_ns),
             ],
         }),
     }

@@ -1,4 +1,4 @@
-//! The thread that judges a client core's tokens of Kerberos. The library reads the keytab and writes its replay cache for each
+//! The thread that verifies a client core's tokens of Kerberos. The library reads the keytab and writes its replay cache for each
 //! ticket, and a client core waits for no file.
 
 use crate::cores::{lanes::Doorbell, messages::ConnectionId};
@@ -13,7 +13,7 @@ use zkfast_wire::Xid;
 const WAITING_MAX: usize = 1024;
 
 /// What came of a token.
-pub(super) struct Judged {
+pub(super) struct VerifiedToken {
     pub(super) connection: ConnectionId,
     pub(super) xid: Xid,
     pub(super) login: Box<Accepting>,
@@ -21,30 +21,30 @@ pub(super) struct Judged {
 }
 
 /// The core's end. The thread ends with it.
-pub(super) struct Tickets {
+pub(super) struct KerberosWorker {
     tokens: SyncSender<(ConnectionId, Xid, Box<Accepting>, Vec<u8>)>,
-    judged: Receiver<Judged>,
+    verified: Receiver<VerifiedToken>,
 }
 
-impl Tickets {
+impl KerberosWorker {
     /// For client core `index`, which `bell` wakes.
     pub(super) fn start(index: u16, bell: Doorbell) -> io::Result<Self> {
-        let ((tokens, waiting), (answers, judged)) = (sync_channel(WAITING_MAX), sync_channel(WAITING_MAX));
-        let tickets = Self { tokens, judged };
-        std::thread::Builder::new().name(format!("tickets-{index}")).spawn(move || {
+        let ((tokens, waiting), (answers, verified)) = (sync_channel(WAITING_MAX), sync_channel(WAITING_MAX));
+        let kerberos = Self { tokens, verified };
+        std::thread::Builder::new().name(format!("kerberos-{index}")).spawn(move || {
             for (connection, xid, mut login, token) in waiting {
                 let step = login.step(&token);
-                if answers.send(Judged { connection, xid, login, step }).is_err() {
+                if answers.send(VerifiedToken { connection, xid, login, step }).is_err() {
                     return;
                 }
                 bell.ring_always();
             }
         })?;
-        Ok(tickets)
+        Ok(kerberos)
     }
 
-    /// Whether there was room for the token. Of one that is too long enough is kept to refuse it.
-    pub(super) fn hand_in(
+    /// Whether the token fitted into the queue. Of one that is too long enough is kept to refuse it.
+    pub(super) fn submit(
         &self,
         connection: ConnectionId,
         xid: Xid,
@@ -55,7 +55,7 @@ impl Tickets {
         self.tokens.try_send((connection, xid, login, token)).is_ok()
     }
 
-    pub(super) fn take(&self) -> Option<Judged> {
-        self.judged.try_recv().ok()
+    pub(super) fn take(&self) -> Option<VerifiedToken> {
+        self.verified.try_recv().ok()
     }
 }

@@ -1,6 +1,6 @@
 //! Reads that follow one another on a connection have their znodes fetched into the caches together.
 //!
-//! A look-up misses the caches three times, one behind the other, even in a small tree: the system calls between two turns push it
+//! A look-up misses the caches three times, one after the other, even in a small tree: the system calls between two turns push it
 //! out. That was half of a read's time outside of the kernel. Nothing here has any other effect.
 
 use super::{
@@ -27,9 +27,9 @@ impl Core {
         bytes.len() - rest.len()
     }
 
-    /// The same for those that have waited behind writes, whose answers come together as a rule.
+    /// The same for those that have waited after writes, whose answers come together as a rule.
     pub(super) fn fetch_for_waiting(&self, outstanding: &mut Outstanding) {
-        let Some(next) = outstanding.look_ahead(limits::PREFETCHED) else { return };
+        let Some(next) = outstanding.peek_ahead(limits::PREFETCHED) else { return };
         self.reader.prefetch(next.filter_map(|waiting| match &waiting.what {
             What::Local(OpCode::GetData | OpCode::Exists, body) => leading_buffer(body),
             _ => None,

@@ -1,11 +1,11 @@
-//! How a client core waits while one client alone keeps it busy: whether it looks for work before it sleeps, and when.
+//! How a client core waits while one client alone keeps it busy: whether it busy-polls before it sleeps, and when.
 //!
-//! With more clients it sleeps at once: the answers to those who ask meanwhile would not leave together, which costs more than
-//! a sleep. The next request of the one is looked for if it has lately come soon ([`Expectation`]). The answer to its write takes
-//! a flush, too long to look all the time; but a quick disk takes about as long each time. So the core naps until shortly
+//! With more clients it sleeps at once: the answers to clients that ask meanwhile would not leave together, which costs more than
+//! a sleep. The next request of the one client is polled for if it has lately come soon ([`Expectation`]). The answer to its write takes
+//! a flush, too long to poll all the time; but a quick disk takes about as long each time. So the core naps until shortly
 //! before that, and is awake when the answer comes. Its bell ends a nap like any sleep: one that is too long delays nothing.
 //!
-//! Pure: it is told how long the waits were.
+//! Pure: it is given how long the waits were.
 
 use crate::cores::expectation::{Expectation, LOOK_NS_MAX};
 
@@ -21,52 +21,52 @@ const ANSWER_NS_MAX: u64 = 400_000;
 
 /// What a core does that has nothing to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Watchfulness {
+pub(super) enum IdleAction {
     /// It sleeps until it is woken.
     Sleeps,
-    /// It looks for work for [`LOOK_NS_MAX`] first.
-    Looks,
-    /// It sleeps for so many nanoseconds at most, and then looks.
+    /// It busy-polls for [`LOOK_NS_MAX`] first.
+    Polls,
+    /// It sleeps for so many nanoseconds at most, and then busy-polls.
     Naps(u64),
 }
 
 /// What a client core has learned of its waits.
 #[derive(Debug)]
-pub(super) struct Lookout {
+pub(super) struct BusyPoller {
     /// Of the client, while all is answered, and of the pipeline: a client may be quick where the disk is slow.
     expectations: [Expectation; 2],
     /// How long the last answers to a single request took, the newest last, nanoseconds.
     answers_ns: [u64; WAITS],
-    /// The kernel last told of a single connection, and of nothing else but the answer to its request.
+    /// Epoll last reported a single connection, and nothing else but the answer to its request.
     pub(super) is_with_one: bool,
 }
 
-impl Lookout {
+impl BusyPoller {
     pub(super) fn new() -> Self {
         Self { expectations: Default::default(), answers_ns: [u64::MAX; WAITS], is_with_one: false }
     }
 
     /// For a core on which so many requests wait for their answers.
-    pub(super) fn watchfulness(&mut self, requests: usize) -> Watchfulness {
+    pub(super) fn idle_action(&mut self, requests: usize) -> IdleAction {
         match requests {
-            _ if !self.is_with_one => Watchfulness::Sleeps,
+            _ if !self.is_with_one => IdleAction::Sleeps,
             1 => self.for_answer(),
-            _ if self.expectation(requests).is_soon() => Watchfulness::Looks,
-            _ => Watchfulness::Sleeps,
+            _ if self.expectation(requests).is_soon() => IdleAction::Polls,
+            _ => IdleAction::Sleeps,
         }
     }
 
-    fn for_answer(&self) -> Watchfulness {
+    fn for_answer(&self) -> IdleAction {
         let mut sorted = self.answers_ns;
         sorted.sort_unstable();
         let (early_ns, late_ns) = (sorted[1], sorted[WAITS - 3]);
         let nap_ns = early_ns.saturating_sub(AHEAD_NS);
         if late_ns > ANSWER_NS_MAX || late_ns > nap_ns + LOOK_NS_MAX {
-            Watchfulness::Sleeps
+            IdleAction::Sleeps
         } else if nap_ns < AHEAD_NS {
-            Watchfulness::Looks
+            IdleAction::Polls
         } else {
-            Watchfulness::Naps(nap_ns)
+            IdleAction::Naps(nap_ns)
         }
     }
 
@@ -86,23 +86,23 @@ impl Lookout {
 mod tests {
     use super::*;
 
-    fn after(answers_us: &[u64]) -> Lookout {
-        let mut lookout = Lookout { is_with_one: true, ..Lookout::new() };
-        answers_us.iter().for_each(|us| lookout.answered(us * 1000));
-        lookout
+    fn after(answers_us: &[u64]) -> BusyPoller {
+        let mut poller = BusyPoller { is_with_one: true, ..BusyPoller::new() };
+        answers_us.iter().for_each(|us| poller.answered(us * 1000));
+        poller
     }
 
     #[test]
     fn a_core_is_awake_when_a_steady_disk_answers() {
-        assert_eq!(after(&[100; 8]).watchfulness(1), Watchfulness::Naps(80_000));
+        assert_eq!(after(&[100; 8]).idle_action(1), IdleAction::Naps(80_000));
         let with_moments = [110, 15_000, 100, 7, 140, 900, 105, 120];
-        assert_eq!(after(&with_moments).watchfulness(1), Watchfulness::Naps(80_000));
-        assert_eq!(after(&[25; 8]).watchfulness(1), Watchfulness::Looks, "too short for a nap");
+        assert_eq!(after(&with_moments).idle_action(1), IdleAction::Naps(80_000));
+        assert_eq!(after(&[25; 8]).idle_action(1), IdleAction::Polls, "too short for a nap");
         let quicker = [[300; 8], [100; 8]].concat();
-        assert_eq!(after(&quicker).watchfulness(1), Watchfulness::Naps(80_000));
+        assert_eq!(after(&quicker).idle_action(1), IdleAction::Naps(80_000));
     }
 
-    /// Danger: a core burns its CPU in looks that find nothing, or that gain nobody anything.
+    /// Danger: a core burns its CPU in polls that find nothing, or that gain nothing.
     #[test]
     fn a_core_sleeps_where_it_cannot_know_when_or_it_does_not_pay() {
         for (why, answers_us) in [
@@ -111,19 +111,19 @@ mod tests {
             ("unsteady", &[100, 100, 100, 100, 100, 141, 141, 141]),
             ("it hangs", &[100, 100, 100, 100, 100, 100, 100, 100, 50_000, 50_000, 50_000]),
         ] {
-            assert_eq!(after(answers_us).watchfulness(1), Watchfulness::Sleeps, "{why}");
+            assert_eq!(after(answers_us).idle_action(1), IdleAction::Sleeps, "{why}");
         }
         let mut steady = after(&[100; 8]);
-        assert_eq!([0, 2].map(|requests| steady.watchfulness(requests)), [Watchfulness::Sleeps; 2]);
+        assert_eq!([0, 2].map(|requests| steady.idle_action(requests)), [IdleAction::Sleeps; 2]);
         steady.is_with_one = false;
-        assert_eq!(steady.watchfulness(1), Watchfulness::Sleeps, "others ask too");
+        assert_eq!(steady.idle_action(1), IdleAction::Sleeps, "others ask too");
     }
 
     #[test]
-    fn a_quick_client_is_looked_for_whatever_the_disk_takes() {
-        let mut lookout = after(&[5000; 8]);
-        (0..4).for_each(|_| lookout.expectation(0).slept(30_000));
-        let by_requests = [0, 1, 2].map(|requests| lookout.watchfulness(requests));
-        assert_eq!(by_requests, [Watchfulness::Looks, Watchfulness::Sleeps, Watchfulness::Sleeps]);
+    fn a_quick_client_is_polled_for_whatever_the_disk_takes() {
+        let mut poller = after(&[5000; 8]);
+        (0..4).for_each(|_| poller.expectation(0).slept(30_000));
+        let by_requests = [0, 1, 2].map(|requests| poller.idle_action(requests));
+        assert_eq!(by_requests, [IdleAction::Polls, IdleAction::Sleeps, IdleAction::Sleeps]);
     }
 }

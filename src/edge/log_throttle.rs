@@ -1,0 +1,35 @@
+//! At most one log line a second for what may happen a thousand times a second.
+
+/// The state of one kind of line.
+#[derive(Debug, Default)]
+pub struct LogThrottle {
+    last_ms: u64,
+    suppressed: u64,
+}
+
+impl LogThrottle {
+    /// `None` if the line is suppressed now, else the number of lines that were suppressed since the last one.
+    pub fn allow(&mut self, now_ms: u64) -> Option<u64> {
+        if self.last_ms != 0 && now_ms.saturating_sub(self.last_ms) < 1000 {
+            self.suppressed += 1;
+            return None;
+        }
+        self.last_ms = now_ms;
+        Some(std::mem::take(&mut self.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_storm_of_refusals_is_one_line_a_second() {
+        let mut line = LogThrottle::default();
+        assert_eq!(line.allow(5), Some(0));
+        assert_eq!(line.allow(6), None);
+        assert_eq!(line.allow(900), None);
+        assert_eq!(line.allow(1005), Some(2));
+        assert_eq!(line.allow(3000), Some(0));
+    }
+}
