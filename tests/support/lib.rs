@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod dice;
 pub mod kdc;
 pub mod naive_log;
+pub mod network;
 pub mod proxy;
 pub mod script;
 pub mod server;

@@ -1,0 +1,117 @@
+//! Hosts as namespaces of the test's own, alone or three at one bridge. They need root.
+
+use crate::script;
+use std::{
+    fs::File,
+    io::{BufRead, BufReader},
+    net::Ipv4Addr,
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+/// A network namespace, for as long as the process that holds it lives. What [`Namespace::command`] starts also has mounts and
+/// processes of its own, and ends with it.
+pub struct Namespace(Child);
+
+impl Namespace {
+    /// # Errors
+    /// Why this machine does not let the test have one.
+    pub fn new() -> Result<Self, String> {
+        let script = "ip link set lo up && echo up && exec cat";
+        let spawned = Command::new("unshare")
+            .args(["--net", "--pid", "--mount-proc", "--fork", "--kill-child", "/bin/sh", "-c", script])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        let mut holder = spawned.map_err(|error| format!("unshare: {error}"))?;
+        let mut line = String::new();
+        let _ = BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut line);
+        if line == "up\n" {
+            return Ok(Self(holder));
+        }
+        let output = holder.wait_with_output().expect("the end of a process");
+        Err(script::text(&output.stderr))
+    }
+
+    /// The words that start a command in it.
+    pub fn launcher(&self) -> Vec<String> {
+        ["nsenter", "--net", "--target", &self.0.id().to_string()].map(String::from).to_vec()
+    }
+
+    /// A program that runs in `dir` as on a host of its own.
+    pub fn command(&self, program: &str, dir: &Path) -> Command {
+        let mut command = Command::new("nsenter");
+        for (option, kind) in [("net", "net"), ("mount", "mnt"), ("pid", "pid_for_children")] {
+            command.arg(format!("--{option}=/proc/{}/ns/{kind}", self.0.id()));
+        }
+        command.args(["env", "-C"]).arg(dir).arg(program);
+        command
+    }
+
+    /// Runs `ip` in it.
+    fn ip(&self, words: &str) -> Result<(), String> {
+        let launcher = self.launcher();
+        let output = Command::new(&launcher[0])
+            .args(&launcher[1..])
+            .arg("ip")
+            .args(words.split(' '))
+            .output()
+            .map_err(|error| format!("ip: {error}"))?;
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(format!("ip {words}: {}", script::text(&output.stderr)))
+        }
+    }
+
+    /// Lets the calling thread, and those that it starts, speak from here.
+    pub fn enter(&self) {
+        let file = File::open(format!("/proc/{}/ns/net", self.0.id())).expect("a namespace");
+        let kind = rustix::thread::LinkNameSpaceType::Network;
+        rustix::thread::move_into_link_name_space(std::os::fd::AsFd::as_fd(&file), Some(kind)).expect("root");
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Three hosts with a link each to one bridge, at which the clients are.
+pub struct Network {
+    pub hub: Namespace,
+    pub hosts: Vec<Namespace>,
+}
+
+impl Network {
+    pub fn new() -> Result<Self, String> {
+        let hub = Namespace::new()?;
+        hub.ip("link add bridge0 type bridge")?;
+        hub.ip("addr add 10.99.0.254/24 dev bridge0")?;
+        hub.ip("link set bridge0 up")?;
+        let mut hosts = Vec::new();
+        for index in 0..3 {
+            let host = Namespace::new()?;
+            hub.ip(&format!("link add port{index} type veth peer name eth0 netns {}", host.0.id()))?;
+            hub.ip(&format!("link set port{index} master bridge0 up"))?;
+            host.ip(&format!("addr add {}/24 dev eth0", address(index)))?;
+            host.ip("link set eth0 up")?;
+            hosts.push(host);
+        }
+        Ok(Self { hub, hosts })
+    }
+
+    /// Takes the host's link down, or up.
+    pub fn link(&self, index: usize, is_up: bool) {
+        let state = if is_up { "up" } else { "down" };
+        self.hub.ip(&format!("link set port{index} {state}")).expect("a link");
+    }
+}
+
+/// The address of a host of a [`Network`].
+pub fn address(index: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 99, 0, index as u8 + 1)
+}
