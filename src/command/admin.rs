@@ -91,7 +91,7 @@ fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
 
 /// With what the AdminServer speaks TLS, if it does. A certificate's subject is an identity in ACLs, so callers are verified as clients
 /// are, where clients have a trust store. The second credentials then have the quorum's, which lets in callers too.
-fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
+pub(super) fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
     let asker = match (&cfg.admin.server, cfg.admin.https) {
         (None, _) | (_, Https::Off) => return Ok((None, None)),
         (_, Https::Offered) => "admin.portUnification",

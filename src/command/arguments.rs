@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{scripts::Script, shell, spelling::closest};
 
@@ -40,7 +40,23 @@ pub enum Verb {
     /// stop, then start.
     Restart(Arguments),
     /// Ask the server on this machine what it is: leader, follower, observer or standalone.
+    #[command(args = status_flags())]
     Status(Arguments),
+    /// `status` with `--cluster` or `--json`, as [`CommandLine::read`] returns it.
+    #[command(skip)]
+    #[non_exhaustive]
+    StatusReport {
+        /// Which server.
+        arguments: Arguments,
+        /// All members, not only this one.
+        cluster: bool,
+        /// JSON in place of text.
+        json: bool,
+    },
+    /// Show the settings in force, and examine this host for the server. Each finding comes with its cure.
+    Check(CheckArguments),
+    /// Set up, start, stop or restart all servers of an ensemble, on this machine or over ssh.
+    Ensemble(super::ensemble::arguments::EnsembleArguments),
     /// Print the version.
     Version,
     /// Print the command line that start would use.
@@ -59,6 +75,26 @@ pub enum Verb {
     /// The verbs that work on logs, snapshots and backups.
     #[command(flatten)]
     Files(super::files::FileVerb),
+}
+
+/// The arguments of `zkfast check`.
+#[derive(Clone, Debug, Args)]
+pub struct CheckArguments {
+    /// What the server would be started with.
+    #[command(flatten)]
+    pub(super) server: Arguments,
+
+    /// Show every default, not only the main ones.
+    #[arg(long)]
+    pub(super) all: bool,
+
+    /// Exit with 1 on warnings, too.
+    #[arg(long)]
+    pub(super) strict: bool,
+
+    /// Print one JSON object.
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 /// The words of `zkfast cleanup`.
@@ -138,8 +174,27 @@ impl CommandLine {
             eprintln!("{complaint}");
             std::process::exit(2);
         }
-        Self::parse_from(words)
+        let matches = Self::command().get_matches_from(words);
+        let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        if let (Some(Verb::Status(arguments)), Some((_, flags))) = (&line.verb, matches.subcommand()) {
+            let (cluster, json) = (flags.get_flag("cluster"), flags.get_flag("json"));
+            if cluster || json {
+                line.verb = Some(Verb::StatusReport { arguments: arguments.clone(), cluster, json });
+            }
+        }
+        line
     }
+}
+
+/// The flags that only `status` has. They are no fields, because callers build and match [`Verb::Status`] as it is.
+fn status_flags() -> [Arg; 2] {
+    let flag = |name: &'static str, help: &'static str| {
+        Arg::new(name).long(name).help(help).action(ArgAction::SetTrue)
+    };
+    [
+        flag("cluster", "Ask every member: role, version, zxid, lag, clients, and how many more may fail"),
+        flag("json", "Print one JSON object"),
+    ]
 }
 
 const ZK_SERVER_USAGE: &str =

@@ -4,10 +4,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use rustix::process::Resource;
 
+use super::check;
 use super::options::ServeOptions;
 use super::ring_check::{raise_to_hard, ring_works};
 use super::start_error::StartError;
@@ -15,31 +17,43 @@ use crate::config::{limits, log_writes::LogWay};
 use crate::storage::{disk::has_prepared, preparer::is_full};
 
 /// Checks limits, io_uring if the log must use it, and both data directories; raises the soft limits on open files and locked memory.
+/// Logs the warnings of `zkfast check`.
 ///
 /// # Errors
 /// The first thing that is not in order.
 pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
-    let files = raise_to_hard(Resource::Nofile);
-    if files < limits::FILES_RESERVED * 2 + limits::FILES_PER_CORE * options.cores as u64 {
-        return Err(StartError::new(
-            format!("only {files} open files are allowed"),
-            "Raise the limit (ulimit -n, or LimitNOFILE= of its service): each client needs one.",
-        ));
-    }
+    enough_files(raise_to_hard(Resource::Nofile), options.cores)?;
     raise_to_hard(Resource::Memlock);
     if options.cfg.log_writes.way == Some(LogWay::Ring) {
         ring_works()?;
     }
     let cfg = &options.cfg;
-    data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
+    let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
     if cfg.data_log_dir != cfg.data_dir {
-        data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.create_data_dir)?;
+        log_sync = data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.create_data_dir)?;
+    }
+    check::warn_at_start(options, log_sync);
+    Ok(())
+}
+
+/// Whether a server with this many cores can start under a limit of `files`.
+pub(super) fn enough_files(files: u64, cores: usize) -> Result<(), StartError> {
+    if files < limits::FILES_RESERVED * 2 + limits::FILES_PER_CORE * cores as u64 {
+        return Err(StartError::new(
+            format!("only {files} open files are allowed"),
+            "Raise the limit (ulimit -n, or LimitNOFILE= of its service): each client needs one.",
+        ));
     }
     Ok(())
 }
 
-/// Is `dir` a directory that takes a new file? Created if it is missing and may be.
-fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<(), StartError> {
+/// The file in `dir` with which this process tries writing there.
+pub(super) fn test_file(dir: &Path) -> PathBuf {
+    dir.join(format!(".zkfast-write-test-{}", std::process::id()))
+}
+
+/// Is `dir` a directory that takes a new file? Created if it is missing and may be. Returns how long writing that file took.
+pub(super) fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, StartError> {
     let shown = dir.display();
     match fs::metadata(dir) {
         Ok(facts) if !facts.is_dir() => {
@@ -71,15 +85,15 @@ fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<(), StartError>
     let inner = dir.join("version-2");
     let dir = if inner.is_dir() { inner.as_path() } else { dir };
     let shown = dir.display();
-    let probe = dir.join(format!(".zkfast-write-test-{}", std::process::id()));
+    let (probe, begun) = (test_file(dir), Instant::now());
     let written = File::create(&probe).and_then(|mut file| {
         file.write_all(&[0; 4096])?;
-        file.sync_all()
+        file.sync_all().map(|()| begun.elapsed())
     });
     // Whatever came of it, the file must go; if it cannot, the next start overwrites or reports it.
     let _ = fs::remove_file(&probe);
     if written.as_ref().is_err_and(is_full) && has_prepared(dir) {
-        return Ok(());
+        return Ok(Duration::ZERO);
     }
     written.map_err(|error| {
         StartError::data_directory(format!("cannot write to {key} {shown}: {error}"), cure_for(&error))

@@ -6,11 +6,11 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
-use std::sync::mpsc;
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -19,18 +19,36 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_s
 use super::scripts::{Installation, Script};
 use crate::{config::Environment, storage::lock};
 
-/// `zkServer.sh` looks after a second whether the process still lives, and calls that started.
-const START_WAIT: Duration = Duration::from_secs(1);
+/// How long `start` waits for a server that loads its data. After that it returns, and says that the server is still starting.
+pub(super) const LOAD_WAIT: Duration = Duration::from_secs(120);
+
+/// How long it then waits for the ports between servers. By default a port that is taken ends the server sooner; a host name that
+/// does not resolve is looked up without an end.
+const PORTS_WAIT: Duration = Duration::from_secs(10);
 
 /// How long `stop` waits for the end of the process.
-const STOP_WAIT_S: i64 = 20;
+pub(super) const STOP_WAIT: Duration = Duration::from_secs(20);
+
+/// How much of what a server has logged during its start is searched for warnings, and how many of them are shown.
+const START_LOG_BYTES_MAX: u64 = 1 << 20;
+const WARNINGS_SHOWN_MAX: usize = 10;
 
 /// An output file that is larger than this at a start is set aside as `.1`: log lines are not thrown away, and not
 /// kept for ever.
 const OUTPUT_BYTES_MAX: u64 = 256 << 20;
 
-/// What the child says on its standard output when it is up.
-const STARTED: &[u8] = b"STARTED\n";
+/// The lines on the child's standard output: it has its data and its client ports; it has all its ports.
+const LOADED: &str = "LOADED";
+const STARTED: &str = "STARTED";
+
+/// How a start went.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Outcome {
+    Started,
+    /// It lives, but has not reached this state in time.
+    StillWaitingTo(&'static str),
+    Ended(ExitStatus),
+}
 
 /// A server that is started and stopped in the background.
 pub struct Daemon {
@@ -84,7 +102,7 @@ impl Daemon {
         command
     }
 
-    /// Starts the server unless it runs. Exit code 1 if it runs or ends at once.
+    /// Starts the server unless it runs. Exit code 1 if it runs, or ends before it has its ports.
     pub fn start(&self) -> ExitCode {
         if !self.may_create {
             let txnlog = self.log_dir.as_deref().map(|dir| ("txnlog", dir));
@@ -105,14 +123,32 @@ impl Daemon {
             return ExitCode::FAILURE;
         }
         match self.spawn() {
-            Ok(true) => {
-                println!("STARTED");
-                ExitCode::SUCCESS
-            }
-            Ok(false) => {
+            Ok((Outcome::Ended(status), logged)) => {
                 println!("FAILED TO START");
-                eprintln!("zkfast: {}", self.last_words());
+                show_warnings(&logged);
+                let last = logged
+                    .lines()
+                    .rev()
+                    .find_map(|line| line.strip_prefix("zkfast: ").or(message(line, "ERROR")));
+                let reason = last.map_or_else(|| format!("the server ended with {status}"), str::to_owned);
+                eprintln!("zkfast: {reason} (from {})", self.output.display());
                 ExitCode::FAILURE
+            }
+            Ok((outcome, logged)) => {
+                if let Outcome::StillWaitingTo(goal) = outcome {
+                    println!("STILL STARTING");
+                    eprintln!(
+                        "zkfast: the server runs, but has yet to {goal}. It goes on trying; zkfast status tells when it serves."
+                    );
+                } else {
+                    println!("STARTED");
+                }
+                show_warnings(&logged);
+                eprintln!(
+                    "Logging to {}",
+                    std::path::absolute(&self.output).as_ref().unwrap_or(&self.output).display()
+                );
+                ExitCode::SUCCESS
             }
             Err(error) => {
                 println!("SERVER DID NOT START");
@@ -122,8 +158,8 @@ impl Daemon {
         }
     }
 
-    /// Is the server up, or does it still live after a second?
-    fn spawn(&self) -> io::Result<bool> {
+    /// How the start went, and what the server has logged during it.
+    fn spawn(&self) -> io::Result<(Outcome, String)> {
         let named = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
         };
@@ -132,6 +168,7 @@ impl Daemon {
             fs::create_dir_all(dir).map_err(|error| named(dir, error))?;
         }
         let output = self.open_output().map_err(|error| named(&self.output, error))?;
+        let logged_before = output.metadata()?.len();
         let mut child = self
             .command()
             .arg("--detached")
@@ -149,11 +186,13 @@ impl Daemon {
             child.wait()?;
             return Err(named(&self.pid_file, error));
         }
-        let is_up = wait_until_up(&mut child)?;
-        if !is_up {
+        let outcome = wait_until_up(&mut child)?;
+        // Of two starts at once, the file may be the other one's by now.
+        let is_own = || fs::read_to_string(&self.pid_file).is_ok_and(|text| text == child.id().to_string());
+        if matches!(outcome, Outcome::Ended(_)) && is_own() {
             fs::remove_file(&self.pid_file).map_err(|error| named(&self.pid_file, error))?;
         }
-        Ok(is_up)
+        Ok((outcome, self.logged_since(logged_before).unwrap_or_default()))
     }
 
     fn open_output(&self) -> io::Result<File> {
@@ -165,13 +204,13 @@ impl Daemon {
         OpenOptions::new().create(true).append(true).open(&self.output)
     }
 
-    /// Why the server ended, for the process that started it.
-    fn last_words(&self) -> String {
-        let text = fs::read(&self.output).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let last = text.lines().rev().find_map(|line| line.strip_prefix("zkfast: "));
-        let place = self.output.display();
-        last.map_or_else(|| format!("see {place}"), |line| format!("{line} (from {place})"))
+    /// The end of the output file, from `offset` at the earliest.
+    fn logged_since(&self, offset: u64) -> io::Result<String> {
+        let mut file = File::open(&self.output)?;
+        file.seek(SeekFrom::Start(offset.max(file.metadata()?.len().saturating_sub(START_LOG_BYTES_MAX))))?;
+        let mut bytes = Vec::new();
+        file.take(START_LOG_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Stops the server and waits for its end. Always exit code 0, as scripts expect of `zkServer.sh stop`.
@@ -209,7 +248,7 @@ impl Daemon {
 
     /// The process that serves this configuration. A number in a file may be that of any other process by now, after a
     /// restart of the machine or of a container.
-    fn running(&self) -> Option<i32> {
+    pub(super) fn running(&self) -> Option<i32> {
         let text = fs::read_to_string(&self.pid_file).unwrap_or_default();
         let locked = self.data_dir.join("version-2");
         let told = [text.trim().parse().ok(), lock::last_holder(&locked)];
@@ -222,7 +261,8 @@ impl Daemon {
         let words = words_of(pid);
         let words: Vec<_> = words.iter().map(PathBuf::as_path).collect();
         // This very command, or what runs it: in a container the same numbers come again at each start.
-        if ["start", "stop", "restart", "status"].iter().any(|verb| words.contains(&Path::new(verb))) {
+        if ["start", "stop", "restart", "status", "check"].iter().any(|verb| words.contains(&Path::new(verb)))
+        {
             return false;
         }
         let own = std::env::current_exe().ok();
@@ -278,9 +318,9 @@ fn terminate(shown: i32) -> io::Result<()> {
     };
     pidfd_send_signal(&process, Signal::TERM).or_else(unless_gone)?;
     let mut wanted = [PollFd::new(&process, PollFlags::IN)];
-    let limit = Timespec { tv_sec: STOP_WAIT_S, tv_nsec: 0 };
+    let limit = Timespec { tv_sec: STOP_WAIT.as_secs() as i64, tv_nsec: 0 };
     if poll(&mut wanted, Some(&limit)) == Ok(0) {
-        eprintln!("zkfast: process {shown} is still busy with its end after {STOP_WAIT_S} s");
+        eprintln!("zkfast: process {shown} is still busy with its end after {} s", STOP_WAIT.as_secs());
     }
     Ok(())
 }
@@ -291,23 +331,37 @@ fn words_of(pid: i32) -> Vec<PathBuf> {
     line.split(|byte| *byte == 0).map(|word| OsStr::from_bytes(word).into()).collect()
 }
 
-/// True as soon as the child says that it is up, or if it still lives after [`START_WAIT`]; false if it ended.
-fn wait_until_up(child: &mut Child) -> io::Result<bool> {
-    let mut words = child.stdout.take().expect("its standard output is a pipe");
-    let (tell, told) = mpsc::channel();
-    // Ends with the child's word, with the child, or with this process, which is about to end.
+/// Waits until the child says that it has all its ports, or ends.
+fn wait_until_up(child: &mut Child) -> io::Result<Outcome> {
+    let stdout = child.stdout.take().expect("its standard output is a pipe");
+    let (sender, lines) = mpsc::channel();
+    // Ends with the child, or with this process, which is about to end.
     std::thread::spawn(move || {
-        let mut heard = [0; STARTED.len()];
-        let is_up = words.read_exact(&mut heard).is_ok() && heard == STARTED;
-        let _ = tell.send(is_up);
+        BufReader::new(stdout).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
-    match told.recv_timeout(START_WAIT) {
-        Ok(true) => Ok(true),
-        Ok(false) => {
-            child.wait()?;
-            Ok(false)
+    let (mut limit, mut goal) = (LOAD_WAIT, "load its data");
+    loop {
+        match lines.recv_timeout(limit) {
+            Ok(line) if line == STARTED => return Ok(Outcome::Started),
+            Ok(_) => (limit, goal) = (PORTS_WAIT, "open its ports for the other servers"),
+            Err(RecvTimeoutError::Disconnected) => return child.wait().map(Outcome::Ended),
+            Err(RecvTimeoutError::Timeout) => {
+                return Ok(child.try_wait()?.map_or(Outcome::StillWaitingTo(goal), Outcome::Ended));
+            }
         }
-        Err(_) => Ok(child.try_wait()?.is_none()),
+    }
+}
+
+/// The text of a log line of this level.
+fn message<'a>(line: &'a str, level: &str) -> Option<&'a str> {
+    let (_, rest) = line.split_once("] - ")?;
+    Some(rest.strip_prefix(level)?.split_once("] - ")?.1)
+}
+
+/// Repeats the warnings of a start on the terminal.
+fn show_warnings(logged: &str) {
+    for warning in logged.lines().filter_map(|line| message(line, "WARN")).take(WARNINGS_SHOWN_MAX) {
+        eprintln!("Warning: {warning}");
     }
 }
 
@@ -318,12 +372,22 @@ pub fn detach() {
     }
 }
 
-/// Tells the process that waits in [`Daemon::start`] that the server is up.
-pub fn announce(is_detached: bool) {
-    if is_detached {
-        // Nobody may be waiting any more.
-        let _ = io::stdout().write_all(STARTED).and_then(|()| io::stdout().flush());
+/// Tells the process that waits in [`Daemon::start`] that the server has its data, and that it is up once `listening` has a message.
+pub fn announce(is_detached: bool, listening: Option<mpsc::Receiver<()>>) {
+    let Some(listening) = listening.filter(|_| is_detached) else { return };
+    let say = |word: &str| {
+        // `start` shows the warnings that were logged so far. It may not be waiting any more.
+        log::logger().flush();
+        let _ = writeln!(io::stdout(), "{word}");
+    };
+    if listening.try_recv().is_ok() {
+        return say(STARTED);
     }
+    say(LOADED);
+    // The main thread must be free for signals meanwhile. Without a thread `start` says that the server is still starting.
+    let _ = std::thread::Builder::new()
+        .name("announce".to_owned())
+        .spawn(move || listening.recv().map(|()| say(STARTED)));
 }
 
 #[cfg(test)]

@@ -12,7 +12,9 @@ use zkfast_client::four_letter_command_over;
 
 use super::arguments::Arguments;
 use super::lines::Lines;
+use super::{cluster_status, table};
 use crate::config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
+use crate::status::cluster::{self, State};
 use crate::transport;
 
 /// How long the server may take to accept, and to answer (`FourLetterWordMain`: 5 s each).
@@ -93,10 +95,7 @@ pub fn status(
         return ExitCode::FAILURE;
     };
     println!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}.");
-    let asked = match is_secure.then(|| Identity::of(client, load)).transpose() {
-        Ok(identity) => port.parse().map_or(Ok(None), |port| ask(&host, port, identity.as_ref())),
-        Err(error) => Err(format!("No certificate to ask it with: {error}")),
-    };
+    let asked = contact(&ClientPort { host, port, is_secure }, client, load);
     let Ok(answer) = asked.inspect_err(|why| println!("Error contacting service. {why}")) else {
         return ExitCode::FAILURE;
     };
@@ -106,15 +105,48 @@ pub fn status(
             ExitCode::SUCCESS
         }
         None => {
-            if answer.is_some_and(|text| text.contains("not currently serving")) {
+            // Scripts look for Apache's first sentence.
+            if answer.is_some_and(|text| cluster::parse(&text) == State::NotServing) {
                 eprintln!(
-                    "The server runs but serves no clients: it is starting or has no leader. Its log says why."
+                    "The server runs but serves no clients. Its log says why; zkfast status --cluster shows the others."
                 );
+                println!("Error contacting service. It is running, but has no quorum or is still starting.");
+            } else {
+                println!("Error contacting service. It is probably not running.");
             }
-            // Scripts look for Apache's words.
-            println!("Error contacting service. It is probably not running.");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// As [`status`], but prints one JSON object.
+pub fn status_json(
+    lines: &Lines,
+    arguments: &Arguments,
+    client: &JavaFlags,
+    load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
+) -> ExitCode {
+    let state = match find(lines, arguments).1.map(|port| (contact(&port, client, load), port)) {
+        None => State::Down("its configuration names no client port".to_owned()),
+        Some((Ok(Some(answer)), _)) => cluster::parse(&answer),
+        Some((Ok(None), ClientPort { port, .. })) => {
+            State::Down(format!("nothing replies on its client port {port}"))
+        }
+        Some((Err(reason), _)) => State::Unknown(reason),
+    };
+    table::print(&format!("{:#}\n", cluster_status::state_json(&state)));
+    if state.serving().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// As [`ask`], with the certificate that the port needs.
+fn contact(
+    ClientPort { host, port, is_secure }: &ClientPort,
+    client: &JavaFlags,
+    load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
+) -> Result<Option<String>, String> {
+    match is_secure.then(|| Identity::of(client, load)).transpose() {
+        Ok(identity) => port.parse().map_or(Ok(None), |port| ask(host, port, identity.as_ref())),
+        Err(error) => Err(format!("No certificate to ask it with: {error}")),
     }
 }
 

@@ -9,7 +9,7 @@ mod threads;
 mod wiring;
 
 use super::{
-    access, address, admin, checks, daemon, expiry, member,
+    access, address, admin, check, checks, daemon, expiry, member,
     options::ServeOptions,
     signals::{SignalWatch, StopCause},
     start_error::StartError,
@@ -33,7 +33,12 @@ use crate::{
     transport::{Credentials, Opening},
 };
 use signal_hook::consts::SIGXFSZ;
-use std::{fmt, sync::Arc, thread::JoinHandle, time::Instant};
+use std::{
+    fmt,
+    sync::{Arc, mpsc},
+    thread::JoinHandle,
+    time::Instant,
+};
 use wiring::Wiring;
 
 /// What the end of a server means for its process.
@@ -59,6 +64,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     checks::before_start(options)?;
     let cfg = &options.cfg;
     let authentication = Authentication::load(cfg)?;
+    check::warn_of_certificate(cfg, &authentication.between_servers);
     let (dirs, _locks) = data::claim(cfg)?;
     let mut audit = open_audit(options)?;
     let audit_sender = audit.as_ref().map(AuditLog::sender);
@@ -105,7 +111,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     if let Some(audit) = &mut audit {
         audit.started();
     }
-    daemon::announce(options.detached);
+    daemon::announce(options.detached, cores.listening.take());
 
     let cause = signals.await_stop();
     match &cause {
@@ -166,6 +172,8 @@ struct Cores {
     stop: Arc<StopFlag>,
     bell: Doorbell,
     placement: Placement,
+    /// Gets a message when the ports for the other members are bound, too.
+    listening: Option<mpsc::Receiver<()>>,
     /// For the line that says "serving".
     recovered: String,
     log_device: String,
@@ -206,8 +214,14 @@ impl Cores {
         edge_config.reporting.stage_times = stage_times.clone();
         let wiring = Wiring { options, dirs, registry, clock, lease, stage_times, audit, bell, purged };
         let mut clients = wiring.client_cores(&edge_config, &shared, &mut data.tree, &mut bell_end)?;
-        let pipeline =
-            wiring.pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref())?;
+        let (on_listening, listening) = mpsc::channel();
+        let pipeline = wiring.pipeline(
+            data,
+            clients.lanes,
+            authentication.between_servers,
+            bell_end.as_ref(),
+            on_listening,
+        )?;
         let Wiring { registry, bell, purged, .. } = wiring;
         signals.show(StatePage {
             registry: Arc::clone(&registry),
@@ -248,6 +262,7 @@ impl Cores {
             stop,
             bell,
             placement,
+            listening: Some(listening),
             recovered,
             log_device,
         })

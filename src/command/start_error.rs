@@ -50,6 +50,11 @@ impl StartError {
         self.code
     }
 
+    /// What is wrong, and the cure.
+    pub(super) fn into_parts(self) -> (String, String) {
+        (self.what, self.cure)
+    }
+
     /// Waiting for SIGTERM and SIGINT cannot be arranged.
     pub fn signals(error: io::Error) -> Self {
         Self::new(format!("cannot wait for signals: {error}"), "Check the limit on open files (ulimit -n).")

@@ -11,7 +11,7 @@ use super::arguments::{Arguments, Verb};
 use super::daemon::Daemon;
 use super::scripts::{self, Installation};
 use super::start_error::StartError;
-use super::{cleanup, lines::Lines, probe, run_server, secure, shell};
+use super::{check, cleanup, cluster_status, ensemble, lines::Lines, probe, run_server, secure, shell};
 use crate::config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use crate::status::version;
 
@@ -39,21 +39,13 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             daemon.stop();
             Ok(daemon.start())
         }
-        Verb::Status(arguments) => {
-            let config = find_config(arguments)?;
-            let environment = scripts::environment(&config);
-            let load = || {
-                let flags = JavaFlags::of(&environment);
-                // Its server may have this flag in an environment of its own.
-                ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
-            };
-            Ok(probe::status(
-                &Lines::read(&config)?,
-                arguments,
-                &JavaFlags::of_client_variable(&environment),
-                load,
-            ))
+        Verb::Status(arguments) => status(arguments, false),
+        Verb::StatusReport { arguments, cluster: false, json } => status(arguments, *json),
+        Verb::StatusReport { arguments, cluster: true, json } => {
+            cluster_status::run(&find_config(arguments)?, arguments, *json)
         }
+        Verb::Check(arguments) => Ok(check::run(arguments, &find_config(&arguments.server)?)),
+        Verb::Ensemble(arguments) => ensemble::run(arguments),
         Verb::Secure(arguments) => {
             let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
             let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
@@ -75,6 +67,18 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+fn status(arguments: &Arguments, json: bool) -> Result<ExitCode, StartError> {
+    let config = find_config(arguments)?;
+    let environment = scripts::environment(&config);
+    let load = || {
+        let flags = JavaFlags::of(&environment);
+        // Its server may have this flag in an environment of its own.
+        ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
+    };
+    let print = if json { probe::status_json } else { probe::status };
+    Ok(print(&Lines::read(&config)?, arguments, &JavaFlags::of_client_variable(&environment), load))
 }
 
 fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {

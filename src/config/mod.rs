@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub(crate) mod client;
+pub(crate) mod effective;
 pub mod encoding;
 pub mod ensemble;
 pub mod environment;

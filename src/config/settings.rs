@@ -4,9 +4,11 @@
 //! Two tempers, as in Apache: a key that its parser reads must be well-formed or the server does not start (rows O4,
 //! O5); a system property with an unreadable value falls back to its default, here with a warning.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use super::error::ConfigError;
 use super::java_flags::JavaFlags;
@@ -74,6 +76,8 @@ pub(super) struct Settings {
     /// Keys that are set twice to different values, and the line of the first.
     twice: Vec<(String, usize)>,
     pub(super) warnings: Vec<String>,
+    /// What the first look-up of each number and switch gave, defaults included: `effective` shows it.
+    pub(super) used: Rc<RefCell<BTreeMap<String, String>>>,
 }
 
 impl Settings {
@@ -81,7 +85,7 @@ impl Settings {
     pub(super) fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
         let file = file.map(Path::to_path_buf);
         let (by_key, idle, twice, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut set = Self { file, by_key, idle, twice, warnings };
+        let mut set = Self { file, by_key, idle, twice, warnings, used: Rc::default() };
         let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
             key: key.to_owned(),
             value: value.trim().to_owned(),
@@ -143,6 +147,12 @@ impl Settings {
             place(&new.origin),
             without_secret(&key, &new.value)
         ));
+    }
+
+    /// Notes `value` as the one that the server goes by.
+    fn using<T: fmt::Display>(&self, key: &str, value: T) -> T {
+        self.used.borrow_mut().entry(key.to_owned()).or_insert_with(|| value.to_string());
+        value
     }
 
     /// Everything that counts, by key.
@@ -208,7 +218,7 @@ impl Settings {
     /// A whole number that must be well-formed.
     pub(super) fn number(&self, key: &str, default: i32) -> Result<i32, ConfigError> {
         match self.text(key) {
-            None => Ok(default),
+            None => Ok(self.using(key, default)),
             Some(text) => text.parse().map_err(|_| {
                 let cure = match example(key, text, default) {
                     _ if !text.is_ascii() => {
@@ -244,7 +254,7 @@ impl Settings {
     /// A switch that must be `true` or `false`, in any case (row O4).
     pub(super) fn switch(&self, key: &str, default: bool) -> Result<bool, ConfigError> {
         match self.text(key) {
-            None => Ok(default),
+            None => Ok(self.using(key, default)),
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
             Some(text) => Err(self.error(
@@ -257,22 +267,22 @@ impl Settings {
 
     /// A number from a property, as `Long.getLong` reads it, kept within `least..=most`.
     pub(super) fn property_number(&mut self, key: &str, default: i64, least: i64, most: i64) -> i64 {
-        let Some(text) = self.text(key) else { return default };
+        let Some(text) = self.text(key) else { return self.using(key, default) };
         let Some(number) = java_long(text) else {
             self.warnings.push(format!("{key}={text} is not a whole number; {default} is used instead."));
-            return default;
+            return self.using(key, default);
         };
         let kept = number.clamp(least, most);
         if kept != number {
             self.warnings
                 .push(format!("{key}={number} is outside {least} to {most}; {kept} is used instead."));
         }
-        kept
+        self.using(key, kept)
     }
 
     /// `Boolean.getBoolean`: anything but `true` is false (row O4).
     pub(super) fn property_switch(&self, key: &str, default: bool) -> bool {
-        self.text(key).map_or(default, |text| text.eq_ignore_ascii_case("true"))
+        self.using(key, self.text(key).map_or(default, |text| text.eq_ignore_ascii_case("true")))
     }
 }
 

@@ -228,7 +228,15 @@ impl ZooCfg {
         flags: &JavaFlags,
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let mut set = Settings::new(file, properties, flags);
+        Self::from_settings(file, Settings::new(file, properties, flags), flags, data_dir)
+    }
+
+    pub(super) fn from_settings(
+        file: Option<&Path>,
+        mut set: Settings,
+        flags: &JavaFlags,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
         let (data_dir, data_log_dir) = directories(&mut set, data_dir)?;
         check_treatments(&mut set);
 

@@ -67,6 +67,7 @@ use quorum::{QuorumPort, put_packet};
 use std::{
     io,
     os::fd::{AsFd, OwnedFd},
+    sync::mpsc::Sender,
     time::{Duration, Instant},
 };
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum as wire};
@@ -94,6 +95,8 @@ pub struct Links {
     has_skipped: bool,
     /// When [`Self::tend`] was called last.
     tended: Instant,
+    /// Told once, when all ports are bound.
+    on_listening: Option<Sender<()>>,
 }
 
 impl Links {
@@ -126,7 +129,20 @@ impl Links {
             pending: Vec::new(),
             has_skipped: false,
             tended: Instant::now(),
+            on_listening: None,
         })
+    }
+
+    /// Sends on `sender` as soon as all ports are bound, which may be now.
+    pub(crate) fn tell_when_listening(&mut self, sender: Sender<()>) {
+        self.on_listening = Some(sender);
+        self.tell_if_listening();
+    }
+
+    fn tell_if_listening(&mut self) {
+        if let Some(sender) = self.on_listening.take_if(|_| self.listeners.iter().all(Listener::is_bound)) {
+            let _ = sender.send(());
+        }
     }
 
     fn listen(own: &[PeerAddress], context: &mut LinkContext) -> Result<Vec<Listener>, LinkError> {
@@ -168,7 +184,9 @@ impl Links {
         for listener in &mut self.listeners {
             listener.tend(&mut self.context)?;
         }
-        open_up(&mut self.listeners, &mut self.context)
+        open_up(&mut self.listeners, &mut self.context)?;
+        self.tell_if_listening();
+        Ok(())
     }
 
     fn accept(&mut self, index: usize, events: &mut Vec<Event>) {

@@ -1,10 +1,11 @@
 //! The server in numbers, and those numbers in the words that ZooKeeper's tools know.
 //!
 //! [`counters`] are written by the core that owns them and read by any; [`snapshot`] is a plain value put together from
-//! them when somebody asks; [`four_letter`] turns a status snapshot into text. Nothing here knows a socket.
+//! them when somebody asks; [`four_letter`] turns a status snapshot into text. Only `cluster`, which asks the other members, knows a socket.
 
 pub mod activity;
 pub mod calendar;
+pub(crate) mod cluster;
 pub mod counters;
 mod counts;
 pub mod environment;

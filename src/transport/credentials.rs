@@ -19,16 +19,18 @@ use crate::{
         ConfigError,
         tls::{ClientAuth, StoreKeys, TlsKeys},
     },
-    identity::{names, x509::Certificate},
+    identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
 };
 use rustls::{
     ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier,
     client::Resumption,
     server::{NoServerSessionStorage, danger::ClientCertVerifier},
+    sign::CertifiedKey,
     version::{TLS12, TLS13},
 };
 use std::{
     fs,
+    net::ToSocketAddrs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError},
@@ -98,6 +100,29 @@ impl Credentials {
             (certificate.subject_name().unwrap_or_default(), (certificate.end - now) / time::Duration::DAY)
         };
         loaded.in_use().into_iter().map(days).collect()
+    }
+
+    /// Why a peer with the same trust store would refuse this server's certificate, if it calls the server by one of `hosts`.
+    pub(crate) fn refusal_of_own(&self, hosts: &[&str]) -> Option<String> {
+        let loaded = self.loaded();
+        let trust = loaded.trust.as_ref()?;
+        let refusal = |key: &Arc<CertifiedKey>| {
+            let (leaf, others) = key.cert.split_first()?;
+            if let Err(rejection) = trust.verify(leaf, others, TlsRole::Server, OffsetDateTime::now_utc()) {
+                return Some(rejection.text);
+            }
+            let certificate = Certificate::parse(leaf)?;
+            // Peers take the address for the name, too.
+            let is_named = |host: &&str| {
+                let mut addresses = std::iter::once_with(|| (*host, 0).to_socket_addrs()).flatten().flatten();
+                is_named(&certificate, host)
+                    || addresses.any(|address| is_named(&certificate, &address.ip().to_string()))
+            };
+            let host = hosts.iter().find(|host| self.keys.hosts.of_called && !is_named(host))?;
+            Some(format!("the certificate {} does not name {host}", names::logged(certificate.subject)))
+        };
+        // Each handshake takes the key that suits the peer, so one good key will do.
+        loaded.own.in_use().into_iter().map(refusal).collect::<Option<Vec<_>>>()?.into_iter().next()
     }
 
     /// With what a connection that was accepted begins now. Once a second this looks at the files, and reads them if they changed.

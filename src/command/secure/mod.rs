@@ -168,7 +168,7 @@ fn client_lines(holders: &[Holder], cfg: &ZooCfg, ca: &str, own: &str) -> String
 }
 
 /// Text as a value of `zoo.cfg`.
-fn property(text: &str) -> String {
+pub(super) fn property(text: &str) -> String {
     let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
@@ -177,7 +177,7 @@ fn property(text: &str) -> String {
 }
 
 /// Text as one word for a shell.
-fn shell_word(text: &str) -> String {
+pub(super) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -97,23 +97,26 @@ impl Wiring<'_> {
         Ok(built)
     }
 
-    /// A member's pipeline opens its ports here.
+    /// A member's pipeline opens its ports here. `listening` is told when the server has all its ports.
     pub(super) fn pipeline(
         &self,
         data: OpenedData,
         lanes: Vec<CoreLanes>,
         security: Arc<LinkSecurity>,
         bell_end: Option<&BellEnd>,
+        listening: std::sync::mpsc::Sender<()>,
     ) -> Result<Pipeline, StartError> {
         let OpenedData { tree, log, log_config, snapshots, member, .. } = data;
         let options = self.pipeline_options(snapshots);
         let counters = self.registry.pipeline();
         let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
+            let _ = listening.send(());
             return Ok(Pipeline::new(options, self.clock, tree, log, lanes, counters));
         };
         let link_options =
             LinkOptions { security, ..LinkOptions::of(settings, self.options.cfg.frame_bytes_limit) };
-        let links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
+        let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
+        links.tell_when_listening(listening);
         let member = MemberOptions {
             config: Config {
                 keys: settings.keys.protocol.clone(),

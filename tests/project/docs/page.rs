@@ -8,6 +8,7 @@
 //! | `beside a server` | the page expects one |
 //! | `beside Apache` | it expects that of Debian's package |
 //! | `beside two hosts` | it expects the other servers of its first `properties` block |
+//! | `over ssh` | it needs three hosts with sshd, and is run by `tests/operations/setup` |
 //! | `long` | it is run by `long`, on demand; always, its files, targets and options must exist |
 //! | `starts these tests` | it cannot be run by them |
 
@@ -36,7 +37,7 @@ pub struct Block<'a> {
 impl Block<'_> {
     /// Whether it is run with the rest of its page.
     pub fn is_run(&self) -> bool {
-        let is_apart = matches!(self.mark, Some("long" | "starts these tests"));
+        let is_apart = matches!(self.mark, Some("long" | "over ssh" | "starts these tests"));
         ["sh", "python"].contains(&self.language) && !is_apart
     }
 }

@@ -18,7 +18,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("config", &["zab", "wire", "sasl"]),
     ("identity", &[]),
     ("transport", &["config", "identity"]),
-    ("status", &["config", "wire"]),
+    ("status", &["config", "client", "wire"]),
     ("storage", &["config", "tree", "wire"]),
     ("cores", &["status", "config", "tree", "wire"]),
     ("links", &["status", "transport", "config", "zab", "wire", "sasl"]),

@@ -1,0 +1,56 @@
+//! The result of one check: what was examined, what was found, and the cure.
+
+use crate::command::start_error::StartError;
+
+/// How much a finding matters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Severity {
+    /// Nothing to do.
+    Ok,
+    /// The server runs, but with a risk.
+    Warning,
+    /// The server does not start, or cannot do its job.
+    Error,
+}
+
+impl Severity {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        }
+    }
+}
+
+/// One result.
+#[derive(Clone, Debug)]
+pub(super) struct Diagnosis {
+    pub(super) severity: Severity,
+    /// What was examined, such as `myid`.
+    pub(super) topic: &'static str,
+    /// What was found and what it means, without a full stop.
+    pub(super) what: String,
+    /// What to do, in whole sentences. Empty if all is well, or if `what` says it.
+    pub(super) cure: String,
+}
+
+impl Diagnosis {
+    pub(super) fn ok(topic: &'static str, what: impl Into<String>) -> Self {
+        Self { severity: Severity::Ok, topic, what: what.into(), cure: String::new() }
+    }
+
+    pub(super) fn warning(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, topic, what: what.into(), cure: cure.into() }
+    }
+
+    pub(super) fn error(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
+        Self { severity: Severity::Error, ..Self::warning(topic, what, cure) }
+    }
+
+    /// What would stop the start.
+    pub(super) fn refusal(topic: &'static str, error: impl Into<StartError>) -> Self {
+        let (what, cure) = error.into().into_parts();
+        Self::error(topic, what, cure)
+    }
+}

@@ -1,0 +1,125 @@
+//! The command line of `zkfast ensemble`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+/// What to do with all servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
+pub(super) enum Action {
+    /// Install what is missing, start the servers that do not run, and wait until all serve.
+    #[default]
+    Start,
+    /// Stop all servers. Their data stays.
+    Stop,
+    /// Show how each server is.
+    Status,
+    /// Restart one server after the other, the leader last, and wait for each.
+    Restart,
+    /// As restart, and replace the program on each host.
+    Upgrade,
+}
+
+/// The ports of a new ensemble.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Ports {
+    pub(super) client: u16,
+    pub(super) quorum: u16,
+    pub(super) election: u16,
+    pub(super) admin: u16,
+}
+
+/// The arguments of `zkfast ensemble`.
+#[derive(Clone, Debug, Args)]
+pub struct EnsembleArguments {
+    /// What to do.
+    #[arg(value_enum, default_value_t)]
+    pub(super) action: Action,
+
+    /// Hosts to reach over ssh: a file with one [USER@]HOST a line, or names with commas between them. The first is server 1.
+    /// [default: all servers on this machine]
+    #[arg(long, value_name = "FILE")]
+    pub(super) hosts: Option<PathBuf>,
+
+    /// How many servers a new ensemble on this machine has. [default: 3]
+    #[arg(long, value_name = "N", conflicts_with = "hosts", value_parser = clap::value_parser!(u8).range(2..=9))]
+    pub(super) servers: Option<u8>,
+
+    /// Where program, configuration and data are kept; on other hosts relative to the user's home.
+    #[arg(long, value_name = "DIR", default_value = "zkfast-ensemble", value_parser = directory)]
+    pub(super) dir: String,
+
+    /// A line for every zoo.cfg. May be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    pub(super) set: Vec<(String, String)>,
+
+    /// Ports of a new ensemble. On this machine they count up from server to server.
+    /// [default: 2181,2888,3888,8080; on this machine 2191,2881,3881,8081]
+    #[arg(long, value_name = "CLIENT,QUORUM,ELECTION,ADMIN", value_parser = ports)]
+    pub(super) ports: Option<Ports>,
+
+    /// The program to copy; repeat it for hosts of several architectures. [default: this one]
+    #[arg(long, value_name = "FILE", requires = "hosts")]
+    pub(super) program: Vec<PathBuf>,
+
+    /// Allow an existing zoo.cfg or myid to be changed. The old file is kept with .previous after its name.
+    #[arg(long)]
+    pub(super) overwrite: bool,
+
+    /// With start and stop: go on without the hosts that cannot be reached.
+    #[arg(long, requires = "hosts")]
+    pub(super) skip_unreachable: bool,
+
+    /// Look at the hosts and show the plan, but change nothing.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+
+    /// With status: print one JSON object.
+    #[arg(long)]
+    pub(super) json: bool,
+
+    /// A configuration file for ssh, for ports, keys and jump hosts (ssh -F).
+    #[arg(long, value_name = "FILE", requires = "hosts")]
+    pub(super) ssh_config: Option<PathBuf>,
+
+    /// Seconds that a host may take to reply, and a server to join the others.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) timeout: u32,
+
+    /// Seconds between two servers of a restart or upgrade, in which their clients reconnect.
+    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    pub(super) pause: u32,
+}
+
+fn directory(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains(char::is_control) {
+        return Err("write a path without control characters");
+    }
+    Ok(text.to_owned())
+}
+
+fn setting(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as tickTime=1000")?;
+    let key = key.trim();
+    if key.is_empty() || !key.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char)) {
+        return Err("a key has letters, digits, '.', '_' and '-'");
+    }
+    if key.starts_with("server.") || key == "dynamicConfigFile" {
+        return Err("the members come from --hosts or --servers");
+    }
+    if value.contains(char::is_control) {
+        return Err("write the value without control characters");
+    }
+    Ok((key.to_owned(), value.trim().to_owned()))
+}
+
+fn ports(text: &str) -> Result<Ports, &'static str> {
+    // Up to nine servers on this machine count up from each.
+    let port = |word: &str| word.trim().parse().ok().filter(|port| (1..=u16::MAX - 8).contains(port));
+    match text.split(',').map(port).collect::<Vec<_>>()[..] {
+        [Some(client), Some(quorum), Some(election), Some(admin)] => {
+            Ok(Ports { client, quorum, election, admin })
+        }
+        _ => Err("write four ports up to 65527, such as 2181,2888,3888,8080"),
+    }
+}

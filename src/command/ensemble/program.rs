@@ -1,0 +1,65 @@
+//! The program files that can be copied, and which of them suits a host.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use crate::command::start_error::StartError;
+
+/// `e_machine` of elf(5), and what `uname -m` prints for it.
+const MACHINES: [(u16, &str); 6] = [
+    (62, "x86_64"),
+    (183, "aarch64"),
+    (21, "ppc64le"),
+    (22, "s390x"),
+    (243, "riscv64"),
+    (258, "loongarch64"),
+];
+
+/// A file on this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Program {
+    pub(super) path: PathBuf,
+    /// What `cksum` prints for it: every host has that tool.
+    pub(super) checksum: String,
+    /// `None` if its header does not tell. It is tried on the host in any case.
+    pub(super) machine: Option<&'static str>,
+}
+
+impl Program {
+    pub(super) fn read(path: &Path) -> Result<Self, StartError> {
+        let read = || {
+            let mut header = [0; 20];
+            File::open(path)?.read_exact(&mut header)?;
+            let output = Command::new("cksum").stdin(File::open(path)?).output()?;
+            let bytes = [header[18], header[19]];
+            let number = if header[5] == 2 { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) };
+            let known = MACHINES.iter().find(|(known, _)| header.starts_with(b"\x7fELF") && *known == number);
+            let checksum = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+            io::Result::Ok(Self { path: path.to_owned(), checksum, machine: known.map(|(_, name)| *name) })
+        };
+        read().map_err(|error| {
+            StartError::configuration(
+                format!("cannot read the program {}: {error}", path.display()),
+                "Correct --program.",
+            )
+        })
+    }
+}
+
+/// The first program for a host whose `uname -sm` prints `system`. The error says why none suits.
+pub(super) fn choose<'a>(programs: &'a [Program], system: &str) -> Result<&'a Program, String> {
+    let Some(machine) = system.strip_prefix("Linux ") else {
+        return Err(format!("it runs {system}, and zkfast needs Linux"));
+    };
+    programs.iter().find(|program| program.machine.is_none_or(|own| own == machine)).ok_or_else(|| {
+        let built: Vec<_> = programs.iter().filter_map(|program| program.machine).collect();
+        format!(
+            "it is {machine}, but the program is built for {}. Build zkfast for {machine}, and name one file for each architecture with --program",
+            built.join(" and ")
+        )
+    })
+}

@@ -1,0 +1,51 @@
+//! `zkfast ensemble` on one machine.
+
+use super::site::{OPERATOR, Site};
+
+/// Danger: the first command that a newcomer types fails, or leaves servers that nothing stops.
+#[test]
+fn one_command_gives_three_servers_with_their_consoles() {
+    let Some(site) = Site::new() else { return };
+    let run = |script: &str| site.run(OPERATOR, script);
+    run("zkfast ensemble status").expect(1, &["there is no ensemble in zkfast-ensemble"]);
+    run("zkfast ensemble --dry-run; test ! -e zkfast-ensemble")
+        .expect(0, &["write zoo.cfg, write myid, start", "admin.serverPort=8083"]);
+
+    // A port that is taken stops all three.
+    run("printf '%s\\n' dataDir=other clientPort=2192 > other.cfg; zkfast start other.cfg").expect(0, &[]);
+    run("zkfast ensemble").expect(1, &["server 2: port 2192 is taken", "Nothing was changed."]);
+    run("zkfast stop other.cfg; test ! -e zkfast-ensemble").expect(0, &[]);
+
+    let addresses = "Clients connect to 127.0.0.1:2191,127.0.0.1:2192,127.0.0.1:2193\n";
+    let started = run("ZOOPIDFILE=$PWD/one.pid zkfast ensemble").expect(0, &[addresses]);
+    started.leader();
+    let consoles: Vec<_> = started
+        .out
+        .lines()
+        .filter_map(|line| line.strip_prefix("Console of server ")?.split_once(": "))
+        .collect();
+    assert_eq!(consoles.len(), 3, "{}", started.out);
+    for (_, url) in consoles {
+        run(&format!("curl --noproxy '*' -fsS {url}")).expect(0, &["<title>"]);
+    }
+    run("zkfast cli -server 127.0.0.1:2191 create /kept here; zkfast ensemble").expect(0, &["runs already"]);
+    run("zkfast ensemble --servers 5").expect(1, &["other members", "Nothing was changed."]);
+    run("zkfast ensemble stop; ! ss -ltn | grep 127.0.0.1").expect(0, &["Stopped."]);
+    assert_eq!(run("zkfast ensemble status").expect(1, &["No quorum"]).roles(), ["down"; 3]);
+
+    // Two servers that have lost their data must not outvote the third; one gets it back.
+    run("cd zkfast-ensemble; mv 2 two; rm -r 3").expect(0, &[]);
+    run("zkfast ensemble").expect(1, &["server 2, server 3: no data", "Nothing was changed."]);
+    run("mv zkfast-ensemble/two zkfast-ensemble/2; zkfast ensemble").expect(0, &["127.0.0.1:8083"]).leader();
+    run("zkfast cli -server 127.0.0.1:2193 get /kept").expect(0, &["here\n"]);
+}
+
+/// Danger: a restart takes the quorum away.
+#[test]
+fn two_servers_are_not_restarted_one_by_one() {
+    let Some(site) = Site::new() else { return };
+    site.run(OPERATOR, "zkfast ensemble --servers 2 --ports 7000,7100,7200,7300")
+        .expect(0, &["127.0.0.1:7000,127.0.0.1:7001\n"]);
+    site.run(OPERATOR, "zkfast ensemble restart")
+        .expect(1, &["loses its quorum when one server restarts", "Nothing was changed."]);
+}

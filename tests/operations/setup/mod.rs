@@ -1,0 +1,8 @@
+//! From nothing to a running ensemble: `zkfast ensemble`, `zkfast check`, `status --cluster` and what `start` reports. Each test has
+//! hosts of its own, so ports and names are the defaults.
+
+mod check;
+mod local;
+mod site;
+mod ssh;
+mod status;
