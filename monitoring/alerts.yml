@@ -37,6 +37,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: writes are refused"
 
+      - alert: ZooKeeperMemoryNearLimit
+        expr: memory_tree_bytes{job="zookeeper"} > 0.8 * (memory_tree_limit_bytes{job="zookeeper"} > 0) or memory_used_bytes{job="zookeeper"} > 0.75 * (memory_limit_bytes{job="zookeeper"} > 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is close to its memory limit: delete znodes or raise the limit, before writes are refused"
+
+      - alert: ZooKeeperMemoryFull
+        expr: memory_low{job="zookeeper"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has reached a memory limit: writes that grow the tree are refused"
+
       - alert: ZooKeeperSlowDisk
         expr: increase(fsync_threshold_exceed_count{job="zookeeper"}[10m]) > 3
         labels: {severity: warning}

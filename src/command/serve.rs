@@ -65,6 +65,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let cfg = &options.cfg;
     let authentication = Authentication::load(cfg)?;
     check::warn_of_certificate(cfg, &authentication.between_servers);
+    crate::cores::memory::fit_into(cfg.memory_limit.bytes());
     let (dirs, _locks) = data::claim(cfg)?;
     let mut audit = open_audit(options)?;
     let audit_sender = audit.as_ref().map(AuditLog::sender);

@@ -114,6 +114,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("fsync.warningthresholdms", Obeyed),
     // zkfast's own; Apache takes it for a property of somebody else's.
     ("request.warningthresholdms", Obeyed),
+    ("memoryLimit", Obeyed),
     ("txnLogWriter", Obeyed),
     ("txnLogWritesInFlight", Obeyed),
     ("flushDelay", Moot),

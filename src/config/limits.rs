@@ -1,7 +1,8 @@
 //! The bounds that several rooms or an operator need to know, with their reasons, and what happens when they are reached.
 //!
 //! No queue is without a bound: that of a queue inside one part stands beside its code. Operators set some of these through
-//! `zoo.cfg` (see [`super::ZooCfg`]); the outer limits of those stand here too.
+//! `zoo.cfg` (see [`super::ZooCfg`]); the outer limits of those stand here too. The bounds in bytes of the pipeline and
+//! the links are ceilings: under a memory limit they are smaller ([`super::MemoryBudget`]).
 
 /// Client cores at most: watch masks are one bit per core in a `u64` (`tree/watch`).
 pub const CLIENT_CORES_MAX: usize = 63;
@@ -17,7 +18,7 @@ pub const SUBMIT_LANE_SLOTS: usize = 8192;
 /// the pipeline waits for that core before it commits more; a core that is a quarter full is woken at once.
 pub const COMMIT_LANE_SLOTS: usize = 4096;
 
-/// Submissions that the pipeline takes from the lanes in one turn, so that no core starves the others, and so that the
+/// Small submissions that the pipeline takes from the lanes in one turn (a long one counts as several), so that no core starves the others, and so that the
 /// first of a thousand requests are on their way to the disk while the last are still prepared
 /// (docs/design-decisions.md, "Pipeline").
 pub const SUBMITS_PER_TURN: usize = 256;
@@ -199,18 +200,17 @@ pub const TOLD_LOG_BYTES: u64 = 256 << 20;
 /// them are answered.
 pub const FORWARDED_REQUESTS: usize = 65_536;
 
-/// Bytes of their bodies. Full: as above.
-pub const FORWARDED_BYTES: usize = 64 << 20;
+/// Their bytes, and those of the transactions that a leader has proposed and not applied. Full: as above.
+pub const FORWARDED_BYTES: usize = 8 << 20;
 
 /// Transactions that are applied between two epochs while clients wait for the second one (S25). More: their connections
 /// are closed. As many as may be under way at the end of an epoch.
 pub const SUSPENDED_STEPS: usize = PENDING_TRANSACTIONS;
 
-/// Requests of all learners that a leader has not ordered yet; each learner bounds its own. Full: the link that brought
-/// one more is closed.
+/// Short requests of all learners that fit into [`LEARNERS_REQUEST_BYTES`].
 pub const LEARNERS_REQUESTS: usize = 1 << 20;
 
-/// Bytes of their bodies. Full: as above.
+/// Bytes of the requests of all learners that a leader has not ordered yet. Full: long ones are refused with THROTTLEDOP, and at twice as much the link is closed.
 pub const LEARNERS_REQUEST_BYTES: usize = 512 << 20;
 
 /// Connections that the kernel may hold before they are accepted. Java's 50 loses connections in a reconnect storm; the

@@ -1,9 +1,10 @@
 //! What the operator asked for, as plain values: `zoo.cfg`, Java-style `-D` flags, and the bounds of the server.
 //!
 //! Read once at start, on the main thread, then shared read-only. This room opens the configuration file, the files of
-//! flags beside it, `myid`, a JAAS file and a dynamic configuration file, and nothing else; it knows no socket, no clock and no other room above `wire`.
+//! flags beside it, `myid`, a JAAS file, a dynamic configuration file and the limits of its cgroup, and nothing else; it knows no socket, no clock and no other room above `wire`.
 
 pub mod admin;
+mod cgroup;
 pub(crate) mod client;
 pub(crate) mod effective;
 pub mod encoding;
@@ -14,6 +15,7 @@ pub mod java_flags;
 pub mod keys;
 pub mod limits;
 pub mod log_writes;
+mod memory;
 pub mod my_id;
 pub mod properties;
 pub mod protection;
@@ -31,6 +33,7 @@ pub use ensemble::{Ensemble, EnsembleSettings, Member, MemberKeys, PeerAddress, 
 pub use environment::Environment;
 pub use error::ConfigError;
 pub use java_flags::JavaFlags;
+pub use memory::{MemoryBudget, MemoryLimit};
 pub use reports::ReportKeys;
 pub use whitelist::Whitelist;
 pub use zoo_cfg::ZooCfg;

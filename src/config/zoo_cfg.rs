@@ -16,6 +16,7 @@ use super::java_flags::JavaFlags;
 use super::keys::{self, Treatment, Way};
 use super::limits;
 use super::log_writes::{LogWriteKeys, SnapshotMethod};
+use super::memory::MemoryLimit;
 use super::my_id;
 use super::properties;
 use super::protection::Protection;
@@ -106,6 +107,8 @@ pub struct ZooCfg {
     pub whitelist: Whitelist,
     /// `extendedTypesEnabled`: TTL nodes.
     pub extended_types: bool,
+    /// `memoryLimit`, or what the cgroup or the machine allows.
+    pub memory_limit: MemoryLimit,
     /// What holds clients back.
     pub protection: Protection,
     /// What is told over HTTP.
@@ -312,6 +315,7 @@ impl ZooCfg {
             outstanding_limit: outstanding_limit(&mut set),
             frame_bytes_limit,
             whitelist,
+            memory_limit: MemoryLimit::read(&mut set)?,
             protection: Protection::read(&mut set)?,
             admin: AdminKeys::read(&mut set)?,
             reports: ReportKeys::read(&mut set),

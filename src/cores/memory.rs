@@ -14,9 +14,12 @@
 use super::placement::Everywhere;
 use rustix::mm::{Advice, madvise};
 use std::{
+    cell::Cell,
     collections::VecDeque,
     ffi::c_void,
+    fs::File,
     io,
+    os::unix::fs::FileExt,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -135,6 +138,64 @@ pub fn give_back() {
     // SAFETY: it takes no pointer and works on the calling thread's own heap, which no other thread touches: pages without
     // a block that is given out go back to the kernel, and no block that is given out moves or ends.
     unsafe { libmimalloc_sys::mi_collect(true) }
+}
+
+/// How often all threads were asked to give memory back. Like the allocator, it belongs to the process.
+static GIVE_BACK_ROUND: AtomicUsize = AtomicUsize::new(0);
+
+/// Gives back what this thread has freed, and asks the others to. Memory that one thread allocated and another freed is neither
+/// used again nor given back until the first one does something about it.
+pub(crate) fn give_back_everywhere() {
+    GIVE_BACK_ROUND.fetch_add(1, Ordering::Relaxed);
+    give_back_if_asked();
+}
+
+/// For each thread that lives long and allocates much, now and then.
+pub(crate) fn give_back_if_asked() {
+    thread_local!(static DONE: Cell<usize> = const { Cell::new(0) });
+    let round = GIVE_BACK_ROUND.load(Ordering::Relaxed);
+    if DONE.replace(round) != round {
+        give_back();
+    }
+}
+
+/// Runs `work` on a thread that ends with it, so that the threads which free its memory later can use that memory again.
+pub(crate) fn on_passing_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work)?;
+        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+/// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.
+const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
+
+/// Suits the process to its memory limit, before it allocates much.
+pub(crate) fn fit_into(limit_bytes: Option<u64>) {
+    if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN) {
+        // Where the kernel refuses, the limit is reached a little sooner.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
+
+/// Measures the memory of the process that the kernel cannot take back: what is resident and no page of a file.
+#[derive(Debug)]
+pub(crate) struct ResidentSize(File);
+
+impl ResidentSize {
+    /// `None` without `/proc`.
+    pub(crate) fn open() -> Option<Self> {
+        File::open("/proc/self/statm").ok().map(Self)
+    }
+
+    /// One system call of some microseconds.
+    pub(crate) fn bytes(&self) -> u64 {
+        let mut text = [0; 160];
+        let length = self.0.read_at(&mut text, 0).unwrap_or(0);
+        let text = std::str::from_utf8(&text[..length]).unwrap_or_default();
+        let pages = |index| text.split(' ').nth(index).and_then(|field| field.parse().ok()).unwrap_or(0_u64);
+        pages(1).saturating_sub(pages(2)) * rustix::param::page_size() as u64
+    }
 }
 
 #[cfg(test)]

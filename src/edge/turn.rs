@@ -181,6 +181,7 @@ impl ClientCore {
             if self.core.has_freed_much() {
                 memory::give_back();
             }
+            memory::give_back_if_asked();
             self.next_sweep_ms = now_ms + self.core.sweep_interval_ms();
         }
         self.end_turn();

@@ -383,6 +383,10 @@ impl PeerLinks for Links {
         self.context.waker.clone()
     }
 
+    fn queues_above(&self, bytes: usize) -> Vec<(LinkId, usize)> {
+        self.quorum.queues().filter(|(_, queued)| *queued > bytes).collect()
+    }
+
     fn server_at(&self, link: LinkId) -> Option<ServerId> {
         self.quorum.server_at(link)
     }

@@ -80,6 +80,11 @@ pub trait PeerLinks {
     /// Lets any thread end the pipeline's sleep.
     fn waker(&self) -> Waker;
 
+    /// The links for which more than so many bytes are queued, with their bytes.
+    fn queues_above(&self, _bytes: usize) -> Vec<(LinkId, usize)> {
+        Vec::new()
+    }
+
     /// Who is at the other end of a link, as far as that is known.
     fn server_at(&self, link: LinkId) -> Option<ServerId>;
 

@@ -48,7 +48,9 @@ enum LinkTrouble {
         "{0} bytes are kept for packets of learners that are not whole yet, and most of them for this one"
     )]
     Crowded(usize),
-    #[error("{0} bytes wait to be sent to it, more than a link may hold: the other side reads too slowly")]
+    #[error(
+        "{0} bytes wait to be sent to it, more than a link may hold: the other side reads too slowly. It reconnects and catches up; check its network and disk"
+    )]
     Overflow(usize),
     #[error("the history or snapshot for it could not be read: {0}")]
     Transfer(io::Error),
@@ -563,6 +565,11 @@ impl QuorumPort {
         while let Some(id) = self.links.keys().next().copied() {
             self.close(id, context);
         }
+    }
+
+    /// Each link with the bytes that wait for it.
+    pub(super) fn queues(&self) -> impl Iterator<Item = (LinkId, usize)> {
+        self.links.iter().map(|(id, link)| (*id, link.outbox.waiting_bytes()))
     }
 
     pub(super) fn server_at(&self, id: LinkId) -> Option<ServerId> {

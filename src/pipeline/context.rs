@@ -2,6 +2,7 @@
 
 use super::options::PipelineOptions;
 use crate::{
+    config::MemoryBudget,
     cores::{clock::Clock, stage_times::Milestone},
     status::{MetricsRegistry, PipelineCounters, histogram::Histogram},
 };
@@ -11,6 +12,7 @@ use zkfast_wire::Zxid;
 /// Only the turn changes it.
 pub(super) struct TurnContext {
     pub(super) options: PipelineOptions,
+    pub(super) budget: MemoryBudget,
     pub(super) clock: Clock,
     pub(super) counters: Arc<PipelineCounters>,
     /// The server's clock at the start of this turn, milliseconds.
@@ -26,7 +28,16 @@ impl TurnContext {
     /// That of a standalone server.
     pub(super) fn new(options: PipelineOptions, clock: Clock, counters: Arc<PipelineCounters>) -> Self {
         let (now_ms, wall_ms) = (clock.now_ms(), clock.wall_ms());
-        Self { options, clock, counters, now_ms, wall_ms, registry: None, leader_serves: true }
+        Self {
+            options,
+            budget: MemoryBudget::UNLIMITED,
+            clock,
+            counters,
+            now_ms,
+            wall_ms,
+            registry: None,
+            leader_serves: true,
+        }
     }
 
     /// That of a member of an ensemble.

@@ -106,13 +106,16 @@ impl<F: LogDisk> Pipeline<F> {
             // Between a learner's clients and the leader.
             (Effect::Request { link, request }, Some(peers)) => {
                 if let ServingRole::Leader(leader) = role
-                    && !leader.queue_request(link, request)
+                    && !leader.queue_request(link, request, owners.context.budget.learner_request_bytes())
                 {
                     peers.disconnect(link, Trouble::TooMany);
                     owners.replication.queue(Event::Down { link });
                 }
             }
-            (Effect::Touched { link, data }, _) => {
+            (Effect::Touched { link, data }, peers) => {
+                if let Some(server) = peers.and_then(|peers| peers.server_at(link)) {
+                    owners.memory.note_report(server, &data, owners.context.now_ms);
+                }
                 if let ServingRole::Leader(leader) = role {
                     leader.touch_forwarded(owners, link, &data);
                 }

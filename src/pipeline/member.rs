@@ -9,7 +9,6 @@ use super::{
     peers::{Peers, ReceivedSnapshot},
     roles::ServingRole,
 };
-use crate::config::limits;
 use zkfast_wire::Packet;
 use zkfast_zab::{Event, Role, Trouble};
 
@@ -44,6 +43,11 @@ impl<F: LogDisk> Pipeline<F> {
     /// Hands the packets of this turn to the sockets.
     pub(super) fn flush_links(&mut self) {
         self.with_peers(|peers, _, _| peers.flush());
+    }
+
+    /// Once a turn: a long queue for a learner pauses a leader's writes.
+    pub(super) fn watch_link_queues(&mut self) {
+        self.with_peers(|peers, owners, role| peers.watch_queues(owners, role.is_leader()));
     }
 
     /// Tells `zab` how far the log was purged, once a tick.
@@ -129,7 +133,13 @@ impl<F: LogDisk> Pipeline<F> {
     /// Delivers what the other servers sent, one event after the other; whether there was anything.
     fn receive_packets(&mut self) -> bool {
         let Some(peers) = &mut self.peers else { return false };
-        if self.role.is_learner() && self.owners.log.backlog_bytes() > limits::UNWRITTEN_BYTES {
+        let Owners { log, fanout, context, replication, .. } = &self.owners;
+        let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes() || fanout.is_lagging();
+        // Also while it catches up, before it serves.
+        if is_behind
+            && (self.role.is_learner()
+                || matches!(replication.node().role(), Role::Following { .. } | Role::Observing { .. }))
+        {
             // The leader gets no answers either, and drops this server; or its silence ends the role here.
             peers.pause_reads();
             return false;

@@ -7,11 +7,12 @@
 //! |---|---|---|
 //! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop | all below |
 //! | by role | [`roles`]: what becomes of clients' requests; [`peers`]: the other servers | the [`owners`], which they borrow for one call |
-//! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`] | no other owner |
+//! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`], [`admission`], [`memory_guard`] | no other owner |
 //!
 //! Always asserted: applied <= committed, durable <= appended, and a follower acknowledges only what is durable or committed.
 //! An error of the log ends the process: nothing is acknowledged after it, and nothing is retried.
 
+mod admission;
 mod context;
 mod effects;
 mod fanout;
@@ -19,6 +20,7 @@ mod fatal;
 mod local_sessions;
 mod log_writer;
 mod member;
+mod memory_guard;
 mod options;
 mod owners;
 mod peers;
@@ -37,14 +39,17 @@ mod tests;
 mod turn;
 
 use crate::{
+    config::MemoryBudget,
     cores::{clock::Clock, lanes::Doorbell},
     status::PipelineCounters,
     storage::{LogDevice, TxnLog},
 };
+use admission::WriteAdmission;
 use context::TurnContext;
 use fanout::Fanout;
 use local_sessions::LocalSessions;
 use log_writer::LogWriter;
+use memory_guard::MemoryGuard;
 pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
 use owners::Owners;
 use peers::Peers;
@@ -153,11 +158,24 @@ impl<F: LogDisk> Pipeline<F> {
                 state: StateMachine::new(tree, &context),
                 replication,
                 sessions: SessionTable::new(options, context.clock.start_ms()),
+                admission: WriteAdmission::new(context.budget),
+                memory: MemoryGuard::new(context.budget, Arc::clone(&context.counters)),
                 local: None,
                 held: VecDeque::new(),
                 context,
             },
         }
+    }
+
+    /// The same pipeline under a memory limit; before its first turn. Without this call it has none.
+    #[must_use]
+    pub fn with_memory_budget(mut self, budget: MemoryBudget) -> Self {
+        let owners = &mut self.owners;
+        owners.context.budget = budget;
+        owners.admission = WriteAdmission::new(budget);
+        owners.memory = MemoryGuard::new(budget, Arc::clone(&owners.context.counters));
+        owners.fanout.keep_at_most(budget.old_version_bytes() as u64);
+        self
     }
 
     /// The last transaction that the log has reported durable.

@@ -3,24 +3,27 @@
 //! No owner knows another, a role, or the turn. The few steps that all roles share stand here.
 
 use super::{
+    admission::{self, WriteAdmission},
     context::TurnContext,
     fanout::Fanout,
     local_sessions::LocalSessions,
     log_writer::LogWriter,
+    memory_guard::{self, MemoryGuard},
     options::LogDisk,
     questions::{LaterAnswer, Question},
     replication::Replication,
     sessions::SessionTable,
-    state::StateMachine,
+    state::{Proposal, StateMachine},
 };
 use crate::cores::{
     audit::{AuditEvent, AuditResult, Audited},
     messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
 };
+use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Applied, Changes};
-use zkfast_wire::{OpCode, SessionId};
+use zkfast_wire::{OpCode, Request, SessionId, Zxid};
 use zkfast_zab::Event;
 
 /// All state that outlives a role.
@@ -31,6 +34,8 @@ pub(super) struct Owners<F: LogDisk> {
     pub(super) replication: Replication,
     pub(super) fanout: Fanout,
     pub(super) sessions: SessionTable,
+    pub(super) admission: WriteAdmission,
+    pub(super) memory: MemoryGuard,
     /// `None` unless `localSessionsEnabled`.
     pub(super) local: Option<LocalSessions>,
     /// Requests that were taken from the lanes in an earlier epoch and not ordered. They go before all in the lanes.
@@ -41,6 +46,47 @@ impl<F: LogDisk> Owners<F> {
     /// Delivers an event to `zab`. The effect loop carries out what it leads to.
     pub(super) fn deliver(&mut self, event: Event) {
         self.replication.deliver(&self.context, event);
+    }
+
+    /// Prepares a transaction within the budgets, and returns its record. A write for which there is no memory becomes an error.
+    #[inline]
+    pub(super) fn prepare(&mut self, proposal: &Proposal<'_>, zxid: Zxid) -> Bytes {
+        let (tree, time_ms) = (self.state.tree(), self.context.wall_ms);
+        let (record, overhead) = match proposal.request {
+            Ok(request) if self.memory.refuses(tree, request) => {
+                let refused = Proposal { request: Err(memory_guard::REFUSAL), ..*proposal };
+                (self.state.prepare(&refused, zxid, time_ms), 0)
+            }
+            Ok(Request::CloseSession)
+                if tree.ephemerals_count_of(proposal.session) >= admission::LARGE_SESSION_EPHEMERALS =>
+            {
+                self.admission.admit(0);
+                self.admission.drain();
+                return self.state.prepare_large_close(proposal, zxid, time_ms);
+            }
+            request => {
+                let overhead =
+                    request.map_or(0, |request| admission::overhead_of(tree, proposal.session, request));
+                (self.state.prepare(proposal, zxid, time_ms), overhead)
+            }
+        };
+        self.admission.admit(record.len() + overhead);
+        record
+    }
+
+    /// Once a turn, before requests are taken: brings the budgets up to date.
+    pub(super) fn watch_budgets(&mut self, is_leader: bool) {
+        let Self { state, memory, admission, context, .. } = self;
+        admission.release(state.last_ordered(), state.last_applied());
+        if memory.is_measurement_due(state.applied_bytes(), context.now_ms) {
+            if !is_leader {
+                memory.forget_learners();
+            }
+            memory.measure(state.applied_bytes(), context.now_ms, |is_urgent| {
+                state.give_back(is_urgent, context.clock)
+            });
+        }
+        memory.watch_tree(state.tree().memory_bytes());
     }
 
     /// See [`LogWriter::lacks_space`].

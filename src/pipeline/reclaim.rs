@@ -1,6 +1,7 @@
-//! An idle pipeline frees the old versions that its transactions left behind, and returns their memory to the kernel.
+//! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
+//! the tree has shrunk, and near the memory limit.
 
-use crate::cores::memory;
+use crate::cores::{clock::Clock, memory};
 use zkfast_tree::Tree;
 
 /// Steps of [`Tree::reclaim`] in one turn: some 100 microseconds, which is what a request may have to wait.
@@ -18,6 +19,15 @@ const GIVE_BACK_BYTES: u64 = 16 << 20;
 /// What a step of [`Tree::reclaim`] counts towards that. The end of a session is a short transaction that frees any number of znodes.
 const STEP_BYTES: u64 = 100;
 
+/// With more records waiting than are ever in flight, a busy pipeline frees some in each turn, too.
+const BACKLOG_RECORDS: usize = 1 << 16;
+
+/// Steps of [`Tree::reclaim`] before memory is given back near the limit: a few milliseconds.
+const URGENT_STEPS: usize = 32 * STEPS_PER_TURN;
+
+/// A busy pipeline spends one part in so many of its time on giving memory back, at most.
+const GIVE_BACK_TIME_DIVISOR: u64 = 20;
+
 /// Times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
@@ -25,12 +35,21 @@ pub(super) struct Reclaimer {
     applied_bytes: u64,
     active_ms: u64,
     freed_bytes: u64,
+    /// The largest size of the tree since memory was given back.
+    tree_bytes_peak: u64,
+    next_give_back_ms: u64,
 }
 
 impl Reclaimer {
-    /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. Returns whether there is
-    /// more to free at once.
-    pub(super) fn work(&mut self, tree: &mut Tree, applied_bytes: u64, now_ms: u64) -> bool {
+    /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. `is_settled`: no
+    /// transaction is pending. Returns whether there is more to free at once.
+    pub(super) fn work(
+        &mut self,
+        tree: &mut Tree,
+        applied_bytes: u64,
+        is_settled: bool,
+        now_ms: u64,
+    ) -> bool {
         if now_ms < self.next_round_ms {
             return false;
         }
@@ -46,11 +65,54 @@ impl Reclaimer {
             self.active_ms = now_ms;
         } else if self.freed_bytes >= GIVE_BACK_BYTES && now_ms >= self.active_ms + QUIET_MS {
             self.freed_bytes = 0;
-            memory::give_back();
+            release(tree, is_settled);
         }
         self.next_round_ms = now_ms + PAUSE_MS;
         false
     }
+
+    /// In every turn.
+    pub(super) fn work_off_backlog(tree: &mut Tree) {
+        if tree.waiting_count() > BACKLOG_RECORDS {
+            tree.reclaim(STEPS_PER_TURN / 4);
+        }
+    }
+
+    /// A few times a second, busy or not. Gives memory back if the process is near its limit (`is_urgent`), or the tree has lost an
+    /// eighth and that is freed. Returns whether it did.
+    pub(super) fn give_back(
+        &mut self,
+        tree: &mut Tree,
+        is_urgent: bool,
+        is_settled: bool,
+        clock: Clock,
+    ) -> bool {
+        let tree_bytes = tree.memory_bytes();
+        self.tree_bytes_peak = self.tree_bytes_peak.max(tree_bytes);
+        let has_shrunk = self.tree_bytes_peak - tree_bytes
+            >= (self.tree_bytes_peak / 8).max(GIVE_BACK_BYTES / 4)
+            && tree.waiting_count() < STEPS_PER_TURN;
+        if !has_shrunk && !is_urgent || clock.now_ms() < self.next_give_back_ms {
+            return false;
+        }
+        if has_shrunk {
+            self.tree_bytes_peak = tree_bytes;
+        }
+        let begun_ns = clock.now_ns();
+        tree.reclaim(URGENT_STEPS);
+        release(tree, is_settled);
+        self.next_give_back_ms =
+            clock.now_ms() + (clock.now_ns() - begun_ns) * GIVE_BACK_TIME_DIVISOR / 1_000_000;
+        true
+    }
+}
+
+fn release(tree: &mut Tree, is_settled: bool) {
+    if is_settled {
+        // The tables of prepared changes are as large as they ever had to be.
+        tree.discard_pending();
+    }
+    memory::give_back_everywhere();
 }
 
 #[cfg(test)]
@@ -68,11 +130,11 @@ mod tests {
             write_record(&mut tree, zxid(counter), &counter.to_string());
         }
         assert!(
-            !reclaimer.work(&mut tree, 0, 0) && tree.waiting_count() >= WRITES - 1,
+            !reclaimer.work(&mut tree, 0, true, 0) && tree.waiting_count() >= WRITES - 1,
             "the reader needs them"
         );
         drop(reader);
-        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, PAUSE_MS)).count();
+        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, true, PAUSE_MS)).count();
         assert!(turns >= WRITES / STEPS_PER_TURN - 1, "{turns} turns");
         assert_eq!(tree.waiting_count(), 0);
     }

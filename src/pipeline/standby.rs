@@ -74,14 +74,16 @@ impl<T> Handoff<T> {
 
     /// Waits until it was left there for longer than `timeout`, and takes it; `None` when there are no more turns.
     fn stand_by(&self, timeout: Duration) -> Option<T> {
-        let mut place = self.place();
         loop {
+            // The tree may have been built on this thread.
+            memory::give_back_if_asked();
+            let mut place = self.place();
             match &*place {
                 Place::Ended => return None,
                 Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }
-            place = self.ended.wait_timeout(place, timeout).expect("nobody panics here").0;
+            drop(self.ended.wait_timeout(place, timeout).expect("nobody panics here"));
         }
     }
 

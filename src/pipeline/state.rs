@@ -9,7 +9,11 @@ use super::{
     reclaim::Reclaimer,
     snapshots::Snapshots,
 };
-use crate::{config::limits, cores::messages::ReplyAddress, status::PipelineCounters};
+use crate::{
+    config::limits,
+    cores::{clock::Clock, messages::ReplyAddress},
+    status::PipelineCounters,
+};
 use bytes::{Bytes, BytesMut};
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_tree::{Applied, Ask, Reader, SnapshotWriter, Tree, quota::Exceeded};
@@ -138,6 +142,17 @@ impl StateMachine {
         record
     }
 
+    /// The same for the end of a session with very many ephemerals: see [`Tree::prepare_large_close`].
+    #[cold]
+    pub(super) fn prepare_large_close(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
+        let mut record = Vec::new();
+        self.tree.prepare_large_close(proposal.session, proposal.cxid.0, zxid, time_ms, &mut record);
+        let record = Bytes::from(record);
+        self.counters.appended.increment();
+        self.push_pending(Proposed { zxid, record: record.clone(), asker: proposal.asker });
+        record
+    }
+
     /// Keeps a record of the log until it is applied. False if this server prepared it, and has it already.
     pub(super) fn receive(&mut self, zxid: Zxid, record: &Bytes) -> bool {
         let is_new = self.pending.back().is_none_or(|last| last.zxid < zxid);
@@ -206,7 +221,7 @@ impl StateMachine {
             Err(error) => panic!("transaction {} cannot be applied: {error}", pending.zxid),
         };
         assert_eq!(applied.header.zxid, pending.zxid, "applied out of order");
-        self.applied_bytes += kept_bytes(pending.record.len());
+        self.applied_bytes += kept_bytes(pending.record.len(), &applied);
         match self.applied_times.last_mut() {
             Some((time_ms, count)) if *time_ms == applied.header.time_ms => *count += 1,
             _ => self.applied_times.push((applied.header.time_ms, 1)),
@@ -217,10 +232,11 @@ impl StateMachine {
     /// Applies the oldest pending transaction, if it is not after `through`, as recovery does.
     pub(super) fn replay_next(&mut self, through: Zxid) -> Option<Applied> {
         let oldest = self.pending.pop_front_if(|oldest| oldest.zxid <= through)?;
-        let applied = self.tree.apply(&oldest.record);
-        Some(applied.unwrap_or_else(|error| {
+        let applied = self.tree.apply(&oldest.record).unwrap_or_else(|error| {
             end_process("a transaction cannot be applied", format_args!("{}: {error}", oldest.zxid))
-        }))
+        });
+        self.applied_bytes += kept_bytes(oldest.record.len(), &applied);
+        Some(applied)
     }
 
     /// The header times of what was applied since the last call, in runs: a time, and how many transactions have it.
@@ -235,10 +251,10 @@ impl StateMachine {
         while self.pending.pop_back_if(|last| last.zxid > zxid).is_some() {}
     }
 
-    /// From here on `tree` is the state, and nothing is pending.
-    pub(super) fn replace(&mut self, tree: Tree) {
+    /// From here on `tree` is the state, and nothing is pending. Returns the tree that it replaces.
+    pub(super) fn replace(&mut self, tree: Tree) -> Tree {
         self.pending.clear();
-        self.tree = tree;
+        std::mem::replace(&mut self.tree, tree)
     }
 
     /// Shows the ensemble's configuration to clients (T44). Only while no client is served.
@@ -283,12 +299,19 @@ impl StateMachine {
 
     /// In an idle turn; whether there is more to free at once.
     pub(super) fn reclaim(&mut self, now_ms: u64) -> bool {
-        self.reclaimer.work(&mut self.tree, self.applied_bytes, now_ms)
+        self.reclaimer.work(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
+    }
+
+    /// See [`Reclaimer::give_back`].
+    pub(super) fn give_back(&mut self, is_urgent: bool, clock: Clock) -> bool {
+        self.reclaimer.give_back(&mut self.tree, is_urgent, self.pending.is_empty(), clock)
     }
 
     /// Once a turn.
-    pub(super) fn watch_helpers(&mut self) {
-        self.helpers.watch(&self.tree, self.applied_bytes);
+    pub(super) fn watch_helpers(&mut self, context: &TurnContext) {
+        let kept_bytes_max = context.budget.old_version_bytes() as u64;
+        self.helpers.watch(&self.tree, self.applied_bytes, kept_bytes_max, context.now_ms);
+        Reclaimer::work_off_backlog(&mut self.tree);
     }
 
     /// Whether a helper thread is stalled in the middle of a read, and no more old versions can be kept for it.

@@ -4,7 +4,7 @@
 //!
 //! 1. A finished flush becomes the event Durable; what that commits is applied and sent to every client core.
 //! 2. What the other servers have sent becomes events, one after the other.
-//! 3. Requests of learners, then of the own clients, are ordered or forwarded, a bounded number a turn.
+//! 3. Requests of learners and of the own clients are ordered or forwarded, a bounded amount of work a turn.
 //! 4. The packets of the turn go to the sockets, then the records of the turn to the log: network and disk run side by
 //!    side. If the log may start a flush, it does so for what it has buffered: group commit without a timer.
 //!
@@ -17,6 +17,7 @@
 
 use super::{
     Pipeline,
+    admission::work_of,
     options::{LogDisk, StopFlag},
     roles::ServingRole,
 };
@@ -33,12 +34,15 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Zxid, jute::leading_buffer};
+use zkfast_wire::{OpCode, Zxid, jute::leading_buffer};
 use zkfast_zab::{Event, ROLLOVER_MARGIN};
 
 /// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
 /// of an idle server, and as many of the thread that stands by, are not to be seen in `top`.
 pub const SLEEP_MAX: Duration = Duration::from_millis(50);
+
+/// Longest sleep while a reader is waited for, which rings no bell when it has caught up.
+const READER_POLL: Duration = Duration::from_millis(2);
 
 /// How long a member that stops waits for what is in flight, milliseconds. Without a quorum it would wait for ever.
 const STOP_TIMEOUT_MS: u64 = 1000;
@@ -73,6 +77,8 @@ pub(super) struct Schedule {
     expectation: Expectation,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
+    /// Whether the own clients come before the learners. It changes when there was space for only one of them.
+    is_own_first: bool,
     /// Submissions that are taken from a lane together; empty between two drains.
     group: Vec<Submission>,
 }
@@ -84,6 +90,7 @@ impl Schedule {
             stop_by_ms: None,
             expectation: Expectation::default(),
             first_core: 0,
+            is_own_first: false,
             group: Vec::new(),
         }
     }
@@ -98,9 +105,16 @@ fn path_of(submission: &Submission) -> Option<&[u8]> {
 }
 
 /// A group is submitted whole, so it must fit into what is left of the log's reserve: a half of its window, which is one request of
-/// the default `jute.maxbuffer` behind short ones.
+/// the default `jute.maxbuffer` behind short ones. And nothing may be admitted after the end of a large session.
 fn ends_group(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() > 4096)
+    matches!(submission, Submission::Write(write) if write.body.len() > 4096 || write.op == OpCode::CloseSession)
+}
+
+fn work_of_submission(submission: &Submission) -> usize {
+    match submission {
+        Submission::Write(write) => work_of(write.op, write.body.len()),
+        _ => 1,
+    }
 }
 
 impl<F: LogDisk> Pipeline<F> {
@@ -155,23 +169,22 @@ impl<F: LogDisk> Pipeline<F> {
             owners.context.now_ms,
         );
         self.role.take_touches(owners);
-        owners.state.watch_helpers();
+        owners.state.watch_helpers(&owners.context);
         if self.awaits_reader() {
             self.wait_for_reader();
             return Ok(false);
         }
         is_busy |= self.serve_peers();
         self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms);
+        self.owners.watch_budgets(self.role.is_leader());
+        self.watch_link_queues();
         if !self.is_backed_up() {
             // A server that stops begins nothing more by itself, either.
             if takes_submissions {
                 is_busy |= self.expire_sessions();
                 is_busy |= self.reap();
             }
-            is_busy |= self.order_forwarded();
-            if takes_submissions {
-                is_busy |= self.drain_submissions();
-            }
+            is_busy |= self.take_requests(takes_submissions);
         }
         self.flush_links();
         self.write_log()?;
@@ -234,7 +247,10 @@ impl<F: LogDisk> Pipeline<F> {
         if peers.is_flush_due(owners) {
             owners.log.flush()?;
         }
-        peers.trim_history(owners.log.durable().min(owners.state.last_applied()));
+        peers.trim_history(
+            owners.log.durable().min(owners.state.last_applied()),
+            owners.context.budget.history_bytes(),
+        );
         Ok(())
     }
 
@@ -244,11 +260,22 @@ impl<F: LogDisk> Pipeline<F> {
     pub(super) fn is_backed_up(&self) -> bool {
         self.owners.log.is_backed_up()
             || self.awaits_reader()
+            || self.owners.fanout.is_lagging()
             || self.role.is_backed_up(&self.owners)
             || self.owners.fanout.has_overflow() && !Mutation::OverflowUnbounded.is_on()
     }
 
-    /// Takes a bounded number of submissions from the lanes, from each core in turn; whether there were any.
+    /// Takes requests of learners and, if `takes_own`, of the own clients; whether there were any.
+    fn take_requests(&mut self, takes_own: bool) -> bool {
+        let is_own_first = self.schedule.is_own_first;
+        let mut any = is_own_first && takes_own && self.drain_submissions();
+        any |= self.order_forwarded();
+        any |= !is_own_first && takes_own && self.drain_submissions();
+        self.schedule.is_own_first ^= any && self.is_backed_up();
+        any
+    }
+
+    /// Takes a bounded amount of work from the lanes, from each core in turn; whether there were any.
     fn drain_submissions(&mut self) -> bool {
         self.roll_over();
         let mut left = limits::SUBMITS_PER_TURN;
@@ -266,36 +293,36 @@ impl<F: LogDisk> Pipeline<F> {
         // A share for each core, so that a busy one cannot keep the others waiting.
         let (cores, first) = (self.owners.fanout.core_count(), self.schedule.first_core);
         let share = left.div_ceil(cores);
+        let mut any = left < limits::SUBMITS_PER_TURN;
         for core in (first..cores).chain(0..first) {
             let mut own = share.min(left);
             while own > 0
                 && !self.is_backed_up()
-                && let count @ 1.. = self.submit_group(core, own.min(group_max))
+                && let work @ 1.. = self.submit_group(core, own.min(group_max))
             {
-                own -= count;
-                left -= count;
+                (own, left, any) = (own.saturating_sub(work), left.saturating_sub(work), true);
+                self.schedule.first_core = (core + 1) % cores;
             }
         }
-        self.schedule.first_core = (first + 1) % cores;
-        left < limits::SUBMITS_PER_TURN
+        any
     }
 
-    /// Submits at most `count_max` of a core's submissions, whose znodes are prefetched together; returns how many.
-    fn submit_group(&mut self, core: usize, count_max: usize) -> usize {
-        let mut group = std::mem::take(&mut self.schedule.group);
-        while group.len() < count_max
+    /// Submits some of a core's submissions, whose znodes are prefetched together, until they make `work_max`; returns their work.
+    fn submit_group(&mut self, core: usize, work_max: usize) -> usize {
+        let (mut group, mut work) = (std::mem::take(&mut self.schedule.group), 0);
+        while work < work_max
             && !group.last().is_some_and(ends_group)
             && let Some(submission) = self.owners.fanout.next_submission(core)
         {
+            work += work_of_submission(&submission);
             group.push(submission);
         }
-        let count = group.len();
         self.state().prefetch(group.iter().filter_map(path_of));
         for submission in group.drain(..) {
             self.submit(core, submission);
         }
         self.schedule.group = group;
-        count
+        work
     }
 
     #[inline]
@@ -304,18 +331,18 @@ impl<F: LogDisk> Pipeline<F> {
         self.settle();
     }
 
-    /// Orders what learners have forwarded, a bounded number a turn; whether there was any.
+    /// Orders what learners have forwarded, a bounded amount of work a turn; whether there was any.
     fn order_forwarded(&mut self) -> bool {
-        let mut count = 0;
-        while count < limits::SUBMITS_PER_TURN
+        let mut work = 0;
+        while work < limits::SUBMITS_PER_TURN
             && !self.is_backed_up()
             && let ServingRole::Leader(leader) = &mut self.role
-            && leader.order_next_forwarded(&mut self.owners)
+            && let Some(more) = leader.order_next_forwarded(&mut self.owners)
         {
             self.settle();
-            count += 1;
+            work += more;
         }
-        count > 0
+        work > 0
     }
 
     /// Closes sessions whose deadline has passed, a bounded number a turn, so that a storm of expiries does not stall the others;
@@ -408,6 +435,9 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
+        if self.owners.fanout.is_lagging() || self.owners.state.awaits_helper() {
+            return READER_POLL;
+        }
         let Some(peers) = &self.peers else { return SLEEP_MAX };
         let next_ms = self.schedule.next_tick_ms.min(peers.next_deadline_ms());
         Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms())).min(SLEEP_MAX)
@@ -445,7 +475,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     fn sleep(&mut self, bell: &Bell, stop: &StopFlag) {
         let bell = match bell {
-            Bell::Alone(sleeper) => return sleeper.sleep(SLEEP_MAX, || self.may_sleep(stop)),
+            Bell::Alone(sleeper) => return sleeper.sleep(self.sleep_limit(), || self.may_sleep(stop)),
             Bell::Member(bell) => bell,
         };
         if self.peers.as_mut().is_some_and(|peers| peers.sit_out_pause()) {

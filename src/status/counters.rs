@@ -227,6 +227,18 @@ pub struct BackupCounters {
     pub restores_limited: Counter,
 }
 
+/// The memory limit, as [`MemoryStatus`](super::MemoryStatus) describes it.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryCounters {
+    pub(crate) limit_bytes: Gauge,
+    pub(crate) used_bytes: Gauge,
+    pub(crate) tree_limit_bytes: Gauge,
+    pub(crate) tree_bytes: Gauge,
+    /// 1 while writes are refused for lack of memory.
+    pub(crate) low: Gauge,
+    pub(crate) refusals: Counter,
+}
+
 /// The numbers of the pipeline core.
 #[derive(Debug, Default)]
 #[repr(align(128))]
@@ -253,6 +265,8 @@ pub struct PipelineCounters {
     pub refused_for_space: Counter,
     /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).
     pub leaderships_given_up: Counter,
+    /// How close the server is to its memory limit.
+    pub(crate) memory: MemoryCounters,
     /// Requests refused because of a hard quota, by the first name of its path (T42).
     pub quota_refusals: NamedCounters,
     /// Sessions that ran out of time.

@@ -138,6 +138,11 @@ pub(super) const COUNTS: &[CountMetric] = &[
         "writes and new sessions refused because the disk is full",
     ),
     row(
+        "memory_refused_count",
+        Server(|pipeline, _| pipeline.memory.refusals.get()),
+        "writes refused because of the memory limit",
+    ),
+    row(
         "leadership_given_up_count",
         Server(|pipeline, _| pipeline.leaderships_given_up.get()),
         "times that this server handed over because its disk was full or hung",

@@ -316,6 +316,11 @@ fn gauges(status: &StatusSnapshot, metrics: &mut Metrics) {
     metrics.integer("open_file_descriptor_count", status.files.0 as i64);
     metrics.integer("max_file_descriptor_count", status.files.1.min(i64::MAX as u64) as i64);
     metrics.integer("log_space_low", status.log_space_low as i64);
+    metrics.integer("memory_low", status.memory.is_low.into());
+    metrics.integer("memory_limit_bytes", status.memory.limit_bytes as i64);
+    metrics.integer("memory_used_bytes", status.memory.used_bytes as i64);
+    metrics.integer("memory_tree_limit_bytes", status.memory.tree_limit_bytes as i64);
+    metrics.integer("memory_tree_bytes", status.memory.tree_bytes as i64);
     metrics.gauge("connection_drop_probability", None, Value::Double(0.0));
     let [last, min, max] = status.response_bytes;
     metrics.integer("last_client_response_size", last);

@@ -201,6 +201,7 @@ impl MetricsRegistry {
                 _ => (0, 0),
             },
             resident_bytes: if word == Word::Mntr { environment::resident_bytes() } else { 0 },
+            memory: self.pipeline.memory.read(),
             cores: cores.collect(),
             core_cpu_ms,
             certificate_days: certificate_days.into_values().flatten().collect(),

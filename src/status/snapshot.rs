@@ -82,6 +82,8 @@ pub struct StatusSnapshot {
     pub files: (u64, u64),
     /// Memory of the process, bytes: for `mntr`.
     pub resident_bytes: u64,
+    /// How close the server is to its memory limit.
+    pub memory: super::MemoryStatus,
     /// Each client core.
     pub cores: Vec<CoreStatus>,
     /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.

@@ -13,14 +13,18 @@ pub struct FileMap(Option<Mmap>);
 impl FileMap {
     /// Maps the file at `path`, to be read once from front to back.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
+        Self::of(&File::open(path)?)
+    }
+
+    /// The same for a file that is open, and that nothing writes any more.
+    pub(super) fn of(file: &File) -> io::Result<Self> {
         if file.metadata()?.len() == 0 {
             // An empty file cannot be mapped.
             return Ok(Self(None));
         }
         // SAFETY: the data directory is locked by this process, and within it a file is cut or written only when no
         // map of it exists: recovery drops its maps before it repairs, finished logs and snapshots never change.
-        let map = unsafe { Mmap::map(&file) }?;
+        let map = unsafe { Mmap::map(file) }?;
         // Only a hint.
         let _ = map.advise(Advice::Sequential);
         Ok(Self(Some(map)))

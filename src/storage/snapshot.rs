@@ -260,7 +260,12 @@ impl StoredSnapshot {
     /// # Errors
     /// [`InvalidSnapshot`].
     pub fn load(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
-        SnapshotFile::open_as(&self.writing.path, Compression::Plain)?.load(config, self.writing.zxid)
+        self.open()?.load(config, self.writing.zxid)
+    }
+
+    /// Maps the file, its checksum verified.
+    pub(crate) fn open(&self) -> Result<SnapshotFile, InvalidSnapshot> {
+        SnapshotFile::open_as(&self.writing.path, Compression::Plain)
     }
 
     /// Gives it its name, durably. The log must have been cut after its zxid before (ZOOKEEPER-2872, 3642).
@@ -473,6 +478,27 @@ enum Plain {
     Unpacked(Vec<u8>),
 }
 
+/// A compressed snapshot with more plain bytes than this is unpacked into a file.
+const UNPACKED_BYTES_MAX: u64 = 8 << 20;
+
+impl Plain {
+    /// A large snapshot goes into a nameless file beside `path`, whose pages the kernel can drop: in memory it would double what
+    /// the tree needs. Where that directory takes no such file, it is unpacked in memory.
+    fn unpack(compression: Compression, packed: &[u8], path: &Path) -> io::Result<Self> {
+        let (mut unpacker, mut head) = (compression.unpacker(packed), Vec::new());
+        if unpacker.by_ref().take(UNPACKED_BYTES_MAX).read_to_end(&mut head)? < UNPACKED_BYTES_MAX as usize {
+            return Ok(Self::Unpacked(head));
+        }
+        let spill = || {
+            let file = tempfile::tempfile_in(path.parent().unwrap_or(Path::new("")))?;
+            let mut file = io::BufWriter::with_capacity(EXPORT_BYTES, file);
+            io::copy(&mut io::Cursor::new(head).chain(unpacker), &mut file)?;
+            FileMap::of(&file.into_inner().map_err(io::IntoInnerError::into_error)?)
+        };
+        spill().map(Self::Mapped).or_else(|_| compression.unpack(packed).map(Self::Unpacked))
+    }
+}
+
 impl SnapshotFile {
     /// Opens, unpacks and verifies a snapshot.
     ///
@@ -494,7 +520,7 @@ impl SnapshotFile {
         }
         let plain = match compression {
             Compression::Plain => Plain::Mapped(file),
-            packed => Plain::Unpacked(packed.unpack(&file)?),
+            packed => Plain::unpack(packed, &file, path)?,
         };
         Self::verified(plain)
     }
@@ -522,6 +548,11 @@ impl SnapshotFile {
             Plain::Mapped(map) => map,
             Plain::Unpacked(bytes) => bytes,
         }
+    }
+
+    /// What follows the header: sessions, ACLs, nodes and seals.
+    pub(crate) fn body(&self) -> &[u8] {
+        &self.bytes()[SNAPSHOT_HEADER.len()..]
     }
 
     /// Plain bytes.

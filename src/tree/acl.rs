@@ -243,6 +243,8 @@ pub(crate) struct AclTable {
     sweep: Vec<Arc<AclList>>,
     sweep_at: usize,
     last_id: i64,
+    /// Memory of the lists.
+    bytes: u64,
     hasher: foldhash::fast::FixedState,
 }
 
@@ -258,6 +260,7 @@ impl AclTable {
             sweep: Vec::new(),
             sweep_at: 0,
             last_id: 0,
+            bytes: 0,
             hasher: foldhash::fast::FixedState::with_seed(hash_seed),
         }
     }
@@ -265,6 +268,11 @@ impl AclTable {
     /// Number of lists, without the open one.
     pub(crate) fn len(&self) -> usize {
         self.lists.len()
+    }
+
+    /// Memory of the lists, estimated.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Every list.
@@ -283,7 +291,7 @@ impl AclTable {
         if let Some(found) = self.lists.find(hash, |held| *held.entries == *list) {
             return Some(found.clone());
         }
-        self.sweep();
+        self.sweep(SWEEP_STEP);
         let id = self.last_id + 1;
         Some(self.insert(id, list, hash))
     }
@@ -300,6 +308,7 @@ impl AclTable {
 
     fn insert(&mut self, id: i64, list: &[Acl<'_>], hash: u64) -> Arc<AclList> {
         self.last_id = self.last_id.max(id);
+        self.bytes += crate::memory::acl_bytes(list);
         let entries = list.iter().map(|entry| entry.clone().into_owned()).collect();
         let list = Arc::new(AclList { id, entries });
         let hasher = &self.hasher;
@@ -309,8 +318,10 @@ impl AclTable {
     }
 
     /// Frees lists that no version of any node holds any more. Versions that a view still needs hold theirs.
-    fn sweep(&mut self) {
-        for _ in 0..SWEEP_STEP.min(self.sweep.len()) {
+    /// Looks at `steps` lists, and returns how many it freed.
+    pub(crate) fn sweep(&mut self, steps: usize) -> usize {
+        let before = self.sweep.len();
+        for _ in 0..steps.min(before) {
             self.sweep_at = if self.sweep_at >= self.sweep.len() { 0 } else { self.sweep_at };
             let list = &self.sweep[self.sweep_at];
             if Arc::strong_count(list) > OWNERS_IDLE {
@@ -321,7 +332,9 @@ impl AclTable {
             let hash = self.hash(&list.entries);
             let found = self.lists.find_entry(hash, |held| Arc::ptr_eq(held, &list));
             found.expect("every swept list is in the table").remove();
+            self.bytes -= crate::memory::acl_bytes(&list.entries);
         }
+        before - self.sweep.len()
     }
 
     fn hash(&self, list: &[Acl<'_>]) -> u64 {

@@ -351,7 +351,7 @@ impl Tree {
     }
 
     /// Removes one node without children; the ACLs of node and parent.
-    fn delete_node(&mut self, zxid: Zxid, path: &str) -> Option<(SharedList, SharedList)> {
+    pub(crate) fn delete_node(&mut self, zxid: Zxid, path: &str) -> Option<(SharedList, SharedList)> {
         let node = self.znodes.node_mut(self.znodes.key(path))?;
         let (acl, parent_acl, owner, bytes, children) = {
             let node = node.node();
@@ -374,7 +374,7 @@ impl Tree {
     /// Only a replay over a newer snapshot meets children here: 1. /a is deleted. 2. /a and /a/b are created. 3. The snapshot
     /// takes them in. 4. The log is replayed from before 1. What comes later in the log creates them again, with the
     /// same stat. (Apache leaves /a/b in its map without being its parent's child.)
-    fn delete_descendants(&mut self, zxid: Zxid, path: &str) {
+    pub(crate) fn delete_descendants(&mut self, zxid: Zxid, path: &str) {
         loop {
             // The first leaf below, if any.
             let leaf = {
@@ -442,14 +442,12 @@ impl Tree {
 
     /// P18, S7: the listed paths first, then whatever else the session still owns.
     fn apply_close_session(&mut self, context: Context<'_>, paths: &[Cow<'_, str>], changes: &mut Changes) {
+        self.reserve_for_close(context.session, changes);
         for path in paths {
             // Missing ones are fine: a replay (P30).
             let _ = self.apply_delete(context, path, changes);
         }
-        let left: Vec<String> = self.owned.of(context.session).map(str::to_owned).collect();
-        for path in left {
-            let _ = self.apply_delete(context, &path, changes);
-        }
+        self.delete_ephemerals(context.session, context.zxid, changes);
         self.sessions.remove(context.session);
     }
 }

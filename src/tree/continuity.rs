@@ -7,7 +7,8 @@
 //! Ephemeral znodes and the subtree `/zookeeper` are left out: they are not data that an operator would want back.
 
 use crate::{NodeRef, Tree, owned::Owner, path};
-use zkfast_wire::Zxid;
+use std::borrow::Cow;
+use zkfast_wire::{StatPersisted, Zxid};
 
 /// A write that a supposedly later state neither shows nor accounts for. Each holds the path of a znode.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -28,36 +29,20 @@ impl Tree {
     pub fn holds_data(&self) -> bool {
         let root = self.root();
         let has_quotas = self.node(path::QUOTA).is_some_and(|quotas| quotas.num_children() > 0);
-        root.version() != 0 || root.aversion() != 0 || has_quotas || lasting_children(root).next().is_some()
+        root.version() != 0 || root.aversion() != 0 || has_quotas || root.lasting_children().next().is_some()
     }
 
     /// The first write of this tree, among the transactions through `through`, that `later` contradicts.
     ///
     /// Takes one look-up for each znode of either tree. `later` may be a fuzzy snapshot, partly ahead of its zxid.
     pub fn contradiction_in(&self, later: &Self, through: Zxid) -> Option<Contradiction> {
-        let comparison = Comparison { own: self, later, through };
-        let mut parents = vec![(self.root(), later.root())];
-        let mut outcome = comparison.check_version(self.root(), later.root());
-        while outcome.is_ok()
-            && let Some((own, theirs)) = parents.pop()
-        {
-            outcome = comparison.check_children(own, theirs, &mut parents);
-        }
-        outcome.err()
+        contradiction(self, later, through)
     }
 
     /// Whether `later` shows the newest create or set that this tree shows, by its zxid and timestamp. A history that has
     /// that transaction has all before it.
     pub fn newest_write_is_in(&self, later: &Self) -> bool {
-        let root = self.root();
-        let nodes = std::iter::successors(Some(root), |node| node.next_in_walk(root));
-        let own = nodes.filter(is_lasting).max_by_key(|node| node.persisted().mzxid).unwrap_or(root);
-        later.node(own.path()).is_some_and(|theirs| {
-            let (own, theirs) = (own.persisted(), theirs.persisted());
-            let is_same_node = (own.czxid, own.ctime_ms) == (theirs.czxid, theirs.ctime_ms);
-            is_same_node
-                && (own.mzxid == own.czxid || (own.mzxid, own.mtime_ms) == (theirs.mzxid, theirs.mtime_ms))
-        })
+        shows_newest_write(self, later)
     }
 
     fn root(&self) -> NodeRef<'_> {
@@ -65,16 +50,87 @@ impl Tree {
     }
 }
 
-struct Comparison<'a> {
+/// The later side of a comparison: a tree, or a snapshot that is not loaded.
+pub(crate) trait LaterState: Copy {
+    type Node: LaterNode;
+    fn find(self, path: &str) -> Option<Self::Node>;
+    fn zxid(self) -> Zxid;
+}
+
+/// What a comparison needs of a znode.
+pub(crate) trait LaterNode: Copy {
+    fn full_path(&self) -> Cow<'_, str>;
+    fn stored_stat(self) -> StatPersisted;
+    fn count_children(self) -> usize;
+    fn lasting_children(self) -> impl Iterator<Item = Self>;
+}
+
+impl<'a> LaterState for &'a Tree {
+    type Node = NodeRef<'a>;
+
+    fn find(self, path: &str) -> Option<Self::Node> {
+        self.node(path)
+    }
+
+    fn zxid(self) -> Zxid {
+        self.last_applied()
+    }
+}
+
+impl LaterNode for NodeRef<'_> {
+    fn full_path(&self) -> Cow<'_, str> {
+        self.path().into()
+    }
+
+    fn stored_stat(self) -> StatPersisted {
+        self.persisted()
+    }
+
+    fn count_children(self) -> usize {
+        self.num_children() as usize
+    }
+
+    fn lasting_children(self) -> impl Iterator<Item = Self> {
+        self.child_nodes().filter(|child| is_lasting(child.path(), child.owner()))
+    }
+}
+
+pub(crate) fn contradiction(own: &Tree, later: impl LaterState, through: Zxid) -> Option<Contradiction> {
+    let comparison = Comparison { own, later, through };
+    let later_root = later.find(path::ROOT).expect("there is always a root");
+    let mut parents = vec![(own.root(), later_root)];
+    let mut outcome = comparison.check_version(own.root(), later_root);
+    while outcome.is_ok()
+        && let Some((own, theirs)) = parents.pop()
+    {
+        outcome = comparison.check_children(own, theirs, &mut parents);
+    }
+    outcome.err()
+}
+
+pub(crate) fn shows_newest_write(own: &Tree, later: impl LaterState) -> bool {
+    let root = own.root();
+    let nodes = std::iter::successors(Some(root), |node| node.next_in_walk(root));
+    let lasting = nodes.filter(|node| is_lasting(node.path(), node.owner()));
+    let own = lasting.max_by_key(|node| node.persisted().mzxid).unwrap_or(root);
+    later.find(own.path()).is_some_and(|theirs| {
+        let (own, theirs) = (own.persisted(), theirs.stored_stat());
+        let is_same_node = (own.czxid, own.ctime_ms) == (theirs.czxid, theirs.ctime_ms);
+        is_same_node
+            && (own.mzxid == own.czxid || (own.mzxid, own.mtime_ms) == (theirs.mzxid, theirs.mtime_ms))
+    })
+}
+
+struct Comparison<'a, L> {
     own: &'a Tree,
-    later: &'a Tree,
+    later: L,
     through: Zxid,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a, L: LaterState> Comparison<'a, L> {
     /// Compares two states of the same znode.
-    fn check_version(&self, own: NodeRef<'_>, theirs: NodeRef<'_>) -> Result<(), Contradiction> {
-        let (before, after) = (own.persisted(), theirs.persisted());
+    fn check_version(&self, own: NodeRef<'_>, theirs: L::Node) -> Result<(), Contradiction> {
+        let (before, after) = (own.persisted(), theirs.stored_stat());
         let is_data_lost = match (before.mzxid <= self.through, after.mzxid <= self.through) {
             (false, _) => false,
             (true, true) => (before.mzxid, before.mtime_ms) != (after.mzxid, after.mtime_ms),
@@ -95,25 +151,25 @@ impl<'a> Comparison<'a> {
     fn check_children(
         &self,
         own: NodeRef<'a>,
-        theirs: NodeRef<'a>,
-        parents: &mut Vec<(NodeRef<'a>, NodeRef<'a>)>,
+        theirs: L::Node,
+        parents: &mut Vec<(NodeRef<'a>, L::Node)>,
     ) -> Result<(), Contradiction> {
-        let is_old = |node: &NodeRef<'_>| node.persisted().czxid <= self.through;
-        let birth = |node: NodeRef<'_>| (node.persisted().czxid, node.persisted().ctime_ms);
+        let is_old = |stat: StatPersisted| stat.czxid <= self.through;
+        let birth = |stat: StatPersisted| (stat.czxid, stat.ctime_ms);
         let (mut missing, mut example) = (0, None);
-        for child in lasting_children(own).filter(is_old) {
-            match self.later.node(child.path()) {
-                Some(same) if birth(same) == birth(child) => {
+        for child in own.lasting_children().filter(|child| is_old(child.persisted())) {
+            match self.later.find(child.path()) {
+                Some(same) if birth(same.stored_stat()) == birth(child.persisted()) => {
                     self.check_version(child, same)?;
-                    if child.num_children() > 0 || same.num_children() > 0 {
+                    if child.num_children() > 0 || same.count_children() > 0 {
                         parents.push((child, same));
                     }
                 }
-                Some(other) if is_old(&other) => {
+                Some(other) if is_old(other.stored_stat()) => {
                     return Err(Contradiction::Different(child.path().to_owned()));
                 }
                 // Replaced while a fuzzy snapshot was written, after its parent's counters were.
-                Some(other) if other.persisted().czxid > self.later.last_applied() => {}
+                Some(other) if other.stored_stat().czxid > self.later.zxid() => {}
                 Some(_) | None => (missing, example) = (missing + 1, Some(child)),
             }
         }
@@ -126,28 +182,25 @@ impl<'a> Comparison<'a> {
         {
             return Err(Contradiction::Missing(child.path().to_owned()));
         }
-        let is_unknown = |child: &NodeRef<'_>| is_old(child) && self.own.node(child.path()).is_none();
-        match is_list_old.then(|| lasting_children(theirs).find(is_unknown)).flatten() {
-            Some(child) => Err(Contradiction::Unknown(child.path().to_owned())),
+        let is_unknown =
+            |child: &L::Node| is_old(child.stored_stat()) && self.own.node(&child.full_path()).is_none();
+        match is_list_old.then(|| theirs.lasting_children().find(is_unknown)).flatten() {
+            Some(child) => Err(Contradiction::Unknown(child.full_path().into_owned())),
             None => Ok(()),
         }
     }
 }
 
 /// How many children of this znode were deleted; `None` once its counter of creations has overflowed.
-fn deletions(parent: NodeRef<'_>) -> Option<i64> {
-    let created = parent.persisted().cversion;
-    (0..i32::MAX).contains(&created).then(|| i64::from(created) - i64::from(parent.num_children()))
+fn deletions(parent: impl LaterNode) -> Option<i64> {
+    let created = parent.stored_stat().cversion;
+    (0..i32::MAX).contains(&created).then(|| i64::from(created) - parent.count_children() as i64)
 }
 
-fn is_lasting(node: &NodeRef<'_>) -> bool {
-    let below_zookeeper = node.path().strip_prefix(path::ZOOKEEPER);
+pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
+    let below_zookeeper = znode.strip_prefix(path::ZOOKEEPER);
     let is_system = below_zookeeper.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    !is_system && !matches!(node.owner(), Owner::Session(_))
-}
-
-fn lasting_children(parent: NodeRef<'_>) -> impl Iterator<Item = NodeRef<'_>> {
-    parent.child_nodes().filter(is_lasting)
+    !is_system && !matches!(owner, Owner::Session(_))
 }
 
 #[cfg(test)]
@@ -262,6 +315,19 @@ mod tests {
             let own = tree(&format!("{committed} {}", stray.join(" ")));
             let later = tree(&format!("{committed} | {}", later.join(" ")));
             prop_assert_eq!(own.contradiction_in(&later, through), None);
+        }
+
+        /// Danger: a member that is short of memory accepts a snapshot that it would refuse otherwise, or the other way round.
+        #[test]
+        fn a_snapshot_that_is_not_loaded_is_judged_the_same(shared in writes(), own in writes(), other in writes()) {
+            let own = tree(&format!("{} {}", shared.join(" "), own.join(" ")));
+            let mut later = tree(&format!("{} | {}", shared.join(" "), other.join(" ")));
+            let (mut writer, mut bytes) = (later.snapshot(), Vec::new());
+            while writer.next_chunk(&mut bytes) {}
+            let index = crate::SnapshotIndex::new(&bytes, later.last_applied(), &own).expect("a good snapshot");
+            let through = own.last_applied();
+            prop_assert_eq!(index.contradiction_of(&own, through).is_some(), own.contradiction_in(&later, through).is_some());
+            prop_assert_eq!(index.shows_newest_write_of(&own), own.newest_write_is_in(&later));
         }
     }
 }

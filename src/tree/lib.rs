@@ -16,10 +16,12 @@
 
 pub mod acl;
 pub mod apply;
+mod close;
 mod continuity;
 mod deprecated;
 mod digest;
 mod growth;
+mod memory;
 mod overlay;
 pub mod owned;
 pub mod path;
@@ -28,6 +30,7 @@ pub mod quota;
 pub mod read;
 pub mod session;
 pub mod snapshot;
+mod snapshot_index;
 mod watch;
 mod x500;
 #[allow(unsafe_code)]
@@ -43,6 +46,7 @@ pub use prepare::{Ask, Prepared};
 pub use read::Reader;
 pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
+pub use snapshot_index::SnapshotIndex;
 pub use znodes::NodeRef;
 
 use acl::{AclRules, AclTable};
@@ -259,10 +263,11 @@ impl Tree {
         self.znodes.reader_count()
     }
 
-    /// For an idle writer: frees old versions and deleted nodes that no reader needs, in at most `steps_max` short steps.
+    /// For an idle writer: frees old versions, deleted nodes and ACLs that no reader needs, in at most `steps_max` short steps.
     /// Returns how many it took; after 0, nothing more can be freed until a reader moves on.
     pub fn reclaim(&mut self, steps_max: usize) -> usize {
-        self.znodes.reclaim(steps_max)
+        let steps = self.znodes.reclaim(steps_max);
+        steps + self.acls.sweep(steps_max - steps)
     }
 
     /// Frees at once every old version that no reader needs. Takes as long as it takes: for measurements and tests.

@@ -64,45 +64,61 @@ impl Owner {
 pub(crate) struct Owned {
     ephemerals: HashMap<SessionId, BTreeSet<Box<str>>>,
     ephemeral_count: usize,
+    /// Of all paths here.
+    path_bytes: usize,
     containers: BTreeSet<Box<str>>,
     ttls: BTreeSet<Box<str>>,
 }
 
 impl Owned {
     pub(crate) fn insert(&mut self, owner: Owner, path: &str) {
-        match owner {
-            Owner::Nobody => {}
+        let is_new = match owner {
+            Owner::Nobody => return,
             Owner::Session(session) => {
-                let added = self.ephemerals.entry(session).or_default().insert(path.into());
-                self.ephemeral_count += usize::from(added);
+                let is_new = self.ephemerals.entry(session).or_default().insert(path.into());
+                self.ephemeral_count += usize::from(is_new);
+                is_new
             }
-            Owner::Container => {
-                self.containers.insert(path.into());
-            }
-            Owner::Ttl(_) => {
-                self.ttls.insert(path.into());
-            }
-        }
+            Owner::Container => self.containers.insert(path.into()),
+            Owner::Ttl(_) => self.ttls.insert(path.into()),
+        };
+        self.path_bytes += usize::from(is_new) * path.len();
     }
 
     pub(crate) fn remove(&mut self, owner: Owner, path: &str) {
-        match owner {
-            Owner::Nobody => {}
+        let was_there = match owner {
+            Owner::Nobody => return,
             Owner::Session(session) => {
-                if let Some(paths) = self.ephemerals.get_mut(&session) {
-                    self.ephemeral_count -= usize::from(paths.remove(path));
-                    if paths.is_empty() {
-                        self.ephemerals.remove(&session);
-                    }
+                let Some(paths) = self.ephemerals.get_mut(&session) else { return };
+                let was_there = paths.remove(path);
+                self.ephemeral_count -= usize::from(was_there);
+                if paths.is_empty() {
+                    self.ephemerals.remove(&session);
                 }
+                was_there
             }
-            Owner::Container => {
-                self.containers.remove(path);
-            }
-            Owner::Ttl(_) => {
-                self.ttls.remove(path);
-            }
-        }
+            Owner::Container => self.containers.remove(path),
+            Owner::Ttl(_) => self.ttls.remove(path),
+        };
+        self.path_bytes -= usize::from(was_there) * path.len();
+    }
+
+    /// Removes the ephemerals of a session, and returns them in path order.
+    pub(crate) fn take(&mut self, session: SessionId) -> impl Iterator<Item = Box<str>> + use<> {
+        let paths = self.ephemerals.remove(&session).unwrap_or_default();
+        self.ephemeral_count -= paths.len();
+        self.path_bytes -= paths.iter().map(|path| path.len()).sum::<usize>();
+        paths.into_iter()
+    }
+
+    /// Number of a session's ephemerals.
+    pub(crate) fn count_of(&self, session: SessionId) -> usize {
+        self.ephemerals.get(&session).map_or(0, BTreeSet::len)
+    }
+
+    /// Bytes of all paths here.
+    pub(crate) fn path_bytes(&self) -> u64 {
+        self.path_bytes as u64
     }
 
     /// The ephemerals of a session, in path order.

@@ -283,19 +283,19 @@ const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyon
 const GROUP: usize = 32;
 
 /// A node as a snapshot holds it.
-struct SnapshotNode<'a> {
+pub(crate) struct SnapshotNode<'a> {
     /// Where it begins.
-    offset: usize,
-    path: Cow<'a, str>,
+    pub(crate) offset: usize,
+    pub(crate) path: Cow<'a, str>,
     data: Option<&'a [u8]>,
     /// Number of its list in the snapshot.
     list: i64,
-    stat: StatPersisted,
+    pub(crate) stat: StatPersisted,
 }
 
 impl<'a> SnapshotNode<'a> {
     /// `None` at the end mark (P23).
-    fn decode(decoder: &mut Decoder<'a>) -> Result<Option<Self>, DecodeError> {
+    pub(crate) fn decode(decoder: &mut Decoder<'a>) -> Result<Option<Self>, DecodeError> {
         let offset = decoder.offset();
         let path = match decoder.text("image.node.path")? {
             path if path == path::ROOT => return Ok(None),
@@ -306,6 +306,20 @@ impl<'a> SnapshotNode<'a> {
         let list = decoder.i64("image.node.acl")?;
         Ok(Some(Self { offset, path, data, list, stat: StatPersisted::decode(decoder)? }))
     }
+}
+
+/// A decoder at the first node, after the sessions and the ACL map.
+pub(crate) fn skip_to_nodes(bytes: &[u8]) -> Result<Decoder<'_>, DecodeError> {
+    let mut decoder = Decoder::new(bytes);
+    for _ in 0..decoder.count(12, "image.sessions")?.unwrap_or(0) {
+        decoder.i64("image.sessions.id")?;
+        decoder.i32("image.sessions.timeout")?;
+    }
+    for _ in 0..decoder.count(12, "image.acls")?.unwrap_or(0) {
+        decoder.i64("image.acls.id")?;
+        Acl::decode_list(&mut decoder)?;
+    }
+    Ok(decoder)
 }
 
 /// Builds a tree from a snapshot. Returns it with the number of bytes consumed; what follows them is the seal (P24).

@@ -33,6 +33,7 @@ mod partition;
 mod puppet;
 mod read_only;
 mod rollover;
+mod scenes;
 mod secured;
 mod sessions;
 mod shapes;

@@ -3,7 +3,7 @@
 use super::{NOT_STARTED, refused};
 use crate::{
     command::{member, options::ServeOptions, start_error::StartError},
-    config::{limits, zoo_cfg::ZooCfg},
+    config::{limits, log_writes::LogWriteKeys, zoo_cfg::ZooCfg},
     cores::{clock, lanes::Doorbell, memory},
     pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
     status::snapshot::StartStatus,
@@ -73,7 +73,18 @@ pub(super) fn open(
     let initialize = dirs.initialize_file();
     let is_vouched = cfg.create_database || initialize.try_exists().unwrap_or(false);
     let recovery = recovery_options(options, is_vouched);
-    let recovered = recover(options, dirs, &growth, &recovery)?;
+    if cfg.memory_limit.bytes().is_some() {
+        let tree_mib = cfg.memory_limit.budget().tree_bytes() >> 20;
+        log::info!("memory limit: {}, of which the tree may take {tree_mib} MiB", cfg.memory_limit);
+    }
+    let recover_and_free = || -> Result<Recovered, StartError> {
+        let mut recovered = recover(options, dirs, &growth, &recovery)?;
+        // The tree may have been much larger during the replay.
+        recovered.tree.settle();
+        memory::give_back();
+        Ok(recovered)
+    };
+    let recovered = memory::on_passing_thread("recovery", recover_and_free).map_err(StartError::thread)??;
     take_away(&initialize)?;
     if options.ensemble.is_none()
         && let Err(error) = proven::write(&dirs.snapshots, proven::ALL)
@@ -130,7 +141,13 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
         },
         grows: !cfg.is_set.prealloc,
         force_sync: cfg.force_sync,
-        writes: cfg.log_writes,
+        writes: LogWriteKeys {
+            in_flight: cfg
+                .log_writes
+                .in_flight
+                .or((!cfg.memory_limit.budget().overlaps_log_writes()).then_some(1)),
+            ..cfg.log_writes
+        },
         size_limit_kib: u64::try_from(cfg.log_file_kib_max).ok(),
         // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
         // turn's packets to its sockets before.

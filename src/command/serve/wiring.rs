@@ -109,12 +109,19 @@ impl Wiring<'_> {
         let OpenedData { tree, log, log_config, snapshots, member, .. } = data;
         let options = self.pipeline_options(snapshots);
         let counters = self.registry.pipeline();
+        let (budget, frame_bytes) =
+            (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
         let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
             let _ = listening.send(());
-            return Ok(Pipeline::new(options, self.clock, tree, log, lanes, counters));
+            return Ok(
+                Pipeline::new(options, self.clock, tree, log, lanes, counters).with_memory_budget(budget)
+            );
         };
-        let link_options =
-            LinkOptions { security, ..LinkOptions::of(settings, self.options.cfg.frame_bytes_limit) };
+        let link_options = LinkOptions {
+            security,
+            queue_bytes_max: budget.link_queue_bytes(frame_bytes),
+            ..LinkOptions::of(settings, frame_bytes)
+        };
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.tell_when_listening(listening);
         let member = MemberOptions {
@@ -137,6 +144,7 @@ impl Wiring<'_> {
             board: Arc::clone(&self.registry),
         };
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
+            .map(|pipeline| pipeline.with_memory_budget(budget))
             .map_err(refused)
     }
 

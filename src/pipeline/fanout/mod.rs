@@ -6,10 +6,8 @@ mod port;
 #[cfg(test)]
 mod tests;
 
-use super::{
-    options::CoreLanes,
-    readers::{CHECK_BYTES, KEPT_BYTES},
-};
+use super::{options::CoreLanes, readers::CHECKS_PER_BUDGET};
+use crate::config::MemoryBudget;
 use crate::cores::{
     gather::{Gather, Inquirer, Rows},
     messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched},
@@ -25,6 +23,9 @@ use std::{
 use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
+
+/// Memory that is kept for a core that lags or is stalled, without a memory limit; bytes.
+pub(super) const KEPT_BYTES: u64 = MemoryBudget::UNLIMITED.old_version_bytes() as u64;
 
 /// Sent batches whose memory waits for being used again. A core that lags by more than this many batches costs some
 /// allocations.
@@ -46,6 +47,10 @@ pub(super) struct Fanout {
     sent: VecDeque<Arc<CommitBatch>>,
     /// The last check of whether all cores run: milliseconds of the server's clock, and applied bytes.
     checked_at: (u64, u64),
+    /// Memory that is kept for a core that lags or is stalled, bytes.
+    kept_bytes_max: u64,
+    /// A core lags by that much.
+    is_lagging: bool,
     /// The pipeline waits for a core that does not run.
     awaits_core: bool,
     /// The last state that the cores were told of while no client was served.
@@ -60,9 +65,15 @@ impl Fanout {
             steps: Vec::new(),
             sent: VecDeque::new(),
             checked_at: (0, 0),
+            kept_bytes_max: KEPT_BYTES,
+            is_lagging: false,
             awaits_core: false,
             idle_view: view,
         }
+    }
+
+    pub(super) const fn keep_at_most(&mut self, bytes: u64) {
+        self.kept_bytes_max = bytes;
     }
 
     pub(super) fn core_count(&self) -> usize {
@@ -242,6 +253,11 @@ impl Fanout {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn sent_step_count(&self) -> usize {
+        self.sent.iter().map(|batch| batch.steps.len()).sum()
+    }
+
     /// Wakes the cores that this turn's deliveries concern.
     pub(super) fn wake(&mut self) {
         for core in &mut self.cores {
@@ -267,6 +283,11 @@ impl Fanout {
         self.cores.iter().any(|core| core.overflow_count() > 0)
     }
 
+    /// Whether a core runs, but is so many bytes behind that no more transactions should be taken.
+    pub(super) const fn is_lagging(&self) -> bool {
+        self.is_lagging
+    }
+
     /// Whether some overflow would fit into its lane now.
     pub(super) fn can_push_overflow(&self) -> bool {
         self.cores.iter().any(|core| core.overflow_count() > 0 && core.lanes.deliveries.room() > 0)
@@ -276,16 +297,24 @@ impl Fanout {
     pub(super) fn watch_cores(&mut self, tree: &Tree, applied_bytes: u64, now_ms: u64) -> bool {
         let (checked_ms, checked_bytes) = self.checked_at;
         let elapsed_ms = now_ms - checked_ms;
-        let checks = elapsed_ms >= CHECK_MS || applied_bytes - checked_bytes >= CHECK_BYTES;
+        let checks = elapsed_ms >= CHECK_MS
+            || applied_bytes - checked_bytes >= self.kept_bytes_max / CHECKS_PER_BUDGET;
         if checks {
             self.checked_at = (now_ms, applied_bytes);
+            // Their steps hold records and changes, of any size.
+            self.sent.iter_mut().filter_map(Arc::get_mut).for_each(|batch| batch.steps.clear());
+        }
+        if checks || self.is_lagging {
+            let lags = self.cores.iter_mut().map(|core| core.lag_bytes(applied_bytes, self.kept_bytes_max));
+            self.is_lagging = lags.max() >= Some(self.kept_bytes_max);
         }
         let mut any = false;
         for index in 0..self.cores.len() as u16 {
             let core = &mut self.cores[usize::from(index)];
             any |= core.push_overflow();
             if core.is_evicted() {
-                if let Some(is_awaited) = core.watch_evicted(index, tree, applied_bytes) {
+                if let Some(is_awaited) = core.watch_evicted(index, tree, applied_bytes, self.kept_bytes_max)
+                {
                     self.set_awaited(index, is_awaited);
                 }
             } else if checks && core.is_stalled(elapsed_ms.min(CHECK_MS_MAX), applied_bytes) {
@@ -306,7 +335,7 @@ impl Fanout {
             log::error!(
                 "client core {index} still does not run, and {} MiB are kept for it: this server waits for it, and takes no \
                  requests until then",
-                KEPT_BYTES >> 20
+                self.kept_bytes_max >> 20
             );
         }
     }

@@ -5,14 +5,11 @@
 //! the longer ([`stall_timeout_ms`]). Then the core is evicted: it is sent nothing more, its clients' sessions expire or come back on
 //! another core, and nothing is kept for it. When it runs again it closes its connections and starts over with a new reader.
 //!
-//! If it was stopped in the middle of a turn it may be reading the tree, and old versions are kept for it, up to [`KEPT_BYTES`].
+//! If it was stopped in the middle of a turn it may be reading the tree, and old versions are kept for it, up to a budget.
 //! Then the pipeline waits for it, and sends nothing: the other servers of an ensemble go on without this one, and its clients
 //! find them ([`Lease`](crate::cores::lease::Lease)).
 
-use crate::{
-    cores::messages::Delivery,
-    pipeline::{options::CoreLanes, readers::KEPT_BYTES},
-};
+use crate::{cores::messages::Delivery, pipeline::options::CoreLanes};
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
@@ -57,6 +54,10 @@ pub(super) struct CorePort {
     taken: u64,
     /// The applied bytes when it was last seen to take something, or had nothing to take.
     taken_at_bytes: u64,
+    /// Places in its lane that it has not reached, oldest first: a count of deliveries, and the applied bytes when they were made.
+    marks: VecDeque<(u64, u64)>,
+    /// The applied bytes at the last mark that it has passed.
+    passed_bytes: u64,
     /// For how long it has taken nothing since it was woken for that, milliseconds.
     stalled_ms: Option<u64>,
     /// When its lane of touches had something last, milliseconds of the server's clock.
@@ -85,6 +86,8 @@ impl CorePort {
             pushed: 0,
             taken: 0,
             taken_at_bytes: 0,
+            marks: VecDeque::new(),
+            passed_bytes: 0,
             stalled_ms: None,
             touched_ms: 0,
             must_wake: false,
@@ -152,6 +155,25 @@ impl CorePort {
         moved
     }
 
+    /// At a check: the memory of the transactions that wait in its lane, which is bounded in batches only. A core that sleeps
+    /// through a quarter of `bytes_max` is woken.
+    pub(super) fn lag_bytes(&mut self, applied_bytes: u64, bytes_max: u64) -> u64 {
+        let taken = self.pushed - self.lanes.deliveries.len() as u64;
+        let made = if self.is_evicted() { taken } else { self.pushed + self.overflow.len() as u64 };
+        if made == taken {
+            self.marks.clear();
+            self.passed_bytes = applied_bytes;
+        } else if self.marks.back().is_none_or(|(last, _)| *last < made) {
+            self.marks.push_back((made, applied_bytes));
+        }
+        while let Some((_, bytes)) = self.marks.pop_front_if(|(made, _)| *made <= taken) {
+            self.passed_bytes = bytes;
+        }
+        let lag_bytes = applied_bytes - self.passed_bytes;
+        self.must_wake |= lag_bytes >= bytes_max / 4;
+        lag_bytes
+    }
+
     /// Whether it has taken nothing for too long, at a check that is so much later than the last one. A core that has something
     /// to take, and may be asleep because no client waits for that, is woken.
     pub(super) fn is_stalled(&mut self, elapsed_ms: u64, applied_bytes: u64) -> bool {
@@ -191,14 +213,20 @@ impl CorePort {
     }
 
     /// Once a turn, for an evicted core. `Some` once no more can be kept for it: whether the pipeline must wait for it.
-    pub(super) fn watch_evicted(&mut self, index: u16, tree: &Tree, applied_bytes: u64) -> Option<bool> {
+    pub(super) fn watch_evicted(
+        &mut self,
+        index: u16,
+        tree: &Tree,
+        applied_bytes: u64,
+        kept_bytes_max: u64,
+    ) -> Option<bool> {
         let eviction = self.eviction.as_mut()?;
         if !eviction.is_told && self.lanes.deliveries.push(Delivery::StartOver).is_ok() {
             eviction.is_told = true;
             self.pushed += 1;
             self.must_wake = true;
         }
-        if applied_bytes - eviction.keeps_since_bytes? < KEPT_BYTES {
+        if applied_bytes - eviction.keeps_since_bytes? < kept_bytes_max {
             return None;
         }
         let rests = tree.forsake(index);

@@ -138,3 +138,18 @@ fn a_batch_that_one_lane_has_is_in_the_others_or_owed() {
     }
     cores.join().expect("no lane lacks a batch without saying so");
 }
+
+/// Danger: a core runs, but slowly, and its lane of 4,096 batches holds gigabytes of large transactions.
+#[test]
+fn a_core_that_lags_by_its_budget_pauses_writes() {
+    const MIB: u64 = 1 << 20;
+    let mut bench = Bench::new(1, 64);
+    bench.fanout.keep_at_most(16 * MIB);
+    for sent_mib in 1..=16 {
+        bench.send();
+        bench.turn(1, MIB);
+        assert_eq!(bench.fanout.is_lagging(), sent_mib == 16, "after {sent_mib} MiB");
+    }
+    assert!(bench.ends[0].pop().is_some());
+    assert!(!bench.turn(0, 0) && !bench.fanout.is_lagging());
+}

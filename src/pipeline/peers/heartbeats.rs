@@ -54,6 +54,7 @@ impl<L: PeerLinks> Peers<L> {
         let mut touched = touched.peekable();
         loop {
             let mut data = BytesMut::new();
+            owners.memory.put_report(&mut data);
             for (session, timeout_ms) in touched.by_ref().take(TOUCHES_PER_PING) {
                 put_touch(session, timeout_ms, &mut data);
             }

@@ -8,6 +8,7 @@
 //! | [`history`] | what learners are sent, and how this server takes over a leader's history |
 //! | [`heartbeats`] | the lease |
 //! | [`candidacy`], [`disk`], [`batching`] | what the log's disk means for elections, for a leader, and for a learner that catches up |
+//! | [`queues`] | long queues for learners pause writes |
 //! | [`status`], [`latency`] | metrics |
 
 mod batching;
@@ -16,6 +17,7 @@ mod disk;
 mod heartbeats;
 mod history;
 mod latency;
+mod queues;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -205,6 +207,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn forget_link(&mut self, link: LinkId) {
         self.latency.end_sync(link);
         self.receiver.forget(link);
+        self.history.release_log(link);
     }
 
     // Time
@@ -305,6 +308,9 @@ impl<L: PeerLinks> Peers<L> {
                 if matches!(packet, Packet::Diff { .. } | Packet::Trunc { .. }) {
                     self.metrics.diffs_sent += 1;
                     self.latency.begin_sync(link, SyncKind::Diff);
+                }
+                if matches!(packet, Packet::NewLeader { .. }) {
+                    self.history.release_log(link);
                 }
                 self.links.send(link, &packet);
             }

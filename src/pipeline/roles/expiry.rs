@@ -49,7 +49,7 @@ impl LeaderRole {
         }
         log::info!("session {session} expired");
         owners.context.counters.sessions_expired.increment();
-        let work = 1 + owners.state.tree().ephemerals_of(session).count();
+        let work = 1 + owners.state.tree().ephemerals_count_of(session);
         owners.sessions.closing(session);
         propose(owners, &Proposal::internal(session, &Request::CloseSession));
         Some(work)

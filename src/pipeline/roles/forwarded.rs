@@ -3,6 +3,7 @@
 use crate::{
     config::limits,
     cores::messages::ConnectionId,
+    pipeline::admission::ENTRY_BYTES,
     pipeline::questions::{LaterAnswer, Question, Queued},
 };
 use std::collections::{BTreeMap, VecDeque};
@@ -40,9 +41,9 @@ impl Forwarded {
     }
 
     /// Whether as much is under way as may be.
-    pub(super) fn is_full(&self) -> bool {
-        self.requests.len() + self.syncs.len() >= limits::FORWARDED_REQUESTS
-            || self.request_bytes >= limits::FORWARDED_BYTES
+    pub(super) fn is_full(&self, bytes_max: usize) -> bool {
+        let count = self.requests.len() + self.syncs.len();
+        count >= limits::FORWARDED_REQUESTS || self.request_bytes + count * ENTRY_BYTES >= bytes_max
     }
 
     /// Whether nobody waits for the leader.

@@ -4,15 +4,13 @@
 //! turn, and the clients of its learners. Each forwarded request becomes one transaction, in the order in which its learner sent it
 //! (row Q45); sessions that are touched elsewhere live on (S11); a session writes through one server (S12).
 
-use super::learners::{LearnerRequest, LearnersClients, Owner};
-use crate::{
-    config::limits,
-    pipeline::{
-        options::LogDisk,
-        owners::Owners,
-        questions::{LaterAnswer, Queued},
-        state::Proposal,
-    },
+use super::learner_queues::{LearnerRequest, work_of_forwarded};
+use super::learners::{LearnersClients, Owner};
+use crate::pipeline::{
+    options::LogDisk,
+    owners::Owners,
+    questions::{LaterAnswer, Queued},
+    state::Proposal,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -36,7 +34,7 @@ pub(in crate::pipeline) struct LeaderRole {
 pub(super) fn propose<F: LogDisk>(owners: &mut Owners<F>, proposal: &Proposal<'_>) {
     let zxid =
         owners.replication.node().next_zxid().expect("no request is taken once the counter is used up");
-    let record = owners.state.prepare(proposal, zxid, owners.context.wall_ms);
+    let record = owners.prepare(proposal, zxid);
     owners.deliver(Event::Submit { zxid, record });
 }
 
@@ -92,10 +90,10 @@ impl LeaderRole {
         &mut self,
         link: LinkId,
         request: Box<ForwardedRequest>,
+        bytes_max: usize,
     ) -> bool {
-        self.learners.push(link, request);
-        let (count, bytes) = self.learners.queued();
-        count <= limits::LEARNERS_REQUESTS && bytes <= limits::LEARNERS_REQUEST_BYTES
+        self.learners.push(link, request, bytes_max);
+        self.learners.queued_bytes() <= 2 * bytes_max
     }
 
     /// A learner's link is gone, and its queued requests with it.
@@ -105,13 +103,18 @@ impl LeaderRole {
         }
     }
 
-    /// Orders the oldest request of a learner; whether there was one.
-    pub(in crate::pipeline) fn order_next_forwarded<F: LogDisk>(&mut self, owners: &mut Owners<F>) -> bool {
-        self.learners.pop().map(|asked| self.order_forwarded(owners, &asked)).is_some()
+    /// Orders the oldest request of the learner whose turn it is; returns its work, if there was one.
+    pub(in crate::pipeline) fn order_next_forwarded<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+    ) -> Option<usize> {
+        let asked = self.learners.pop()?;
+        self.order_forwarded(owners, &asked);
+        Some(work_of_forwarded(&asked.request))
     }
 
     fn order_forwarded<F: LogDisk>(&mut self, owners: &mut Owners<F>, asked: &LearnerRequest) {
-        let LearnerRequest { link, ref request, is_left } = *asked;
+        let LearnerRequest { link, ref request, is_left, is_shed } = *asked;
         let session = request.session;
         let (cxid, owner) = (Xid(request.cxid), Owner::Learner(link));
         if request.op == ForwardedRequest::SYNC {
@@ -129,6 +132,9 @@ impl LeaderRole {
             // A transaction all the same: the learner waits for one (Q45).
             return propose(owners, &Proposal::refusal(session, cxid, ErrorCode::UNIMPLEMENTED));
         };
+        if is_shed {
+            return propose(owners, &Proposal::refusal(session, cxid, ErrorCode::THROTTLED_OP));
+        }
         let decoded = Request::decode(op, &mut Decoder::new(&request.body));
         let decoded = decoded.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
         let proposal =
@@ -199,7 +205,7 @@ impl LeaderRole {
             let (op, body) = (OpCode::Error as i32, Bytes::new());
             let nothing =
                 ForwardedRequest { session: SessionId(0), cxid: 0, op, body, identities: Vec::new() };
-            self.learners.push(link, Box::new(nothing));
+            self.learners.push(link, Box::new(nothing), usize::MAX);
         }
         is_alive
     }

@@ -5,6 +5,7 @@ use super::forwarded::Forwarded;
 use crate::{
     cores::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
     pipeline::{
+        memory_guard,
         options::LogDisk,
         owners::Owners,
         questions::{LaterAnswer, Question},
@@ -21,10 +22,6 @@ pub(in crate::pipeline) struct LearnerRole {
 }
 
 impl LearnerRole {
-    pub(super) fn is_full(&self) -> bool {
-        self.forwarded.is_full()
-    }
-
     pub(super) fn has_waiting(&self) -> bool {
         !self.forwarded.is_empty()
     }
@@ -40,11 +37,15 @@ impl LearnerRole {
         // decoded is refused, here as where this server leads; other kinds are the leader's to refuse.
         let is_readable =
             write.op != OpCode::Multi || Request::decode(write.op, &mut Decoder::new(&write.body)).is_ok();
-        if is_readable {
+        // A leader of Apache's knows nothing of this server's memory limit.
+        let lacks_memory = owners.memory.is_refusing()
+            && Request::decode(write.op, &mut Decoder::new(&write.body))
+                .is_ok_and(|request| owners.memory.refuses(owners.state.tree(), &request));
+        if is_readable && !lacks_memory {
             self.forward(owners, Question::Write(write));
         } else {
-            let (asker, code) = (write.asker, ErrorCode::MARSHALLING_ERROR);
-            self.answer_in_turn(owners, LaterAnswer::Failed { asker, code });
+            let code = if lacks_memory { memory_guard::REFUSAL } else { ErrorCode::MARSHALLING_ERROR };
+            self.answer_in_turn(owners, LaterAnswer::Failed { asker: write.asker, code });
         }
     }
 

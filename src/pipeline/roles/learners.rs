@@ -1,8 +1,10 @@
 //! What a leader knows of its learners' clients: their requests that are not ordered yet, and through whom each session speaks
 //! (S12).
 
-use crate::config::limits;
-use std::collections::{HashMap, VecDeque};
+use super::learner_queues::{LearnerQueues, LearnerRequest};
+use crate::{config::limits, pipeline::admission::ENTRY_BYTES};
+use bytes::Bytes;
+use std::collections::HashMap;
 use zkfast_wire::{SessionId, quorum::ForwardedRequest};
 use zkfast_zab::LinkId;
 
@@ -15,24 +17,13 @@ pub(super) enum Owner {
     Learner(LinkId),
 }
 
-/// What a learner's client asked.
-#[derive(Debug)]
-pub(super) struct LearnerRequest {
-    pub(super) link: LinkId,
-    pub(super) request: Box<ForwardedRequest>,
-    /// The session has spoken through another server since: it must not land behind what was asked there.
-    pub(super) is_left: bool,
-}
-
 /// How long it is remembered when a learner was heard, milliseconds, if there are very many.
 const HEARD_MS_KEPT: u64 = 3_600_000;
 
 /// What a leader knows of its learners' clients.
 #[derive(Debug, Default)]
 pub(super) struct LearnersClients {
-    /// Not ordered yet, oldest first.
-    requests: VecDeque<LearnerRequest>,
-    request_bytes: usize,
+    requests: LearnerQueues,
     owners: HashMap<SessionId, Owner>,
     /// With which sessions came back last, milliseconds.
     timeouts: HashMap<SessionId, i32>,
@@ -42,26 +33,30 @@ pub(super) struct LearnersClients {
 }
 
 impl LearnersClients {
-    pub(super) fn push(&mut self, link: LinkId, request: Box<ForwardedRequest>) {
-        self.request_bytes += request.body.len();
-        self.requests.push_back(LearnerRequest { link, request, is_left: false });
+    /// Beyond `bytes_max` a long request is shed. Apache's learners bound only the number of their requests, and the link cannot be
+    /// paused, since it also carries the acknowledgements.
+    pub(super) fn push(&mut self, link: LinkId, mut request: Box<ForwardedRequest>, bytes_max: usize) {
+        let is_over = self.requests.bytes() >= bytes_max;
+        let is_shed = is_over && request.body.len() > ENTRY_BYTES;
+        if is_over {
+            // A short body would keep all that was read with it.
+            request.body = if is_shed { Bytes::new() } else { Bytes::copy_from_slice(&request.body) };
+        }
+        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed });
     }
 
     pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
-        let forwarded = self.requests.pop_front()?;
-        self.request_bytes -= forwarded.request.body.len();
-        Some(forwarded)
+        self.requests.pop()
     }
 
-    /// The number of queued requests, and the bytes of their bodies.
-    pub(super) fn queued(&self) -> (usize, usize) {
-        (self.requests.len(), self.request_bytes)
+    /// The memory of the queued requests.
+    pub(super) const fn queued_bytes(&self) -> usize {
+        self.requests.bytes()
     }
 
     /// What a lost learner's clients asked and what was not ordered yet is dropped: they were told of the loss.
     pub(super) fn forget(&mut self, link: LinkId) {
-        self.requests.retain(|forwarded| forwarded.link != link);
-        self.request_bytes = self.requests.iter().map(|forwarded| forwarded.request.body.len()).sum();
+        self.requests.forget(link);
     }
 
     /// From now on the session speaks through `owner`: it was made or revalidated there.

@@ -16,6 +16,7 @@ mod expiry;
 mod forwarded;
 mod leader;
 mod learner;
+mod learner_queues;
 mod learners;
 mod local;
 mod order;
@@ -74,9 +75,10 @@ impl ServingRole {
             Self::Leader(_) => {
                 let pending = owners.state.pending_count();
                 pending >= limits::PENDING_TRANSACTIONS
+                    || owners.admission.is_full()
                     || pending > 0 && owners.replication.node().next_zxid().is_none()
             }
-            Self::Learner(learner) => learner.is_full(),
+            Self::Learner(learner) => learner.forwarded.is_full(owners.context.budget.in_flight_bytes()),
             Self::Suspended(_) => true,
             Self::ReadOnly | Self::Idle => false,
         }

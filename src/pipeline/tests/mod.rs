@@ -1,8 +1,9 @@
 //! Tests of the turn, and the [`fixture`] that those of all parts of the pipeline use.
 
 pub(super) mod fixture;
+mod nothing_left;
 
-use super::{StopFlag, log_writer::RESERVE_TIMEOUT_MS, readers::KEPT_BYTES};
+use super::{StopFlag, fanout::KEPT_BYTES, log_writer::RESERVE_TIMEOUT_MS};
 use crate::cores::messages::{CloseReason, Delivery, Submission, Touched, Write};
 use bytes::Bytes;
 use fixture::{Fixture, asker, zxid};

@@ -339,6 +339,10 @@ impl<'a> NodeMut<'a> {
     }
 
     fn push_family(&mut self, slot: NonNull<Slot>, zxid: i64, children: Children, count: i32) {
+        // SAFETY: the slot is this node's or its parent's: linked, so valid. No view is above the newest state.
+        if zxid > self.znodes.newest.0 && unsafe { slot.as_ref().amend_family(zxid, children, count) } {
+            return;
+        }
         let family = Box::new(Family {
             zxid,
             older: AtomicPtr::default(),
@@ -361,6 +365,7 @@ impl<'a> NodeMut<'a> {
         children: Children,
     ) -> NodeRef<'_> {
         let zxid = newborn.czxid;
+        self.znodes.retirement.note_allocated(key.path.len() + newborn.data.map_or(0, <[u8]>::len));
         let head = Version::allocate(zxid.0, newborn.acl, None, newborn.data);
         let parent = self.slot.as_ptr();
         let child = Slot::allocate(key.path, parent, zxid, false, newborn.ctime_ms, newborn.owner, head);

@@ -22,7 +22,7 @@
 //! The worked failure: 1. A thread hangs in a write of its snapshot. 2. A node is set a million times. 3. Each version is
 //! unlinked, and waits for the next quiescent point of a thread that has none: 15 MB a second.
 //!
-//! Each transaction pays for freeing at least as much as it retires, and for little more, so that none waits for a million
+//! Each transaction pays for freeing at least as much as it retires and allocates, and for little more, so that none waits for a million
 //! others. An idle writer frees the rest ([`Retirement::reclaim`]).
 
 use super::{
@@ -45,6 +45,10 @@ const LOOK_INTERVAL: usize = 64;
 const QUEUES: usize = 3;
 /// Moves between those queues that each transaction makes on top of those for its own records. They work off a backlog.
 const EXTRA_MOVES: usize = 5;
+/// Bytes of new paths and data for which a transaction makes one more move: less than the smallest record takes.
+const BYTES_PER_MOVE: usize = 64;
+/// Bytes of them that count as a record towards the next look, so that a few long values do not wait for many more.
+const BYTES_PER_LOOK_STEP: usize = 4096;
 /// Entries that an empty queue keeps memory for.
 const QUEUE_CAPACITY_KEPT: usize = 1 << 14;
 
@@ -175,6 +179,8 @@ pub(super) struct Retirement {
     /// Records that waited at the end of the last step.
     waited: usize,
     until_look: usize,
+    /// Bytes of paths and data that were allocated since the last step.
+    allocated: usize,
 }
 
 impl Retirement {
@@ -189,6 +195,7 @@ impl Retirement {
             epoch_floor: 0,
             waited: 0,
             until_look: LOOK_INTERVAL,
+            allocated: 0,
         }
     }
 
@@ -224,7 +231,13 @@ impl Retirement {
         self.retired.len() + self.kept.len() + self.unlinked.len()
     }
 
+    pub(super) fn note_allocated(&mut self, bytes: usize) {
+        self.allocated += bytes;
+    }
+
     pub(super) fn retire_version(&mut self, version: *mut Version, successor: NonNull<Version>) {
+        // SAFETY: it is linked, so it is valid.
+        self.allocated += unsafe { successor.as_ref() }.data_bytes();
         // SAFETY: both are linked, so they are valid.
         let (from, until) = unsafe { ((*version).zxid(), successor.as_ref().zxid()) };
         let record = Record::Version { version, successor: successor.as_ptr() };
@@ -257,19 +270,20 @@ impl Retirement {
     /// `newest` is the last applied zxid.
     pub(super) fn step(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
         let retired = (self.waiting() - self.waited).max(1);
-        self.until_look = self.until_look.saturating_sub(retired);
+        let allocated = std::mem::take(&mut self.allocated);
+        self.until_look = self.until_look.saturating_sub(retired + allocated / BYTES_PER_LOOK_STEP);
         if self.until_look == 0 {
             self.until_look = LOOK_INTERVAL;
             self.look(newest, shared);
         }
-        self.free_some(QUEUES * retired + EXTRA_MOVES, shared, fill);
+        self.free_some(QUEUES * retired + allocated / BYTES_PER_MOVE + EXTRA_MOVES, shared, fill);
     }
 
     /// Between transactions: makes at most `limit` moves towards freeing what waits. Returns how many it made.
     pub(super) fn reclaim(&mut self, limit: usize, newest: i64, shared: &Shared, fill: &mut [Fill]) -> usize {
         self.look(newest, shared);
         let moves = self.free_some(limit, shared, fill);
-        if self.waiting() == 0 {
+        if self.waiting() < QUEUE_CAPACITY_KEPT / 2 {
             self.retired.shrink_to(QUEUE_CAPACITY_KEPT);
             self.kept.shrink_to(QUEUE_CAPACITY_KEPT);
             self.unlinked.shrink_to(QUEUE_CAPACITY_KEPT);
@@ -389,12 +403,16 @@ impl Retirement {
             Record::Slot(slot) => {
                 // SAFETY: the slot is still linked, once; its parent and neighbours are valid because slots leave in
                 // the order of their deletion and a parent is deleted after its children.
-                unsafe {
+                let sparse = unsafe {
                     let hash = shared.hash(Slot::path(slot.as_ptr()).as_bytes());
                     shared.table.remove(fill, hash, slot);
                     slot.as_ref().unlink();
-                }
+                    shared.table.shrink_if_sparse(fill, hash)
+                };
                 self.unlinked.push_back((shared.epoch.load(Ordering::Relaxed), Unlinked::Slot(slot)));
+                if let Some(run) = sparse {
+                    self.retire_run(run, shared);
+                }
             }
         }
     }
@@ -411,6 +429,15 @@ impl Retirement {
             }
         }
         Leftovers(records)
+    }
+}
+
+impl super::Znodes {
+    /// So many znodes are about to be deleted: makes space for their retired records, and for a few that come with them.
+    pub(crate) fn reserve_retired(&mut self, count: usize) {
+        if count > QUEUE_CAPACITY_KEPT {
+            self.retirement.retired.reserve_exact(count + QUEUE_CAPACITY_KEPT);
+        }
     }
 }
 

@@ -22,6 +22,8 @@ const SHARDS: usize = 1 << SHARD_BITS;
 const TAG_BITS: u32 = 20;
 /// Runs are this many entries long or a multiple of it: two cache lines.
 const UNIT: usize = 16;
+/// A run of so many units does not shrink: 512 KiB for the whole table.
+const UNITS_KEPT: usize = 4;
 /// Bits of an address that are not zero: 48 bits of user space, on 16-byte boundaries.
 const ADDRESS_BITS: u32 = 48;
 const ADDRESS_SHIFT: u32 = SLOT_ALIGN.trailing_zeros();
@@ -249,6 +251,23 @@ impl Table {
                 return;
             }
         }
+    }
+
+    /// Replaces the run of this hash's shard by a short one if it is nearly empty. Returns the run to free later.
+    ///
+    /// # Safety
+    /// Called by the writer, with its `fill`.
+    pub(super) unsafe fn shrink_if_sparse(&self, fill: &mut [Fill], hash: u64) -> Option<OldRun> {
+        let shard = place(hash).shard;
+        let (fill, run) = (&mut fill[shard], self.runs[shard].load(Ordering::Relaxed));
+        let (_, units) = run_parts(run);
+        if units <= UNITS_KEPT || fill.live as usize * 8 > units * UNIT {
+            return None;
+        }
+        // SAFETY: the writer alone replaces runs, and the current one is valid.
+        self.runs[shard].store(unsafe { Self::grow(run, fill.live as usize) }, Ordering::Release);
+        fill.used = fill.live;
+        Some(OldRun(run))
     }
 
     /// A new run with the live entries of `run` and room for a third more.

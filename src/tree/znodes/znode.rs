@@ -382,6 +382,24 @@ impl Slot {
         }
         family
     }
+
+    /// Changes the newest family in place if transaction `zxid` made it; whether it did. So a transaction that changes a million
+    /// children retires one family.
+    ///
+    /// # Safety
+    /// The caller is the writer, and every view is below `zxid`.
+    pub(super) unsafe fn amend_family(&self, zxid: i64, children: super::Children, count: i32) -> bool {
+        let head = self.family_head();
+        // SAFETY: the head is valid. Readers only pass it, by its `zxid` and `older`, which stay as they are.
+        unsafe {
+            let is_amended = !head.is_null() && (*head).zxid == zxid;
+            if is_amended {
+                ((*head).cversion, (*head).children, (*head).pzxid) =
+                    (children.cversion, count, children.pzxid.0);
+            }
+            is_amended
+        }
+    }
 }
 
 impl Version {

@@ -35,6 +35,8 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperNoLeader", "ZooKeeperServerDown"], quorum_lost),
     (&["ZooKeeperFollowerBehind"], follower_frozen),
     (&["ZooKeeperDiskFull"], disk_full),
+    (&["ZooKeeperMemoryNearLimit"], || memory_holds(16)),
+    (&["ZooKeeperMemoryFull", "ZooKeeperMemoryNearLimit"], || memory_holds(20)),
     (&["ZooKeeperSlowDisk"], slow_disk),
     (&["ZooKeeperSlowRequests"], slow_requests),
     (&["ZooKeeperSnapshotsFail"], snapshots_fail),
@@ -151,6 +153,18 @@ fn disk_full() -> Option<Vec<Step>> {
     around(&[address], || {
         let mut client = server.client(10_000);
         assert!((0..2000).any(|_| client.set("/", &[1; 64 << 10], -1).is_err()), "the disk takes everything");
+    })
+}
+
+/// Under a limit of 64 MiB the tree may take 20.
+fn memory_holds(data_mib: usize) -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[NOT_SLOW[0], NOT_SLOW[1], "memoryLimit=64m"]);
+    around(&[address], || {
+        let mut client = server.client(10_000);
+        let created =
+            (0..2 * data_mib).take_while(|_| client.create("/", &[1; 512 << 10], 2).is_ok()).count();
+        await_sample(address, "memory_tree_bytes", |bytes| bytes > (created << 19) as f64);
     })
 }
 

@@ -34,6 +34,7 @@ pub fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     if status.log_space_low > 0 {
         found.push("The disk of the log is full: writes are refused until it has free space.".to_owned());
     }
+    found.extend(memory(&status.memory));
     if let (Mode::Leader, Some(quorum)) = (status.mode, &status.quorum) {
         found.extend(learners(status, quorum));
     }
@@ -60,6 +61,19 @@ pub fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
         ));
     }
     found
+}
+
+fn memory(memory: &crate::status::MemoryStatus) -> Option<String> {
+    let state = match (memory.is_low, memory.is_near_limit()) {
+        (true, _) => "The memory limit is reached: writes that grow the tree are refused.",
+        (false, true) => "The memory limit is near: writes that grow the tree will soon be refused.",
+        (false, false) => return None,
+    };
+    let [tree, most, used] =
+        [memory.tree_bytes, memory.tree_limit_bytes, memory.used_bytes].map(|bytes| thousands(bytes >> 20));
+    Some(format!(
+        "{state} The tree takes {tree} of {most} MiB, the process {used} MiB. Delete znodes, or raise the limit."
+    ))
 }
 
 /// What the leader knows of the others.
@@ -117,6 +131,16 @@ mod tests {
         assert_eq!(problems(&status, Sample::default()), [""; 0]);
         let refusing = StatusSnapshot { files: (900, 1024), ..status.clone() };
         assert!(problems(&refusing, Sample::default())[0].contains("900 of 1,024 files"));
+        for (tree_mib, is_low, expected) in [(90, false, "is near"), (100, true, "is reached")] {
+            let mut filled = status.clone();
+            (filled.memory.tree_bytes, filled.memory.tree_limit_bytes) = (tree_mib << 20, 100 << 20);
+            filled.memory.is_low = is_low;
+            let problem = &problems(&filled, Sample::default())[0];
+            assert!(
+                problem.contains(expected) && problem.contains(&format!("{tree_mib} of 100 MiB")),
+                "{problem}"
+            );
+        }
         status.mode = Mode::Leader;
         status.settings.server_id = ServerId(1);
         status.quorum = Some(QuorumStatus {

@@ -5,8 +5,9 @@
 //! above the cut go before the log is truncated; the log is truncated before the new snapshot gets its name, and what is older goes
 //! when it has it.
 
+use super::divergence::Candidate;
 use crate::{
-    cores::messages::Delivery,
+    cores::{memory, messages::Delivery},
     links::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
         fatal::{end_process, or_end},
@@ -17,20 +18,26 @@ use crate::{
     },
     storage::{
         DataDirs, cut_off, recovery, replay,
-        snapshot::{self, IncomingSnapshot, StoredSnapshot},
+        snapshot::{self, IncomingSnapshot, SnapshotFile, StoredSnapshot},
     },
 };
 use std::{
     io::Read,
     sync::mpsc::{Receiver, Sender, channel},
-    time::Instant,
+    time::{Duration, Instant},
 };
-use zkfast_tree::{Tree, TreeConfig};
+use zkfast_tree::{SnapshotIndex, Tree, TreeConfig};
 use zkfast_wire::Zxid;
 use zkfast_zab::{Event, LinkId};
 
 /// Bytes of a snapshot read at a time.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// A tree takes at most so many times the bytes of its snapshot: that of ephemerals without data.
+const TREE_BYTES_FACTOR: u64 = 4;
+
+/// How long the readers of a tree are waited for before another one is built in its memory.
+const READERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot that is being read.
 #[derive(Debug)]
@@ -43,7 +50,14 @@ struct Transfer {
 /// What the thread that reads a snapshot has in the end.
 struct Report {
     link: LinkId,
-    outcome: Result<(StoredSnapshot, Box<Tree>, SnapshotEnd), String>,
+    outcome: Result<(StoredSnapshot, Contents, SnapshotEnd), String>,
+}
+
+/// A snapshot that was received.
+enum Contents {
+    Loaded(Box<Tree>),
+    /// It is loaded when this server's own tree is freed.
+    Mapped(SnapshotFile),
 }
 
 /// The snapshot that is being received, and the reports of the threads that read snapshots.
@@ -107,6 +121,27 @@ fn replace_tree<F: LogDisk>(owners: &mut Owners<F>, tree: Tree) {
     owners.send_readers(Delivery::Tree);
 }
 
+/// Bytes that a second tree may take beside this server's own. A small tree is not worth freeing first.
+fn space_for_second_tree<F: LogDisk>(owners: &Owners<F>) -> u64 {
+    let (own, most) = (owners.state.tree().memory_bytes(), owners.context.budget.tree_bytes());
+    if own < most / 16 { u64::MAX } else { most.saturating_sub(own) }
+}
+
+/// Frees the tree before the next one is built. No client is served, and nothing may happen before [`replace_tree`].
+fn free_tree<F: LogDisk>(owners: &mut Owners<F>, config: TreeConfig) {
+    let mut old = owners.state.replace(Tree::new(config));
+    owners.send_readers(Delivery::Tree);
+    owners.fanout.wake();
+    // The last reader would free it, in its own time.
+    let begun = Instant::now();
+    while old.reader_count() > 0 && begun.elapsed() < READERS_TIMEOUT {
+        std::thread::sleep(Duration::from_millis(1));
+        old.reclaim(0);
+    }
+    drop(old);
+    memory::give_back_everywhere();
+}
+
 impl<L: PeerLinks> Peers<L> {
     /// Truncates the log after `zxid`, and takes back what the tree shows beyond.
     pub(in crate::pipeline) fn truncate<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
@@ -122,6 +157,9 @@ impl<L: PeerLinks> Peers<L> {
         owners.state.truncate_pending(zxid);
         self.history.truncate(zxid);
         if owners.state.last_applied() > zxid {
+            if owners.state.tree().memory_bytes() > space_for_second_tree(owners) {
+                free_tree(owners, self.options.tree.clone());
+            }
             let recovered = recovery::recover(&dirs, &self.options.tree, &self.options.recovery);
             let recovered =
                 or_end("the state before the truncated transactions cannot be rebuilt", recovered);
@@ -151,9 +189,10 @@ impl<L: PeerLinks> Peers<L> {
         log::info!("receiving a snapshot at {zxid} from {}", self.name_of(link));
         self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
         let (dirs, config) = (owners.context.options.dirs.clone(), self.options.tree.clone());
+        let space = space_for_second_tree(owners);
         let (reports, waker) = (self.receiver.reports.0.clone(), self.links.waker());
         let started = self.tasks.start("image", move || {
-            let outcome = read_snapshot(reader, &dirs, config, zxid);
+            let outcome = read_snapshot(reader, &dirs, config, zxid, space);
             // The receiver is gone only if the server stops.
             let _ = reports.send(Report { link, outcome });
             waker.wake();
@@ -175,25 +214,46 @@ impl<L: PeerLinks> Peers<L> {
             return Some(ReceivedSnapshot::Dropped);
         };
         let zxid = transfer.zxid;
-        Some(match outcome {
-            Ok((_, tree, end)) if !self.accepts_snapshot(owners, &tree, zxid) => {
+        let installed = outcome.and_then(|(stored, contents, end)| {
+            let Some(kept) = self.examine(owners, &contents, zxid)? else {
                 owners.replication.queue_first(Event::Foreign { zxid });
-                ReceivedSnapshot::Rejected(end)
-            }
-            Ok((stored, tree, end)) => {
-                assert!(!role.is_established(), "clients must not see their state replaced");
-                self.install(owners, &transfer, stored, *tree);
-                owners.replication.queue_first(Event::Installed { zxid });
-                ReceivedSnapshot::Installed(end)
-            }
-            // The links close what could not be read, and Down follows.
-            Err(reason) => {
-                log::warn!(
-                    "the leader's snapshot at {zxid} cannot be used: {reason}. This server keeps its data and tries again"
-                );
-                ReceivedSnapshot::Dropped
-            }
-        })
+                return Ok(ReceivedSnapshot::Rejected(end));
+            };
+            assert!(!role.is_established(), "clients must not see their state replaced");
+            self.install(owners, &transfer, stored, contents, kept);
+            owners.replication.queue_first(Event::Installed { zxid });
+            Ok(ReceivedSnapshot::Installed(end))
+        });
+        // The links close what could not be read, and Down follows.
+        Some(installed.unwrap_or_else(|reason| {
+            log::warn!(
+                "the leader's snapshot at {zxid} cannot be used: {reason}. This server keeps its data and tries again"
+            );
+            ReceivedSnapshot::Dropped
+        }))
+    }
+
+    /// `None` if the snapshot fails the divergence rule. Else the zxid after which this server's transactions are worth a copy.
+    fn examine<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        contents: &Contents,
+        zxid: Zxid,
+    ) -> Result<Option<Zxid>, String> {
+        let own = owners.state.tree();
+        let candidate = match contents {
+            Contents::Loaded(tree) => Candidate::Loaded(tree),
+            Contents::Mapped(file) => Candidate::Indexed(
+                SnapshotIndex::new(file.body(), zxid, own).map_err(|error| error.to_string())?,
+            ),
+        };
+        if !self.accepts_snapshot(owners, &candidate, zxid) {
+            return Ok(None);
+        }
+        // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
+        let (committed, applied) = (owners.replication.node().proven(), own.last_applied());
+        let drops_writes = committed < applied && candidate.contradiction_of(own, applied).is_some();
+        Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
     }
 
     /// Lets the packets after a snapshot in.
@@ -206,16 +266,23 @@ impl<L: PeerLinks> Peers<L> {
         owners: &mut Owners<F>,
         transfer: &Transfer,
         stored: StoredSnapshot,
-        tree: Tree,
+        contents: Contents,
+        kept: Zxid,
     ) {
         let zxid = transfer.zxid;
         shut_files(owners);
         let dirs = owners.context.options.dirs.clone();
-        // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
-        let (committed, applied) = (owners.replication.node().proven(), owners.state.last_applied());
-        let drops_writes =
-            committed < applied && owners.state.tree().contradiction_in(&tree, applied).is_some();
-        save_above(owners, if drops_writes { committed.min(zxid) } else { zxid });
+        let tree = match contents {
+            Contents::Loaded(tree) => *tree,
+            Contents::Mapped(file) => {
+                log::info!(
+                    "freeing this server's tree before the snapshot is loaded: its memory limit does not hold both"
+                );
+                free_tree(owners, self.options.tree.clone());
+                or_end("the leader's snapshot cannot be loaded", file.load(self.options.tree.clone(), zxid))
+            }
+        };
+        save_above(owners, kept);
         self.forget_divergence(&owners.context);
         or_end("the log cannot be truncated", replay::truncate(&dirs, zxid));
         let bytes = stored.bytes;
@@ -239,13 +306,14 @@ impl<L: PeerLinks> Peers<L> {
     }
 }
 
-/// Reads a snapshot from a link into a temporary file, makes it durable and builds its tree.
+/// Reads a snapshot from a link into a temporary file, makes it durable and builds its tree if that surely fits into `space` bytes.
 fn read_snapshot(
     mut reader: SnapshotReader,
     dirs: &DataDirs,
     config: TreeConfig,
     zxid: Zxid,
-) -> Result<(StoredSnapshot, Box<Tree>, SnapshotEnd), String> {
+    space: u64,
+) -> Result<(StoredSnapshot, Contents, SnapshotEnd), String> {
     let mut snapshot =
         IncomingSnapshot::begin(dirs, zxid, reader.link().0).map_err(|error| error.to_string())?;
     let mut piece = vec![0; PIECE_BYTES];
@@ -258,14 +326,17 @@ fn read_snapshot(
     }
     let end = reader.finish().map_err(|error| error.to_string())?;
     let stored = snapshot.finish().map_err(|error| error.to_string())?;
-    let tree = stored.load(config).map_err(|error| error.to_string())?;
-    Ok((stored, Box::new(tree), end))
+    let contents = match stored.bytes.saturating_mul(TREE_BYTES_FACTOR) <= space {
+        true => stored.load(config).map(|tree| Contents::Loaded(Box::new(tree))),
+        false => stored.open().map(Contents::Mapped),
+    };
+    Ok((stored, contents.map_err(|error| error.to_string())?, end))
 }
 
 #[cfg(test)]
 impl<L> Peers<L> {
     /// Waits until the thread that reads a snapshot has reported.
-    pub(in crate::pipeline) fn await_snapshot(&self, limit: std::time::Duration) {
+    pub(in crate::pipeline) fn await_snapshot(&self, limit: Duration) {
         let (sender, receiver) = &self.receiver.reports;
         sender
             .send(receiver.recv_timeout(limit).expect("the snapshot is read"))

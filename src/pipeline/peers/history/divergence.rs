@@ -8,7 +8,7 @@ use crate::{
     storage::diverged,
 };
 use zkfast_mutation::Mutation;
-use zkfast_tree::{Contradiction, Tree};
+use zkfast_tree::{Contradiction, SnapshotIndex, Tree};
 use zkfast_wire::{ServerId, Zxid};
 use zkfast_zab::Event;
 
@@ -31,12 +31,35 @@ pub(in crate::pipeline::peers) struct Divergence {
     rejected: Option<(Zxid, Objection)>,
 }
 
+/// A leader's snapshot, as it is compared with this server's tree.
+pub(super) enum Candidate<'a> {
+    Loaded(&'a Tree),
+    /// The memory limit has no space for two trees.
+    Indexed(SnapshotIndex<'a>),
+}
+
+impl Candidate<'_> {
+    pub(super) fn contradiction_of(&self, own: &Tree, through: Zxid) -> Option<Contradiction> {
+        match self {
+            Self::Loaded(tree) => own.contradiction_in(tree, through),
+            Self::Indexed(index) => index.contradiction_of(own, through),
+        }
+    }
+
+    fn shows_newest_write_of(&self, own: &Tree) -> bool {
+        match self {
+            Self::Loaded(tree) => own.newest_write_is_in(tree),
+            Self::Indexed(index) => index.shows_newest_write_of(own),
+        }
+    }
+}
+
 /// The objection to replacing `own` by `snapshot`, if there is one.
-fn objection(own: &Tree, snapshot: &Tree, committed: Zxid, has_diverged: bool) -> Option<Objection> {
-    if let Some(contradiction) = own.contradiction_in(snapshot, committed) {
+fn objection(own: &Tree, snapshot: &Candidate<'_>, committed: Zxid, has_diverged: bool) -> Option<Objection> {
+    if let Some(contradiction) = snapshot.contradiction_of(own, committed) {
         return Some(Objection::Contradicts(contradiction));
     }
-    (has_diverged && !own.newest_write_is_in(snapshot)).then_some(Objection::Unproven)
+    (has_diverged && !snapshot.shows_newest_write_of(own)).then_some(Objection::Unproven)
 }
 
 impl<L> Peers<L> {
@@ -56,7 +79,7 @@ impl<L> Peers<L> {
     pub(super) fn accepts_snapshot<F: LogDisk>(
         &mut self,
         owners: &Owners<F>,
-        snapshot: &Tree,
+        snapshot: &Candidate<'_>,
         zxid: Zxid,
     ) -> bool {
         let objection = objection(

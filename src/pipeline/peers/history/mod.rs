@@ -17,13 +17,13 @@ use crate::{
     config::limits,
     links::PeerLinks,
     pipeline::{options::LogDisk, owners::Owners},
-    storage::history::LogReader,
+    storage::{history::LogReader, purge::LogHold},
 };
 use bytes::Bytes;
 use depth::LogDepth;
 use pace::{Appended, Pace};
 use sources::{HistorySource, SnapshotSource};
-use std::{io, time::Instant};
+use std::{collections::BTreeMap, io, time::Instant};
 use window::Window;
 use zkfast_wire::{TxnHeader, Zxid};
 use zkfast_zab::{Event, LinkId};
@@ -43,6 +43,8 @@ pub(super) struct History {
     gaps: u64,
     /// What `zab` knows of how far the log was purged.
     purged: Zxid,
+    /// For each learner that is sent a snapshot or history: what it needs after that is not purged.
+    holds: BTreeMap<LinkId, LogHold>,
 }
 
 impl History {
@@ -50,12 +52,13 @@ impl History {
     /// and its bytes.
     pub(super) fn new(files: &[(Zxid, u64)], last: Zxid) -> Self {
         Self {
-            window: Window::new(last, limits::RECENT_RECORD_BYTES),
+            window: Window::new(last),
             depth: LogDepth::of_files(files, last),
             appended: Appended::default(),
             cheap_from: Zxid(i64::MAX),
             gaps: 0,
             purged: Zxid(i64::MIN),
+            holds: BTreeMap::new(),
         }
     }
 
@@ -86,6 +89,11 @@ impl History {
         self.window.range(before, zxid).next().and_then(|(_, record)| TxnHeader::time_of(record))
     }
 
+    /// The learner on this link is gone, or has been queued all its history.
+    pub(super) fn release_log(&mut self, link: LinkId) {
+        self.holds.remove(&link);
+    }
+
     /// The log was truncated after `zxid`.
     fn truncate(&mut self, zxid: Zxid) {
         self.window.truncate(zxid);
@@ -101,8 +109,8 @@ impl History {
 
 impl<L: PeerLinks> Peers<L> {
     /// Forgets the oldest of the records that are kept for others, as far as they are durable and applied: through `safe`.
-    pub(in crate::pipeline) fn trim_history(&mut self, safe: Zxid) {
-        self.history.window.trim(safe);
+    pub(in crate::pipeline) fn trim_history(&mut self, safe: Zxid, bytes_max: usize) {
+        self.history.window.trim(safe, bytes_max);
     }
 
     /// Above which record it is cheaper to send records than a snapshot of so many bytes, if that has changed.
@@ -133,6 +141,8 @@ impl<L: PeerLinks> Peers<L> {
         through: Zxid,
         committed: Zxid,
     ) {
+        let hold = self.options.purged.hold(after);
+        self.history.holds.insert(link, hold.clone());
         let window = &self.history.window;
         let is_at_hand = after >= window.base();
         let few = is_at_hand && {
@@ -172,6 +182,8 @@ impl<L: PeerLinks> Peers<L> {
         let appended = self.history.appended.clone();
         let mut pace = Pace::new(Instant::now(), appended.get());
         let stream = move |out: &mut Vec<u8>| -> io::Result<bool> {
+            // The last stretch is still read after NEWLEADER was queued.
+            let _ = &hold;
             if std::mem::take(&mut needs_files) {
                 // Here and not before: to list and open files is the thread's work.
                 source.begin_with(LogReader::new(&dirs, after, files_end)?);
@@ -191,6 +203,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn send_snapshot<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId, zxid: Zxid) {
         let shown = owners.state.last_applied();
         assert!(shown == zxid, "the tree shows {shown}, not {zxid}");
+        self.history.holds.insert(link, self.options.purged.hold(zxid));
         let mut source = SnapshotSource::new(owners.state.snapshot());
         let stream = Box::new(move |out: &mut Vec<u8>| Ok(source.next_piece(out)));
         let started = self.links.stream(link, zxid, stream);

@@ -11,15 +11,14 @@ use zkfast_wire::Zxid;
 pub(in crate::pipeline) struct Window {
     records: VecDeque<(Zxid, Bytes)>,
     bytes: usize,
-    bytes_max: usize,
     /// The last record that is not here any more.
     base: Zxid,
 }
 
 impl Window {
-    /// An empty window behind a log that ends at `base`. It keeps about `bytes_max` bytes.
-    pub(in crate::pipeline) const fn new(base: Zxid, bytes_max: usize) -> Self {
-        Self { records: VecDeque::new(), bytes: 0, bytes_max, base }
+    /// An empty window behind a log that ends at `base`.
+    pub(in crate::pipeline) const fn new(base: Zxid) -> Self {
+        Self { records: VecDeque::new(), bytes: 0, base }
     }
 
     pub(in crate::pipeline) const fn base(&self) -> Zxid {
@@ -44,9 +43,9 @@ impl Window {
         self.records.push_back((zxid, record));
     }
 
-    /// Forgets the oldest records beyond the bound, but none above `keep_above`: they are not durable or not applied.
-    pub(in crate::pipeline) fn trim(&mut self, keep_above: Zxid) {
-        while self.bytes > self.bytes_max
+    /// Forgets the oldest records beyond `bytes_max`, but none above `keep_above`: they are not durable or not applied.
+    pub(in crate::pipeline) fn trim(&mut self, keep_above: Zxid, bytes_max: usize) {
+        while self.bytes + self.records.len() * size_of::<(Zxid, Bytes)>() > bytes_max
             && let Some((zxid, record)) = self.records.pop_front_if(|(zxid, _)| *zxid <= keep_above)
         {
             self.bytes -= record.len();
@@ -64,7 +63,7 @@ impl Window {
 
     /// The history was replaced by a snapshot of `zxid`.
     pub(in crate::pipeline) fn replace(&mut self, zxid: Zxid) {
-        *self = Self::new(zxid, self.bytes_max);
+        *self = Self::new(zxid);
     }
 
     /// The records above `after` and not above `through`, oldest first.
@@ -97,7 +96,7 @@ mod tests {
     }
 
     fn window() -> Window {
-        let mut window = Window::new(z(1, 1), 30);
+        let mut window = Window::new(z(1, 1));
         for zxid in [z(1, 2), z(1, 3), z(2, 1), z(2, 2)] {
             window.push(zxid, Bytes::from_static(&[0; 10]));
         }
@@ -120,9 +119,9 @@ mod tests {
     #[test]
     fn what_is_not_durable_stays() {
         let mut window = window();
-        window.trim(z(1, 1));
+        window.trim(z(1, 1), 150);
         assert_eq!(window.base(), z(1, 1));
-        window.trim(z(2, 2));
+        window.trim(z(2, 2), 150);
         assert_eq!((window.base(), zxids(&window, z(1, 2), z(2, 2)).len()), (z(1, 2), 3));
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    config::limits,
+    config::{MemoryBudget, limits},
     cores::messages::CloseReason,
     pipeline::{roles::learners::Owner, tests::fixture::queued},
 };
@@ -129,13 +129,20 @@ fn one_server_speaks_for_a_session_and_none_is_kept_for_one_that_is_over() {
 fn what_learners_ask_is_bounded_in_bytes() {
     let mut fixture = Fixture::new(1);
     fixture.lead();
-    // The bytes are shared: only the count is so high.
+    let budget = MemoryBudget::of(256 << 20);
     let (body, pipeline) = (Bytes::from(vec![0; 1 << 20]), &mut fixture.pipeline);
-    for number in 0..=limits::LEARNERS_REQUEST_BYTES / body.len() {
-        assert_eq!(queued(pipeline), [], "closed after {number} MiB");
-        pipeline.carry_out(request(LINK, 1, &body));
-    }
-    assert_eq!(queued(pipeline), [Event::Down { link: LINK }]);
+    pipeline.owners.context.budget = budget;
+    (0..100).for_each(|cxid| pipeline.carry_out(request(LINK, cxid, &body)));
+    assert_eq!(queued(pipeline), [], "long requests do not cost the link");
+    let learners = &mut leader(&mut pipeline.role).learners;
+    let kept = std::iter::from_fn(|| learners.pop()).filter(|queued| !queued.is_shed).count();
+    assert_eq!(kept * body.len(), budget.learner_request_bytes());
+
+    let is_closed = |_: &usize| {
+        pipeline.carry_out(request(LINK, 1, &Bytes::new()));
+        queued(pipeline) == [Event::Down { link: LINK }]
+    };
+    assert!((0..limits::LEARNERS_REQUESTS).find(is_closed).is_some(), "any number of short ones is kept");
 }
 
 /// Danger: what the clients of a lost learner asked happens after they were told that their connections are lost,
@@ -158,7 +165,7 @@ fn what_a_lost_learner_asked_is_forgotten() {
             learners.pop().map(|forwarded| (forwarded.link, forwarded.request.cxid)),
             Some((other, 2))
         );
-        assert_eq!(learners.queued(), (0, 0));
+        assert_eq!(learners.queued_bytes(), 0);
     }
 }
 

@@ -1,0 +1,101 @@
+//! The requests that learners have forwarded and the leader has not ordered yet. Learners take turns by the work that they ask for.
+
+use crate::pipeline::admission::{ENTRY_BYTES, work_of};
+use std::collections::VecDeque;
+use zkfast_wire::{OpCode, quorum::ForwardedRequest};
+use zkfast_zab::LinkId;
+
+/// The work after which the next learner has its turn ([`work_of`]).
+const WORK_PER_TURN: usize = 32;
+
+/// What a learner's client asked.
+#[derive(Debug)]
+pub(super) struct LearnerRequest {
+    pub(super) link: LinkId,
+    pub(super) request: Box<ForwardedRequest>,
+    /// The session has spoken through another server since: it must not land behind what was asked there.
+    pub(super) is_left: bool,
+    /// Its body was dropped for lack of memory: it is refused.
+    pub(super) is_shed: bool,
+}
+
+/// One queue for each learner that has requests. Any order between two learners is one that the network could have made.
+#[derive(Debug, Default)]
+pub(super) struct LearnerQueues {
+    /// None is empty. It is the turn of the first.
+    queues: VecDeque<VecDeque<LearnerRequest>>,
+    /// What the first has been given in its turn.
+    work: usize,
+    bytes: usize,
+}
+
+pub(super) fn work_of_forwarded(request: &ForwardedRequest) -> usize {
+    work_of(OpCode::from_i32(request.op).unwrap_or(OpCode::Error), request.body.len())
+}
+
+fn bytes_of(queued: &LearnerRequest) -> usize {
+    ENTRY_BYTES + queued.request.body.len()
+}
+
+impl LearnerQueues {
+    pub(super) fn push(&mut self, queued: LearnerRequest) {
+        self.bytes += bytes_of(&queued);
+        match self.queues.iter_mut().find(|queue| queue[0].link == queued.link) {
+            Some(queue) => queue.push_back(queued),
+            None => self.queues.push_back(VecDeque::from([queued])),
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
+        let queue = self.queues.front_mut()?;
+        let queued = queue.pop_front().expect("no queue is empty");
+        self.bytes -= bytes_of(&queued);
+        self.work += work_of_forwarded(&queued.request);
+        if queue.is_empty() {
+            self.queues.pop_front();
+            self.work = 0;
+        } else if self.work >= WORK_PER_TURN {
+            self.queues.rotate_left(1);
+            self.work = 0;
+        }
+        Some(queued)
+    }
+
+    /// The memory of all queued requests.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn forget(&mut self, link: LinkId) {
+        self.queues.retain(|queue| queue[0].link != link);
+        self.bytes = self.queues.iter().flatten().map(bytes_of).sum();
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LearnerRequest> {
+        self.queues.iter_mut().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_wire::SessionId;
+
+    /// Danger: the clients of one learner wait for all the large writes that another one has forwarded.
+    #[test]
+    fn learners_take_turns_and_each_keeps_its_order() {
+        let mut queues = LearnerQueues::default();
+        for (link, cxids, body_bytes) in [(1, 0..3, 1 << 20), (2, 3..43, 100)] {
+            for cxid in cxids {
+                let (op, body) = (OpCode::SetData.to_i32(), vec![0; body_bytes].into());
+                let request =
+                    ForwardedRequest { session: SessionId(1), cxid, op, body, identities: Vec::new() };
+                let (link, request) = (LinkId(link), Box::new(request));
+                queues.push(LearnerRequest { link, request, is_left: false, is_shed: false });
+            }
+        }
+        let order: Vec<i32> = std::iter::from_fn(|| queues.pop()).map(|queued| queued.request.cxid).collect();
+        let expected: Vec<i32> = [0..1, 3..35, 1..2, 35..43, 2..3].into_iter().flatten().collect();
+        assert_eq!((order, queues.bytes()), (expected, 0));
+    }
+}

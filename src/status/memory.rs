@@ -1,0 +1,38 @@
+//! The metrics of the memory limit. Sizes are bytes; a limit of 0 is none.
+
+use super::counters::MemoryCounters;
+
+impl MemoryCounters {
+    pub(crate) fn read(&self) -> MemoryStatus {
+        MemoryStatus {
+            limit_bytes: self.limit_bytes.get(),
+            used_bytes: self.used_bytes.get(),
+            tree_limit_bytes: self.tree_limit_bytes.get(),
+            tree_bytes: self.tree_bytes.get(),
+            is_low: self.low.get() != 0,
+        }
+    }
+}
+
+/// How close the server is to its memory limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct MemoryStatus {
+    /// The limit of the process; 0 if there is none.
+    pub limit_bytes: u64,
+    /// Its memory without mapped files; 0 if there is no limit.
+    pub used_bytes: u64,
+    /// How large the tree may grow; on a leader, by the smallest limit in the ensemble. 0 if there is no limit.
+    pub tree_limit_bytes: u64,
+    /// The estimated memory of the tree.
+    pub tree_bytes: u64,
+    /// Writes that need more memory are refused.
+    pub is_low: bool,
+}
+
+impl MemoryStatus {
+    /// Whether the tree has reached four fifths of its limit, or the process three quarters of its own.
+    pub const fn is_near_limit(&self) -> bool {
+        self.tree_limit_bytes > 0 && self.tree_bytes > self.tree_limit_bytes / 5 * 4
+            || self.limit_bytes > 0 && self.used_bytes > self.limit_bytes / 4 * 3
+    }
+}

@@ -1,0 +1,83 @@
+//! The end of a session with very many ephemerals.
+//!
+//! It stays one transaction. If the ephemerals went in several, a leader that failed in between would leave a live session without
+//! some of its locks. So the one transaction is made cheap: nothing is prepared for each znode, and applying it copies no path.
+
+use crate::{Change, ChangeKind, Changes, Tree, owned::Owner};
+use bytestring::ByteString;
+use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid, jute};
+
+/// Bytes of the paths that the record lists at most. Every server, Apache's too, also deletes what the session owns besides (P18).
+const LISTED_BYTES_MAX: usize = 1 << 20;
+
+/// Znodes that are fetched into the caches together.
+const PREFETCHED: usize = 32;
+
+impl Tree {
+    /// How many ephemerals a session owns.
+    pub fn ephemerals_count_of(&self, session: SessionId) -> usize {
+        self.owned.count_of(session)
+    }
+
+    /// Appends the record of a closeSession to `out`, in a time that does not grow with the session's ephemerals.
+    ///
+    /// What it changes is not noted, and the record has no digest. So **nothing may be prepared after it** until every prepared
+    /// transaction is applied or discarded.
+    ///
+    /// # Panics
+    /// If zxids do not rise.
+    pub fn prepare_large_close(
+        &mut self,
+        session: SessionId,
+        cxid: i32,
+        zxid: Zxid,
+        time_ms: i64,
+        out: &mut Vec<u8>,
+    ) {
+        assert!(zxid > self.last_prepared, "each transaction has a zxid of its own");
+        self.last_prepared = zxid;
+        TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::CloseSession }.encode(out);
+        // A prepared transaction may have given the path to another session.
+        let is_still_owned = |path: &&str| {
+            let pending = self.overlay.get(self.znodes.key(path));
+            pending.is_none_or(|pending| pending.exists && pending.owner == Owner::Session(session))
+        };
+        let bytes_max = match self.config.record_bytes_max {
+            0 => LISTED_BYTES_MAX,
+            bytes => LISTED_BYTES_MAX.min(bytes / 2),
+        };
+        let mut bytes = 0;
+        let fits = |path: &&str| {
+            bytes += 4 + path.len();
+            bytes <= bytes_max
+        };
+        let listed: Vec<&str> = self.owned.of(session).filter(is_still_owned).take_while(fits).collect();
+        jute::put_count(out, listed.len());
+        listed.iter().for_each(|path| jute::put_text(out, path));
+        self.overlay.put_session(session, zxid, false);
+    }
+
+    /// Before a closeSession is applied: one allocation for all its changes, where doubling would copy them.
+    pub(crate) fn reserve_for_close(&mut self, session: SessionId, changes: &mut Changes) {
+        let count = self.owned.count_of(session);
+        changes.reserve_exact(count);
+        self.znodes.reserve_retired(count);
+    }
+
+    /// Deletes the ephemerals that the session still owns, in path order.
+    pub(crate) fn delete_ephemerals(&mut self, session: SessionId, zxid: Zxid, changes: &mut Changes) {
+        let mut paths = self.owned.take(session).peekable();
+        let mut group: Vec<Box<str>> = Vec::new();
+        while paths.peek().is_some() {
+            group.extend(paths.by_ref().take(PREFETCHED));
+            self.znodes.prefetch(group.iter().map(|path| path.as_bytes()));
+            for path in group.drain(..) {
+                self.delete_descendants(zxid, &path);
+                if let Some((acl, parent_acl)) = self.delete_node(zxid, &path) {
+                    let path = ByteString::from(path);
+                    changes.push(Change { path, kind: ChangeKind::Deleted, acl, parent_acl });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
+
+use super::{
+    Cost, MIB, TIMEOUT_LINE, TIMEOUT_MS, elections, grows_linearly, is_full, pipeline, probe::Probe,
+};
+use std::time::{Duration, Instant};
+use support::{
+    Kind, client,
+    cluster::{Cluster, Shape},
+    proxy::Way,
+    server::ask_for_cores,
+};
+use zkfast_wire::OpCode;
+
+const LINK_BYTES_PER_SECOND: u32 = 62_500_000;
+const VALUE_BYTES: usize = 100_000;
+const IN_FLIGHT: usize = 25;
+
+/// A small scene fills the queues of a small server.
+fn ensemble() -> Cluster {
+    ask_for_cores(4);
+    let limit = if is_full() { "memoryLimit=1g" } else { "memoryLimit=128m" };
+    let lines = [limit, TIMEOUT_LINE].map(String::from).to_vec();
+    let shape = Shape { proxied: true, lines, sync_limit_ticks: Some(25), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    for (from, to) in (0..3).flat_map(|from| (0..3).map(move |to| (from, to))) {
+        cluster.set_way(from, to, Way::Rate(LINK_BYTES_PER_SECOND));
+    }
+    cluster
+}
+
+/// Each client sets its znode twice [`IN_FLIGHT`] times, at one of `servers`; those have a probe each.
+fn write(cluster: &Cluster, servers: &[usize], clients: usize) -> Cost {
+    let probes: Vec<_> = servers.iter().map(|index| Probe::start(cluster.server(*index))).collect();
+    let connect = |number: usize| {
+        let mut client = cluster.server(servers[number % servers.len()]).client(TIMEOUT_MS);
+        let (path, _) = client.create("/bulk-", b"", 2).expect("a znode");
+        (client, client::set(&path, Some(&vec![7; VALUE_BYTES]), -1))
+    };
+    let (clients, begun): (Vec<_>, _) = ((0..clients).map(connect).collect(), Instant::now());
+    std::thread::scope(|scope| {
+        for (mut client, set) in clients {
+            let sets = std::iter::repeat_n((OpCode::SetData, set), 2 * IN_FLIGHT);
+            scope.spawn(move || pipeline(&mut client, IN_FLIGHT, sets).expect("every set is done"));
+        }
+    });
+    let time = begun.elapsed();
+    let seen: Vec<_> = probes.into_iter().map(Probe::finish).collect();
+    assert!(seen.iter().all(|seen| seen.refusals == 0), "writes were refused");
+    let longest = seen.iter().map(|seen| seen.longest_write).max().unwrap_or_default();
+    println!("a bystander's longest write: {} ms", longest.as_millis());
+    Cost { time, memory_bytes: seen.iter().map(|seen| seen.grown_bytes()).max().unwrap_or(MIB) }
+}
+
+#[test]
+fn senders_are_slowed_and_no_follower_is_closed() {
+    for (name, is_on_leader) in [("bulk writes at the leader", true), ("bulk writes at the followers", false)]
+    {
+        grows_linearly(name, 10, 64, |clients| {
+            let cluster = ensemble();
+            let (leader, before) = (cluster.leader(), elections(&cluster));
+            // The follower outside the quorum drifts behind.
+            cluster.set_way(leader, cluster.follower(), Way::Rate(LINK_BYTES_PER_SECOND / 4 * 3));
+            let servers: Vec<_> = (0..3).filter(|index| (*index == leader) == is_on_leader).collect();
+            let cost = write(&cluster, &servers, clients);
+            assert_eq!(elections(&cluster), before);
+            cost
+        });
+    }
+}
+
+#[test]
+fn one_slow_follower_does_not_stop_the_ensemble() {
+    const SLOW_BYTES_PER_SECOND: u32 = 1_000_000;
+    grows_linearly("bulk writes with a slow follower", 10, 64, |clients| {
+        let cluster = ensemble();
+        let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
+        cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
+        let cost = write(&cluster, &[leader], clients);
+        let at_its_pace = (clients * 2 * IN_FLIGHT * VALUE_BYTES) as u64 / u64::from(SLOW_BYTES_PER_SECOND);
+        assert!(cost.time < Duration::from_secs(2 + at_its_pace / 3), "{} ms", cost.time.as_millis());
+        cluster.heal();
+        cluster.await_all();
+        assert_eq!(elections(&cluster)[leader], before[leader]);
+        cost
+    });
+}

@@ -1,0 +1,66 @@
+//! A memory limit for one server: a cgroup of the test's own where one can be made, else the key.
+
+use super::MIB;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+/// It lies below the test's own cgroup, whose limits go on to hold. Drop it after its server.
+pub struct Container {
+    group: Option<PathBuf>,
+    pub limit_bytes: u64,
+}
+
+impl Container {
+    pub fn new(limit_mib: u64) -> Self {
+        let limit_bytes = limit_mib * MIB;
+        let group = make_group(limit_bytes).inspect_err(|why| {
+            support::skip::because(format!(
+                "no memory cgroup can be made ({why}): judging by memoryLimit and the peak size"
+            ));
+        });
+        Self { group: group.ok(), limit_bytes }
+    }
+
+    /// Words in front of the server's command. In a cgroup the server must find its limit by itself.
+    pub fn launcher(&self) -> Vec<String> {
+        let Some(group) = &self.group else {
+            return vec!["env".to_owned(), format!("JVMFLAGS=-Dzookeeper.memoryLimit={}", self.limit_bytes)];
+        };
+        let script = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
+        ["/bin/sh", "-c", script, group.to_str().expect("UTF-8")].map(String::from).to_vec()
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.group.as_ref().map(fs::remove_dir) {
+            eprintln!("a cgroup is left: {error}");
+        }
+    }
+}
+
+fn make_group(limit_bytes: u64) -> Result<PathBuf, String> {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let memberships = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;
+    let own = |mark: &str| memberships.lines().find_map(|line| Some(line.split_once(mark)?.1));
+    let (parent, limit, no_swap) = match (own(":memory:/"), own("0::/")) {
+        (Some(own), _) => {
+            (Path::new("/sys/fs/cgroup/memory").join(own), "memory.limit_in_bytes", "memory.swappiness")
+        }
+        (None, Some(own)) => (Path::new("/sys/fs/cgroup").join(own), "memory.max", "memory.swap.max"),
+        (None, None) => return Err("this process is in none".to_owned()),
+    };
+    let group =
+        parent.join(format!("zkfast-test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed)));
+    fs::create_dir(&group).map_err(|error| error.to_string())?;
+    if let Err(error) = fs::write(group.join(limit), limit_bytes.to_string()) {
+        let _ = fs::remove_dir(&group);
+        return Err(format!("{limit}: {error}"));
+    }
+    // A kernel without swap lacks the file.
+    let _ = fs::write(group.join(no_swap), "0");
+    Ok(group)
+}

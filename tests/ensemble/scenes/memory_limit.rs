@@ -1,0 +1,137 @@
+//! Clients grow the tree past the memory limit. Growth is refused, all else goes on, no server is killed, and deleting recovers.
+
+use super::{
+    Cost, MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, await_that,
+    container::Container,
+    grows_linearly, is_full, metric, pipeline,
+    probe::{Probe, anonymous_bytes},
+};
+use std::time::Instant;
+use support::{
+    Client, Kind, Server, Settings, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::{Acl, OpCode};
+
+const VALUE_BYTES: usize = 20_000;
+
+const REFUSING: &str = "are refused with QUOTAEXCEEDED";
+
+/// Creates children of `/full` until that is refused; it must be before they take `limit_bytes`.
+pub fn fill(client: &mut Client, limit_bytes: u64) {
+    client.create("/full", b"", 0).expect("a znode");
+    let create = (OpCode::Create, client::create("/full/", Some(&[7; VALUE_BYTES]), &[Acl::OPEN], 2));
+    let creates = std::iter::repeat_n(create, limit_bytes as usize / VALUE_BYTES);
+    assert_eq!(pipeline(client, 32, creates), Err(QUOTA_EXCEEDED));
+}
+
+/// Deletes `/full`, after which znodes can be created.
+pub fn empty(client: &mut Client) {
+    let (names, _) = client.children("/full", false).expect("reads go on");
+    let deletes =
+        names.iter().map(|name| (OpCode::Delete, client::path_version(&format!("/full/{name}"), -1)));
+    pipeline(client, 100, deletes).expect("deletes go on");
+    client.delete("/full", -1).expect("deletes go on");
+    await_that("creates are accepted", || client.create("/again-", b"", 3).is_ok());
+}
+
+/// What a server at its limit refuses, and what it does.
+fn check_rules(client: &mut Client) {
+    const FIRST: &str = "/full/0000000000";
+    let create =
+        |path: &str| (OpCode::Create, client::create(path, Some(&[7; VALUE_BYTES]), &[Acl::OPEN], 0));
+    let delete = |path: &str| (OpCode::Delete, client::path_version(path, -1));
+    assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED));
+    assert_eq!(client.create("/full", b"", 0).err(), Some(-110), "a parent that is made sure of");
+    assert_eq!(client.set(FIRST, &[8; VALUE_BYTES + 1], -1).err(), Some(QUOTA_EXCEEDED));
+    assert_eq!(client.call(OpCode::Multi, &client::multi(&[create("/new")])), Err(QUOTA_EXCEEDED));
+    client.set(FIRST, &[8; VALUE_BYTES], -1).expect("the same size");
+    let replace = client.call(OpCode::Multi, &client::multi(&[delete(FIRST), create(FIRST)]));
+    assert_eq!(replace.map(|body| client::multi_errors(&body)), Ok(None));
+}
+
+fn standalone(limit_mib: usize) -> Cost {
+    let (home, container) = (support::directory(), Container::new(limit_mib as u64));
+    let lines = [TIMEOUT_LINE, "snapshot.compression.method=snappy"].map(String::from).to_vec();
+    let settings =
+        Settings { has_default_files: true, lines, launcher: container.launcher(), ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let (probe, mut client, mut other) =
+        (Probe::start(&server), server.client(TIMEOUT_MS), server.client(TIMEOUT_MS));
+    other.create("/lock", b"", 1).expect("an ephemeral");
+    let begun = Instant::now();
+    fill(&mut client, container.limit_bytes);
+    let time = begun.elapsed();
+    assert_eq!(metric(&server, "zk_memory_limit_bytes"), container.limit_bytes);
+    assert!(metric(&server, "zk_approximate_data_size") > container.limit_bytes / 4, "refused too early");
+    check_rules(&mut client);
+    other.close();
+    assert_eq!(client.exists("/lock", false).err(), Some(-101), "sessions end");
+    assert!(metric(&server, "zk_memory_low") == 1 && metric(&server, "zk_memory_refused_count") >= 4);
+    server.await_log(&[REFUSING]);
+    assert_eq!(server.log_text().matches(REFUSING).count(), 1);
+    let seen = probe.finish();
+    assert!(seen.peak_bytes < container.limit_bytes && seen.refusals == 0);
+    assert!(server.stop().success());
+
+    // From a compressed snapshot, and on another thread than the one that frees the tree.
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let (mut client, full_bytes) = (server.client(TIMEOUT_MS), anonymous_bytes(server.pid()));
+    empty(&mut client);
+    let tree_bytes = metric(&server, "zk_memory_tree_limit_bytes");
+    await_that("the memory is given back", || anonymous_bytes(server.pid()) < full_bytes - tree_bytes / 2);
+    println!(
+        "{} MiB at most, {} after the deletes",
+        seen.peak_bytes / MIB,
+        anonymous_bytes(server.pid()) / MIB
+    );
+    Cost { time, memory_bytes: seen.grown_bytes() }
+}
+
+#[test]
+fn a_server_refuses_growth_and_recovers() {
+    if is_full() {
+        grows_linearly("the memory limit", 0, 640, standalone);
+    } else if Kind::under_test() == Kind::Zkfast {
+        // There is no smaller limit.
+        standalone(64);
+    }
+}
+
+/// Danger: a follower or observer with a smaller limit than its leader is killed by what it must apply, or by a snapshot beside its
+/// own tree.
+#[test]
+fn the_smallest_member_limits_the_ensemble() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    for (small, observers) in [(2, 0), (3, 1)] {
+        let container = Container::new(if is_full() { 256 } else { 64 });
+        let mut launchers = vec![Vec::new(); small];
+        launchers.push(container.launcher());
+        let lines = [TIMEOUT_LINE, "forceSnapshotSync=true"].map(String::from).to_vec();
+        let shape = Shape { lines, launchers, observers, sync_limit_ticks: Some(25), ..Shape::default() };
+        let mut cluster = Cluster::new(&vec![Kind::Zkfast; small + 1], shape);
+        (0..2).for_each(|index| cluster.launch(index));
+        let leader = cluster.leader();
+        cluster.launch(small);
+        cluster.await_all();
+        let tree_limit = |index| metric(cluster.server(index), "zk_memory_tree_limit_bytes") / MIB;
+        await_that("the leader knows the limit", || tree_limit(leader) == tree_limit(small));
+
+        let probe = Probe::start(cluster.server(small));
+        // Forwarded by a follower that has memory to spare.
+        let mut client = cluster.server(1 - leader).client(TIMEOUT_MS);
+        fill(&mut client, container.limit_bytes);
+        cluster.server(leader).await_log(&[REFUSING, &format!("server {}", small + 1)]);
+        check_rules(&mut cluster.server(small).client(TIMEOUT_MS));
+        assert!(probe.finish().peak_bytes < container.limit_bytes);
+
+        cluster.kill(small);
+        assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED), "it must fit when it is back");
+        cluster.launch(small);
+        cluster.await_all();
+        cluster.server(small).await_log(&["freeing this server's tree before the snapshot is loaded"]);
+        empty(&mut cluster.server(small).client(TIMEOUT_MS));
+    }
+}

@@ -1,0 +1,92 @@
+//! Loads that must not cost a server its memory, its followers or its other clients.
+//!
+//! Each scene runs at its size and at a tenth of it, and what it costs must grow no faster than the size. The sizes are small, unless
+//! `ZKFAST_SCENES=full` is set.
+
+mod bulk_writes;
+mod container;
+mod large_session;
+mod memory_limit;
+mod probe;
+mod slow_snapshot;
+mod soak;
+
+use std::time::{Duration, Instant};
+use support::{Client, DEADLINE, Kind, Server, cluster::Cluster};
+use zkfast_wire::OpCode;
+
+const MIB: u64 = 1 << 20;
+
+/// What a write is refused with at the memory limit.
+const QUOTA_EXCEEDED: i32 = -125;
+
+/// The session timeout of clients that must keep their sessions, milliseconds, and the line that allows it.
+const TIMEOUT_MS: i32 = 20_000;
+const TIMEOUT_LINE: &str = "maxSessionTimeout=20000";
+
+fn is_full() -> bool {
+    std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full")
+}
+
+/// What a scene took.
+#[derive(Clone, Copy)]
+struct Cost {
+    time: Duration,
+    /// By how much the largest server grew at most.
+    memory_bytes: u64,
+}
+
+/// Runs a scene at a tenth of its size and at its size. Apache has none of these bounds.
+fn grows_linearly(name: &str, small: usize, full: usize, scene: impl Fn(usize) -> Cost) {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let size = if is_full() { full } else { small };
+    let [tenth, whole] = [size / 10, size].map(|size| {
+        let cost = scene(size);
+        println!("{name}, size {size}: {} ms, {} MiB", cost.time.as_millis(), cost.memory_bytes / MIB);
+        cost
+    });
+    // Quadratic growth would be a hundredfold. The rest is for a busy machine, and for buffers that the tenth does not fill.
+    assert!(whole.time <= 30 * tenth.time + Duration::from_secs(2), "{name}: time grows too fast");
+    assert!(whole.memory_bytes <= 15 * tenth.memory_bytes + 32 * MIB, "{name}: memory grows too fast");
+}
+
+/// Sends the requests with at most `window` in flight. Stops at the first error, and returns it.
+fn pipeline(
+    client: &mut Client,
+    window: usize,
+    requests: impl Iterator<Item = (OpCode, Vec<u8>)>,
+) -> Result<(), i32> {
+    let (mut requests, mut in_flight, mut outcome) =
+        (requests.fuse(), std::collections::VecDeque::new(), Ok(()));
+    loop {
+        while outcome.is_ok()
+            && in_flight.len() < window
+            && let Some((op, body)) = requests.next()
+        {
+            in_flight.push_back(client.submit(op, &body));
+        }
+        client.flush().expect("an open connection");
+        let Some(xid) = in_flight.pop_front() else { return outcome };
+        outcome = outcome.and(client.reply(xid).map(drop));
+    }
+}
+
+fn metric(server: &Server, name: &str) -> u64 {
+    server.monitor(name).and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name}"))
+}
+
+fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "it is not so that {what}");
+        // Polled: metrics and the kernel's counts announce no change.
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// How often each server has looked for a leader. A follower that loses its link does, too.
+fn elections(cluster: &Cluster) -> Vec<u64> {
+    (0..cluster.size()).map(|index| metric(cluster.server(index), "zk_looking_count")).collect()
+}

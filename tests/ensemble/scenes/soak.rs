@@ -1,0 +1,204 @@
+//! Three servers of 256 MiB under every operation and size, slow readers and expiring sessions, for `ZKFAST_SOAK_SECONDS`. Their memory
+//! stays flat, there is no election, and bystanders keep their sessions. Then the tree grows past the limit, and deleting recovers.
+
+use super::{
+    MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that,
+    container::Container,
+    elections, memory_limit, metric, pipeline,
+    probe::{Probe, anonymous_bytes},
+};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, Dice, Kind, client,
+    cluster::{Cluster, Shape},
+    server::ask_for_cores,
+};
+use zkfast_wire::{Acl, OpCode, Perms};
+
+const LIMIT_MIB: u64 = 256;
+
+/// Znodes that the mix works on, below `/soak`.
+const KEYS: usize = 2000;
+
+/// The first so many of them get large values.
+const LARGE_KEYS: usize = 20;
+
+/// Calls `step` at this interval until `end`.
+fn paced(interval: Duration, end: Instant, mut step: impl FnMut()) {
+    while Instant::now() < end {
+        let next = Instant::now() + interval;
+        step();
+        // It sleeps to keep the rate: no event is awaited.
+        std::thread::sleep(next.saturating_duration_since(Instant::now()));
+    }
+}
+
+fn random_request(dice: &mut Dice) -> (OpCode, Vec<u8>) {
+    let is_large = dice.one_in(50);
+    let path =
+        format!("/soak/{}", if is_large { dice.below(LARGE_KEYS) } else { LARGE_KEYS + dice.below(KEYS) });
+    let bytes_max =
+        if is_large { [100_000, 1_000_000][dice.below(2)] } else { [10, 200, 4000][dice.below(3)] };
+    let value = vec![7; dice.below(bytes_max)];
+    let create = |op, flags| (op, client::create(&path, Some(&value), &[Acl::OPEN], flags));
+    let watch = dice.one_in(4);
+    match dice.below(16) {
+        0 => create(OpCode::Create, 0),
+        1 => create(OpCode::Create2, 1),
+        2 => create(OpCode::CreateContainer, 4),
+        3 => {
+            let (op, body) = create(OpCode::CreateTtl, 5);
+            (op, [body, 2000_i64.to_be_bytes().to_vec()].concat())
+        }
+        4 => (OpCode::Delete, client::path_version(&path, -1)),
+        5..=7 => (OpCode::SetData, client::set(&path, Some(&value), -1)),
+        8 => {
+            let id = zkfast_wire::Id { scheme: "digest".into(), id: format!("user{}:x", dice.next()).into() };
+            (OpCode::SetAcl, client::set_acl(&path, &[Acl::OPEN, Acl { perms: Perms::READ, id }], -1))
+        }
+        9 => {
+            let name = |number| format!("/soak/multi-{number}");
+            let creates = (0..[2, 10, 300][dice.below(3)]).map(|number| {
+                [
+                    (OpCode::Create, client::create(&name(number), None, &[Acl::OPEN], 0)),
+                    (OpCode::Check, client::path_version(&name(number), 0)),
+                    (OpCode::Delete, client::path_version(&name(number), -1)),
+                ]
+            });
+            (OpCode::Multi, client::multi(&Vec::from_iter(creates.flatten())))
+        }
+        10 => (OpCode::GetData, client::path_watch(&path, watch)),
+        11 => (OpCode::Exists, client::path_watch(&path, watch)),
+        12 => (OpCode::GetChildren2, client::path_watch("/soak", watch)),
+        13 => (OpCode::MultiRead, client::multi(&[(OpCode::GetData, client::path_watch(&path, false))])),
+        _ => {
+            let ops = [OpCode::Sync, OpCode::GetAcl, OpCode::GetEphemerals, OpCode::GetAllChildrenNumber];
+            (ops[dice.below(ops.len())], client::path_alone(&path))
+        }
+    }
+}
+
+/// 200 requests a second, in bursts.
+fn mix(address: SocketAddr, mut dice: Dice, end: Instant) {
+    let mut client = Client::connect(address, TIMEOUT_MS);
+    paced(Duration::from_millis(50), end, || {
+        let requests: Vec<_> = (0..10).map(|_| random_request(&mut dice)).collect();
+        let xids: Vec<_> = requests.iter().map(|(op, body)| client.submit(*op, body)).collect();
+        client.flush().expect("an open connection");
+        for (xid, (op, _)) in xids.into_iter().zip(requests) {
+            // NONODE and NODEEXISTS.
+            let outcome = client.reply(xid).map(drop);
+            assert!(matches!(outcome, Ok(()) | Err(-101 | -110)), "{op:?}: {outcome:?}");
+        }
+        client.events.clear();
+    });
+    client.close();
+}
+
+/// Clients that watch everything, ask for megabytes and read nothing; the newest eight stay connected.
+fn slow_readers(addresses: &[SocketAddr], mut dice: Dice, end: Instant) {
+    let mut stalled = std::collections::VecDeque::new();
+    paced(Duration::from_secs(1), end, || {
+        let mut client = Client::connect(addresses[dice.below(addresses.len())], TIMEOUT_MS);
+        // The mode of a recursive watch is 1, which stands where a version would.
+        client.submit(OpCode::AddWatch, &client::path_version("/", 1));
+        (0..20).for_each(|_| _ = client.submit(OpCode::GetData, &client::path_watch("/large", true)));
+        client.flush().expect("an open connection");
+        stalled.push_back(client);
+        stalled.drain(..stalled.len().saturating_sub(8));
+    });
+}
+
+/// Sessions that make ephemerals and go silent.
+fn expiring_sessions(addresses: &[SocketAddr], mut dice: Dice, end: Instant) {
+    paced(Duration::from_secs(1), end, || {
+        let mut client = Client::connect(addresses[dice.below(addresses.len())], 4000);
+        let create = (OpCode::Create, client::create("/sessions/", Some(&[7; 100]), &[Acl::OPEN], 3));
+        let multis = if dice.one_in(10) { 50 } else { 1 };
+        let multi = (OpCode::Multi, client::multi(&vec![create; 100]));
+        pipeline(&mut client, 4, std::iter::repeat_n(multi, multis)).expect("ephemerals");
+    });
+}
+
+fn median(samples: &[u64]) -> u64 {
+    let mut sorted = samples.to_vec();
+    sorted.sort_unstable();
+    sorted[sorted.len() / 2]
+}
+
+#[test]
+fn memory_stays_flat_and_recovers_from_the_limit() {
+    let Ok(seconds) = std::env::var("ZKFAST_SOAK_SECONDS") else { return };
+    let seconds =
+        seconds.parse().ok().filter(|seconds| *seconds >= 8).expect("ZKFAST_SOAK_SECONDS is 8 or more");
+    ask_for_cores(4);
+    let containers = [(); 3].map(|()| Container::new(LIMIT_MIB));
+    let shape = Shape {
+        lines: [TIMEOUT_LINE, "extendedTypesEnabled=true", "snapCount=20000"].map(String::from).to_vec(),
+        java_flags: vec!["-Dznode.container.checkIntervalMs=1000".to_owned()],
+        launchers: containers.iter().map(Container::launcher).collect(),
+        sync_limit_ticks: Some(25),
+        ..Shape::default()
+    };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let (addresses, before, seed) = (cluster.addresses(), elections(&cluster), Dice::seed());
+    println!("ZKFAST_SEED={seed}");
+    let mut client = cluster.server(0).client(TIMEOUT_MS);
+    for (path, bytes) in [("/soak", 0), ("/sessions", 0), ("/large", 1_000_000)] {
+        client.create(path, &vec![7; bytes], 0).expect("a znode");
+    }
+    client.close();
+    let probes = [0, 1, 2].map(|index| Probe::start(cluster.server(index)));
+    let sizes = || [0, 1, 2].map(|index| anonymous_bytes(cluster.server(index).pid()));
+
+    let (end, mut samples) = (Instant::now() + Duration::from_secs(seconds), Vec::new());
+    std::thread::scope(|scope| {
+        let dice = |number| Dice::new(seed.wrapping_add(number));
+        for (address, number) in addresses.iter().zip(0..) {
+            scope.spawn(move || mix(*address, dice(number), end));
+        }
+        let addresses = &addresses;
+        scope.spawn(move || slow_readers(addresses, dice(3), end));
+        scope.spawn(move || expiring_sessions(addresses, dice(4), end));
+        paced(Duration::from_millis(500), end, || samples.push(sizes()));
+    });
+    let mut settled = [0; 3];
+    for index in 0..3 {
+        let samples: Vec<u64> = samples.iter().map(|sizes| sizes[index]).collect();
+        let quarters: Vec<u64> = samples.chunks_exact(samples.len() / 4).take(4).map(median).collect();
+        println!(
+            "server {}: MiB by quarter {:?}",
+            index + 1,
+            Vec::from_iter(quarters.iter().map(|bytes| bytes / MIB))
+        );
+        // The first quarter is the warm-up.
+        assert!(quarters[3] <= quarters[1] + quarters[1] / 10 + 8 * MIB, "server {} grows", index + 1);
+        assert_eq!(metric(cluster.server(index), "zk_memory_refused_count"), 0);
+        settled[index] = quarters[3];
+    }
+
+    let mut client = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    memory_limit::fill(&mut client, LIMIT_MIB * MIB);
+    let full = sizes();
+    memory_limit::empty(&mut client);
+    await_that("the memory is given back", || {
+        sizes().iter().zip(settled).all(|(now, before)| *now < before + 16 * MIB)
+    });
+    for ((probe, full), after) in probes.into_iter().zip(full).zip(sizes()) {
+        let seen = probe.finish();
+        println!(
+            "{} MiB at the limit, {} at most, {} after the deletes; longest read {} ms, write {} ms",
+            full / MIB,
+            seen.peak_bytes / MIB,
+            after / MIB,
+            seen.longest_read.as_millis(),
+            seen.longest_write.as_millis()
+        );
+        assert!(seen.peak_bytes < LIMIT_MIB * MIB);
+    }
+    assert_eq!(elections(&cluster), before);
+    assert!((0..3).all(|index| metric(cluster.server(index), "zk_digest_mismatches_count") == 0));
+}
