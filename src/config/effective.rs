@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path, rc::Rc};
 use super::{
     JavaFlags, ZooCfg,
     keys::{self, Treatment},
+    memory::MemoryLimit,
     properties,
     secrets::{key_without_secret, without_secret},
     settings::{Origin, Setting, Settings},
@@ -55,6 +56,9 @@ pub(crate) fn of(cfg: &ZooCfg, flags: &JavaFlags, data_dir: Option<&Path>) -> Ve
         ("globalOutstandingLimit".to_owned(), cfg.outstanding_limit.to_string()),
         ("autopurge.snapRetainCount".to_owned(), cfg.purge_retain_count.to_string()),
     ]);
+    if !matches!(cfg.memory_limit, MemoryLimit::Configured(_)) {
+        used.insert("memoryLimit".to_owned(), cfg.memory_limit.to_string());
+    }
     for (Setting { key, value, origin, treatment }, is_read) in written.into_iter().chain(idle) {
         let place = match (&origin, file.and_then(Path::file_name)) {
             (Origin::Line(line), Some(name)) => format!("{}:{line}", name.display()),
@@ -94,6 +98,7 @@ fn derived(cfg: &ZooCfg) -> Vec<(&'static str, String)> {
         ("dataLogDir", cfg.data_log_dir.display().to_string()),
         ("minSessionTimeout", cfg.session_timeout_ms_min.to_string()),
         ("maxSessionTimeout", cfg.session_timeout_ms_max.to_string()),
+        ("memoryLimit", cfg.memory_limit.to_string()),
         ("forceSync", "yes".to_owned()),
         ("4lw.commands.whitelist", "srvr".to_owned()),
         ("snapCount", automatic()),

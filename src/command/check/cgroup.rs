@@ -1,4 +1,4 @@
-//! The CPU quota and the memory limit of this process's control groups, v1 and v2. A limit of any ancestor counts, too.
+//! The CPU quota of this process's control groups, v1 and v2. The quota of any ancestor counts, too.
 
 use std::{
     fs,
@@ -16,26 +16,18 @@ pub(super) fn cpu_quota() -> Option<f64> {
             text.split_whitespace().map(|word| word.parse::<u32>().ok().filter(|number| *number > 0));
         Some(f64::from(numbers.next()??) / f64::from(numbers.next()??))
     };
-    directories("cpu").into_iter().filter_map(quota).min_by(f64::total_cmp)
+    directories().into_iter().filter_map(quota).min_by(f64::total_cmp)
 }
 
-/// In bytes. "No limit" is `None` or a huge number.
-pub(super) fn memory_limit() -> Option<u64> {
-    let files = directories("memory")
-        .into_iter()
-        .flat_map(|dir| ["memory.max", "memory.limit_in_bytes"].map(|name| dir.join(name)));
-    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
-}
-
-/// The process's groups for a controller, with their ancestors. In a container the mount's root is its own group.
-fn directories(controller: &str) -> Vec<PathBuf> {
+/// The process's groups, with their ancestors. In a container the mount's root is its own group.
+fn directories() -> Vec<PathBuf> {
     let root = Path::new("/sys/fs/cgroup");
     let mut all = Vec::new();
     for line in fs::read_to_string("/proc/self/cgroup").unwrap_or_default().lines() {
         let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
         let mount = match controllers {
             "" => root.to_owned(),
-            _ if controllers.split(',').any(|name| name == controller) => root.join(controller),
+            _ if controllers.split(',').any(|name| name == "cpu") => root.join("cpu"),
             _ => continue,
         };
         all.extend(Path::new(path.trim_start_matches('/')).ancestors().map(|group| mount.join(group)));

@@ -6,19 +6,19 @@ use rustix::process::{Resource, getrlimit};
 use super::{cgroup, diagnosis::Diagnosis, disk};
 use crate::{
     command::checks,
-    config::{ZooCfg, limits},
+    config::{MemoryLimit, ZooCfg, limits},
     cores::placement,
 };
 
 /// A limit on open files below this is warned of: it is a shell's default, not a choice.
 const FILES_MIN: u64 = 4096;
 
-/// Memory for buffers and queues, beside twice the size of the newest snapshot for the tree.
+/// A memory limit below this is warned of, unless `memoryLimit` chose it: buffers take most of it.
 const MEMORY_BYTES_MIN: u64 = 128 << 20;
 
 /// For a server with this many cores.
 pub(super) fn examine(cfg: &ZooCfg, cores: usize) -> Vec<Diagnosis> {
-    vec![open_files(cfg, cores), cpu(cores), memory(cfg)]
+    vec![open_files(cfg, cores), cpu(cores), memory(cfg.memory_limit, disk::snapshot_bytes(cfg))]
 }
 
 fn open_files(cfg: &ZooCfg, cores: usize) -> Diagnosis {
@@ -60,26 +60,45 @@ fn cpu(cores: usize) -> Diagnosis {
     }
 }
 
-fn memory(cfg: &ZooCfg) -> Diagnosis {
-    let system = rustix::system::sysinfo();
-    #[allow(clippy::useless_conversion, reason = "its width depends on the architecture")]
-    let installed = u64::from(system.totalram).saturating_mul(system.mem_unit.into());
-    let (bytes, whose, cure) = match cgroup::memory_limit().filter(|limit| *limit < installed) {
-        Some(limit) => (
-            limit,
-            "the cgroup's memory limit",
-            "Raise it: MemoryMax= in the service, --memory of Docker, limits.memory in Kubernetes.",
-        ),
-        None => (installed, "the machine's memory", "Give the machine more memory."),
+fn memory(limit: MemoryLimit, snapshot_bytes: u64) -> Diagnosis {
+    let cure = match limit {
+        MemoryLimit::Unlimited => {
+            return Diagnosis::ok("memory", "no memory limit: no write is refused for lack of memory");
+        }
+        MemoryLimit::Configured(_) => "Raise memoryLimit.",
+        MemoryLimit::Cgroup(_) => {
+            "Raise it: MemoryMax= in the service, --memory of Docker, limits.memory in Kubernetes."
+        }
+        MemoryLimit::Machine(_) => "Give the machine more memory.",
     };
-    let wanted = MEMORY_BYTES_MIN + 2 * disk::snapshot_bytes(cfg);
-    let what = format!("{whose} is {}", HumanBytes(bytes));
-    if bytes >= wanted {
-        return Diagnosis::ok("memory", what);
+    let tree_bytes = limit.budget().tree_bytes();
+    let what = format!("the memory limit is {limit}, of which the tree may take {} MiB", tree_bytes >> 20);
+    let refusal = "writes that grow the tree beyond that are refused";
+    // A tree is larger in memory than in its snapshot.
+    if snapshot_bytes + snapshot_bytes / 4 > tree_bytes {
+        let what = format!("{what}, and the newest snapshot has {}: {refusal}", HumanBytes(snapshot_bytes));
+        return Diagnosis::warning("memory", what, cure);
     }
-    let what = format!(
-        "{what}, but the server may need {} for its data and buffers: the kernel would kill it",
-        HumanBytes(wanted)
-    );
-    Diagnosis::warning("memory", what, cure)
+    match limit {
+        MemoryLimit::Cgroup(..MEMORY_BYTES_MIN) | MemoryLimit::Machine(..MEMORY_BYTES_MIN) => {
+            Diagnosis::warning("memory", format!("{what}: {refusal}"), cure)
+        }
+        _ => Diagnosis::ok("memory", what),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::check::diagnosis::Severity;
+
+    /// Danger: a server moves into a container that its data does not fit, and the first sign is a refused write.
+    #[test]
+    fn a_memory_limit_is_held_against_the_data() {
+        let warns =
+            |limit, snapshot_mib: u64| memory(limit, snapshot_mib << 20).severity == Severity::Warning;
+        assert!(warns(MemoryLimit::Cgroup(1 << 30), 700) && !warns(MemoryLimit::Cgroup(1 << 30), 500));
+        assert!(warns(MemoryLimit::Cgroup(64 << 20), 0) && !warns(MemoryLimit::Configured(64 << 20), 0));
+        assert!(warns(MemoryLimit::Configured(64 << 20), 20) && !warns(MemoryLimit::Unlimited, 1 << 20));
+    }
 }

@@ -163,8 +163,8 @@ fn of_the_machine() -> Vec<Case> {
         Case {
             mistake: cgroup!("echo 104857600 | tee memory.max > memory/memory.limit_in_bytes"),
             finding: "warning memory",
-            words: ["memory limit is 100.00 MiB", "Raise it"],
-            start: ["STARTED", "memory limit is 100.00 MiB"],
+            words: ["memory limit is 100 MiB (from the cgroup)", "Raise it"],
+            start: ["STARTED", "memory limit is 100 MiB (from the cgroup)"],
             cure: "cd /sys/fs/cgroup; echo 1073741824 | tee memory.max > memory/memory.limit_in_bytes",
             ..Case::default()
         },
@@ -260,6 +260,7 @@ fn check_shows_the_values_in_force_and_changes_nothing() {
     let lines = [
         " clientPort 2999 --client-port\n",
         " tickTime 3000 default\n",
+        " memoryLimit ",
         " snapCount 500 -Dzookeeper.snapCount in ",
         "/new/data zoo.cfg:1\n",
     ];
