@@ -11,7 +11,7 @@ use super::{gather::Gather, read_handle::ReadHandleRequest};
 pub use crate::deprecated::asker::Asker;
 use bytes::Bytes;
 use std::sync::Arc;
-use zkfast_tree::{Answer, Changes, MultiAnswer, Reader};
+use zkfast_tree::{Answer, Changes, Draft, MultiAnswer, Reader};
 use zkfast_wire::{ErrorCode, Id, OpCode, SessionId, Zxid};
 
 /// From a client core to the pipeline.
@@ -96,6 +96,8 @@ pub struct Write {
     pub body: Bytes,
     /// Identities of the connection when the request was read (G16).
     pub identities: Arc<[Id<'static>]>,
+    /// What the client core has prepared of it. Without one the pipeline does that itself.
+    pub draft: Option<Draft>,
 }
 
 /// A session that was heard of.

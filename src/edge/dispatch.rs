@@ -210,6 +210,7 @@ impl Core {
             asker: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
             op,
+            draft: self.reader.draft(op, &body, &connection.identities),
             body,
             identities: connection.identities.clone(),
         }));

@@ -2,6 +2,8 @@
 //! next. The texts of [`Effect`] are the contract; what can be asserted of them is.
 
 use super::{Pipeline, fatal::end_process, options::LogDisk, roles::ServingRole};
+use bytes::Bytes;
+use zkfast_wire::Zxid;
 use zkfast_zab::{Effect, Event, LinkId, Trouble};
 
 impl<F: LogDisk> Pipeline<F> {
@@ -56,10 +58,22 @@ impl<F: LogDisk> Pipeline<F> {
         while self.owners.replication.has_effects() {
             let mut effects = self.owners.replication.take_effects();
             for effect in effects.drain(..) {
-                self.carry_out(effect);
+                match effect {
+                    Effect::Append { zxid, record } => self.append(zxid, record),
+                    effect => self.carry_out(effect),
+                }
             }
             self.owners.replication.reuse(effects);
         }
+    }
+
+    /// The effect of each transaction.
+    #[inline]
+    fn append(&mut self, zxid: Zxid, record: Bytes) {
+        if let Some(peers) = &mut self.peers {
+            peers.keep_record(&mut self.owners, &self.role, zxid, &record);
+        }
+        self.owners.log.append(zxid, record);
     }
 
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -72,12 +86,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Self { owners, role, peers, .. } = self;
         match (effect, peers.as_deref_mut()) {
             // The log and the tree. A standalone server is asked for nothing else.
-            (Effect::Append { zxid, record }, peers) => {
-                if let Some(peers) = peers {
-                    peers.keep_record(owners, role, zxid, &record);
-                }
-                owners.log.append(zxid, record);
-            }
+            (Effect::Append { zxid, record }, _) => self.append(zxid, record),
             (Effect::Commit { through }, _) if role.is_established() => {
                 owners.replication.defer_commit(through)
             }

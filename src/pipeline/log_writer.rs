@@ -74,6 +74,7 @@ impl<F: LogDisk> LogWriter<F> {
     // Appending and flushing
 
     /// Puts a record into the log's buffer, or keeps it until it fits.
+    #[inline]
     pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
         if self.backlog.is_empty() && self.log.room(record.len()) {
             self.log.append(zxid, &record);
@@ -179,6 +180,7 @@ impl<F: LogDisk> LogWriter<F> {
     /// Checks for space for the transaction of a request of `bytes`; whether there is none, so that the request is to be
     /// refused. Where that is not known yet this one is taken, and the next ones stay in their lanes.
     #[must_use = "a second check may see something else"]
+    #[inline]
     pub(super) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
         let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
         let is_short = self.reserve.note(reserve, now_ms);

@@ -22,8 +22,8 @@ use crate::cores::{
 use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
-use zkfast_tree::{Answer, Applied, Changes};
-use zkfast_wire::{OpCode, Request, SessionId, Zxid};
+use zkfast_tree::{Answer, Applied, Changes, Draft};
+use zkfast_wire::{Id, OpCode, Request, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
 /// All state that outlives a role.
@@ -70,6 +70,28 @@ impl<F: LogDisk> Owners<F> {
                 (self.state.prepare(proposal, zxid, time_ms), overhead)
             }
         };
+        self.admission.admit(record.len() + overhead);
+        record
+    }
+
+    /// Whether a write can be prepared from its draft. While memory is short, each is decoded again and checked for what it adds.
+    #[inline]
+    pub(super) fn accepts(&self, draft: &Draft) -> bool {
+        !self.memory.is_refusing() && self.state.tree().accepts(draft)
+    }
+
+    /// The same as [`prepare`](Self::prepare) for a draft that is [accepted](Self::accepts).
+    #[inline(always)]
+    pub(super) fn prepare_draft(
+        &mut self,
+        header: &TxnHeader,
+        draft: Draft,
+        body: &[u8],
+        identities: &[Id<'static>],
+        asker: ReplyAddress,
+    ) -> Bytes {
+        let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
+        let record = self.state.prepare_draft(header, draft, body, identities, asker);
         self.admission.admit(record.len() + overhead);
         record
     }

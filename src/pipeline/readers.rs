@@ -22,10 +22,13 @@ pub(super) fn kept_bytes(record_bytes: usize, applied: &Applied) -> u64 {
         (OpCode::SetAcl, Answer::Stat(stat)) => stat.data_length as usize,
         _ => 0,
     };
-    (2 * record_bytes
-        + copied_bytes
-        + size_of::<Step>()
-        + applied.changes.len() * (size_of::<Change>() + 100)) as u64
+    copied_bytes as u64 + kept_for_changes(record_bytes, applied.changes.len())
+}
+
+/// The same for a transaction that copies no data, and has so many changes.
+#[inline]
+pub(super) const fn kept_for_changes(record_bytes: usize, changes: usize) -> u64 {
+    (2 * record_bytes + size_of::<Step>() + changes * (size_of::<Change>() + 100)) as u64
 }
 
 /// What the last check of the helpers has seen. Bytes are sums of [`kept_bytes`] since the start.

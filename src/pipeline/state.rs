@@ -5,7 +5,7 @@
 use super::{
     context::TurnContext,
     fatal::end_process,
-    readers::{HelperWatch, kept_bytes},
+    readers::{HelperWatch, kept_bytes, kept_for_changes},
     reclaim::Reclaimer,
     snapshots::Snapshots,
 };
@@ -16,13 +16,16 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 use std::{collections::VecDeque, sync::Arc};
-use zkfast_tree::{Applied, Ask, Reader, SnapshotWriter, Tree, quota::Exceeded};
+use zkfast_tree::{Answer, Applied, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, quota::Exceeded};
 use zkfast_wire::{
     Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid, jute::leading_buffer,
 };
 
 /// Bytes of one piece of the arena. At 200 bytes a record some 300 share one allocation.
 const ARENA_BYTES: usize = 64 * 1024;
+
+/// More than a record is longer than its request, as a rule: the header, a sequence number and the digest.
+const RECORD_EXTRA_BYTES: usize = 128;
 
 /// What becomes one transaction.
 pub(super) struct Proposal<'a> {
@@ -61,8 +64,6 @@ pub(super) struct StateMachine {
     tree: Tree,
     /// Oldest first.
     pending: VecDeque<Proposed>,
-    /// Where `prepare` writes a record, before it becomes part of `arena`.
-    scratch: Vec<u8>,
     /// Records are cut from this, so that a record costs no allocation of its own.
     arena: BytesMut,
     snapshots: Snapshots,
@@ -83,7 +84,6 @@ impl StateMachine {
             snapshots: Snapshots::new(policy, dirs, tree.last_applied(), Arc::clone(counters), context.clock),
             tree,
             pending: VecDeque::new(),
-            scratch: Vec::new(),
             arena: BytesMut::new(),
             reclaimer: Reclaimer::default(),
             helpers: HelperWatch::default(),
@@ -122,20 +122,48 @@ impl StateMachine {
     /// Validates a request against the state with all pending transactions on top; returns its record, which is pending now.
     pub(super) fn prepare(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
         let Proposal { asker, session, cxid: Xid(cxid), op, request, identities } = *proposal;
-        self.scratch.clear();
+        self.reserve(0);
         match request {
             Ok(request) => {
                 let ask = Ask { session, cxid, zxid, time_ms, op, request, identities };
-                self.tree.prepare(&ask, &mut self.scratch);
+                self.tree.prepare_into(&ask, &mut self.arena);
             }
             Err(code) => {
-                self.tree.prepare_error(session, cxid, zxid, time_ms, code, &mut self.scratch);
+                let mut record = Vec::new();
+                self.tree.prepare_error(session, cxid, zxid, time_ms, code, &mut record);
+                self.arena.extend_from_slice(&record);
             }
         }
-        if self.arena.capacity() < self.scratch.len() {
-            self.arena.reserve(ARENA_BYTES.max(self.scratch.len()));
+        self.propose(zxid, asker)
+    }
+
+    /// The same for a write that its client core has drafted.
+    #[inline]
+    pub(super) fn prepare_draft(
+        &mut self,
+        header: &TxnHeader,
+        draft: Draft,
+        body: &[u8],
+        identities: &[Id<'static>],
+        asker: ReplyAddress,
+    ) -> Bytes {
+        self.reserve(body.len());
+        self.tree.prepare_draft(header, draft, body, identities, &mut self.arena);
+        self.propose(header.zxid, Some(asker))
+    }
+
+    /// Makes space in the arena for the record of a request of so many bytes. A record that outgrows it is moved.
+    #[inline]
+    pub(super) fn reserve(&mut self, request_bytes: usize) {
+        let bytes = request_bytes + RECORD_EXTRA_BYTES;
+        if self.arena.capacity() < bytes {
+            self.arena.reserve(ARENA_BYTES.max(bytes));
         }
-        self.arena.extend_from_slice(&self.scratch);
+    }
+
+    /// The record in the arena is pending from now on.
+    #[inline(always)]
+    fn propose(&mut self, zxid: Zxid, asker: Option<ReplyAddress>) -> Bytes {
         let record = self.arena.split().freeze();
         self.counters.appended.increment();
         self.push_pending(Proposed { zxid, record: record.clone(), asker });
@@ -163,6 +191,7 @@ impl StateMachine {
         is_new
     }
 
+    #[inline]
     fn push_pending(&mut self, proposed: Proposed) {
         self.snapshots.count(proposed.record.len());
         self.counters.record_bytes.note(proposed.record.len() as u64);
@@ -202,8 +231,12 @@ impl StateMachine {
         self.pending.front().map(|oldest| oldest.zxid).filter(|zxid| *zxid <= through)
     }
 
-    /// Fetches into the caches what the next [`limits::PREFETCHED`] pending transactions will touch.
+    /// Fetches into the caches what the next [`limits::PREFETCHED`] pending transactions will touch. The tree does that itself
+    /// for those that it has prepared.
     pub(super) fn prefetch_pending(&self) {
+        if self.pending.front().is_some_and(|oldest| self.tree.has_plan(oldest.zxid)) {
+            return;
+        }
         let records = self.pending.iter().take(limits::PREFETCHED).map(|pending| &pending.record[..]);
         self.tree
             .prefetch(records.filter_map(|record| leading_buffer(record.get(TxnHeader::ENCODED_BYTES..)?)));
@@ -222,11 +255,31 @@ impl StateMachine {
         };
         assert_eq!(applied.header.zxid, pending.zxid, "applied out of order");
         self.applied_bytes += kept_bytes(pending.record.len(), &applied);
-        match self.applied_times.last_mut() {
-            Some((time_ms, count)) if *time_ms == applied.header.time_ms => *count += 1,
-            _ => self.applied_times.push((applied.header.time_ms, 1)),
-        }
+        self.note_applied_time(applied.header.time_ms);
         (applied, pending.asker)
+    }
+
+    /// Who waits for the oldest pending transaction.
+    pub(super) fn next_asker(&self) -> Option<ReplyAddress> {
+        self.pending.front().and_then(|oldest| oldest.asker)
+    }
+
+    /// Applies the oldest pending transaction, which is committed, [by its plan](Tree::apply_plan).
+    #[inline(always)]
+    pub(super) fn apply_next_plan(&mut self, answer: Option<&mut Answer>, changes: &mut Changes) {
+        let Proposed { zxid, record, .. } = self.pending.pop_front().expect("what is committed was proposed");
+        let header = self.tree.apply_plan(&record, answer, changes);
+        assert!(header.zxid == zxid, "applied out of order");
+        self.applied_bytes += kept_for_changes(record.len(), changes.len());
+        self.note_applied_time(header.time_ms);
+    }
+
+    #[inline]
+    fn note_applied_time(&mut self, time_ms: i64) {
+        match self.applied_times.last_mut() {
+            Some((last_ms, count)) if *last_ms == time_ms => *count += 1,
+            _ => self.applied_times.push((time_ms, 1)),
+        }
     }
 
     /// Applies the oldest pending transaction, if it is not after `through`, as recovery does.

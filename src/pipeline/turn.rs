@@ -34,7 +34,8 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{OpCode, Zxid, jute::leading_buffer};
+use zkfast_tree::Draft;
+use zkfast_wire::{OpCode, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN};
 
 /// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
@@ -96,10 +97,9 @@ impl Schedule {
     }
 }
 
-/// The path with which the body of most requests begins: for prefetching, so anything may be in it.
-fn path_of(submission: &Submission) -> Option<&[u8]> {
+fn draft_of(submission: &Submission) -> Option<&Draft> {
     match submission {
-        Submission::Write(write) => leading_buffer(&write.body),
+        Submission::Write(write) => write.draft.as_ref(),
         _ => None,
     }
 }
@@ -317,10 +317,18 @@ impl<F: LogDisk> Pipeline<F> {
             work += work_of_submission(&submission);
             group.push(submission);
         }
-        self.state().prefetch(group.iter().filter_map(path_of));
-        for submission in group.drain(..) {
-            self.submit(core, submission);
+        self.state().prefetch_drafts(group.iter().filter_map(draft_of));
+        for submission in &mut group {
+            if let Submission::Write(write) = submission
+                && self.role.order_in_place(&mut self.owners, core, write)
+            {
+                self.settle();
+            } else {
+                // Any other will do in its place.
+                self.submit(core, std::mem::replace(submission, Submission::Quiet));
+            }
         }
+        group.clear();
         self.schedule.group = group;
         work
     }

@@ -57,6 +57,9 @@ pub fn log_name(first: Zxid) -> String {
     format!("log.{:x}", first.0)
 }
 
+/// Bytes that [`checksum`] takes at once. It takes what is left at the end one by one.
+pub(super) const CHECKSUM_STEP: usize = 32;
+
 /// Adler-32 as Java's `Adler32` computes it: of the transaction bytes, starting from 1.
 pub fn checksum(bytes: &[u8]) -> u32 {
     simd_adler32::adler32(&bytes)
@@ -67,14 +70,39 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 /// # Panics
 /// If `out` is too short or the transaction is 2 GiB or longer; the window checks both before.
 pub fn put_record(out: &mut [u8], transaction: &[u8]) -> usize {
-    let length = i32::try_from(transaction.len()).expect("a transaction is shorter than 2 GiB");
-    assert!(length > 0, "a record of length 0 would end the file for every reader");
     let bytes = RECORD_OVERHEAD_BYTES + transaction.len();
-    out[..8].copy_from_slice(&u64::from(checksum(transaction)).to_be_bytes());
-    out[8..12].copy_from_slice(&length.to_be_bytes());
+    out[..12].copy_from_slice(&record_head(checksum(transaction), transaction.len()));
     out[12..bytes - 1].copy_from_slice(transaction);
     out[bytes - 1] = RECORD_END;
     bytes
+}
+
+/// The same where up to [`CHECKSUM_STEP`] bytes after the record may be overwritten, which is faster: the checksum goes over whole
+/// steps, and is then corrected for the zeros that fill the last one.
+#[inline]
+pub(super) fn put_record_with_slack(out: &mut [u8], transaction: &[u8]) -> usize {
+    const MODULUS: u32 = 65_521;
+    let (head, body) = out.split_first_chunk_mut::<12>().expect("the window has checked the length");
+    let (length, padded) = (transaction.len(), transaction.len().next_multiple_of(CHECKSUM_STEP));
+    body[length..length + CHECKSUM_STEP].fill(0);
+    body[..length].copy_from_slice(transaction);
+    let sum = checksum(&body[..padded]);
+    // Each zero has added the low half to the high one.
+    let (low, high) = (sum & 0xffff, sum >> 16);
+    let high = (high + (padded - length) as u32 * (MODULUS - low)) % MODULUS;
+    *head = record_head(high << 16 | low, length);
+    body[length] = RECORD_END;
+    RECORD_OVERHEAD_BYTES + length
+}
+
+#[inline]
+fn record_head(checksum: u32, length: usize) -> [u8; 12] {
+    let length = i32::try_from(length).expect("a transaction is shorter than 2 GiB");
+    assert!(length > 0, "a record of length 0 would end the file for every reader");
+    let mut head = [0; 12];
+    head[4..8].copy_from_slice(&checksum.to_be_bytes());
+    head[8..].copy_from_slice(&length.to_be_bytes());
+    head
 }
 
 /// Appends one record to `out`.
@@ -206,6 +234,23 @@ const _: () = assert!(LOG_HEADER.len() + MARK_GAP_BYTES + MARK_BYTES < BLOCK_BYT
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Danger: a record whose checksum no reader arrives at, for some length or content.
+    #[test]
+    fn a_record_is_the_same_with_slack() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for length in (1..300).chain([5_551, 5_552, 5_553, 70_001]) {
+            for transaction in
+                [vec![0; length], vec![0xff; length], (0..length).map(|_| random.u8(..)).collect()]
+            {
+                let (mut plain, mut slack) =
+                    (Vec::new(), vec![0xaa; RECORD_OVERHEAD_BYTES + length + CHECKSUM_STEP]);
+                push_record(&mut plain, &transaction);
+                let bytes = put_record_with_slack(&mut slack, &transaction);
+                assert_eq!(slack[..bytes], plain, "length {length}");
+            }
+        }
+    }
 
     /// Adler-32 by its definition.
     fn adler32_by_hand(bytes: &[u8]) -> u32 {

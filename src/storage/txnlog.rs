@@ -240,6 +240,7 @@ impl<F: Flusher> TxnLog<F> {
     /// When the answer first is [`Reserve::Unknown`], a half of the window still fits. Go by the answer and do not look again: the
     /// helper may find space at any moment, of which nothing is reserved yet.
     #[must_use = "a second look may see something else"]
+    #[inline]
     pub fn reserve(&mut self, transaction_bytes: usize) -> Reserve {
         let is_known = self.ready.is_some() || self.is_reserved(transaction_bytes);
         if !is_known {
@@ -279,6 +280,7 @@ impl<F: Flusher> TxnLog<F> {
     ///
     /// # Panics
     /// If `zxid` is not above the last one, the record is empty, or there is no [`room`](Self::room).
+    #[inline]
     pub fn append(&mut self, zxid: Zxid, transaction: &[u8]) {
         assert!(zxid > self.appended, "{zxid} after {}", self.appended);
         if self.pending.records == 0 {

@@ -10,7 +10,7 @@
 use super::segment::{
     BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, MARK_GAP_BYTES, RECORD_OVERHEAD_BYTES, is_zero, portions,
 };
-use super::segment::{block_ceiling, put_record};
+use super::segment::{CHECKSUM_STEP, block_ceiling, put_record_with_slack};
 use memmap2::MmapMut;
 use std::io;
 use zkfast_wire::Zxid;
@@ -19,6 +19,9 @@ use zkfast_wire::Zxid;
 /// 200 bytes, five times what 64 connections with 16 requests in flight each can bring. Two of them, 2.5 MiB, are
 /// registered with the ring and count against RLIMIT_MEMLOCK, of which 8 MiB is the usual allowance.
 pub const HALF_BYTES: usize = 1280 * 1024;
+
+// The space that is kept for the mark is the slack of the last record.
+const _: () = assert!(CHECKSUM_STEP <= MARK_GAP_BYTES + MARK_BYTES);
 
 /// One half of the window.
 #[derive(Debug)]
@@ -128,9 +131,10 @@ impl Half {
     }
 
     /// Appends one record; returns its length in the file.
+    #[inline]
     pub fn append(&mut self, transaction: &[u8]) -> usize {
         assert!(self.fits(transaction.len()), "the caller asks for room before it appends");
-        let bytes = put_record(&mut self.map[self.filled_bytes..], transaction);
+        let bytes = put_record_with_slack(&mut self.map[self.filled_bytes..], transaction);
         self.filled_bytes += bytes;
         bytes
     }

@@ -7,7 +7,8 @@ use crate::x500;
 use hashbrown::HashTable;
 use std::{
     borrow::Cow,
-    hash::{BuildHasher, Hash},
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -21,6 +22,8 @@ pub struct AclList {
     pub(crate) id: i64,
     /// The entries.
     pub(crate) entries: Arc<[Acl<'static>]>,
+    /// Whether everybody may read.
+    pub(crate) is_public: bool,
 }
 
 /// The list that almost every node has: `world:anyone` with every permission.
@@ -31,6 +34,14 @@ pub const OPEN_ID: i64 = -1;
 
 /// The ACL of a node: `None` is [`OPEN_LIST`], which needs no allocation and no counting.
 pub type NodeAcl = Option<Arc<AclList>>;
+
+/// Up to so many entries or identities are simply compared one by one.
+pub(crate) const FEW: usize = 8;
+
+/// Bytes of an entry in a record.
+pub(crate) fn encoded_bytes(entry: &Acl<'_>) -> usize {
+    Acl::ENCODED_BYTES_MIN + entry.id.scheme.len() + entry.id.id.len()
+}
 
 /// The entries of a node's ACL.
 pub(crate) fn entries(acl: &NodeAcl) -> &[Acl<'static>] {
@@ -89,16 +100,29 @@ pub fn fix_up<'a>(
     wanted: Option<&[Acl<'a>]>,
     identities: &[Id<'a>],
 ) -> Result<Vec<Acl<'a>>, ErrorCode> {
+    fix_up_within(rules, wanted, identities, usize::MAX)
+}
+
+/// The same; a list whose entries come to more than `bytes_max` in a record is invalid too.
+pub(crate) fn fix_up_within<'a>(
+    rules: &AclRules,
+    wanted: Option<&[Acl<'a>]>,
+    identities: &[Id<'a>],
+    bytes_max: usize,
+) -> Result<Vec<Acl<'a>>, ErrorCode> {
     let wanted = wanted.unwrap_or_default();
     let mut fixed = Vec::with_capacity(wanted.len());
+    let (mut seen, mut bytes) = (BTreeSet::new(), 0);
     for (position, entry) in wanted.iter().enumerate() {
-        if wanted[..position].contains(entry) {
+        let is_duplicate =
+            if wanted.len() <= FEW { wanted[..position].contains(entry) } else { !seen.insert(entry) };
+        if is_duplicate {
             continue;
         }
+        let before = fixed.len();
         match (&*entry.id.scheme, &*entry.id.id) {
             ("world", "anyone") => fixed.push(entry.clone()),
             ("auth", _) => {
-                let before = fixed.len();
                 fixed.extend(
                     identities
                         .iter()
@@ -112,23 +136,42 @@ pub fn fix_up<'a>(
             _ if rules.is_valid(&entry.id) => fixed.push(entry.clone()),
             _ => return Err(ErrorCode::INVALID_ACL),
         }
+        bytes += fixed[before..].iter().map(encoded_bytes).sum::<usize>();
+        if bytes > bytes_max {
+            return Err(ErrorCode::INVALID_ACL);
+        }
     }
     if fixed.is_empty() { Err(ErrorCode::INVALID_ACL) } else { Ok(fixed) }
 }
 
 /// Whether one of `identities` has one of the permissions `wanted` (A14). `skipACL` is the caller's business.
+#[inline]
 pub fn allowed(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
     // The list of almost every node, decided without a single comparison of text.
-    if std::ptr::eq(acl.as_ptr().cast::<u8>(), OPEN_LIST.as_ptr().cast::<u8>()) && wanted.any(Perms::ALL) {
+    let is_open = std::ptr::eq(acl.as_ptr().cast::<u8>(), OPEN_LIST.as_ptr().cast::<u8>());
+    is_open && wanted.any(Perms::ALL) || allowed_by_entries(acl, wanted, identities)
+}
+
+fn allowed_by_entries(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
+    if acl.is_empty() || identities.iter().any(|identity| identity.scheme == "super") {
         return true;
     }
-    acl.is_empty()
-        || identities.iter().any(|identity| identity.scheme == "super")
-        || acl.iter().any(|entry| {
-            entry.perms.any(wanted)
-                && ((entry.id.scheme == "world" && entry.id.id == "anyone")
-                    || identities.iter().any(|identity| matches(identity, &entry.id)))
-        })
+    let mut granted = acl.iter().filter(|entry| entry.perms.any(wanted)).map(|entry| &entry.id);
+    let is_anyone = |id: &Id<'_>| id.scheme == "world" && id.id == "anyone";
+    let is_held = |id: &Id<'_>| identities.iter().any(|identity| matches(identity, id));
+    if acl.len() <= FEW || identities.len() <= FEW {
+        return granted.any(|id| is_anyone(id) || is_held(id));
+    }
+    // To compare each of 40,000 entries with each of 256 identities would take a second. Most identities match only their equal.
+    let hash = |id: &Id<'_>| BuildHasherDefault::<DefaultHasher>::new().hash_one(id);
+    let hashes: Vec<u64> = identities.iter().map(hash).collect();
+    let wide: Vec<_> =
+        identities.iter().filter(|id| id.scheme == "ip" || **id == Id::new("sasl", "super")).collect();
+    granted.any(|id| {
+        is_anyone(id)
+            || wide.iter().any(|identity| matches(identity, id))
+            || hashes.contains(&hash(id)) && is_held(id)
+    })
 }
 
 /// For those whom [`allowed`] refuses: an entry `sasl:<anybody>` means everybody who has logged in by SASL (A10).
@@ -310,7 +353,7 @@ impl AclTable {
         self.last_id = self.last_id.max(id);
         self.bytes += crate::memory::acl_bytes(list);
         let entries = list.iter().map(|entry| entry.clone().into_owned()).collect();
-        let list = Arc::new(AclList { id, entries });
+        let list = Arc::new(AclList { id, entries, is_public: allowed(list, Perms::READ, &[]) });
         let hasher = &self.hasher;
         self.lists.insert_unique(hash, list.clone(), |held| hash_of(hasher, &held.entries));
         self.sweep.push(list.clone());

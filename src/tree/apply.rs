@@ -7,19 +7,20 @@
 
 use crate::{
     Tree,
-    acl::{self, NodeAcl},
+    acl::NodeAcl,
+    digest::PlannedCrc,
     owned::Owner,
     path,
     quota::Difference,
-    znodes::{Children, Newborn, NodeRef},
+    znodes::{Bookmark, Children, Key, Newborn, NodeRef},
 };
 use bytes::Bytes;
 use bytestring::ByteString;
 use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use zkfast_wire::{
-    Acl, DecodeError, ErrorCode, Perms, SessionId, Stat, Txn, TxnHeader, Zxid,
-    txn::{CreateTxn, CreateTxnMode, SetDataTxn},
+    Acl, DecodeError, ErrorCode, SessionId, Stat, Txn, TxnHeader, Zxid,
+    txn::{CreateTxn, CreateTxnMode, SetDataTxn, TxnDigest},
 };
 
 /// What a transaction did.
@@ -126,21 +127,41 @@ const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
 
 /// What every change of one transaction shares.
 #[derive(Clone, Copy)]
-struct Context<'a> {
-    record: &'a Bytes,
-    session: SessionId,
-    zxid: Zxid,
-    time_ms: i64,
+pub(crate) struct TxnContext<'a> {
+    pub(crate) record: &'a Bytes,
+    pub(crate) session: SessionId,
+    pub(crate) zxid: Zxid,
+    pub(crate) time_ms: i64,
 }
 
-impl Context<'_> {
+/// A node that a transaction changes, with what its [plan](crate::plan) knows of it, if there is one.
+#[derive(Clone, Copy)]
+pub(crate) struct ChangedNode<'a> {
+    pub(crate) key: Key<'a>,
+    pub(crate) bookmark: Option<Bookmark>,
+    pub(crate) crc: Option<PlannedCrc>,
+}
+
+impl MultiAnswer {
+    /// From the answer that the part would have alone.
+    #[inline(always)]
+    pub(crate) fn of(answer: Answer, is_check: bool) -> Self {
+        match answer {
+            Answer::Error(error) => Self::Error(error),
+            Answer::Created { path, stat } => Self::Created { path, stat },
+            Answer::Stat(stat) => Self::Stat(stat),
+            Answer::Empty if is_check => Self::Checked,
+            Answer::Empty | Answer::Multi(_) | Answer::SessionCreated { .. } | Answer::SessionClosed => {
+                Self::Deleted
+            }
+        }
+    }
+}
+
+impl TxnContext<'_> {
     /// A path of the record, without a copy where it lies in the record as it is.
     fn path(&self, path: &str) -> ByteString {
-        let lies_inside = self.record.as_ptr_range().contains(&path.as_ptr());
-        if !lies_inside {
-            return ByteString::from(path);
-        }
-        ByteString::try_from(self.record.slice_ref(path.as_bytes())).expect("a decoded path is UTF-8")
+        path::share(self.record, path)
     }
 }
 
@@ -159,10 +180,17 @@ impl Tree {
         if zxid < self.last_applied || zxid > ZXID_MAX {
             return Err(ApplyError::Order { zxid, last_applied: self.last_applied });
         }
-        let context = Context { record, session: header.session, zxid, time_ms: header.time_ms };
+        let context = TxnContext { record, session: header.session, zxid, time_ms: header.time_ms };
         let mut changes = Changes::new();
-        let is_prepared_here = zxid <= self.last_prepared;
         let answer = self.apply_txn(context, &txn, &mut changes);
+        self.finish(zxid, digest);
+        Ok(Applied { header, answer, changes })
+    }
+
+    /// All changes of a transaction are made.
+    #[inline]
+    pub(crate) fn finish(&mut self, zxid: Zxid, digest: Option<TxnDigest>) {
+        let is_prepared_here = zxid <= self.last_prepared;
         self.last_applied = zxid;
         self.last_prepared = self.last_prepared.max(zxid);
         self.overlay.applied(zxid);
@@ -172,10 +200,13 @@ impl Tree {
             self.digests.forget_prepared();
         }
         self.znodes.finish(zxid);
-        Ok(Applied { header, answer, changes })
     }
 
-    fn apply_txn(&mut self, context: Context<'_>, txn: &Txn<'_>, changes: &mut Changes) -> Answer {
+    fn target<'p>(&self, path: &'p str) -> ChangedNode<'p> {
+        ChangedNode { key: self.znodes.key(path), bookmark: None, crc: None }
+    }
+
+    fn apply_txn(&mut self, context: TxnContext<'_>, txn: &Txn<'_>, changes: &mut Changes) -> Answer {
         match txn {
             Txn::Create(create) => match self.apply_create(context, create, changes) {
                 Ok((path, stat)) => Answer::Created { path, stat },
@@ -209,7 +240,7 @@ impl Tree {
     /// T34: a failed multi holds ordinary parts before its first error part. They must not be applied.
     fn apply_multi(
         &mut self,
-        context: Context<'_>,
+        context: TxnContext<'_>,
         parts: &[Txn<'_>],
         changes: &mut Changes,
     ) -> Vec<MultiAnswer> {
@@ -220,24 +251,15 @@ impl Tree {
             };
             return parts.iter().map(|part| MultiAnswer::Error(code_of(part))).collect();
         }
-        let mut answers = Vec::with_capacity(parts.len());
-        for part in parts {
-            answers.push(match self.apply_txn(context, part, changes) {
-                Answer::Error(error) => MultiAnswer::Error(error),
-                Answer::Created { path, stat } => MultiAnswer::Created { path, stat },
-                Answer::Stat(stat) => MultiAnswer::Stat(stat),
-                Answer::Empty if matches!(part, Txn::Check { .. }) => MultiAnswer::Checked,
-                Answer::Empty | Answer::Multi(_) | Answer::SessionCreated { .. } | Answer::SessionClosed => {
-                    MultiAnswer::Deleted
-                }
-            });
-        }
-        answers
+        changes.reserve_exact(parts.len());
+        let apply =
+            |part| MultiAnswer::of(self.apply_txn(context, part, changes), matches!(part, Txn::Check { .. }));
+        parts.iter().map(apply).collect()
     }
 
     fn apply_create(
         &mut self,
-        context: Context<'_>,
+        context: TxnContext<'_>,
         create: &CreateTxn<'_>,
         changes: &mut Changes,
     ) -> Result<(ByteString, Option<Stat>), ErrorCode> {
@@ -253,71 +275,78 @@ impl Tree {
                 Owner::decode(Owner::Ttl(ttl_ms).encode(), self.config.extended_types)
             }
         };
-        let list = self.acls.intern(&create.acl);
-        let parent_path = path::parent(&create.path).ok_or(ErrorCode::NO_NODE)?;
-        let key = self.znodes.key(&create.path);
-        let parent_key = self.znodes.key(parent_path);
-        let mut parent = self.znodes.node_mut(parent_key).ok_or(ErrorCode::NO_NODE)?;
-        if parent.other(key).is_some() {
-            return Err(self.apply_create_again(context, create, list));
-        }
-        let parent_acl = list_to_check(&parent.node());
-        let now = parent.node().children_state();
-        let children = raised(now, create, context.zxid).unwrap_or(now);
-        self.digests.apply_children(&parent.node(), children);
+        let acl = self.acls.intern(&create.acl);
+        let parent = self.target(path::parent(&create.path).ok_or(ErrorCode::NO_NODE)?);
         let newborn =
-            Newborn { czxid: context.zxid, ctime_ms: context.time_ms, owner, acl: list, data: create.data };
-        let node = parent.create_child(key, newborn, children);
-        if self.digests.is_enabled {
-            let crc = self.digests.crc(&create.path, create.data, &node.persisted());
-            self.digests.apply(0, crc);
-            node.set_crc(crc);
-        }
-        let stat = match create.mode {
-            CreateTxnMode::Create { .. } => None,
-            CreateTxnMode::Create2 { .. } | CreateTxnMode::Container | CreateTxnMode::Ttl { .. } => {
-                Some(node.stat())
-            }
-        };
-        let acl = list_to_check(&node);
-        self.owned.insert(owner, &create.path);
-        let bytes = create.data.map_or(0, <[u8]>::len);
-        self.data_bytes += (create.path.len() + bytes) as u64;
-        self.quota_created(context.zxid, &create.path, bytes);
+            Newborn { czxid: context.zxid, ctime_ms: context.time_ms, owner, acl, data: create.data };
+        let has_stat = !matches!(create.mode, CreateTxnMode::Create { .. });
+        let (stat, acl, parent_acl) =
+            self.create(self.target(&create.path), newborn, &parent, create.parent_cversion, has_stat)?;
         let path = context.path(&create.path);
         changes.push(Change { path: path.clone(), kind: ChangeKind::Created, acl, parent_acl });
         Ok((path, stat))
     }
 
+    /// Creates a node; its stat if that is wanted, and the ACLs of node and parent.
+    #[inline(always)]
+    pub(crate) fn create(
+        &mut self,
+        target: ChangedNode<'_>,
+        newborn: Newborn<'_>,
+        parent: &ChangedNode<'_>,
+        parent_cversion: i32,
+        has_stat: bool,
+    ) -> Result<(Option<Stat>, SharedList, SharedList), ErrorCode> {
+        let (key, zxid, owner) = (target.key, newborn.czxid, newborn.owner);
+        let mut parent_node =
+            self.znodes.node_mut_at(parent.key, parent.bookmark).ok_or(ErrorCode::NO_NODE)?;
+        if parent_node.other(key).is_some() {
+            return Err(self.apply_create_again(zxid, key, parent.key, parent_cversion, newborn.acl));
+        }
+        let parent_acl = list_to_check(&parent_node.node());
+        let now = parent_node.node().children_state();
+        let children = raised(now, parent_cversion, zxid).unwrap_or(now);
+        self.digests.apply_children(&parent_node.node(), children, parent.crc);
+        let bytes = newborn.data.map_or(0, <[u8]>::len);
+        let node = parent_node.create_child(key, newborn, children);
+        self.digests.apply_data(&node, target.crc);
+        let (stat, acl) = (has_stat.then(|| node.stat()), list_to_check(&node));
+        self.owned.insert(owner, key.path);
+        self.data_bytes += (key.path.len() + bytes) as u64;
+        self.quota_created(zxid, key.path, bytes);
+        Ok((stat, acl, parent_acl))
+    }
+
     /// A replay over a newer snapshot finds the node there: it takes the transaction's list and nothing else, and the
     /// parent's counters are raised (T14). Apache raises them for type 1 alone, which leaves a create2's parent behind.
+    #[cold]
     fn apply_create_again(
         &mut self,
-        context: Context<'_>,
-        create: &CreateTxn<'_>,
+        zxid: Zxid,
+        key: Key<'_>,
+        parent_key: Key<'_>,
+        parent_cversion: i32,
         list: NodeAcl,
     ) -> ErrorCode {
-        let key = self.znodes.key(&create.path);
         if let Some(mut node) = self.znodes.node_mut(key)
             && !same_list(&node.node(), &list)
         {
             // Neither ACL nor aversion changes what the node counts.
             let aversion = node.node().aversion();
-            node.set_acl(context.zxid, aversion, list);
+            node.set_acl(zxid, aversion, list);
         }
-        let parent_key = self.znodes.key(path::parent(&create.path).unwrap_or(path::ROOT));
         if let Some(mut parent) = self.znodes.node_mut(parent_key)
-            && let Some(children) = raised(parent.node().children_state(), create, context.zxid)
+            && let Some(children) = raised(parent.node().children_state(), parent_cversion, zxid)
         {
-            self.digests.apply_children(&parent.node(), children);
-            parent.set_children(context.zxid, children);
+            self.digests.apply_children(&parent.node(), children, None);
+            parent.set_children(zxid, children);
         }
         ErrorCode::NODE_EXISTS
     }
 
     fn apply_delete(
         &mut self,
-        context: Context<'_>,
+        context: TxnContext<'_>,
         path: &str,
         changes: &mut Changes,
     ) -> Result<(), ErrorCode> {
@@ -325,24 +354,35 @@ impl Tree {
         if path::is_protected(path) {
             return Err(ErrorCode::NO_NODE);
         }
-        let key = self.znodes.key(path);
-        if self.znodes.node(key).is_none() {
+        let (acl, parent_acl) = self.delete(context.zxid, self.target(path), &self.target(parent_path))?;
+        changes.push(Change { path: context.path(path), kind: ChangeKind::Deleted, acl, parent_acl });
+        Ok(())
+    }
+
+    /// Deletes a node; the ACLs of node and parent.
+    pub(crate) fn delete(
+        &mut self,
+        zxid: Zxid,
+        mut target: ChangedNode<'_>,
+        parent: &ChangedNode<'_>,
+    ) -> Result<(SharedList, SharedList), ErrorCode> {
+        let Some((node, bookmark)) = self.znodes.node_and_bookmark(target.key, target.bookmark) else {
             // A replay over a newer snapshot: the parent's pzxid still counts (T14, ZOOKEEPER-3145).
-            let parent_key = self.znodes.key(parent_path);
-            if let Some(mut parent) = self.znodes.node_mut(parent_key) {
+            if let Some(mut parent) = self.znodes.node_mut(parent.key) {
                 let now = parent.node().children_state();
-                if context.zxid > now.pzxid {
-                    let children = Children { pzxid: context.zxid, ..now };
-                    self.digests.apply_children(&parent.node(), children);
-                    parent.set_children(context.zxid, children);
+                if zxid > now.pzxid {
+                    let children = Children { pzxid: zxid, ..now };
+                    self.digests.apply_children(&parent.node(), children, None);
+                    parent.set_children(zxid, children);
                 }
             }
             return Err(ErrorCode::NO_NODE);
+        };
+        target.bookmark = Some(bookmark);
+        if node.child_count() > 0 {
+            self.delete_descendants(zxid, target.key.path);
         }
-        self.delete_descendants(context.zxid, path);
-        let (acl, parent_acl) = self.delete_node(context.zxid, path).expect("looked up above");
-        changes.push(Change { path: context.path(path), kind: ChangeKind::Deleted, acl, parent_acl });
-        Ok(())
+        Ok(self.delete_target(zxid, target, parent.crc).expect("looked up above"))
     }
 
     /// Removes one ephemeral of a session that does not exist (S8), at the last applied transaction; whether it was there.
@@ -352,7 +392,17 @@ impl Tree {
 
     /// Removes one node without children; the ACLs of node and parent.
     pub(crate) fn delete_node(&mut self, zxid: Zxid, path: &str) -> Option<(SharedList, SharedList)> {
-        let node = self.znodes.node_mut(self.znodes.key(path))?;
+        self.delete_target(zxid, self.target(path), None)
+    }
+
+    fn delete_target(
+        &mut self,
+        zxid: Zxid,
+        target: ChangedNode<'_>,
+        parent_crc: Option<PlannedCrc>,
+    ) -> Option<(SharedList, SharedList)> {
+        let path = target.key.path;
+        let node = self.znodes.node_mut_at(target.key, target.bookmark)?;
         let (acl, parent_acl, owner, bytes, children) = {
             let node = node.node();
             let parent = node.parent()?;
@@ -361,7 +411,7 @@ impl Tree {
             // T13, T14.
             let children = Children { pzxid: now.pzxid.max(zxid), ..now };
             self.digests.apply(node.crc(), 0);
-            self.digests.apply_children(&parent, children);
+            self.digests.apply_children(&parent, children, parent_crc);
             (list_to_check(&node), list_to_check(&parent), node.owner(), bytes, children)
         };
         node.delete(zxid, children);
@@ -396,34 +446,42 @@ impl Tree {
 
     fn apply_set_data(
         &mut self,
-        context: Context<'_>,
+        context: TxnContext<'_>,
         set: &SetDataTxn<'_>,
         changes: &mut Changes,
     ) -> Result<Stat, ErrorCode> {
-        let key = self.znodes.key(&set.path);
-        let mut node = self.znodes.node_mut(key).ok_or(ErrorCode::NO_NODE)?;
-        let bytes_before = node.node().data_bytes();
-        node.set_data(context.zxid, context.time_ms, set.version, set.data);
-        let after = node.node();
-        let (stat, acl) = (after.stat(), list_to_check(&after));
-        if self.digests.is_enabled {
-            let crc = self.digests.crc(&set.path, set.data, &after.persisted());
-            self.digests.apply(after.crc(), crc);
-            after.set_crc(crc);
-        }
-        let bytes = after.data_bytes();
-        self.data_bytes = self.data_bytes - bytes_before as u64 + bytes as u64;
-        let difference = Difference { count: 0, bytes: bytes as i64 - bytes_before as i64 };
-        self.quota_changed(context.zxid, &set.path, difference);
+        let (stat, acl) = self.set_data(context, self.target(&set.path), set.data, set.version)?;
         let path = context.path(&set.path);
         changes.push(Change { path, kind: ChangeKind::DataChanged, acl, parent_acl: None });
         Ok(stat)
     }
 
+    /// Replaces the data of a node; its new stat, and its ACL.
+    #[inline(always)]
+    pub(crate) fn set_data(
+        &mut self,
+        context: TxnContext<'_>,
+        target: ChangedNode<'_>,
+        data: Option<&[u8]>,
+        version: i32,
+    ) -> Result<(Stat, SharedList), ErrorCode> {
+        let mut node = self.znodes.node_mut_at(target.key, target.bookmark).ok_or(ErrorCode::NO_NODE)?;
+        let bytes_before = node.node().data_bytes();
+        node.set_data(context.zxid, context.time_ms, version, data);
+        let after = node.node();
+        let (stat, acl) = (after.stat(), list_to_check(&after));
+        self.digests.apply_data(&after, target.crc);
+        let bytes = after.data_bytes();
+        self.data_bytes = self.data_bytes - bytes_before as u64 + bytes as u64;
+        let difference = Difference { count: 0, bytes: bytes as i64 - bytes_before as i64 };
+        self.quota_changed(context.zxid, target.key.path, difference);
+        Ok((stat, acl))
+    }
+
     /// T11: nothing but ACL and aversion, and no watch fires (W14).
     fn apply_set_acl(
         &mut self,
-        context: Context<'_>,
+        context: TxnContext<'_>,
         path: &str,
         acl: &[Acl<'_>],
         aversion: i32,
@@ -441,7 +499,12 @@ impl Tree {
     }
 
     /// P18, S7: the listed paths first, then whatever else the session still owns.
-    fn apply_close_session(&mut self, context: Context<'_>, paths: &[Cow<'_, str>], changes: &mut Changes) {
+    fn apply_close_session(
+        &mut self,
+        context: TxnContext<'_>,
+        paths: &[Cow<'_, str>],
+        changes: &mut Changes,
+    ) {
         self.reserve_for_close(context.session, changes);
         for path in paths {
             // Missing ones are fine: a replay (P30).
@@ -454,8 +517,8 @@ impl Tree {
 
 /// The parent's counters after a creation, if it moves them (T14: only forward). So they end at 2147483647, as in Apache's
 /// servers, whose replicas of the tree must be like this one (T7).
-fn raised(now: Children, create: &CreateTxn<'_>, zxid: Zxid) -> Option<Children> {
-    let cversion = match create.parent_cversion {
+fn raised(now: Children, parent_cversion: i32, zxid: Zxid) -> Option<Children> {
+    let cversion = match parent_cversion {
         // CreateTxnV0 of 3.3 and before (P17).
         -1 => now.cversion.wrapping_add(1),
         cversion => cversion,
@@ -473,12 +536,9 @@ fn answer_stat(outcome: Result<Stat, ErrorCode>) -> Answer {
 type SharedList = Option<Arc<[Acl<'static>]>>;
 
 /// The list that W10's filter has to check, unless everybody may read.
+#[inline]
 fn list_to_check(node: &NodeRef<'_>) -> SharedList {
-    let list = node.acl_list()?;
-    if acl::allowed(&list.entries, Perms::READ, &[]) {
-        return None;
-    }
-    Some(list.entries.clone())
+    node.acl_list().filter(|list| !list.is_public).map(|list| list.entries.clone())
 }
 
 fn same_list(node: &NodeRef<'_>, list: &NodeAcl) -> bool {

@@ -32,6 +32,7 @@ fn counts(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }
 
+#[inline(always)]
 fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
     let mut bytes = [0; STAT_BYTES];
     bytes[0..8].copy_from_slice(&stat.czxid.0.to_be_bytes());
@@ -67,19 +68,62 @@ fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted, scratch: &mut
     crc.finalize()
 }
 
-/// What a node counts after its stat changed from `before` to `after`, if it counted `crc` before.
-fn changed_crc(crc: u32, before: &StatPersisted, after: &StatPersisted) -> u32 {
-    let (before, after) = (stat_bytes(before), stat_bytes(after));
-    // Zeros in front change nothing where the register starts at 0; whole steps of 16 bytes are the fastest.
-    let mut difference = [0; 64];
-    for (at, (before, after)) in before.iter().zip(&after).enumerate() {
-        difference[64 - STAT_BYTES + at] = before ^ after;
+/// What a node would count with a stat of zeros. Most of the work, and it does not depend on the order of writes.
+pub(crate) fn content_crc(path: &str, data: Option<&[u8]>) -> u32 {
+    let mut crc = Hasher::new();
+    crc.update(if path == path::ROOT { b"" } else { path.as_bytes() });
+    crc.update(data.unwrap_or_default());
+    crc.update(&[0; STAT_BYTES]);
+    crc.finalize()
+}
+
+/// Computes by which bits a node's CRC changes with its stat.
+#[derive(Debug)]
+struct StatHasher(Hasher);
+
+impl Default for StatHasher {
+    fn default() -> Self {
+        // The crate inverts the register at either end; a difference must go through without.
+        Self(Hasher::new_with_initial(u32::MAX))
     }
-    let from = difference.chunks(16).take_while(|chunk| chunk.iter().all(|&byte| byte == 0)).count() * 16;
-    // The crate inverts the register at either end; a difference must go through without.
-    let mut hasher = Hasher::new_with_initial(u32::MAX);
-    hasher.update(&difference[from..]);
-    crc ^ !hasher.finalize()
+}
+
+impl StatHasher {
+    /// From a stat of zeros to this one.
+    #[inline(always)]
+    fn of(&self, stat: &StatPersisted) -> u32 {
+        // Zeros in front change nothing where the register starts at 0; whole steps of 16 bytes are the fastest.
+        let mut bytes = [0; 64];
+        bytes[64 - STAT_BYTES..].copy_from_slice(&stat_bytes(stat));
+        let mut hasher = self.0.clone();
+        hasher.update(&bytes);
+        !hasher.finalize()
+    }
+
+    #[inline(always)]
+    fn between(&self, before: &StatPersisted, after: &StatPersisted) -> u32 {
+        self.of(&StatPersisted {
+            czxid: Zxid(before.czxid.0 ^ after.czxid.0),
+            mzxid: Zxid(before.mzxid.0 ^ after.mzxid.0),
+            pzxid: Zxid(before.pzxid.0 ^ after.pzxid.0),
+            ctime_ms: before.ctime_ms ^ after.ctime_ms,
+            mtime_ms: before.mtime_ms ^ after.mtime_ms,
+            version: before.version ^ after.version,
+            cversion: before.cversion ^ after.cversion,
+            aversion: before.aversion ^ after.aversion,
+            ephemeral_owner: before.ephemeral_owner ^ after.ephemeral_owner,
+        })
+    }
+}
+
+/// What `prepare` has computed for a change of a node. It holds if the node counts `before`, as `prepare` expected. Otherwise the
+/// CRC is computed anew, so that the difference shows as a mismatch.
+#[derive(Clone, Copy)]
+pub(crate) struct PlannedCrc {
+    pub(crate) before: u32,
+    pub(crate) after: u32,
+    /// The counters that go with `after`.
+    pub(crate) children: Children,
 }
 
 /// What one node of the tree counts, computed anew.
@@ -112,6 +156,7 @@ pub(crate) struct Digests {
     last_mismatch: Option<Zxid>,
     log: VecDeque<LoggedDigest>,
     scratch: Vec<u8>,
+    stats: StatHasher,
 }
 
 impl Digests {
@@ -124,7 +169,14 @@ impl Digests {
         if self.is_enabled { node_crc(path, data, stat, &mut self.scratch) } else { 0 }
     }
 
+    /// The same from its [`content_crc`].
+    #[inline(always)]
+    pub(crate) fn crc_of_content(&self, path: &str, content_crc: u32, stat: &StatPersisted) -> u32 {
+        if self.is_enabled && counts(path) { content_crc ^ self.stats.of(stat) } else { 0 }
+    }
+
     /// The same for a node of which only the stat changes.
+    #[inline(always)]
     pub(crate) fn crc_of_stat(
         &self,
         path: &str,
@@ -132,7 +184,7 @@ impl Digests {
         before: &StatPersisted,
         after: &StatPersisted,
     ) -> u32 {
-        if self.is_enabled && counts(path) { changed_crc(crc, before, after) } else { 0 }
+        if self.is_enabled && counts(path) { crc ^ self.stats.between(before, after) } else { 0 }
     }
 
     /// A prepared transaction makes a node count `after` instead of `before`; 0 where there is none.
@@ -146,15 +198,45 @@ impl Digests {
     }
 
     /// The children of `parent` are about to change.
-    pub(crate) fn apply_children(&mut self, parent: &NodeRef<'_>, children: Children) {
+    #[inline(always)]
+    pub(crate) fn apply_children(
+        &mut self,
+        parent: &NodeRef<'_>,
+        children: Children,
+        planned: Option<PlannedCrc>,
+    ) {
         if !self.is_enabled {
             return;
         }
-        let before = parent.persisted();
-        let after = StatPersisted { cversion: children.cversion, pzxid: children.pzxid, ..before };
-        let crc = self.crc_of_stat(parent.path(), parent.crc(), &before, &after);
+        let Children { cversion, pzxid } = children;
+        let crc = match planned {
+            Some(planned) if planned.before == parent.crc() && planned.children == children => planned.after,
+            _ => {
+                let before = parent.persisted();
+                self.crc_of_stat(
+                    parent.path(),
+                    parent.crc(),
+                    &before,
+                    &StatPersisted { cversion, pzxid, ..before },
+                )
+            }
+        };
         self.apply(parent.crc(), crc);
         parent.set_crc(crc);
+    }
+
+    /// The node has just been created, or has new data.
+    #[inline(always)]
+    pub(crate) fn apply_data(&mut self, node: &NodeRef<'_>, planned: Option<PlannedCrc>) {
+        if !self.is_enabled {
+            return;
+        }
+        let crc = match planned {
+            Some(planned) if planned.before == node.crc() => planned.after,
+            _ => node_crc(node.path(), node.data(), &node.persisted(), &mut self.scratch),
+        };
+        self.apply(node.crc(), crc);
+        node.set_crc(crc);
     }
 
     /// The sum after the last prepared transaction.
@@ -174,6 +256,7 @@ impl Digests {
 
     /// Compares behind a transaction that carried `digest` (P34). One that was prepared here says nothing of what
     /// others have.
+    #[inline]
     pub(crate) fn check(&mut self, zxid: Zxid, digest: Option<TxnDigest>, is_prepared_here: bool) {
         if !self.is_enabled {
             return;
@@ -312,7 +395,9 @@ mod tests {
                     }
                     let crc = node_crc(path, data, &before, &mut scratch);
                     let expected = node_crc(path, data, &stat, &mut scratch);
-                    assert_eq!(changed_crc(crc, &before, &stat), expected, "{path} step {step}");
+                    let stats = StatHasher::default();
+                    assert_eq!(crc ^ stats.between(&before, &stat), expected, "{path} step {step}");
+                    assert_eq!(content_crc(path, data) ^ stats.of(&stat), expected, "{path} step {step}");
                 }
             }
         }

@@ -9,7 +9,8 @@
 //! crate has never heard of an epoch's meaning, a peer or a connection. Nothing depends on the order of a hash table.
 //!
 //! Rooms: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` who takes nodes away;
-//! `overlay` what is prepared; `prepare`, `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `digest`;
+//! `draft` what is done ahead of `prepare`; `overlay` what is prepared; `plan` how that is applied; `prepare`, `apply`, `read`;
+//! `watch` which core to wake; `snapshot` snapshots; `digest`;
 //! `continuity` whether one tree can be a later state of another;
 //! `quota` what subtrees hold; `growth` who is told of new memory; `znodes` the version store, the only room with `unsafe`.
 #![deny(unsafe_code)]
@@ -20,11 +21,13 @@ mod close;
 mod continuity;
 mod deprecated;
 mod digest;
+mod draft;
 mod growth;
 mod memory;
 mod overlay;
 pub mod owned;
 pub mod path;
+mod plan;
 pub mod prepare;
 pub mod quota;
 pub mod read;
@@ -41,6 +44,7 @@ pub use continuity::Contradiction;
 #[doc(hidden)]
 pub use deprecated::*;
 pub use digest::{DIGEST_VERSION, LoggedDigest};
+pub use draft::Draft;
 pub use growth::GrowthListener;
 pub use prepare::{Ask, Prepared};
 pub use read::Reader;
@@ -51,6 +55,7 @@ pub use znodes::NodeRef;
 
 use acl::{AclRules, AclTable};
 use digest::Digests;
+use draft::{Drafter, Parts};
 use overlay::Overlay;
 use owned::{Owned, Owner};
 use quota::Quotas;
@@ -101,8 +106,7 @@ pub struct Tree {
     last_prepared: Zxid,
     /// Sum of the lengths of all paths and data (`approximate_data_size`).
     data_bytes: u64,
-    /// Where the names of sequential nodes are put together.
-    path_scratch: String,
+    drafter: Arc<Drafter>,
 }
 
 impl Tree {
@@ -143,6 +147,7 @@ impl Tree {
         let digests = Digests::new(config.has_digests);
         let znodes = Znodes::new(seed, config.growth.clone());
         Self {
+            drafter: Arc::new(Drafter::new(&config)),
             config,
             digests,
             quotas: Quotas::default(),
@@ -155,21 +160,24 @@ impl Tree {
             last_applied: Zxid::ZERO,
             last_prepared: Zxid::ZERO,
             data_bytes: 0,
-            path_scratch: String::new(),
         }
     }
 
     /// A reader for one core, at the last applied transaction. It must [`publish`](Reader::publish) once a turn: until
     /// it does, the versions that it might need are kept.
     pub fn reader(&mut self) -> Reader {
-        Reader::new(self.znodes.reading(false, None), InterestBooks::new(self.interest.clone()))
+        Reader::new(
+            self.znodes.reading(false, None),
+            InterestBooks::new(self.interest.clone()),
+            self.drafter.clone(),
+        )
     }
 
     /// The same for a client core that may be [forsaken](Self::forsake).
     pub fn reader_of(&mut self, core: u16) -> Reader {
         let mut reading = self.znodes.reading(false, Some(core));
         reading.rest();
-        Reader::new(reading, InterestBooks::new(self.interest.clone()))
+        Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
     }
 
     /// Keeps no old versions any more for a core that does not run: its reader [rests](Reader::rest), and will not wake up.
@@ -211,6 +219,14 @@ impl Tree {
     /// memory out of each (docs/design-decisions.md, "Lists, counts and watches"). Has no other effect.
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
         self.znodes.prefetch(paths);
+    }
+
+    /// The same for drafts. The znodes of a multi are fetched when it is prepared.
+    pub fn prefetch_drafts<'d>(&self, drafts: impl Iterator<Item = &'d Draft>) {
+        self.znodes.prefetch_hashes(drafts.filter_map(|draft| match &draft.parts {
+            Parts::One(part, _) => Some(part.hash),
+            Parts::Multi(_) => None,
+        }));
     }
 
     /// The sessions of the database.

@@ -1,19 +1,29 @@
 //! What prepared transactions will have changed once they are applied (Java's `outstandingChanges`).
 //!
 //! Lives on the core that prepares: the leader's or a standalone server's pipeline core. A request is checked against
-//! the applied tree with these changes on top, so that a thousand requests can be under way at once. Entries leave when
-//! the transaction that made them last is applied, so the overlay is as large as what is in flight.
+//! the applied tree with these changes on top, so that a thousand requests can be under way at once.
 //!
-//! Nothing is allocated for an entry in the steady state: entries and their path buffers are used again.
+//! It is a queue with an entry for each change of a znode, in zxid order, and hash chains through it, newest first. An entry leaves when
+//! its transaction is applied, so the overlay is as large as what is in flight. The entries of a transaction are also its
+//! [plan](crate::plan).
 
 use crate::{
     acl::NodeAcl,
+    draft::Span,
     owned::Owner,
-    znodes::{Key, NodeRef},
+    znodes::{Bookmark, Key, NodeRef},
 };
-use hashbrown::{HashMap, HashTable};
+use bytestring::ByteString;
+use hashbrown::HashMap;
 use std::collections::VecDeque;
 use zkfast_wire::{SessionId, StatPersisted, Zxid};
+
+/// Entries that an empty overlay keeps memory for.
+const CAPACITY_KEPT: usize = 1 << 14;
+/// Entries that the first ring has space for.
+const CAPACITY_MIN: usize = 64;
+/// Hash chains for each place of the ring. Most are empty then.
+const CHAINS_PER_PLACE: usize = 4;
 
 /// What the checks need to know of a node that prepared transactions touch.
 #[derive(Clone, Debug)]
@@ -30,11 +40,14 @@ pub(crate) struct PendingZnode {
     pub(crate) crc: u32,
     /// The ACL, if a prepared transaction gives the node one; otherwise the applied node's holds.
     pub(crate) acl: Option<NodeAcl>,
+    /// Where the applied node was found.
+    pub(crate) bookmark: Option<Bookmark>,
 }
 
 impl PendingZnode {
     /// A node as it is applied.
-    pub(crate) fn of(node: &NodeRef<'_>) -> Self {
+    #[inline(always)]
+    pub(crate) fn of(node: &NodeRef<'_>, bookmark: Bookmark) -> Self {
         Self {
             exists: true,
             stat: node.persisted(),
@@ -43,110 +56,186 @@ impl PendingZnode {
             owner: node.owner(),
             crc: node.crc(),
             acl: None,
+            bookmark: Some(bookmark),
         }
     }
 }
 
-struct Entry {
-    path: String,
-    hash: u64,
-    /// The last prepared transaction that touches the node; [`FREE`] while the entry is not in use.
-    zxid: Zxid,
-    pending: PendingZnode,
+/// What applying an entry does. Spans are those of the transaction's record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PlannedAction {
+    /// The transaction has no plan: its record says what to do.
+    Unplanned,
+    /// The next entry creates or deletes a child of this node.
+    Parent,
+    Create {
+        data: Span,
+        /// Whether the answer has a stat.
+        has_stat: bool,
+    },
+    Delete,
+    SetData {
+        data: Span,
+    },
+    Check,
 }
 
-const FREE: Zxid = Zxid(i64::MIN);
+/// One change of one znode.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) zxid: Zxid,
+    pub(crate) path: ByteString,
+    pub(crate) hash: u64,
+    pub(crate) action: PlannedAction,
+    /// What the node counted in the digest before.
+    pub(crate) crc_before: u32,
+    /// The node afterwards.
+    pub(crate) pending: PendingZnode,
+}
 
-/// What an entry was before a part of a multi changed it.
-struct Undo {
-    at: u32,
-    before: Option<(Zxid, PendingZnode)>,
+impl Entry {
+    pub(crate) fn key(&self) -> Key<'_> {
+        Key { path: &self.path, hash: self.hash }
+    }
+}
+
+/// An entry in its hash chain.
+struct Linked {
+    entry: Entry,
+    /// The number of the entry before it in the chain.
+    older: u64,
 }
 
 /// The prepared, not yet applied changes.
+///
+/// Entries are numbered from 1. A chain ends at the first number that has left the queue, so an entry leaves without being unlinked.
 #[derive(Default)]
 pub(crate) struct Overlay {
-    index: HashTable<u32>,
-    entries: Vec<Entry>,
-    free: Vec<u32>,
-    /// Which entries each transaction touched, in zxid order.
-    order: VecDeque<(Zxid, u32)>,
+    /// The entries, each at its number modulo the length, which is 0 or a power of two.
+    ring: Box<[Option<Linked>]>,
+    /// By the low bits of a path's hash: the number of the chain's newest entry.
+    chains: Box<[u64]>,
+    /// How many entries have left.
+    popped: u64,
+    /// The number of the newest entry.
+    pushed: u64,
     /// Prepared creations and closings of sessions: true while the session lives.
     sessions: HashMap<SessionId, (Zxid, bool)>,
     session_order: VecDeque<(Zxid, SessionId)>,
     /// Entries that hold a prepared ephemeral; an upper bound, exact when 0.
     ephemerals: usize,
-    /// `Some` while the parts of a multi are prepared.
-    undo: Option<Vec<Undo>>,
-    undo_spare: Vec<Undo>,
 }
 
 impl Overlay {
-    /// Nodes with prepared changes.
+    /// Nodes with prepared changes. Goes through all entries.
     pub(crate) fn len(&self) -> usize {
-        self.index.len()
+        (self.popped + 1..=self.pushed)
+            .filter(|number| self.find(self.at(*number).entry.key()) == Some(*number))
+            .count()
+    }
+
+    #[inline(always)]
+    fn place(&self, number: u64) -> usize {
+        number as usize & self.ring.len().wrapping_sub(1)
+    }
+
+    #[inline(always)]
+    fn chain(&self, hash: u64) -> usize {
+        hash as usize & self.chains.len().wrapping_sub(1)
+    }
+
+    #[inline(always)]
+    fn at(&self, number: u64) -> &Linked {
+        self.ring[self.place(number)].as_ref().expect("an entry that has not left")
     }
 
     /// What is prepared for a node: `None` if nothing.
+    #[inline(always)]
     pub(crate) fn get(&self, key: Key<'_>) -> Option<&PendingZnode> {
-        if self.index.is_empty() {
-            return None;
+        self.find(key).map(|number| &self.at(number).entry.pending)
+    }
+
+    /// The number of a path's last entry.
+    #[inline(always)]
+    fn find(&self, key: Key<'_>) -> Option<u64> {
+        let mut number = *self.chains.get(self.chain(key.hash))?;
+        while number > self.popped {
+            let Linked { entry, older } = self.at(number);
+            if entry.hash == key.hash && *entry.path == *key.path {
+                return Some(number);
+            }
+            number = *older;
         }
-        self.find(key).map(|at| &self.entries[at as usize].pending)
+        None
     }
 
-    fn find(&self, key: Key<'_>) -> Option<u32> {
-        let matches = |at: &u32| {
-            let entry = &self.entries[*at as usize];
-            entry.hash == key.hash && entry.path == key.path
-        };
-        self.index.find(key.hash, matches).copied()
-    }
-
-    /// Records that transaction `zxid` leaves the node as `pending`.
+    /// Records that transaction `zxid`, which has no plan, leaves the node as `pending`.
     pub(crate) fn put(&mut self, key: Key<'_>, zxid: Zxid, pending: PendingZnode) {
-        if pending.exists && matches!(pending.owner, Owner::Session(_)) {
-            self.ephemerals += 1;
+        if let Some(place) = self.find(key).map(|number| self.place(number))
+            && let Some(Linked { entry, .. }) = &mut self.ring[place]
+            && entry.zxid == zxid
+        {
+            entry.pending = pending;
+            return;
         }
-        let at = match self.find(key) {
-            Some(at) => {
-                let entry = &mut self.entries[at as usize];
-                let before = (entry.zxid, std::mem::replace(&mut entry.pending, pending));
-                let touched_already = entry.zxid == zxid;
-                entry.zxid = zxid;
-                if let Some(undo) = &mut self.undo {
-                    undo.push(Undo { at, before: Some(before) });
-                }
-                if touched_already {
-                    return;
-                }
-                at
-            }
-            None => {
-                let at = self.take_entry(key, zxid, pending);
-                self.index.insert_unique(key.hash, at, |at| self.entries[*at as usize].hash);
-                if let Some(undo) = &mut self.undo {
-                    undo.push(Undo { at, before: None });
-                }
-                at
-            }
-        };
-        self.order.push_back((zxid, at));
+        let (path, action) = (key.path.into(), PlannedAction::Unplanned);
+        self.push(Entry { zxid, path, hash: key.hash, action, crc_before: 0, pending });
     }
 
-    fn take_entry(&mut self, key: Key<'_>, zxid: Zxid, pending: PendingZnode) -> u32 {
-        if let Some(at) = self.free.pop() {
-            let entry = &mut self.entries[at as usize];
-            entry.path.clear();
-            entry.path.push_str(key.path);
-            (entry.hash, entry.zxid, entry.pending) = (key.hash, zxid, pending);
-            return at;
+    /// Adds an entry, which becomes the last one of its path.
+    #[inline(always)]
+    pub(crate) fn push(&mut self, entry: Entry) {
+        if self.pushed - self.popped == self.ring.len() as u64 {
+            self.grow();
         }
-        self.entries.push(Entry { path: key.path.to_owned(), hash: key.hash, zxid, pending });
-        u32::try_from(self.entries.len() - 1).expect("what is in flight is bounded")
+        self.ephemerals += usize::from(matches!(entry.pending.owner, Owner::Session(_)));
+        self.pushed += 1;
+        let (place, chain) = (self.place(self.pushed), self.chain(entry.hash));
+        let older = std::mem::replace(&mut self.chains[chain], self.pushed);
+        // The place is free.
+        self.ring[place].get_or_insert(Linked { entry, older });
+    }
+
+    #[cold]
+    fn grow(&mut self) {
+        let capacity = (2 * self.ring.len()).max(CAPACITY_MIN);
+        let mut old = std::mem::replace(&mut self.ring, (0..capacity).map(|_| None).collect());
+        self.chains = vec![0; capacity * CHAINS_PER_PLACE].into();
+        for number in self.popped + 1..=self.pushed {
+            let Linked { entry, .. } = old[number as usize % old.len()].take().expect("a full ring");
+            let (place, chain) = (self.place(number), self.chain(entry.hash));
+            self.ring[place] =
+                Some(Linked { entry, older: std::mem::replace(&mut self.chains[chain], number) });
+        }
+    }
+
+    /// The oldest entry.
+    #[inline(always)]
+    pub(crate) fn oldest(&self) -> Option<&Entry> {
+        self.upcoming(0)
+    }
+
+    /// The entry that has `count` older ones. `count` is below [`CAPACITY_MIN`].
+    #[inline(always)]
+    pub(crate) fn upcoming(&self, count: u64) -> Option<&Entry> {
+        Some(&self.ring.get(self.place(self.popped + 1 + count))?.as_ref()?.entry)
+    }
+
+    /// Takes the oldest entry out, which is being applied.
+    ///
+    /// # Panics
+    /// If there is none.
+    #[inline(always)]
+    pub(crate) fn pop(&mut self) -> Entry {
+        self.popped += 1;
+        let Some(Linked { entry, .. }) = self.ring[self.place(self.popped)].take() else {
+            panic!("the overlay is empty");
+        };
+        entry
     }
 
     /// Whether a session is prepared to live or to be closed: `None` if neither.
+    #[inline(always)]
     pub(crate) fn session(&self, session: SessionId) -> Option<bool> {
         if self.sessions.is_empty() {
             return None;
@@ -165,13 +254,11 @@ impl Overlay {
         if self.ephemerals == 0 {
             return Vec::new();
         }
-        let owner = Owner::Session(session);
-        let mut paths: Vec<&str> = self
-            .order
-            .iter()
-            .map(|&(_, at)| &self.entries[at as usize])
-            .filter(|entry| entry.zxid != FREE && entry.pending.exists && entry.pending.owner == owner)
-            .map(|entry| entry.path.as_str())
+        let is_owned = |pending: &PendingZnode| pending.exists && pending.owner == Owner::Session(session);
+        let mut paths: Vec<&str> = (self.popped + 1..=self.pushed)
+            .map(|number| &self.at(number).entry)
+            .filter(|entry| is_owned(&entry.pending) && self.get(entry.key()).is_some_and(is_owned))
+            .map(|entry| &*entry.path)
             .collect();
         paths.sort_unstable();
         paths.dedup();
@@ -179,14 +266,17 @@ impl Overlay {
     }
 
     /// Transaction `zxid` is applied: what it and earlier ones left is in the tree now.
+    #[inline]
     pub(crate) fn applied(&mut self, zxid: Zxid) {
-        while let Some(&(touched, at)) = self.order.front()
-            && touched <= zxid
-        {
-            self.order.pop_front();
-            if self.entries[at as usize].zxid == touched {
-                self.release(at);
-            }
+        let is_next_younger = self.oldest().is_some_and(|next| next.zxid > zxid);
+        if !is_next_younger || !self.session_order.is_empty() {
+            self.drop_through(zxid);
+        }
+    }
+
+    fn drop_through(&mut self, zxid: Zxid) {
+        while self.oldest().is_some_and(|oldest| oldest.zxid <= zxid) {
+            self.pop();
         }
         while let Some(&(touched, session)) = self.session_order.front()
             && touched <= zxid
@@ -196,51 +286,23 @@ impl Overlay {
                 self.sessions.remove(&session);
             }
         }
-        if self.index.is_empty() {
+        if self.popped == self.pushed {
             self.ephemerals = 0;
-        }
-    }
-
-    fn release(&mut self, at: u32) {
-        let entry = &mut self.entries[at as usize];
-        entry.zxid = FREE;
-        entry.pending.acl = None;
-        let found = self.index.find_entry(entry.hash, |held| *held == at);
-        found.expect("an entry in use is in the index").remove();
-        self.free.push(at);
-    }
-
-    /// From here on, changes can be taken back: the parts of a multi begin.
-    pub(crate) fn begin(&mut self) {
-        assert!(self.undo.is_none(), "a multi has no multi inside");
-        self.undo = Some(std::mem::take(&mut self.undo_spare));
-    }
-
-    /// The parts of a multi are all good.
-    pub(crate) fn keep(&mut self) {
-        let mut undo = self.undo.take().expect("a multi began");
-        undo.clear();
-        self.undo_spare = undo;
-    }
-
-    /// A part of the multi `zxid` failed: everything is as before [`begin`](Self::begin) (T33).
-    pub(crate) fn roll_back(&mut self, zxid: Zxid) {
-        let mut undo = self.undo.take().expect("a multi began");
-        while let Some(&(touched, _)) = self.order.back()
-            && touched == zxid
-        {
-            self.order.pop_back();
-        }
-        for Undo { at, before } in undo.drain(..).rev() {
-            match before {
-                None => self.release(at),
-                Some((zxid, pending)) => {
-                    let entry = &mut self.entries[at as usize];
-                    (entry.zxid, entry.pending) = (zxid, pending);
-                }
+            if self.ring.len() > CAPACITY_KEPT {
+                (self.ring, self.chains) = Default::default();
             }
         }
-        self.undo_spare = undo;
+    }
+
+    /// A part of the multi `zxid` failed: everything is as before its first part (T33).
+    pub(crate) fn roll_back(&mut self, zxid: Zxid) {
+        while self.pushed > self.popped
+            && let Some(Linked { entry, older }) =
+                self.ring[self.place(self.pushed)].take_if(|last| last.entry.zxid == zxid)
+        {
+            self.chains[self.chain(entry.hash)] = older;
+            self.pushed -= 1;
+        }
     }
 
     /// Forgets everything.

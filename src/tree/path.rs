@@ -2,6 +2,9 @@
 //!
 //! Pure functions over text; they know no tree.
 
+use bytes::Bytes;
+use bytestring::ByteString;
+
 /// The root, spelled as clients spell it. In files and digests it is the empty string (P22, P33).
 pub const ROOT: &str = "/";
 /// Parent of everything that the server keeps for itself.
@@ -10,6 +13,9 @@ pub const ZOOKEEPER: &str = "/zookeeper";
 pub const QUOTA: &str = "/zookeeper/quota";
 /// The membership (T44).
 pub const CONFIG: &str = "/zookeeper/config";
+
+/// Bytes of a sequence number, unless it has overflowed.
+pub(crate) const SEQUENCE_BYTES: usize = 10;
 
 /// Whether `path` is a full, valid path of a znode (T1, Java's `PathUtils.validatePath`).
 pub fn is_valid(path: &str) -> bool {
@@ -70,8 +76,18 @@ pub fn is_protected(path: &str) -> bool {
 /// Appends the sequence number that follows from the parent's raw cversion: Java's `%010d`, sign inside the width
 /// (T6, T7).
 pub fn push_sequence(path: &mut String, parent_cversion: i32) {
-    use std::fmt::Write;
-    write!(path, "{parent_cversion:010}").expect("writing to a String cannot fail");
+    let mut digits = [b'0'; SEQUENCE_BYTES];
+    let mut rest = parent_cversion.unsigned_abs();
+    for digit in digits.iter_mut().rev() {
+        *digit += (rest % 10) as u8;
+        rest /= 10;
+    }
+    let is_negative = parent_cversion < 0;
+    if is_negative {
+        path.push('-');
+    }
+    let digits = &digits[usize::from(is_negative && digits[0] == b'0')..];
+    path.push_str(str::from_utf8(digits).expect("digits"));
 }
 
 /// Every proper ancestor of `path`, nearest first, ending with the root; none for the root itself.
@@ -79,9 +95,18 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     let mut current = if path == ROOT { None } else { parent(path) };
     std::iter::from_fn(move || {
         let this = current?;
-        current = if this == ROOT { None } else { parent(this) };
+        // Not `parent`, which would search all of the path for a NUL again at each level.
+        current = last_slash(this).filter(|_| this != ROOT).map(|slash| &this[..slash.max(1)]);
         Some(this)
     })
+}
+
+/// A path that was decoded from `bytes`, without a copy where it lies in them as it is.
+pub(crate) fn share(bytes: &Bytes, path: &str) -> ByteString {
+    if !bytes.as_ptr_range().contains(&path.as_ptr()) {
+        return ByteString::from(path);
+    }
+    ByteString::try_from(bytes.slice_ref(path.as_bytes())).expect("a decoded path is UTF-8")
 }
 
 #[cfg(test)]

@@ -4,21 +4,24 @@
 //! decides which error wins, so each function follows its row (T28-T30) line by line. Every call writes exactly
 //! one record; a refused request becomes an ErrorTxn with the same zxid (T27).
 
+mod parts;
+
 use crate::{
     Tree,
     acl::{self, NodeAcl},
     digest::DIGEST_VERSION,
+    draft::{self, Draft, Drafter, PartData, Parts},
     overlay::{Overlay, PendingZnode},
-    owned::{Owner, TTL_MS_MAX},
+    owned::Owner,
     path,
     quota::Difference,
-    znodes::{Key, NodeRef, Znodes},
+    znodes::{Bookmark, Key, NodeRef, Znodes},
 };
-use bytes::BufMut;
-use std::borrow::Cow;
+use bytes::{BufMut, BytesMut};
+use parts::Preparation;
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, StatPersisted, TxnHeader, Zxid, jute,
-    request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
+    request::SetAclRequest, txn::TxnDigest,
 };
 
 /// A request that is to become a transaction.
@@ -47,94 +50,65 @@ pub struct Prepared {
     pub error: ErrorCode,
 }
 
+/// Enough for most records.
+const RECORD_BYTES_USUAL: usize = 256;
+
+/// The parts of a multi whose znodes are fetched into the caches before the first is prepared.
+const PARTS_PREFETCHED: usize = 64;
+
 /// A node as a request finds it: prepared changes win over the applied state.
 enum Seen<'t> {
-    Applied(NodeRef<'t>),
+    Applied(NodeRef<'t>, Bookmark),
     /// With the applied node, where the entry says nothing of the ACL.
     Pending(&'t PendingZnode, Option<NodeRef<'t>>),
 }
 
+#[inline(always)]
 fn look<'t>(znodes: &'t Znodes, overlay: &'t Overlay, key: Key<'_>) -> Option<Seen<'t>> {
     match overlay.get(key) {
-        None => znodes.node(key).map(Seen::Applied),
+        None => znodes.node_and_bookmark(key, None).map(|(node, bookmark)| Seen::Applied(node, bookmark)),
         Some(pending) if !pending.exists => None,
         Some(pending) if pending.acl.is_some() => Some(Seen::Pending(pending, None)),
-        Some(pending) => znodes.node(key).map(|node| Seen::Pending(pending, Some(node))),
+        Some(pending) => znodes.node_at(key, pending.bookmark).map(|node| Seen::Pending(pending, Some(node))),
     }
 }
 
 impl Seen<'_> {
-    fn version(&self) -> i32 {
-        match self {
-            Self::Applied(node) => node.version(),
-            Self::Pending(pending, _) => pending.stat.version,
-        }
-    }
-
     fn aversion(&self) -> i32 {
         match self {
-            Self::Applied(node) => node.aversion(),
+            Self::Applied(node, _) => node.aversion(),
             Self::Pending(pending, _) => pending.stat.aversion,
         }
     }
 
     fn owner(&self) -> Owner {
         match self {
-            Self::Applied(node) => node.owner(),
+            Self::Applied(node, _) => node.owner(),
             Self::Pending(pending, _) => pending.owner,
         }
     }
 
     fn children(&self) -> i32 {
         match self {
-            Self::Applied(node) => node.num_children(),
+            Self::Applied(node, _) => node.num_children(),
             Self::Pending(pending, _) => pending.children,
         }
     }
 
+    #[inline(always)]
     fn acl(&self) -> &[Acl<'static>] {
         match self {
-            Self::Applied(node) | Self::Pending(PendingZnode { acl: None, .. }, Some(node)) => node.acl(),
+            Self::Applied(node, _) | Self::Pending(PendingZnode { acl: None, .. }, Some(node)) => node.acl(),
             Self::Pending(pending, _) => pending.acl.as_ref().map_or(&acl::OPEN_LIST, acl::entries),
         }
     }
 
+    #[inline(always)]
     fn pending(&self) -> PendingZnode {
         match self {
-            Self::Applied(node) => PendingZnode::of(node),
+            Self::Applied(node, bookmark) => PendingZnode::of(node, *bookmark),
             Self::Pending(pending, _) => (*pending).clone(),
         }
-    }
-}
-
-/// Create modes (OP34).
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Mode {
-    sequential: bool,
-    kind: ModeKind,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ModeKind {
-    Persistent,
-    Ephemeral,
-    Container,
-    Ttl,
-}
-
-impl Mode {
-    fn from_flags(flags: i32) -> Option<Self> {
-        let (sequential, kind) = match flags {
-            0 => (false, ModeKind::Persistent),
-            1 => (false, ModeKind::Ephemeral),
-            2 => (true, ModeKind::Persistent),
-            3 => (true, ModeKind::Ephemeral),
-            4 => (false, ModeKind::Container),
-            5 => (false, ModeKind::Ttl),
-            6 => (true, ModeKind::Ttl),
-            _ => return None,
-        };
-        Some(Self { sequential, kind })
     }
 }
 
@@ -158,25 +132,90 @@ impl Tree {
     /// # Panics
     /// If zxids do not rise, or `ask.op` is not the operation of `ask.request`.
     pub fn prepare(&mut self, ask: &Ask<'_>, out: &mut Vec<u8>) -> Prepared {
-        assert!(ask.zxid > self.last_prepared, "each transaction has a zxid of its own");
-        self.last_prepared = ask.zxid;
+        let mut record = BytesMut::with_capacity(RECORD_BYTES_USUAL);
+        let prepared = self.prepare_into(ask, &mut record);
+        out.extend_from_slice(&record);
+        prepared
+    }
+
+    /// The same into a buffer from which the record can be split off without a copy.
+    ///
+    /// # Panics
+    /// As [`prepare`](Self::prepare).
+    pub fn prepare_into(&mut self, ask: &Ask<'_>, out: &mut BytesMut) -> Prepared {
+        self.drafter.set_wanted(true);
+        self.write_record(&header(ask, ask.op), ask.identities, out, |tree, preparation, out| {
+            tree.prepare_request(ask, preparation, out)
+        })
+    }
+
+    /// Whether the draft was made by a reader of this tree, or of one that hashes paths alike.
+    pub fn accepts(&self, draft: &Draft) -> bool {
+        draft.hash_seed == self.config.hash_seed
+    }
+
+    /// The same as [`prepare`](Self::prepare) for a write that [`Reader::draft`](crate::Reader::draft) has drafted from this `body`
+    /// and these `identities`. The type in the header is that of the request.
+    ///
+    /// # Panics
+    /// If zxids do not rise, or the tree does not [accept](Self::accepts) the draft.
+    #[inline]
+    pub fn prepare_draft(
+        &mut self,
+        header: &TxnHeader,
+        draft: Draft,
+        body: &[u8],
+        identities: &[Id<'static>],
+        out: &mut BytesMut,
+    ) -> Prepared {
+        assert!(self.accepts(&draft), "a draft has the hashes of its own tree");
+        self.write_record(header, identities, out, |tree, preparation, out| match draft.parts {
+            Parts::One(part, span) => {
+                let value = PartData::in_body(body, &part, span);
+                tree.prepare_part(preparation, part, value, out)
+            }
+            Parts::Multi(parts) => {
+                tree.znodes.prefetch_hashes(parts.iter().take(PARTS_PREFETCHED).map(|(part, _)| part.hash));
+                tree.prepare_multi(
+                    preparation,
+                    parts.into_iter(),
+                    |_, (part, span)| {
+                        let value = PartData::in_body(body, &part, span);
+                        (part, value)
+                    },
+                    out,
+                );
+                Ok(())
+            }
+        })
+    }
+
+    /// Writes the header, the body and the digest, or else an ErrorTxn.
+    #[inline]
+    fn write_record(
+        &mut self,
+        header: &TxnHeader,
+        identities: &[Id<'static>],
+        out: &mut BytesMut,
+        write_body: impl FnOnce(&mut Self, &mut Preparation<'_>, &mut BytesMut) -> Result<(), ErrorCode>,
+    ) -> Prepared {
+        assert!(header.zxid > self.last_prepared, "each transaction has a zxid of its own");
+        self.last_prepared = header.zxid;
         let start = out.len();
-        header(ask, ask.op).encode(out);
-        let outcome = match ask.request {
-            Request::Multi(parts) => self.prepare_multi(ask, parts, out),
-            request => self.prepare_body(ask, request, out),
-        };
-        match outcome {
+        out.extend_from_slice(&header.to_bytes());
+        match write_body(self, &mut Preparation::new(header, identities, start), out) {
             Ok(()) => {
                 if self.digests.is_enabled {
-                    out.put_i32(DIGEST_VERSION);
-                    out.put_u64(self.digests.prepared());
+                    out.extend_from_slice(
+                        &TxnDigest { version: DIGEST_VERSION, digest: self.digests.prepared().cast_signed() }
+                            .to_bytes(),
+                    );
                 }
                 Prepared { error: ErrorCode::OK }
             }
             Err(error) => {
                 out.truncate(start);
-                write_error(ask.session, ask.cxid, ask.zxid, ask.time_ms, error, out);
+                write_error(header.session, header.cxid, header.zxid, header.time_ms, error, out);
                 Prepared { error }
             }
         }
@@ -205,24 +244,37 @@ impl Tree {
     /// Forgets what is prepared and not applied: the leader's epoch ended.
     pub fn discard_pending(&mut self) {
         self.overlay.clear();
+        self.drafter.set_wanted(false);
         self.digests.forget_prepared();
         self.quotas.clear_prepared();
         self.last_prepared = self.last_applied;
     }
 
-    /// Writes the body of anything but a multi.
-    fn prepare_body(
+    /// Writes the body for a request that has no draft.
+    fn prepare_request(
         &mut self,
         ask: &Ask<'_>,
-        request: &Request<'_>,
-        out: &mut Vec<u8>,
+        preparation: &mut Preparation<'_>,
+        out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        match request {
-            Request::Create(op, create) => self.prepare_create(ask, *op, create, out),
-            Request::Delete(delete) => self.prepare_delete(ask, delete, out),
-            Request::SetData(set) => self.prepare_set_data(ask, set, out),
+        match ask.request {
+            request @ (Request::Create(..) | Request::Delete(_) | Request::SetData(_)) => {
+                let part = self.drafter.part(request.op(), request, ask.identities, None);
+                self.prepare_part(preparation, part, PartData::of(request), out)
+            }
+            Request::Multi(parts) => {
+                require(
+                    parts.iter().all(|part| draft::op_in_multi(part).is_some()),
+                    ErrorCode::MARSHALLING_ERROR,
+                )?;
+                let draft = |drafter: &Drafter, part| {
+                    let op = draft::op_in_multi(part).expect("checked above");
+                    (drafter.part(op, part, ask.identities, None), PartData::of(part))
+                };
+                self.prepare_multi(preparation, parts.iter(), draft, out);
+                Ok(())
+            }
             Request::SetAcl(set) => self.prepare_set_acl(ask, set, out),
-            Request::Check(check) => self.prepare_check(ask, check, out),
             Request::DeleteContainer(path) => self.prepare_delete_container(ask, path, out),
             Request::CreateSession(timeout_ms) => {
                 self.overlay.put_session(ask.session, ask.zxid, true);
@@ -236,7 +288,8 @@ impl Tree {
             // A change of membership is decided above this crate; alone there is none (OP19).
             Request::Reconfig(_) if !self.config.reconfig_enabled => Err(ErrorCode::RECONFIG_DISABLED),
             Request::Reconfig(_) => Err(ErrorCode::UNIMPLEMENTED),
-            Request::Multi(_)
+            // A check outside a multi is refused (C25): ZOOKEEPER-2623.
+            Request::Check(_)
             | Request::Exists(_)
             | Request::GetData(_)
             | Request::GetAcl(_)
@@ -257,194 +310,12 @@ impl Tree {
         }
     }
 
-    /// T33, T34: the parts are checked one after the other, each seeing the ones before; if one fails, none counts, and
-    /// the record says so with error parts from there on.
-    fn prepare_multi(
-        &mut self,
-        ask: &Ask<'_>,
-        parts: &[Request<'_>],
-        out: &mut Vec<u8>,
-    ) -> Result<(), ErrorCode> {
-        // OP34: creates that mean nothing fail the whole request, as when Java decodes it.
-        let is_create = |part: &Request<'_>| !matches!(part, Request::Create(op, create) if part_of_multi(*op, create).is_none());
-        require(parts.iter().all(is_create), ErrorCode::MARSHALLING_ERROR)?;
-        jute::put_count(out, parts.len());
-        self.overlay.begin();
-        let digest_before = self.digests.prepared();
-        let mut failed = false;
-        for part in parts {
-            let start = out.len();
-            if !failed {
-                let kind = part_kind(part);
-                out.put_i32(kind.to_i32());
-                out.put_i32(0);
-                let outcome = match kind {
-                    OpCode::Error => Err(ErrorCode::UNIMPLEMENTED),
-                    kind => match part {
-                        Request::Create(_, create) => self.prepare_create(ask, kind, create, out),
-                        part => self.prepare_body(ask, part, out),
-                    },
-                };
-                match outcome {
-                    // J6: only lists of ACLs can have grown so much.
-                    Ok(()) if self.is_too_long(out.len()) => {
-                        failed = true;
-                        out.truncate(start);
-                        put_error_part(ErrorCode::INVALID_ACL, out);
-                    }
-                    Ok(()) => {
-                        let bytes = i32::try_from(out.len() - start - 8).expect("bounded by jute.maxbuffer");
-                        out[start + 4..start + 8].copy_from_slice(&bytes.to_be_bytes());
-                    }
-                    Err(error) => {
-                        failed = true;
-                        out.truncate(start);
-                        put_error_part(error, out);
-                    }
-                }
-            } else {
-                put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, out);
-            }
-        }
-        if failed {
-            self.overlay.roll_back(ask.zxid);
-            self.digests.roll_back(digest_before);
-            self.quotas.roll_back(ask.zxid);
-        } else {
-            self.overlay.keep();
-        }
-        Ok(())
-    }
-
-    /// T28, line by line.
-    fn prepare_create(
-        &mut self,
-        ask: &Ask<'_>,
-        op: OpCode,
-        create: &CreateRequest<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), ErrorCode> {
-        let mode = Mode::from_flags(create.flags).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-        let ttl_ms = if op == OpCode::CreateTtl { create.ttl_ms.unwrap_or(-1) } else { -1 };
-        if mode.kind == ModeKind::Ttl {
-            require(self.config.extended_types, ErrorCode::UNIMPLEMENTED)?;
-            require((1..=TTL_MS_MAX).contains(&ttl_ms), ErrorCode::BAD_ARGUMENTS)?;
-        } else {
-            // Apache accepts createTTL with another mode and a negative ttl, and then cannot apply what it logged.
-            require(ttl_ms < 0 && op != OpCode::CreateTtl, ErrorCode::BAD_ARGUMENTS)?;
-        }
-        if mode.kind == ModeKind::Ephemeral {
-            self.require_global_session(ask.session)?;
-        } else {
-            self.require_session(ask.session)?;
-        }
-        let parent_path = path::parent(&create.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-        let fixed = self.fix_up(create.acl.as_deref(), ask.identities)?;
-
-        let Self { znodes, overlay, .. } = &*self;
-        let parent_key = znodes.key(parent_path);
-        let parent = look(znodes, overlay, parent_key).ok_or(ErrorCode::NO_NODE)?;
-        self.require_permission(&parent, Perms::CREATE, ask.identities)?;
-        let mut parent_after = parent.pending();
-        let parent_owner = parent.owner();
-
-        let mut final_path = std::mem::take(&mut self.path_scratch);
-        final_path.clear();
-        final_path.push_str(&create.path);
-        if mode.sequential {
-            path::push_sequence(&mut final_path, parent_after.stat.cversion);
-        }
-        let data_bytes = create.data.map_or(0, <[u8]>::len);
-        let difference = Difference { count: 1, bytes: data_bytes as i64 };
-        let outcome = self
-            .check_create_target(&final_path, parent_owner)
-            .and_then(|()| self.check_quota(&final_path, difference));
-        if outcome.is_ok() {
-            let parent_before = parent_after.stat;
-            // At its end the counter stays (T7), and a sequential name that was taken is refused from then on.
-            let parent_cversion = parent_before.cversion.wrapping_add(1);
-            if parent_cversion > parent_before.cversion {
-                parent_after.stat.cversion = parent_cversion;
-                parent_after.stat.pzxid = ask.zxid;
-            }
-            parent_after.children += 1;
-            jute::put_text(out, &final_path);
-            jute::put_buffer(out, create.data);
-            Acl::encode_list(&fixed, out);
-            let owner = match (op, mode.kind) {
-                (OpCode::CreateContainer, _) => Owner::Container,
-                (OpCode::CreateTtl, _) => Owner::Ttl(ttl_ms),
-                (_, ModeKind::Ephemeral) => Owner::Session(ask.session),
-                // The plain operations carry no more than the ephemeral flag: a container asked for with `create`
-                // becomes a persistent node, in Apache too.
-                _ => Owner::Nobody,
-            };
-            if matches!(op, OpCode::Create | OpCode::Create2) {
-                jute::put_bool(out, mode.kind == ModeKind::Ephemeral);
-            }
-            out.put_i32(parent_cversion);
-            if op == OpCode::CreateTtl {
-                out.put_i64(ttl_ms);
-            }
-            let stat = StatPersisted {
-                czxid: ask.zxid,
-                mzxid: ask.zxid,
-                pzxid: ask.zxid,
-                ctime_ms: ask.time_ms,
-                mtime_ms: ask.time_ms,
-                ephemeral_owner: owner.encode(),
-                ..StatPersisted::default()
-            };
-            let crc = self.digests.crc(&final_path, create.data, &stat);
-            self.digests.prepare(0, crc);
-            let acl = Some(self.acls.intern(&fixed));
-            let node = PendingZnode { exists: true, stat, children: 0, data_bytes, owner, crc, acl };
-            self.prepare_quota(ask.zxid, &final_path, difference);
-            self.put_stat(parent_key, ask.zxid, parent_before, parent_after);
-            let key = self.znodes.key(&final_path);
-            self.overlay.put(key, ask.zxid, node);
-        }
-        self.path_scratch = final_path;
-        outcome
-    }
-
-    /// The last third of T28.
-    fn check_create_target(&self, path: &str, parent_owner: Owner) -> Result<(), ErrorCode> {
-        require(path::is_valid(path), ErrorCode::BAD_ARGUMENTS)?;
-        let found = look(&self.znodes, &self.overlay, self.znodes.key(path));
-        require(found.is_none(), ErrorCode::NODE_EXISTS)?;
-        require(!matches!(parent_owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)
-    }
-
-    /// T29.
-    fn prepare_delete(
-        &mut self,
-        ask: &Ask<'_>,
-        delete: &PathVersion<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), ErrorCode> {
-        self.require_session(ask.session)?;
-        let parent_path = deletable_parent(&delete.path)?;
-        let Self { znodes, overlay, .. } = &*self;
-        let parent_key = znodes.key(parent_path);
-        let parent = look(znodes, overlay, parent_key).ok_or(ErrorCode::NO_NODE)?;
-        self.require_permission(&parent, Perms::DELETE, ask.identities)?;
-        let key = znodes.key(&delete.path);
-        let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
-        next_version(node.version(), delete.version)?;
-        require(node.children() == 0, ErrorCode::NOT_EMPTY)?;
-        let (parent, node) = (parent.pending(), node.pending());
-        self.put_delete(ask.zxid, (parent_key, parent), (key, node));
-        jute::put_text(out, &delete.path);
-        Ok(())
-    }
-
     /// T23: the reaper's request is checked again, without session and ACL.
     fn prepare_delete_container(
         &mut self,
         ask: &Ask<'_>,
         path: &[u8],
-        out: &mut Vec<u8>,
+        out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
         let path = std::str::from_utf8(path).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
         let parent_path = deletable_parent(path)?;
@@ -461,56 +332,42 @@ impl Tree {
         Ok(())
     }
 
+    /// Records a deletion by a transaction that has no plan.
     fn put_delete(&mut self, zxid: Zxid, parent: (Key<'_>, PendingZnode), node: (Key<'_>, PendingZnode)) {
-        let (parent_key, mut parent) = parent;
+        let ((parent_key, mut parent), (key, mut node)) = (parent, node);
+        self.count_delete(zxid, (parent_key.path, &mut parent), (key.path, &mut node));
+        self.overlay.put(parent_key, zxid, parent);
+        self.overlay.put(key, zxid, node);
+    }
+
+    /// Changes a node and its parent as its deletion does, and the digest and the quota with them.
+    fn count_delete(
+        &mut self,
+        zxid: Zxid,
+        (parent_path, parent): (&str, &mut PendingZnode),
+        (path, node): (&str, &mut PendingZnode),
+    ) {
         let before = parent.stat;
         parent.children -= 1;
         parent.stat.pzxid = zxid;
-        self.put_stat(parent_key, zxid, before, parent);
-        let (key, node) = node;
+        self.count_stat(parent_path, &before, parent);
         self.digests.prepare(node.crc, 0);
-        let difference = Difference { count: -1, bytes: -(node.data_bytes as i64) };
-        self.prepare_quota(zxid, key.path, difference);
-        self.overlay.put(key, zxid, PendingZnode { exists: false, acl: None, ..node });
+        self.prepare_quota(zxid, path, Difference { count: -1, bytes: -(node.data_bytes as i64) });
+        (node.exists, node.acl) = (false, None);
     }
 
     /// Records a change of a node's stat alone.
     fn put_stat(&mut self, key: Key<'_>, zxid: Zxid, before: StatPersisted, mut node: PendingZnode) {
-        let crc = self.digests.crc_of_stat(key.path, node.crc, &before, &node.stat);
-        self.digests.prepare(node.crc, crc);
-        node.crc = crc;
+        self.count_stat(key.path, &before, &mut node);
         self.overlay.put(key, zxid, node);
     }
 
-    /// T30. A path that names a node is valid, so it is looked at only when it does not.
-    fn prepare_set_data(
-        &mut self,
-        ask: &Ask<'_>,
-        set: &SetDataRequest<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), ErrorCode> {
-        self.require_session(ask.session)?;
-        let Self { znodes, overlay, .. } = &*self;
-        let key = znodes.key(&set.path);
-        let node = look(znodes, overlay, key).ok_or_else(|| missing(&set.path))?;
-        self.require_permission(&node, Perms::WRITE, ask.identities)?;
-        let mut pending = node.pending();
-        let data_bytes = set.data.map_or(0, <[u8]>::len);
-        let difference = Difference { count: 0, bytes: data_bytes as i64 - pending.data_bytes as i64 };
-        // T30: the quota before the version.
-        self.check_quota(&set.path, difference)?;
-        let version = next_version(pending.stat.version, set.version)?;
-        self.prepare_quota(ask.zxid, &set.path, difference);
-        pending.data_bytes = data_bytes;
-        (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) = (version, ask.zxid, ask.time_ms);
-        let crc = self.digests.crc(&set.path, set.data, &pending.stat);
-        self.digests.prepare(pending.crc, crc);
-        pending.crc = crc;
-        self.overlay.put(key, ask.zxid, pending);
-        jute::put_text(out, &set.path);
-        jute::put_buffer(out, set.data);
-        out.put_i32(version);
-        Ok(())
+    /// Brings the digest up to date with a change of a node's stat.
+    #[inline(always)]
+    fn count_stat(&mut self, path: &str, before: &StatPersisted, node: &mut PendingZnode) {
+        let crc = self.digests.crc_of_stat(path, node.crc, before, &node.stat);
+        self.digests.prepare(node.crc, crc);
+        node.crc = crc;
     }
 
     /// T30.
@@ -518,15 +375,15 @@ impl Tree {
         &mut self,
         ask: &Ask<'_>,
         set: &SetAclRequest<'_>,
-        out: &mut Vec<u8>,
+        out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
         self.require_session(ask.session)?;
         require(path::is_valid(&set.path), ErrorCode::BAD_ARGUMENTS)?;
-        let fixed = self.fix_up(set.acl.as_deref(), ask.identities)?;
+        let fixed = self.drafter.fix_up(set.acl.as_deref(), ask.identities)?;
         let Self { znodes, overlay, .. } = &*self;
         let key = znodes.key(&set.path);
         let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
-        self.require_permission(&node, Perms::ADMIN, ask.identities)?;
+        self.require_permission(node.acl(), Perms::ADMIN, ask.identities)?;
         let aversion = next_version(node.aversion(), set.version)?;
         let mut pending = node.pending();
         let before = pending.stat;
@@ -539,27 +396,8 @@ impl Tree {
         Ok(())
     }
 
-    /// T30, inside a multi.
-    fn prepare_check(
-        &mut self,
-        ask: &Ask<'_>,
-        check: &PathVersion<'_>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), ErrorCode> {
-        // Alone it is refused (C25): ZOOKEEPER-2623.
-        require(matches!(ask.request, Request::Multi(_)), ErrorCode::UNIMPLEMENTED)?;
-        self.require_session(ask.session)?;
-        let Self { znodes, overlay, .. } = &*self;
-        let node = look(znodes, overlay, znodes.key(&check.path)).ok_or_else(|| missing(&check.path))?;
-        self.require_permission(&node, Perms::READ, ask.identities)?;
-        let version = next_version(node.version(), check.version)?;
-        jute::put_text(out, &check.path);
-        out.put_i32(version);
-        Ok(())
-    }
-
     /// S7: the leader decides which ephemerals go, those of prepared transactions included.
-    fn prepare_close_session(&mut self, ask: &Ask<'_>, out: &mut Vec<u8>) {
+    fn prepare_close_session(&mut self, ask: &Ask<'_>, out: &mut BytesMut) {
         let owner = Owner::Session(ask.session);
         let mut paths: Vec<String> = self
             .owned
@@ -599,6 +437,7 @@ impl Tree {
     }
 
     /// S6, E21: a session that is gone or about to be closed may not write.
+    #[inline(always)]
     fn require_session(&self, session: SessionId) -> Result<(), ErrorCode> {
         let known = self.overlay.session(session);
         let alive = known.unwrap_or_else(|| self.config.local_sessions || self.sessions.contains(session));
@@ -611,41 +450,17 @@ impl Tree {
         require(alive, ErrorCode::SESSION_EXPIRED)
     }
 
+    #[inline(always)]
     fn require_permission(
         &self,
-        node: &Seen<'_>,
+        list: &[Acl<'_>],
         perms: Perms,
         identities: &[Id<'_>],
     ) -> Result<(), ErrorCode> {
         let may = self.config.skip_acl
-            || acl::allowed(node.acl(), perms, identities)
-            || acl::allowed_any_sasl(
-                self.config.acl_rules.sasl_anybody.as_deref(),
-                node.acl(),
-                perms,
-                identities,
-            );
+            || acl::allowed(list, perms, identities)
+            || acl::allowed_any_sasl(self.config.acl_rules.sasl_anybody.as_deref(), list, perms, identities);
         require(may, ErrorCode::NO_AUTH)
-    }
-
-    fn fix_up<'a>(
-        &self,
-        wanted: Option<&'a [Acl<'a>]>,
-        identities: &'a [Id<'static>],
-    ) -> Result<Cow<'a, [Acl<'a>]>, ErrorCode> {
-        match wanted {
-            Some([only]) if *only == Acl::OPEN => Ok(Cow::Borrowed(wanted.unwrap_or_default())),
-            _ => {
-                let fixed = acl::fix_up(&self.config.acl_rules, wanted, identities)?;
-                // J6: each `auth` became as many entries as the client has identities.
-                let bytes_of = |acl: &Acl<'_>| 12 + acl.id.scheme.len() + acl.id.id.len();
-                require(
-                    !self.is_too_long(2 * fixed.iter().map(bytes_of).sum::<usize>()),
-                    ErrorCode::INVALID_ACL,
-                )?;
-                Ok(Cow::Owned(fixed))
-            }
-        }
     }
 
     fn is_too_long(&self, bytes: usize) -> bool {
@@ -660,52 +475,18 @@ fn deletable_parent(path: &str) -> Result<&str, ErrorCode> {
     Ok(parent)
 }
 
-/// Why a path that should name a node does not.
-fn missing(path: &str) -> ErrorCode {
-    if path::is_valid(path) { ErrorCode::NO_NODE } else { ErrorCode::BAD_ARGUMENTS }
-}
-
-/// The transaction type of a part of a multi; Error for what may not be part of one.
-fn part_kind(part: &Request<'_>) -> OpCode {
-    match part {
-        Request::Create(op, create) => part_of_multi(*op, create).unwrap_or(OpCode::Error),
-        _ if part.op().is_multi_part() => part.op(),
-        _ => OpCode::Error,
-    }
-}
-
-/// What a create in a multi is: there the flags decide rather than the operation (Java's `MultiOperationRecord` and
-/// `Op.Create`). `None` if Java cannot decode it.
-///
-/// | operation | no TTL mode | TTL mode | unknown flags |
-/// |---|---|---|---|
-/// | create, create2, createContainer | itself, but a container with flags 4 | - | - |
-/// | createTTL | create, or a container with flags 4; the ttl is dropped | createTTL | create, refused later |
-fn part_of_multi(op: OpCode, create: &CreateRequest<'_>) -> Option<OpCode> {
-    let mode = Mode::from_flags(create.flags).map(|mode| mode.kind);
-    match (op, mode) {
-        (OpCode::CreateTtl, Some(ModeKind::Ttl)) => Some(op),
-        (OpCode::CreateTtl, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
-        (OpCode::CreateTtl, _) => Some(OpCode::Create),
-        // Java's CreateOptions has no create without a list.
-        (_, None | Some(ModeKind::Ttl)) => None,
-        (_, _) if create.acl.is_none() => None,
-        (_, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
-        (_, Some(ModeKind::Persistent | ModeKind::Ephemeral)) => Some(op),
-    }
-}
-
-fn put_error_part(error: ErrorCode, out: &mut Vec<u8>) {
-    out.put_i32(OpCode::Error.to_i32());
-    out.put_i32(4);
-    out.put_i32(error.0);
-}
-
 fn header(ask: &Ask<'_>, kind: OpCode) -> TxnHeader {
     TxnHeader { session: ask.session, cxid: ask.cxid, zxid: ask.zxid, time_ms: ask.time_ms, kind }
 }
 
-fn write_error(session: SessionId, cxid: i32, zxid: Zxid, time_ms: i64, error: ErrorCode, out: &mut Vec<u8>) {
+fn write_error(
+    session: SessionId,
+    cxid: i32,
+    zxid: Zxid,
+    time_ms: i64,
+    error: ErrorCode,
+    out: &mut impl BufMut,
+) {
     TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::Error }.encode(out);
     out.put_i32(error.0);
 }

@@ -31,12 +31,12 @@ pub struct Track {
     /// `byteHardLimit`.
     pub bytes_hard: i64,
     /// Anything else that a client wrote, kept: name and number.
-    others: Vec<(String, i64)>,
+    others: BTreeMap<String, i64>,
 }
 
 impl Default for Track {
     fn default() -> Self {
-        Self { count: -1, bytes: -1, count_hard: -1, bytes_hard: -1, others: Vec::new() }
+        Self { count: -1, bytes: -1, count_hard: -1, bytes_hard: -1, others: BTreeMap::new() }
     }
 }
 
@@ -58,8 +58,7 @@ impl Track {
                 "byteHardLimit" => track.bytes_hard = number,
                 "" => {}
                 _ => {
-                    track.others.retain(|(other, _)| other != name);
-                    track.others.push((name.to_owned(), number));
+                    track.others.insert(name.to_owned(), number);
                 }
             }
         }
@@ -160,6 +159,8 @@ pub(crate) struct Difference {
 pub(crate) struct Quotas {
     /// Paths with a limits node.
     paths: HashSet<Box<str>>,
+    /// How many of them have each length. Only such ancestors of a path are hashed, or a deep path would cost the square of its depth.
+    lengths: HashMap<usize, usize>,
     /// Prepared and not applied, where limits are enforced.
     in_flight: HashMap<Box<str>, Difference>,
     order: VecDeque<(Zxid, Box<str>, Difference)>,
@@ -170,11 +171,29 @@ pub(crate) struct Quotas {
 
 impl Quotas {
     /// The innermost quota that covers `path`.
+    #[inline]
     fn of<'p>(&self, path: &'p str) -> Option<&'p str> {
-        if self.paths.is_empty() {
-            return None;
+        if self.paths.is_empty() { None } else { self.search(path) }
+    }
+
+    fn search<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let has_quota =
+            |prefix: &&str| self.lengths.contains_key(&prefix.len()) && self.paths.contains(*prefix);
+        std::iter::once(path).chain(path::ancestors(path)).find(has_quota)
+    }
+
+    fn insert(&mut self, path: &str) {
+        if self.paths.insert(path.into()) {
+            *self.lengths.entry(path.len()).or_default() += 1;
         }
-        std::iter::once(path).chain(path::ancestors(path)).find(|prefix| self.paths.contains(*prefix))
+    }
+
+    fn remove(&mut self, path: &str) {
+        if self.paths.remove(path)
+            && let Some(count) = self.lengths.remove(&path.len()).filter(|count| *count > 1)
+        {
+            self.lengths.insert(path.len(), count - 1);
+        }
     }
 
     fn prepare(&mut self, zxid: Zxid, path: &str, difference: Difference) {
@@ -194,6 +213,7 @@ impl Quotas {
     }
 
     /// What transaction `zxid` prepared is in the stats node now.
+    #[inline]
     pub(crate) fn applied(&mut self, zxid: Zxid) {
         while self.order.front().is_some_and(|(prepared, ..)| *prepared <= zxid) {
             let (_, path, difference) = self.order.pop_front().expect("looked at above");
@@ -231,9 +251,7 @@ impl Tree {
     pub(crate) fn quota_created(&mut self, zxid: Zxid, path: &str, bytes: usize) {
         if path.starts_with(path::QUOTA) {
             match quota_node(path) {
-                Some((quota, LIMITS)) => {
-                    self.quotas.paths.insert(quota.into());
-                }
+                Some((quota, LIMITS)) => self.quotas.insert(quota),
                 Some((quota, STATS)) => self.recount_quota(zxid, quota),
                 _ => {}
             }
@@ -246,14 +264,20 @@ impl Tree {
         if path.starts_with(path::QUOTA)
             && let Some((quota, LIMITS)) = quota_node(path)
         {
-            self.quotas.paths.remove(quota);
+            self.quotas.remove(quota);
         }
         self.quota_changed(zxid, path, Difference { count: -1, bytes: -(bytes as i64) });
     }
 
     /// T41: counts a change into the stats node of the quota that covers `path`.
+    #[inline]
     pub(crate) fn quota_changed(&mut self, zxid: Zxid, path: &str, difference: Difference) {
-        let Some(quota) = self.quotas.of(path) else { return };
+        if let Some(quota) = self.quotas.of(path) {
+            self.count_change(zxid, quota, difference);
+        }
+    }
+
+    fn count_change(&mut self, zxid: Zxid, quota: &str, difference: Difference) {
         let stats = stats_path(quota);
         let Some(node) = self.node(&stats) else { return };
         let mut track = Track::parse(node.data().unwrap_or_default());
@@ -301,7 +325,7 @@ impl Tree {
         }
         for quota in quotas {
             self.recount_quota(self.last_applied, &quota);
-            self.quotas.paths.insert(quota.into());
+            self.quotas.insert(&quota);
         }
     }
 
@@ -309,8 +333,13 @@ impl Tree {
     ///
     /// # Errors
     /// -125 if a hard limit would be exceeded.
+    #[inline]
     pub(crate) fn check_quota(&mut self, path: &str, difference: Difference) -> Result<(), ErrorCode> {
-        let Some(quota) = self.quotas.of(path).filter(|_| self.config.enforces_quotas) else { return Ok(()) };
+        let quota = if self.config.enforces_quotas { self.quotas.of(path) } else { None };
+        quota.map_or(Ok(()), |quota| self.check_limits(quota, difference))
+    }
+
+    fn check_limits(&mut self, quota: &str, difference: Difference) -> Result<(), ErrorCode> {
         let track_of = |node: NodeRef<'_>| Track::parse(node.data().unwrap_or_default());
         let limits = self.node(&format!("{}{quota}/{LIMITS}", path::QUOTA)).map(track_of);
         let stats = self.node(&stats_path(quota)).map(track_of);
@@ -338,6 +367,7 @@ impl Tree {
     }
 
     /// Notes what a prepared change will add, so that requests behind it are checked against it.
+    #[inline]
     pub(crate) fn prepare_quota(&mut self, zxid: Zxid, path: &str, difference: Difference) {
         if self.config.enforces_quotas
             && let Some(quota) = self.quotas.of(path)

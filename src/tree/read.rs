@@ -4,21 +4,25 @@
 //! publishes where it is, so that the writer can free what nobody needs.
 
 use crate::{
+    draft::{Draft, Drafter},
     path,
     watch::{InterestBooks, Reach},
     znodes::{NodeRef, ZnodeReader},
 };
-use zkfast_wire::{Stat, Zxid};
+use bytes::Bytes;
+use std::sync::Arc;
+use zkfast_wire::{Id, OpCode, Stat, Zxid};
 
 /// One core's read handle on the tree. `Send`, not shared: one for each client core.
 pub struct Reader {
     reading: ZnodeReader,
     books: InterestBooks,
+    drafter: Arc<Drafter>,
 }
 
 impl Reader {
-    pub(crate) fn new(reading: ZnodeReader, books: InterestBooks) -> Self {
-        Self { reading, books }
+    pub(crate) fn new(reading: ZnodeReader, books: InterestBooks, drafter: Arc<Drafter>) -> Self {
+        Self { reading, books, drafter }
     }
 
     /// The zxid at which this core reads.
@@ -75,6 +79,15 @@ impl Reader {
         self.reading.prefetch(paths);
     }
 
+    /// Does the part of preparing a write that needs no order. `body` is that of an `op` request by a client with `identities`.
+    ///
+    /// `None` if the write is to be given to [`Tree::prepare`](crate::Tree::prepare) instead: it is no create, delete, setData or
+    /// multi, it cannot be decoded, its draft would be much larger than its body, or the tree has not prepared anything in its
+    /// present role.
+    pub fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
+        self.drafter.draft(op, body, identities)
+    }
+
     /// Number of nodes below `path`, system nodes included (T25): `None` if there is no such node.
     pub fn all_children_number(&self, path: &str) -> Option<i32> {
         self.node(path).map(|node| node.descendant_count())
@@ -111,6 +124,7 @@ impl std::fmt::Debug for Reader {
 impl<'a> NodeRef<'a> {
     /// The stat as clients see it (J10): cversion counts creations and deletions (T9), only a session shows as owner
     /// (T16).
+    #[inline(always)]
     pub fn stat(&self) -> Stat {
         let stored = self.persisted();
         let num_children = self.child_count();

@@ -56,6 +56,7 @@ impl Sessions {
     }
 
     /// Whether the session exists.
+    #[inline]
     pub fn contains(&self, session: SessionId) -> bool {
         self.index.contains_key(&session)
     }

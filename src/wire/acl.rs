@@ -105,6 +105,8 @@ impl<'a> Acl<'a> {
 
     /// `world:anyone` with every permission (`OPEN_ACL_UNSAFE`).
     pub const OPEN: Acl<'static> = Acl { perms: Perms::ALL, id: Id::new("world", "anyone") };
+    /// A list of [`Acl::OPEN`] alone, encoded.
+    pub const OPEN_LIST_BYTES: &'static [u8; 27] = b"\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone";
     /// `world:anyone` with READ (`READ_ACL_UNSAFE`).
     pub const READ_ONLY: Acl<'static> = Acl { perms: Perms::READ, id: Id::new("world", "anyone") };
 
@@ -156,6 +158,9 @@ mod tests {
     /// Danger: the short way for the open entry takes another one for it, and opens a node to everybody.
     #[test]
     fn only_the_open_entry_reads_as_open() {
+        let mut list = Vec::new();
+        Acl::encode_list(&[Acl::OPEN], &mut list);
+        assert_eq!(list, Acl::OPEN_LIST_BYTES);
         let like = |perms, scheme, id| Acl { perms, id: Id::new(scheme, id) };
         let others = [like(Perms::ALL, "world", "anyone2"), like(Perms::ALL, "world", "anyonE")];
         for acl in

@@ -74,6 +74,7 @@ impl<'a> Decoder<'a> {
         DecodeError { expected, offset: self.offset, reason }
     }
 
+    #[inline]
     fn take(&mut self, need: usize, expected: &'static str) -> Result<&'a [u8], DecodeError> {
         let rest = self.rest();
         if rest.len() < need {
@@ -83,6 +84,7 @@ impl<'a> Decoder<'a> {
         Ok(&rest[..need])
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self, expected: &'static str) -> Result<[u8; N], DecodeError> {
         let rest = self.rest();
         let Some(array) = rest.first_chunk::<N>() else {
@@ -113,16 +115,19 @@ impl<'a> Decoder<'a> {
     }
 
     /// Four bytes.
+    #[inline]
     pub fn i32(&mut self, expected: &'static str) -> Result<i32, DecodeError> {
         Ok(i32::from_be_bytes(self.array(expected)?))
     }
 
     /// Eight bytes.
+    #[inline]
     pub fn i64(&mut self, expected: &'static str) -> Result<i64, DecodeError> {
         Ok(i64::from_be_bytes(self.array(expected)?))
     }
 
     /// A length-prefixed buffer; `None` is null, which differs from empty.
+    #[inline]
     pub fn buffer(&mut self, expected: &'static str) -> Result<Option<&'a [u8]>, DecodeError> {
         let start = self.offset;
         let length = self.i32(expected)?;
@@ -188,6 +193,7 @@ impl<'a> Decoder<'a> {
 ///
 /// # Panics
 /// If the buffer is 2 GiB or longer; every caller's input was bounded by `jute.maxbuffer` long before.
+#[inline]
 pub fn put_buffer(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     match bytes {
         None => out.put_i32(-1),
@@ -199,6 +205,7 @@ pub fn put_buffer(out: &mut impl BufMut, bytes: Option<&[u8]>) {
 }
 
 /// Writes a string with its length in bytes.
+#[inline]
 pub fn put_text(out: &mut impl BufMut, text: &str) {
     put_buffer(out, Some(text.as_bytes()));
 }

@@ -209,6 +209,7 @@ impl MultiHeader {
     pub const END: Self = Self { kind: -1, done: true, err: -1 };
 
     /// Reads the three fields.
+    #[inline]
     pub fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             kind: decoder.i32("MultiHeader.type")?,
@@ -522,7 +523,9 @@ fn decode_parts<'a>(
             .filter(|kind| allowed(*kind))
             .ok_or_else(|| at.error("MultiHeader.type", Reason::Value(header.kind.into())))?;
         // Every part begins with its path, which Java looks at before any part is checked.
-        decoder.clone().text("a part's path")?;
+        if decoder.clone().buffer("a part's path")?.is_none() {
+            return Err(decoder.error("a part's path", Reason::Null));
+        }
         parts.push(Request::decode(kind, decoder)?);
     }
 }

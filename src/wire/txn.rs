@@ -10,7 +10,7 @@ use crate::{
     jute::{self, DecodeError, Decoder, Reason},
     op::OpCode,
 };
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use std::borrow::Cow;
 
 /// The first 32 bytes of each transaction.
@@ -48,8 +48,23 @@ impl TxnHeader {
         record.get(20..28).and_then(|bytes| bytes.try_into().ok()).map(i64::from_be_bytes)
     }
 
+    /// The header with which a record begins, if it has a good one.
+    #[inline]
+    pub fn leading(record: &[u8]) -> Option<Self> {
+        let mut bytes = &record.first_chunk::<{ Self::ENCODED_BYTES }>()?[..];
+        let (session, cxid, zxid) = (SessionId(bytes.get_i64()), bytes.get_i32(), Zxid(bytes.get_i64()));
+        Some(Self { session, cxid, zxid, time_ms: bytes.get_i64(), kind: OpCode::from_i32(bytes.get_i32())? })
+    }
+
     /// Writes the five fields.
+    #[inline]
     pub fn encode(&self, out: &mut impl BufMut) {
+        out.put_slice(&self.to_bytes());
+    }
+
+    /// The five fields in order.
+    #[inline(always)]
+    pub fn to_bytes(&self) -> [u8; Self::ENCODED_BYTES] {
         let mut bytes = [0; Self::ENCODED_BYTES];
         let mut cursor = &mut bytes[..];
         cursor.put_i64(self.session.0);
@@ -57,7 +72,7 @@ impl TxnHeader {
         cursor.put_i64(self.zxid.0);
         cursor.put_i64(self.time_ms);
         cursor.put_i32(self.kind.to_i32());
-        out.put_slice(&bytes);
+        bytes
     }
 }
 
@@ -173,6 +188,17 @@ pub struct TxnDigest {
     pub version: i32,
     /// The tree digest.
     pub digest: i64,
+}
+
+impl TxnDigest {
+    /// As it stands in a record.
+    #[inline]
+    pub fn to_bytes(self) -> [u8; 12] {
+        let mut bytes = [0; 12];
+        bytes[..4].copy_from_slice(&self.version.to_be_bytes());
+        bytes[4..].copy_from_slice(&self.digest.to_be_bytes());
+        bytes
+    }
 }
 
 impl<'a> Txn<'a> {

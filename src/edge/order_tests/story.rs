@@ -114,7 +114,7 @@ impl Story {
                     step.opened_session = Some(session);
                     steps.push(step);
                 }
-                Submission::Write(Write { asker, session, op, body, identities }) => {
+                Submission::Write(Write { asker, session, op, body, identities, .. }) => {
                     let request = Request::decode(op, &mut Decoder::new(&body)).unwrap();
                     let mut step = self.step(asker, session, op, &request, &identities);
                     step.closed_session = (op == OpCode::CloseSession).then_some(session);

@@ -10,7 +10,7 @@ use super::{options::CoreLanes, readers::CHECKS_PER_BUDGET};
 use crate::config::MemoryBudget;
 use crate::cores::{
     gather::{Gather, Inquirer, Rows},
-    messages::{CloseReason, CommitBatch, ConnectionId, Delivery, Step, Submission, Touched},
+    messages::{CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched},
 };
 use port::CorePort;
 use std::{
@@ -21,7 +21,7 @@ use std::{
     },
 };
 use zkfast_mutation::Mutation;
-use zkfast_tree::Tree;
+use zkfast_tree::{Answer, Changes, Tree};
 use zkfast_wire::Zxid;
 
 /// Memory that is kept for a core that lags or is stalled, without a memory limit; bytes.
@@ -204,6 +204,23 @@ impl Fanout {
             self.cores.iter_mut().for_each(|core| core.must_wake = true);
         }
         self.steps.push(step);
+    }
+
+    /// Adds the step of a transaction that opens and closes no session, to be filled in place.
+    #[inline(always)]
+    pub(super) fn add_blank_step(&mut self, zxid: Zxid, asker: Option<ReplyAddress>) -> &mut Step {
+        if let Some(asker) = asker {
+            self.cores[usize::from(asker.connection.core)].must_wake = true;
+        }
+        // Unlike `push`, this makes it where it will lie.
+        self.steps.resize_with(self.steps.len() + 1, || Step {
+            zxid,
+            changes: Changes::new(),
+            answer: asker.map(|asker| (asker, Answer::Empty)),
+            opened_session: None,
+            closed_session: None,
+        });
+        self.steps.last_mut().expect("just added")
     }
 
     pub(super) fn step_count(&self) -> usize {

@@ -54,6 +54,16 @@ impl ServingRole {
             owners.push_batch();
             leader.answer_waiting(owners);
         }
+        if !self.is_leader() || !owners.state.tree().has_plan(zxid) {
+            return self.apply_next_record(owners);
+        }
+        let step = owners.fanout.add_blank_step(zxid, owners.state.next_asker());
+        let answer = step.answer.as_mut().map(|(_, answer)| answer);
+        owners.state.apply_next_plan(answer, &mut step.changes);
+    }
+
+    #[inline(never)]
+    fn apply_next_record<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let (applied, mut asker) = owners.state.apply_next();
         if let Self::Learner(learner) = self {
             asker = learner.claim(owners, &applied, true);

@@ -291,6 +291,7 @@ mod tests {
             op: OpCode::Create,
             body: bytes::Bytes::from(vec![0; bytes]),
             identities: [].into(),
+            draft: None,
         })
     }
 

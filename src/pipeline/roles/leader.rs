@@ -6,6 +6,7 @@
 
 use super::learner_queues::{LearnerRequest, work_of_forwarded};
 use super::learners::{LearnersClients, Owner};
+use crate::cores::messages::ReplyAddress;
 use crate::pipeline::{
     options::LogDisk,
     owners::Owners,
@@ -15,8 +16,9 @@ use crate::pipeline::{
 use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
+use zkfast_tree::Draft;
 use zkfast_wire::{
-    Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid,
+    Decoder, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
     quorum::{ForwardedRequest, touches},
 };
 use zkfast_zab::{Event, LinkId};
@@ -35,6 +37,22 @@ pub(super) fn propose<F: LogDisk>(owners: &mut Owners<F>, proposal: &Proposal<'_
     let zxid =
         owners.replication.node().next_zxid().expect("no request is taken once the counter is used up");
     let record = owners.prepare(proposal, zxid);
+    owners.deliver(Event::Submit { zxid, record });
+}
+
+/// The same for a write that its client core has drafted from `body`.
+#[inline(always)]
+pub(super) fn propose_draft<F: LogDisk>(
+    owners: &mut Owners<F>,
+    (asker, session, kind): (ReplyAddress, SessionId, OpCode),
+    draft: Draft,
+    body: &[u8],
+    identities: &[Id<'static>],
+) {
+    let zxid =
+        owners.replication.node().next_zxid().expect("no request is taken once the counter is used up");
+    let header = TxnHeader { session, cxid: asker.xid.0, zxid, time_ms: owners.context.wall_ms, kind };
+    let record = owners.prepare_draft(&header, draft, body, identities, asker);
     owners.deliver(Event::Submit { zxid, record });
 }
 
@@ -140,6 +158,7 @@ impl LeaderRole {
         let proposal =
             Proposal { asker: None, session, cxid, op, request: decoded, identities: &request.identities };
         let is_short = owners.lacks_space(request.body.len());
+        owners.state.reserve(request.body.len());
         match (op, decoded) {
             (OpCode::CreateSession, Ok(Request::CreateSession(timeout_ms))) if !is_short => {
                 owners.sessions.track(session, *timeout_ms, owners.context.clock.now_ms());
@@ -162,6 +181,7 @@ impl LeaderRole {
 
     /// Whether the session may write through `owner` (S12). A local session has no owner here: only its server knows it (S15).
     /// Nor does a closed session get one, which nothing would remove again.
+    #[inline(always)]
     pub(super) fn may_write<F: LogDisk>(
         &mut self,
         owners: &Owners<F>,

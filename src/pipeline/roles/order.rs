@@ -1,7 +1,7 @@
 //! A leader's own clients, and what it proposes by itself: each request is prepared and gets the next zxid.
 
 use super::{
-    leader::{LeaderRole, propose},
+    leader::{LeaderRole, propose, propose_draft},
     learners::Owner,
 };
 use crate::{
@@ -11,8 +11,9 @@ use crate::{
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid};
 
 impl LeaderRole {
-    pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
-        let Write { asker, session, op, ref body, ref identities } = *write;
+    #[inline]
+    pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &mut Write) {
+        let Write { asker, session, op, ref body, ref identities, ref mut draft } = *write;
         let closes = op == OpCode::CloseSession;
         if owners.lacks_space(body.len()) && !(closes && owners.has_space_to_close(session)) {
             owners.context.counters.refused_for_space.increment();
@@ -27,6 +28,12 @@ impl LeaderRole {
             // now, if that client numbers its requests from 1 again, and would be taken for the answer there.
             return owners.fanout.close(asker.connection, CloseReason::SessionMoved);
         }
+        if let Some(draft) = draft.take()
+            && owners.accepts(&draft)
+        {
+            return propose_draft(owners, (asker, session, op), draft, body, identities);
+        }
+        owners.state.reserve(body.len());
         let request = Request::decode(op, &mut Decoder::new(body));
         // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
         let request = request.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);

@@ -4,7 +4,7 @@ use super::ServingRole;
 use crate::{
     cores::{
         gather::Gather,
-        messages::{Delivery, Submission, Touched},
+        messages::{Delivery, Submission, Touched, Write},
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
     pipeline::{
@@ -84,8 +84,8 @@ impl ServingRole {
             Submission::StartedOver => self.readmit(owners, core),
             _ if !is_served => {}
 
-            Submission::Write(write) => match self {
-                Self::Leader(leader) => leader.order_write(owners, &write),
+            Submission::Write(mut write) => match self {
+                Self::Leader(leader) => leader.order_write(owners, &mut write),
                 Self::Learner(learner) => learner.forward_write(owners, write),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     owners.answer_now(LaterAnswer::Failed {
@@ -117,6 +117,24 @@ impl ServingRole {
                 owners.sessions.disconnect(session, connection);
             }
         }
+    }
+
+    /// The usual case of [`submit`](Self::submit), without moving the write, which is large. False if this is another case.
+    #[inline]
+    pub(in crate::pipeline) fn order_in_place<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        core: usize,
+        write: &mut Write,
+    ) -> bool {
+        let Self::Leader(leader) = self else { return false };
+        let is_usual = owners.local.is_none()
+            && !owners.fanout.awaits_quiet(core)
+            && !owners.sessions.has_left(write.asker.connection);
+        if is_usual {
+            leader.order_write(owners, write);
+        }
+        is_usual
     }
 
     /// Takes up the oldest request that waited for this epoch; whether there was one.

@@ -17,6 +17,7 @@ fn write(op: OpCode) -> Submission {
         op,
         body: Bytes::new(),
         identities: [].into(),
+        draft: None,
     })
 }
 

@@ -3,16 +3,16 @@
 
 mod naive;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use naive::{Caller, Events, NaiveAnswer, NaiveTree};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_tree::{
-    Answer, Applied, Ask, ChangeKind, DIGEST_VERSION, MultiAnswer, NodeRef, Reader, SnapshotWriter, Tree,
-    TreeConfig, snapshot,
+    Answer, Applied, Ask, ChangeKind, Changes, DIGEST_VERSION, MultiAnswer, NodeRef, Reader, SnapshotWriter,
+    Tree, TreeConfig, snapshot,
 };
 use zkfast_wire::{
-    Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Zxid,
+    Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, TxnHeader, Zxid,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
 };
 
@@ -215,7 +215,12 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 struct World {
+    /// Prepares from drafts where there are any, and applies by its plans.
     tree: Tree,
+    /// Prepares from requests, and applies records as a learner does.
+    plain: Tree,
+    /// Of `tree`.
+    drafter: Reader,
     naive: NaiveTree,
     /// The naive tree after each transaction; the first is the fresh one, at zxid 0.
     history: Vec<NaiveTree>,
@@ -234,7 +239,16 @@ impl World {
         let naive = NaiveTree::new(true);
         let readers = vec![tree.reader()];
         let history = vec![naive.clone()];
-        Self { tree, naive, history, records: Vec::new(), readers, snapshot: None }
+        Self {
+            drafter: tree.reader(),
+            plain: Tree::new(config()),
+            tree,
+            naive,
+            history,
+            records: Vec::new(),
+            readers,
+            snapshot: None,
+        }
     }
 
     fn prepare(&mut self, batch: &[(i64, usize, Op)]) -> Vec<(Bytes, NaiveAnswer, Events, NaiveTree)> {
@@ -257,7 +271,8 @@ impl World {
                 identities: &identities,
             };
             out.clear();
-            self.tree.prepare(&ask, &mut out);
+            self.plain.prepare(&ask, &mut out);
+            assert_eq!(prepare_as_a_server(&mut self.tree, &self.drafter, &ask), out, "{op:?}");
             let caller = Caller { session, zxid, time_ms, identities: &identities };
             let (answer, events) = naive.run(&caller, &request);
             prepared.push((Bytes::copy_from_slice(&out), answer, events, naive.clone()));
@@ -267,7 +282,11 @@ impl World {
 
     fn apply(&mut self, batch: &[(i64, usize, Op)]) {
         for (record, answer, events, naive) in self.prepare(batch) {
-            let applied = self.tree.apply(&record).unwrap();
+            let applied = apply_as_a_leader(&mut self.tree, &record);
+            assert_eq!(format!("{applied:?}"), format!("{:?}", self.plain.apply(&record).unwrap()));
+            assert_eq!(self.tree.digest(), self.plain.digest());
+            self.drafter.set_view(applied.header.zxid);
+            self.drafter.publish();
             assert_eq!(answer_of(&applied.answer), answer, "{:?}", self.records.len() + 1);
             assert_eq!(events_of(&applied), events);
             self.records.push(record);
@@ -358,12 +377,42 @@ impl World {
             Step::Discard(batch) => {
                 let _ = self.prepare(batch);
                 self.tree.discard_pending();
+                self.plain.discard_pending();
                 assert_eq!(self.tree.pending_count(), 0);
             }
         }
         // Memory is given back as eagerly as possible, so that a reader that still needs something would notice.
         self.tree.settle();
     }
+}
+
+/// From a draft, if the reader makes one. The record begins in the middle of its buffer.
+fn prepare_as_a_server(tree: &mut Tree, reader: &Reader, ask: &Ask<'_>) -> Vec<u8> {
+    let (mut body, mut out) = (Vec::new(), BytesMut::from("before"));
+    ask.request.encode(&mut body);
+    let body = Bytes::from(body);
+    let Ask { session, cxid, zxid, time_ms, op: kind, identities, .. } = *ask;
+    match reader.draft(kind, &body, identities) {
+        Some(draft) => tree.prepare_draft(
+            &TxnHeader { session, cxid, zxid, time_ms, kind },
+            draft,
+            &body,
+            identities,
+            &mut out,
+        ),
+        None => tree.prepare_into(ask, &mut out),
+    };
+    out["before".len()..].to_vec()
+}
+
+/// By its plan, if there is one.
+fn apply_as_a_leader(tree: &mut Tree, record: &Bytes) -> Applied {
+    if !tree.has_plan(TxnHeader::leading(record).unwrap().zxid) {
+        return tree.apply(record).unwrap();
+    }
+    let (mut answer, mut changes) = (Answer::Empty, Changes::new());
+    let header = tree.apply_plan(record, Some(&mut answer), &mut changes);
+    Applied { header, answer, changes }
 }
 
 fn answer_of(answer: &Answer) -> NaiveAnswer {
@@ -451,6 +500,56 @@ proptest! {
         }
         world.end_snapshot();
     }
+}
+
+/// Danger: no write is drafted, so that the test above compares the plain way with itself; or a learner's cores draft in vain.
+#[test]
+fn writes_are_drafted_while_the_tree_prepares() {
+    let set = Op::SetData { path: "/a".into(), data: None, version: -1 };
+    let create =
+        |acl| Op::Create { op: OpCode::Create, path: "/a".into(), data: None, acl, flags: 0, ttl_ms: 0 };
+    let draft = |world: &World, op: &Op, identities: &[Id<'static>]| {
+        let mut body = Vec::new();
+        op.request().encode(&mut body);
+        world.drafter.draft(op.code(), &body.into(), identities)
+    };
+    let mut world = World::new();
+    assert!(draft(&world, &set, &[]).is_none());
+    world.apply(&[(1, 0, Op::CreateSession(10))]);
+    for op in [set.clone(), create(0), create(4), Op::Multi(vec![set.clone(), create(2)])] {
+        let draft = draft(&world, &op, &identities(1)).expect("a draft");
+        assert!(world.tree.accepts(&draft));
+        assert!(!Tree::new(TreeConfig { hash_seed: 1, ..config() }).accepts(&draft));
+    }
+    // Its record must have the path that was looked up, not the bytes that came.
+    let no_text = Bytes::from_static(b"\0\0\0\x02/\xff\0\0\0\0\0\0\0\0");
+    assert!(world.drafter.draft(OpCode::SetData, &no_text, &[]).is_none());
+    let many: Vec<_> =
+        (0..256).map(|user| Id::new("digest", &format!("user{user}:h")).into_owned()).collect();
+    assert!(draft(&world, &create(4), &many).is_none(), "40 bytes must not become 20 KB in a queue");
+    world.prepare(&[(1, 0, create(0))]);
+    assert!(world.tree.has_plan(Zxid(2)));
+    world.tree.discard_pending();
+    assert!(!world.tree.has_plan(Zxid(2)));
+    assert!(draft(&world, &set, &[]).is_none());
+}
+
+/// Danger: a plan leads to a znode that was deleted, freed and created again between its prepare and its apply.
+#[test]
+fn a_plan_outlives_the_znode_that_it_found() {
+    let path = || "/a".to_owned();
+    let create = || Op::Create { op: OpCode::Create, path: path(), data: None, acl: 0, flags: 0, ttl_ms: 0 };
+    let set = |byte| Op::SetData { path: path(), data: Some(vec![byte]), version: -1 };
+    let mut world = World::new();
+    world.readers.clear();
+    world.apply(&[(1, 0, Op::CreateSession(10)), (1, 0, create())]);
+    let mut batch = Vec::new();
+    for round in 0..100 {
+        let ops = [set(round), Op::Delete { path: path(), version: -1 }, create(), set(round)];
+        batch.extend(ops.iter().cloned().chain([Op::Multi(ops.to_vec())]).map(|op| (1, 0, op)));
+    }
+    world.apply(&batch);
+    world.check_newest();
 }
 
 /// T27: the record of a refusal is one too, and it is the only one.

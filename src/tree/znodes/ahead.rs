@@ -1,6 +1,6 @@
 //! Records are fetched into the caches ahead of their use. Part of the version store.
 
-use super::Shared;
+use super::{Bookmark, Shared, Znodes};
 
 /// Look-ups prepared side by side: about as many misses as a core can have under way.
 const PREFETCH_MAX: usize = 32;
@@ -23,19 +23,50 @@ fn prefetch_record<T>(record: *const T) {
     }
 }
 
+impl Znodes {
+    /// See [`Shared::prefetch`].
+    pub(crate) fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
+        self.prefetch_hashes(paths.into_iter().map(|path| self.shared.hash(path.as_ref())));
+    }
+
+    /// The same for paths whose hashes are known.
+    pub(crate) fn prefetch_hashes(&self, hashes: impl Iterator<Item = u64>) {
+        // SAFETY: this is the writer.
+        unsafe { self.shared.prefetch(hashes) }
+    }
+
+    /// Fetches a slot that was found before, or else the place of its path in the table.
+    #[inline]
+    pub(crate) fn prefetch_slot(&self, hash: u64, bookmark: Option<Bookmark>) {
+        match bookmark {
+            Some(bookmark) => prefetch_record(bookmark.address()),
+            None => self.shared.table.prefetch_entry(hash),
+        }
+    }
+
+    /// Fetches the stat in the newest version of a node whose slot has been fetched.
+    #[inline]
+    pub(crate) fn prefetch_version(&self, bookmark: Bookmark) {
+        if let Some(slot) = bookmark.slot(&self.fill) {
+            // SAFETY: a slot in the table is valid.
+            prefetch(unsafe { slot.as_ref() }.head());
+        }
+    }
+}
+
 impl Shared {
-    /// Asks the processor to fetch what the next look-ups of these paths will touch. The three steps of a look-up,
+    /// Asks the processor to fetch what the next look-ups of the paths with these hashes will touch. The three steps of a look-up,
     /// entry, slot, version, are each a cache miss and depend on one another; done for many paths side by side, the misses
     /// overlap. That pays with a thousand znodes already.
     ///
     /// # Safety
     /// The caller is the writer, or a reader between two quiescent points.
-    pub(super) unsafe fn prefetch<P: AsRef<[u8]>>(&self, mut paths: impl Iterator<Item = P>) {
-        while let Some(first) = paths.next() {
+    pub(super) unsafe fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
+        while let Some(first) = hashes.next() {
             let mut group = [(0, std::ptr::null_mut()); PREFETCH_MAX];
             let mut count = 0;
-            for ((hash, _), path) in group.iter_mut().zip(std::iter::once(first).chain(paths.by_ref())) {
-                *hash = self.hash(path.as_ref());
+            for ((hash, _), next) in group.iter_mut().zip(std::iter::once(first).chain(hashes.by_ref())) {
+                *hash = next;
                 self.table.prefetch_entry(*hash);
                 count += 1;
             }

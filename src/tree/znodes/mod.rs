@@ -7,12 +7,13 @@
 //! **The only room of this crate with `unsafe`.** Outside it, no call can break memory: every reference into the tree
 //! borrows the writer or a reader, the writer's methods that change anything take `&mut`, and so do a reader's
 //! `set_view` and `publish`. Files: [`znode`] the records, [`table`] path to slot, [`retired`] when memory is freed,
-//! [`ahead`] what is fetched into the caches.
+//! [`lookup`] how the writer finds a node, [`ahead`] what is fetched into the caches.
 //!
 //! Why a store of our own: a set of a node costs 6-12 us in path-copied
 //! immutable maps and 2-3 us in a general lock-free map with a chain per key; the goal here is well below 1.5 us.
 
 mod ahead;
+mod lookup;
 mod retired;
 mod table;
 mod znode;
@@ -23,9 +24,9 @@ use crate::{
     owned::Owner,
 };
 use bytes::BufMut;
+pub(crate) use lookup::{Key, PathHasher};
 use retired::{Leftovers, ReaderCell, Retirement};
 use std::{
-    hash::{BuildHasher, Hasher},
     marker::PhantomData,
     ptr::NonNull,
     sync::{
@@ -33,6 +34,7 @@ use std::{
         atomic::{AtomicI64, AtomicPtr, AtomicU64, Ordering},
     },
 };
+pub(crate) use table::Bookmark;
 use table::{Fill, Table};
 use zkfast_wire::{Acl, StatPersisted, Zxid};
 use znode::{Changed, EVER, Family, NEWEST, Slot, Version};
@@ -45,7 +47,7 @@ struct Newest(AtomicI64);
 struct Shared {
     newest: Newest,
     table: Table,
-    hasher: foldhash::fast::FixedState,
+    hasher: PathHasher,
     /// Advanced by the writer after it unlinked something; see [`retired`].
     epoch: AtomicU64,
     root: AtomicPtr<Slot>,
@@ -54,10 +56,18 @@ struct Shared {
 }
 
 impl Shared {
+    #[inline]
     fn hash(&self, path: &[u8]) -> u64 {
-        let mut hasher = self.hasher.build_hasher();
-        hasher.write(path);
-        hasher.finish()
+        self.hasher.hash(path)
+    }
+
+    /// Takes a slot out of the table.
+    ///
+    /// # Safety
+    /// Called by the writer, with its `fill`; the slot is in the table.
+    unsafe fn unindex(&self, fill: &mut [Fill], slot: NonNull<Slot>) {
+        // SAFETY: the caller's promise.
+        unsafe { self.table.remove(fill, self.hash(Slot::path(slot.as_ptr()).as_bytes()), slot) };
     }
 }
 
@@ -73,13 +83,6 @@ impl Drop for Shared {
             leftovers.free();
         }
     }
-}
-
-/// A path with its hash, computed once for however many look-ups.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Key<'a> {
-    pub(crate) path: &'a str,
-    pub(crate) hash: u64,
 }
 
 /// What only a child's creation or deletion changes in its parent.
@@ -111,7 +114,7 @@ impl Znodes {
         let shared = Shared {
             newest: Newest(AtomicI64::new(0)),
             table,
-            hasher: foldhash::fast::FixedState::with_seed(hash_seed),
+            hasher: PathHasher::new(hash_seed),
             epoch: AtomicU64::new(0),
             root: AtomicPtr::new(std::ptr::null_mut()),
             leftovers: Mutex::default(),
@@ -132,39 +135,9 @@ impl Znodes {
         znodes
     }
 
-    /// `path` with its hash.
-    pub(crate) fn key<'a>(&self, path: &'a str) -> Key<'a> {
-        Key { path, hash: self.shared.hash(path.as_bytes()) }
-    }
-
     /// Number of nodes, the root counted once.
     pub(crate) fn count(&self) -> usize {
         self.count
-    }
-
-    /// The newest state of a node.
-    pub(crate) fn node(&self, key: Key<'_>) -> Option<NodeRef<'_>> {
-        // SAFETY: this is the writer. `NEWEST` sees the head of each chain, which is never freed while linked; nothing
-        // is changed or freed while `self` is borrowed.
-        unsafe {
-            self.shared
-                .table
-                .find(key.hash, key.path.as_bytes(), NEWEST)
-                .map(|slot| NodeRef::new(slot, NEWEST))
-        }
-    }
-
-    /// See [`Shared::prefetch`].
-    pub(crate) fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
-        // SAFETY: this is the writer.
-        unsafe { self.shared.prefetch(paths.into_iter()) }
-    }
-
-    /// A node to change.
-    pub(crate) fn node_mut(&mut self, key: Key<'_>) -> Option<NodeMut<'_>> {
-        // SAFETY: this is the writer.
-        let slot = unsafe { self.shared.table.find(key.hash, key.path.as_bytes(), NEWEST) }?;
-        Some(NodeMut { znodes: self, slot })
     }
 
     /// The root.
@@ -210,6 +183,7 @@ impl Znodes {
     }
 
     /// Everything up to `zxid` is in the store now. Frees a bounded number of records that nobody needs.
+    #[inline]
     pub(crate) fn finish(&mut self, zxid: Zxid) {
         assert!(zxid >= self.newest, "the newest state never goes back");
         self.newest = zxid;
@@ -264,6 +238,7 @@ pub(crate) struct Newborn<'a> {
 
 impl<'a> NodeMut<'a> {
     /// The newest state.
+    #[inline(always)]
     pub(crate) fn node(&self) -> NodeRef<'_> {
         // SAFETY: nothing is changed while `self` is borrowed.
         unsafe { NodeRef::new(self.slot, NEWEST) }
@@ -280,6 +255,7 @@ impl<'a> NodeMut<'a> {
     }
 
     /// Replaces the data, from `zxid` on.
+    #[inline(always)]
     pub(crate) fn set_data(&mut self, zxid: Zxid, mtime_ms: i64, version: i32, data: Option<&[u8]>) {
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
@@ -327,6 +303,7 @@ impl<'a> NodeMut<'a> {
         self.push_version(version);
     }
 
+    #[inline(always)]
     fn push_version(&mut self, version: NonNull<Version>) {
         let older = self.slot().push_version(version);
         self.znodes.retirement.retire_version(older, version);
@@ -458,6 +435,11 @@ impl<'a> NodeMut<'a> {
         self.push_family(parent, zxid.0, parent_children, count);
         self.slot().set_died(zxid);
         self.znodes.count -= 1;
+        if self.slot().born() == zxid.0 {
+            // No view sees it. A multi may create and delete one path 15,000 times, and each look-up would pass all of them.
+            // SAFETY: this is the writer, and the slot is in the table.
+            unsafe { self.znodes.shared.unindex(&mut self.znodes.fill, self.slot) };
+        }
         self.znodes.retirement.retire_slot(self.slot, zxid.0);
     }
 }
@@ -558,7 +540,7 @@ impl ZnodeReader {
     pub(crate) fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         if self.is_awake {
             // SAFETY: no quiescent point passes while `self` is borrowed.
-            unsafe { self.shared.prefetch(paths) }
+            unsafe { self.shared.prefetch(paths.map(|path| self.shared.hash(path))) }
         }
     }
 
@@ -589,6 +571,7 @@ pub struct NodeRef<'a> {
 impl<'a> NodeRef<'a> {
     /// # Safety
     /// The slot is visible at `view`, and neither it nor what `view` sees of it is freed during `'a`.
+    #[inline(always)]
     unsafe fn new(slot: NonNull<Slot>, view: i64) -> Self {
         // SAFETY: the caller's promise.
         let version = unsafe { slot.as_ref().version_at(view) };
@@ -642,6 +625,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The stat as it is stored.
+    #[inline(always)]
     pub fn persisted(&self) -> StatPersisted {
         // SAFETY: the promise of `new`.
         unsafe { znode::persisted(self.slot.as_ptr(), self.version, self.family()) }
@@ -660,6 +644,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Who or what will take the node away.
+    #[inline(always)]
     pub fn owner(&self) -> Owner {
         // SAFETY: the promise of `new`.
         unsafe { Slot::owner(self.slot.as_ptr()) }

@@ -41,6 +41,8 @@ use std::{
 
 /// Retired records, or transactions that retire none, between two looks at the readers: each look fetches one cache line per core.
 const LOOK_INTERVAL: usize = 64;
+/// The same between two rounds of freeing. To begin a round costs as much as to free two records.
+const FREED_TOGETHER: usize = 16;
 /// Queues that a record passes at most before it is freed: retired, kept, unlinked.
 const QUEUES: usize = 3;
 /// Moves between those queues that each transaction makes on top of those for its own records. They work off a backlog.
@@ -136,6 +138,13 @@ pub(super) struct Retired {
     record: Record,
 }
 
+impl Retired {
+    /// Whether a deleted slot is in the table. One that no view has seen left it at once.
+    const fn is_indexed(&self) -> bool {
+        self.from != self.until
+    }
+}
+
 enum Record {
     Version { version: *mut Version, successor: *mut Version },
     Family { family: *mut Family, successor: *mut Family },
@@ -176,10 +185,12 @@ pub(super) struct Retirement {
     pins: Vec<i64>,
     /// Every reader has seen at least this epoch.
     epoch_floor: u64,
-    /// Records that waited at the end of the last step.
+    /// Records that waited at the end of the last round of freeing.
     waited: usize,
+    /// Transactions since then.
+    unpaid_steps: usize,
     until_look: usize,
-    /// Bytes of paths and data that were allocated since the last step.
+    /// Bytes of paths and data that were allocated since the last round of freeing.
     allocated: usize,
 }
 
@@ -194,6 +205,7 @@ impl Retirement {
             pins: Vec::new(),
             epoch_floor: 0,
             waited: 0,
+            unpaid_steps: 0,
             until_look: LOOK_INTERVAL,
             allocated: 0,
         }
@@ -235,6 +247,7 @@ impl Retirement {
         self.allocated += bytes;
     }
 
+    #[inline(always)]
     pub(super) fn retire_version(&mut self, version: *mut Version, successor: NonNull<Version>) {
         // SAFETY: it is linked, so it is valid.
         self.allocated += unsafe { successor.as_ref() }.data_bytes();
@@ -268,15 +281,24 @@ impl Retirement {
 
     /// After each transaction: looks at the readers now and then, and frees in proportion to what the transaction retired.
     /// `newest` is the last applied zxid.
+    #[inline]
     pub(super) fn step(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
-        let retired = (self.waiting() - self.waited).max(1);
+        self.unpaid_steps += 1;
+        let retired = (self.waiting() - self.waited).max(self.unpaid_steps);
+        if retired + self.allocated / BYTES_PER_LOOK_STEP >= FREED_TOGETHER {
+            self.pay(retired, newest, shared, fill);
+        }
+    }
+
+    fn pay(&mut self, retired: usize, newest: i64, shared: &Shared, fill: &mut [Fill]) {
         let allocated = std::mem::take(&mut self.allocated);
         self.until_look = self.until_look.saturating_sub(retired + allocated / BYTES_PER_LOOK_STEP);
         if self.until_look == 0 {
             self.until_look = LOOK_INTERVAL;
             self.look(newest, shared);
         }
-        self.free_some(QUEUES * retired + allocated / BYTES_PER_MOVE + EXTRA_MOVES, shared, fill);
+        let steps = std::mem::take(&mut self.unpaid_steps);
+        self.free_some(QUEUES * retired + allocated / BYTES_PER_MOVE + EXTRA_MOVES * steps, shared, fill);
     }
 
     /// Between transactions: makes at most `limit` moves towards freeing what waits. Returns how many it made.
@@ -327,14 +349,14 @@ impl Retirement {
 
     /// Returns how many moves it made, `limit` at most.
     fn free_some(&mut self, limit: usize, shared: &Shared, fill: &mut [Fill]) -> usize {
-        if let Some(next) = self.retired.get(PREFETCHED_AHEAD) {
-            super::ahead::prefetch(next.record.address());
-        }
         let mut left = limit;
         while left > 0
             && let Some(front) = self.retired.front()
             && front.until <= self.moving_floor
         {
+            if let Some(next) = self.retired.get(PREFETCHED_AHEAD) {
+                super::ahead::prefetch(next.record.address());
+            }
             let retired = self.retired.pop_front().expect("there is a front");
             left -= 1;
             if self.pins.iter().any(|&pin| retired.from <= pin && pin < retired.until) {
@@ -393,6 +415,7 @@ impl Retirement {
     }
 
     /// Disposes of a record when every view is at or above its `until`: readers stop at its successor or before.
+    #[inline(always)]
     fn let_go_unpinned(&mut self, retired: Retired, shared: &Shared, fill: &mut [Fill]) {
         match retired.record {
             // SAFETY: every reader's view is at or above the successor's zxid, so no walk goes past the successor; the
@@ -405,7 +428,9 @@ impl Retirement {
                 // the order of their deletion and a parent is deleted after its children.
                 let sparse = unsafe {
                     let hash = shared.hash(Slot::path(slot.as_ptr()).as_bytes());
-                    shared.table.remove(fill, hash, slot);
+                    if retired.is_indexed() {
+                        shared.table.remove(fill, hash, slot);
+                    }
                     slot.as_ref().unlink();
                     shared.table.shrink_if_sparse(fill, hash)
                 };
@@ -425,7 +450,8 @@ impl Retirement {
             match retired.record {
                 Record::Version { version, .. } => records.push(Unlinked::Version(version)),
                 Record::Family { family, .. } => records.push(Unlinked::Family(family)),
-                Record::Slot(_) => {}
+                Record::Slot(_) if retired.is_indexed() => {}
+                Record::Slot(slot) => records.push(Unlinked::Slot(slot)),
             }
         }
         Leftovers(records)

@@ -46,6 +46,41 @@ pub(super) struct Fill {
     live: u32,
     /// Entries that are not empty: live ones and gone ones.
     used: u32,
+    /// Slots that have ever left the shard.
+    removed: u64,
+}
+
+/// Where the writer has found a node, so that it need not look it up again. Of use only with the table that made it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bookmark {
+    slot: NonNull<Slot>,
+    /// The slot's shard in the low bits, and above them how many slots had left that shard.
+    stamp: u64,
+}
+
+// SAFETY: it is an address, which only the writer follows, on whichever thread that runs.
+unsafe impl Send for Bookmark {}
+// SAFETY: the same.
+unsafe impl Sync for Bookmark {}
+
+impl Bookmark {
+    /// Of a slot that is in the table under `hash`.
+    #[inline]
+    pub(super) fn new(fill: &[Fill], hash: u64, slot: NonNull<Slot>) -> Self {
+        let shard = place(hash).shard;
+        Self { slot, stamp: fill[shard].removed << SHARD_BITS | shard as u64 }
+    }
+
+    /// The slot, if it is sure to be in the table still: none has left its shard since. A slot is freed only after it has left.
+    #[inline]
+    pub(super) fn slot(self, fill: &[Fill]) -> Option<NonNull<Slot>> {
+        (fill[self.stamp as usize % SHARDS].removed == self.stamp >> SHARD_BITS).then_some(self.slot)
+    }
+
+    /// Where the slot was: for prefetching alone.
+    pub(super) fn address(self) -> *const Slot {
+        self.slot.as_ptr()
+    }
 }
 
 /// A run that was superseded: free it once no reader can be probing it.
@@ -159,6 +194,7 @@ impl Table {
     ///
     /// # Safety
     /// The caller is the writer, or a reader between two quiescent points.
+    #[inline]
     pub(super) unsafe fn first_candidate(&self, hash: u64) -> *mut Slot {
         let Place { shard, tag } = place(hash);
         let run = self.runs[shard].load(Ordering::Acquire);
@@ -237,6 +273,7 @@ impl Table {
             at = if at + 1 == entries.len() { 0 } else { at + 1 };
         }
         fill.live -= 1;
+        fill.removed += 1;
         let following = if at + 1 == entries.len() { 0 } else { at + 1 };
         if entries[following].load(Ordering::Relaxed) != EMPTY {
             entries[at].store(GONE, Ordering::Release);

@@ -253,6 +253,7 @@ impl Slot {
     ///
     /// # Safety
     /// `slot` came from [`Slot::allocate`] and is not freed.
+    #[inline(always)]
     pub(super) unsafe fn owner(slot: *const Self) -> Owner {
         // SAFETY: the caller's promise.
         let (flags, stored) = unsafe { ((*slot).name_offset_and_flags, Self::stored_owner(slot)) };
@@ -412,6 +413,7 @@ impl Version {
     }
 
     /// A version that is not linked anywhere yet. Without `changed`, the stat follows from the node's creation.
+    #[inline(always)]
     pub(super) fn allocate(
         zxid: i64,
         acl: NodeAcl,
@@ -548,6 +550,7 @@ impl Version {
 ///
 /// # Safety
 /// `slot` came from [`Slot::allocate`], `version` and `family` (which may be null) are records of it, and none is freed.
+#[inline(always)]
 pub(super) unsafe fn persisted(
     slot: *const Slot,
     version: *const Version,

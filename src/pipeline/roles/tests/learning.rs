@@ -108,7 +108,7 @@ fn two_clients() -> (Fixture, [(SessionId, ReplyAddress); 2]) {
     for (session, asker) in clients {
         fixture.pipeline.owners.sessions.connect_only(session, asker.connection);
         let (op, body) = (OpCode::Delete, bytes::Bytes::new());
-        let write = Write { asker, session, op, body, identities: [].into() };
+        let write = Write { asker, session, op, body, identities: [].into(), draft: None };
         forwarded(&mut fixture.pipeline.role).forward(Question::Write(write));
     }
     (fixture, clients)

@@ -78,7 +78,7 @@ fn each_submission_meets_each_role() {
     let touched = || Touched { connection, session, timeout_ms, at_ms: 1, is_copy: false };
     let write = || {
         let (op, body) = (OpCode::SetData, bytes::Bytes::new());
-        Submission::Write(Write { asker, session, op, body, identities: [].into() })
+        Submission::Write(Write { asker, session, op, body, identities: [].into(), draft: None })
     };
     let resume = || {
         let password = session::password(session);
@@ -139,7 +139,14 @@ fn what_was_asked_in_a_role_ends_with_it() {
     let (op, body) = (OpCode::SetData, bytes::Bytes::new());
     pipeline.submit(
         0,
-        Submission::Write(Write { asker: asker(1), session: SESSION, op, body, identities: [].into() }),
+        Submission::Write(Write {
+            asker: asker(1),
+            session: SESSION,
+            op,
+            body,
+            identities: [].into(),
+            draft: None,
+        }),
     );
     pipeline.submit(0, Submission::Sync { asker: asker(2), session: SESSION });
     let connection = asker(3).connection;
@@ -192,7 +199,14 @@ fn what_comes_over_a_connection_that_was_left_is_not_done() {
     let pipeline = fixture.alone();
     let write = |asker| {
         let body = bytes::Bytes::new();
-        Submission::Write(Write { asker, session, op: OpCode::SetData, body, identities: [].into() })
+        Submission::Write(Write {
+            asker,
+            session,
+            op: OpCode::SetData,
+            body,
+            identities: [].into(),
+            draft: None,
+        })
     };
     let resume = |connection| {
         let password = session::password(session);
@@ -259,8 +273,14 @@ fn an_upgrade_may_take_the_last_zxid_of_an_epoch() {
     Request::Create(OpCode::Create, create).write(Xid(1), &mut body);
     // Without length, xid and type.
     let body = bytes::Bytes::from(body.split_off(12));
-    let write =
-        Write { asker: asker(1), session: SessionId(5), op: OpCode::Create, body, identities: [].into() };
+    let write = Write {
+        asker: asker(1),
+        session: SessionId(5),
+        op: OpCode::Create,
+        body,
+        identities: [].into(),
+        draft: None,
+    };
     pipeline.submit(0, Submission::Write(write));
     assert_eq!(pipeline.owners.replication.node().next_zxid(), None, "the session has it");
     let held = pipeline.owners.held.make_contiguous();

@@ -1,0 +1,433 @@
+//! The part of preparing a write that needs neither the tree nor the order: decoding, checks of paths and ACLs, hashes of paths,
+//! and the digest of path and data.
+//!
+//! A client core does this before it submits the write, so the pipeline does not have to. Any other write is drafted where it is
+//! prepared, by the same code. A draft refuses nothing by itself: it carries the error to its place among the checks of `prepare`.
+
+use crate::{
+    TreeConfig, acl, digest,
+    owned::TTL_MS_MAX,
+    path,
+    znodes::{Key, PathHasher},
+};
+use bytes::Bytes;
+use bytestring::ByteString;
+use std::{
+    borrow::Cow,
+    sync::atomic::{AtomicBool, Ordering},
+};
+use zkfast_wire::{Acl, Decoder, ErrorCode, Id, OpCode, Request, request::CreateRequest};
+
+/// Paths are copied out of a longer body. They outlive the write, and would keep all of it in memory.
+const SHARED_BODY_BYTES_MAX: usize = 16 << 10;
+
+/// A draft may take twice the memory of its body, and this much more. Queues of writes are bounded by the bytes of their bodies.
+const EXTRA_BYTES_MAX: usize = 2048;
+
+/// A create, delete, setData or multi, ready for [`Tree::prepare_draft`](crate::Tree::prepare_draft).
+#[derive(Clone, Debug)]
+pub struct Draft {
+    /// Seed of the hashes in it.
+    pub(crate) hash_seed: u64,
+    pub(crate) parts: Parts,
+}
+
+impl Draft {
+    /// How many parts it has, if it is a multi; else 0.
+    #[inline]
+    pub fn multi_parts(&self) -> usize {
+        match &self.parts {
+            Parts::One(..) => 0,
+            Parts::Multi(parts) => parts.len(),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Parts {
+    One(Part, Span),
+    Multi(Vec<(Part, Span)>),
+}
+
+/// Where a znode's data lies in a request's body or in a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    start: u32,
+    /// -1 for null.
+    length: i32,
+}
+
+impl Span {
+    /// Of `data` at offset `start`.
+    pub(crate) fn new(start: usize, data: Option<&[u8]>) -> Self {
+        // Both are bounded by the length of a frame, which is an i32.
+        Self { start: start as u32, length: data.map_or(-1, |data| data.len() as i32) }
+    }
+
+    /// Of `data`, which is a slice of `body`.
+    fn within(body: &[u8], data: Option<&[u8]>) -> Self {
+        Self::new(data.map_or(0, |data| data.as_ptr().addr() - body.as_ptr().addr()), data)
+    }
+
+    #[inline]
+    pub(crate) fn of(self, bytes: &[u8]) -> Option<&[u8]> {
+        let (start, length) = (self.start as usize, usize::try_from(self.length).ok()?);
+        Some(&bytes[start..start + length])
+    }
+}
+
+/// The data that a part stores.
+#[derive(Clone, Copy)]
+pub(crate) struct PartData<'a> {
+    pub(crate) data: Option<&'a [u8]>,
+    /// Path and data with their lengths, if they are at hand so. A record has the same bytes.
+    pub(crate) encoded: Option<&'a [u8]>,
+}
+
+impl<'a> PartData<'a> {
+    /// Of a decoded request.
+    pub(crate) fn of(request: &Request<'a>) -> Self {
+        let data = match request {
+            Request::Create(_, create) => create.data,
+            Request::SetData(set) => set.data,
+            _ => None,
+        };
+        Self { data, encoded: None }
+    }
+
+    /// Of a part that was drafted from `body`, where its data follows its path.
+    #[inline]
+    pub(crate) fn in_body(body: &'a [u8], part: &Part, span: Span) -> Self {
+        let (data, start) = (span.of(body), span.start as usize);
+        let encoded =
+            data.map(|data| &body[start - part.path.len() - 2 * size_of::<i32>()..start + data.len()]);
+        Self { data, encoded }
+    }
+}
+
+/// One operation on one znode.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    pub(crate) path: ByteString,
+    pub(crate) hash: u64,
+    pub(crate) kind: PartKind,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum PartKind {
+    Create(Create),
+    Delete {
+        version: i32,
+        parent: Parent,
+    },
+    SetData {
+        version: i32,
+        /// See [`digest::content_crc`].
+        content_crc: u32,
+    },
+    Check {
+        version: i32,
+    },
+    /// It fails in any state of the tree; with `error`, unless its session is found wanting first.
+    Refused {
+        needs: NeededSession,
+        error: ErrorCode,
+    },
+}
+
+/// The session that an operation needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NeededSession {
+    None,
+    /// A local one will do.
+    Any,
+    /// One that the whole ensemble knows.
+    Global,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Create {
+    /// The type of the transaction.
+    pub(crate) op: OpCode,
+    pub(crate) mode: DraftMode,
+    /// Whether the path is valid, with its sequence number if it gets one.
+    pub(crate) is_valid: bool,
+    pub(crate) parent: Parent,
+    /// See [`digest::content_crc`]. Not known for a sequential znode.
+    pub(crate) content_crc: u32,
+    /// `None` for the open ACL without a TTL.
+    pub(crate) options: Option<Box<CreateOptions>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct CreateOptions {
+    /// After its fix-up.
+    pub(crate) acl: Vec<Acl<'static>>,
+    pub(crate) ttl_ms: i64,
+}
+
+/// The parent of a part's znode. Packed, to keep a submission small.
+#[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed(4))]
+pub(crate) struct Parent {
+    hash: u64,
+    /// Its path is the first so many bytes of the child's.
+    path_bytes: u32,
+}
+
+impl Parent {
+    #[inline]
+    pub(crate) fn key(self, child: &str) -> Key<'_> {
+        Key { path: &child[..self.path_bytes as usize], hash: self.hash }
+    }
+}
+
+/// Create modes (OP34).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DraftMode {
+    pub(crate) sequential: bool,
+    pub(crate) kind: ModeKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ModeKind {
+    Persistent,
+    Ephemeral,
+    Container,
+    Ttl,
+}
+
+impl DraftMode {
+    fn from_flags(flags: i32) -> Option<Self> {
+        let (sequential, kind) = match flags {
+            0 => (false, ModeKind::Persistent),
+            1 => (false, ModeKind::Ephemeral),
+            2 => (true, ModeKind::Persistent),
+            3 => (true, ModeKind::Ephemeral),
+            4 => (false, ModeKind::Container),
+            5 => (false, ModeKind::Ttl),
+            6 => (true, ModeKind::Ttl),
+            _ => return None,
+        };
+        Some(Self { sequential, kind })
+    }
+
+    pub(crate) fn needs(self) -> NeededSession {
+        if self.kind == ModeKind::Ephemeral { NeededSession::Global } else { NeededSession::Any }
+    }
+}
+
+impl Part {
+    /// The type of its transaction.
+    pub(crate) fn op(&self) -> OpCode {
+        match &self.kind {
+            PartKind::Create(create) => create.op,
+            PartKind::Delete { .. } => OpCode::Delete,
+            PartKind::SetData { .. } => OpCode::SetData,
+            PartKind::Check { .. } => OpCode::Check,
+            PartKind::Refused { .. } => OpCode::Error,
+        }
+    }
+
+    /// About how much memory it takes besides its path, bytes.
+    fn memory_bytes(&self) -> usize {
+        let acl = match &self.kind {
+            PartKind::Create(Create { options: Some(options), .. }) => &options.acl[..],
+            _ => &[],
+        };
+        let acl_bytes = acl.iter().map(|entry| size_of_val(entry) + acl::encoded_bytes(entry));
+        size_of::<(Self, Span)>() + acl_bytes.sum::<usize>()
+    }
+}
+
+/// The settings of a tree that drafting needs. The tree and its readers share one.
+#[derive(Debug)]
+pub(crate) struct Drafter {
+    hash_seed: u64,
+    hasher: PathHasher,
+    extended_types: bool,
+    has_digests: bool,
+    record_bytes_max: usize,
+    acl_rules: acl::AclRules,
+    /// Whether the tree prepares writes. A learner forwards them, and has no use for drafts.
+    is_wanted: AtomicBool,
+}
+
+impl Drafter {
+    pub(crate) fn new(config: &TreeConfig) -> Self {
+        Self {
+            hash_seed: config.hash_seed,
+            hasher: PathHasher::new(config.hash_seed),
+            extended_types: config.extended_types,
+            has_digests: config.has_digests,
+            record_bytes_max: config.record_bytes_max,
+            acl_rules: config.acl_rules.clone(),
+            is_wanted: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn set_wanted(&self, is_wanted: bool) {
+        // Other cores read this cache line with each write.
+        if self.is_wanted.load(Ordering::Relaxed) != is_wanted {
+            self.is_wanted.store(is_wanted, Ordering::Relaxed);
+        }
+    }
+
+    /// See [`Reader::draft`](crate::Reader::draft).
+    pub(crate) fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
+        if !(op.is_multi_part() || op == OpCode::Multi) || !self.is_wanted.load(Ordering::Relaxed) {
+            return None;
+        }
+        let shared = Some(body).filter(|body| body.len() <= SHARED_BODY_BYTES_MAX);
+        let mut bytes_left = 2 * body.len() + EXTRA_BYTES_MAX;
+        let mut draft = |op: OpCode, request: &Request<'_>| {
+            if has_replaced_path(request) {
+                return None;
+            }
+            let part = self.part(op, request, identities, shared);
+            bytes_left = bytes_left.checked_sub(part.memory_bytes())?;
+            Some((part, Span::within(body, PartData::of(request).data)))
+        };
+        let parts = match &Request::decode(op, &mut Decoder::new(body)).ok()? {
+            Request::Check(_) => return None,
+            Request::Multi(requests) => {
+                let mut parts = Vec::with_capacity(requests.len());
+                for request in requests {
+                    parts.push(draft(op_in_multi(request)?, request)?);
+                }
+                Parts::Multi(parts)
+            }
+            request => draft(op, request).map(|(part, data)| Parts::One(part, data))?,
+        };
+        Some(Draft { hash_seed: self.hash_seed, parts })
+    }
+
+    /// Drafts a request that becomes a transaction of type `op`. A path that lies in `body` is not copied.
+    #[inline]
+    pub(crate) fn part(
+        &self,
+        op: OpCode,
+        request: &Request<'_>,
+        identities: &[Id<'static>],
+        body: Option<&Bytes>,
+    ) -> Part {
+        let refused = |needs, error| PartKind::Refused { needs, error };
+        let (path, kind): (&str, _) = match request {
+            Request::Create(_, create) => (
+                &create.path,
+                self.create(op, create, identities)
+                    .map_or_else(|(needs, error)| refused(needs, error), PartKind::Create),
+            ),
+            // T29.
+            Request::Delete(delete) => (
+                &delete.path,
+                match self.parent(&delete.path).filter(|_| !path::is_protected(&delete.path)) {
+                    Some(parent) => PartKind::Delete { version: delete.version, parent },
+                    None => refused(NeededSession::Any, ErrorCode::BAD_ARGUMENTS),
+                },
+            ),
+            Request::SetData(set) => (
+                &set.path,
+                PartKind::SetData {
+                    version: set.version,
+                    content_crc: self.content_crc(&set.path, set.data),
+                },
+            ),
+            Request::Check(check) => (&check.path, PartKind::Check { version: check.version }),
+            _ => ("", refused(NeededSession::None, ErrorCode::UNIMPLEMENTED)),
+        };
+        let hash = self.hasher.hash(path.as_bytes());
+        Part { path: body.map_or_else(|| path.into(), |body| path::share(body, path)), hash, kind }
+    }
+
+    /// The first third of T28.
+    fn create(
+        &self,
+        op: OpCode,
+        create: &CreateRequest<'_>,
+        identities: &[Id<'static>],
+    ) -> Result<Create, (NeededSession, ErrorCode)> {
+        let bad_arguments = (NeededSession::None, ErrorCode::BAD_ARGUMENTS);
+        let mode = DraftMode::from_flags(create.flags).ok_or(bad_arguments)?;
+        let ttl_ms = if op == OpCode::CreateTtl { create.ttl_ms.unwrap_or(-1) } else { -1 };
+        match mode.kind {
+            ModeKind::Ttl if !self.extended_types => {
+                return Err((NeededSession::None, ErrorCode::UNIMPLEMENTED));
+            }
+            ModeKind::Ttl if (1..=TTL_MS_MAX).contains(&ttl_ms) => {}
+            ModeKind::Ttl => return Err(bad_arguments),
+            // Apache accepts createTTL with another mode and a negative ttl, and then cannot apply what it logged.
+            _ if op == OpCode::CreateTtl => return Err(bad_arguments),
+            ModeKind::Persistent | ModeKind::Ephemeral | ModeKind::Container => {}
+        }
+        let parent = self.parent(&create.path).ok_or((mode.needs(), ErrorCode::BAD_ARGUMENTS))?;
+        let options = match create.acl.as_deref() {
+            Some([only]) if *only == Acl::OPEN && ttl_ms < 0 => None,
+            wanted => {
+                let fixed = self.fix_up(wanted, identities).map_err(|error| (mode.needs(), error))?;
+                Some(Box::new(CreateOptions {
+                    acl: fixed.into_iter().map(Acl::into_owned).collect(),
+                    ttl_ms,
+                }))
+            }
+        };
+        let (is_valid, content_crc) = match mode.sequential {
+            true => (path::is_valid(&[&create.path, "0"].concat()), 0),
+            false => (path::is_valid(&create.path), self.content_crc(&create.path, create.data)),
+        };
+        Ok(Create { op, mode, is_valid, parent, content_crc, options })
+    }
+
+    /// A13. A list may take half of a record (J6): each `auth` becomes as many entries as the client has identities.
+    pub(crate) fn fix_up<'a>(
+        &self,
+        wanted: Option<&[Acl<'a>]>,
+        identities: &[Id<'a>],
+    ) -> Result<Vec<Acl<'a>>, ErrorCode> {
+        let is_open = matches!(wanted, Some([only]) if *only == Acl::OPEN);
+        let bytes_max =
+            if self.record_bytes_max == 0 || is_open { usize::MAX } else { self.record_bytes_max / 2 };
+        acl::fix_up_within(&self.acl_rules, wanted, identities, bytes_max)
+    }
+
+    fn parent(&self, path: &str) -> Option<Parent> {
+        let parent = path::parent(path)?;
+        Some(Parent { hash: self.hasher.hash(parent.as_bytes()), path_bytes: parent.len() as u32 })
+    }
+
+    fn content_crc(&self, path: &str, data: Option<&[u8]>) -> u32 {
+        if self.has_digests { digest::content_crc(path, data) } else { 0 }
+    }
+}
+
+/// Whether a path was no UTF-8, and so is not what its request has.
+fn has_replaced_path(request: &Request<'_>) -> bool {
+    let path = match request {
+        Request::Create(_, create) => &create.path,
+        Request::SetData(set) => &set.path,
+        _ => return false,
+    };
+    matches!(path, Cow::Owned(_))
+}
+
+/// The transaction type of a part of a multi. For a create the flags decide rather than the operation (Java's
+/// `MultiOperationRecord` and `Op.Create`). `None` if Java cannot decode it, which fails the whole request (OP34).
+///
+/// | operation | no TTL mode | TTL mode | unknown flags |
+/// |---|---|---|---|
+/// | create, create2, createContainer | itself, but a container with flags 4 | - | - |
+/// | createTTL | create, or a container with flags 4; the ttl is dropped | createTTL | create, refused later |
+pub(crate) fn op_in_multi(part: &Request<'_>) -> Option<OpCode> {
+    let Request::Create(op, create) = part else { return Some(part.op()) };
+    let mode = DraftMode::from_flags(create.flags).map(|mode| mode.kind);
+    match (*op, mode) {
+        (OpCode::CreateTtl, Some(ModeKind::Ttl)) => Some(*op),
+        (OpCode::CreateTtl, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
+        (OpCode::CreateTtl, _) => Some(OpCode::Create),
+        // Java's CreateOptions has no create without a list.
+        (_, None | Some(ModeKind::Ttl)) => None,
+        (_, _) if create.acl.is_none() => None,
+        (_, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
+        (_, Some(ModeKind::Persistent | ModeKind::Ephemeral)) => Some(*op),
+    }
+}

@@ -1,0 +1,153 @@
+//! Applying a transaction by what `prepare` knew of it, on the server that prepared it.
+//!
+//! The plan of a create, delete, setData or multi is its entries in the [overlay](crate::overlay): paths and their hashes, where the
+//! znodes were found, where the data lies in the record, and digests. So the record is not decoded, and nothing is hashed again.
+//! The changes themselves are made by the functions of [`apply`](crate::apply). `tests/against_naive.rs` holds both ways equal.
+
+use crate::{
+    Answer, Change, ChangeKind, Changes, MultiAnswer, Tree,
+    apply::{ChangedNode, TxnContext},
+    digest::{DIGEST_VERSION, PlannedCrc},
+    overlay::{Entry, PendingZnode, PlannedAction},
+    owned::Owner,
+    znodes::{Children, Key, Newborn},
+};
+use bytes::Bytes;
+use zkfast_wire::{OpCode, TxnHeader, Zxid, txn::TxnDigest};
+
+/// The znode of the entry this far ahead is fetched into the caches; at half the distance, its newest version.
+const PREFETCHED_AHEAD: u64 = 8;
+
+impl Tree {
+    /// Whether this is the oldest prepared transaction, and can be applied by [`apply_plan`](Self::apply_plan).
+    #[inline]
+    pub fn has_plan(&self, zxid: Zxid) -> bool {
+        self.overlay
+            .oldest()
+            .is_some_and(|entry| entry.zxid == zxid && !matches!(entry.action, PlannedAction::Unplanned))
+    }
+
+    /// The same as [`apply`](Self::apply) for a record that this tree has prepared, and for which it [has a plan](Self::has_plan).
+    /// The outcome is written to where the caller wants it, because it is large: `answer` is replaced, if one is wanted, and `changes` added to.
+    ///
+    /// # Panics
+    /// If there is no plan; possibly, if the record is not the one that was prepared with its zxid.
+    #[inline(always)]
+    pub fn apply_plan(
+        &mut self,
+        record: &Bytes,
+        answer: Option<&mut Answer>,
+        changes: &mut Changes,
+    ) -> TxnHeader {
+        let header = TxnHeader::leading(record).expect("a prepared record");
+        let context =
+            TxnContext { record, session: header.session, zxid: header.zxid, time_ms: header.time_ms };
+        let give = |own| {
+            if let Some(answer) = answer {
+                *answer = own;
+            }
+        };
+        match header.kind {
+            OpCode::Multi => give(self.apply_planned_multi(context, changes)),
+            _ => self.apply_planned(context, changes, give),
+        }
+        // Where digests are off these bytes are something else, and are not looked at.
+        let digest = record.last_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+        self.finish(header.zxid, digest.map(|digest| TxnDigest { version: DIGEST_VERSION, digest }));
+        header
+    }
+
+    #[inline(never)]
+    fn apply_planned_multi(&mut self, context: TxnContext<'_>, changes: &mut Changes) -> Answer {
+        let count = context.record[TxnHeader::ENCODED_BYTES..].first_chunk().expect("a multi has a count");
+        let count = u32::from_be_bytes(*count) as usize;
+        changes.reserve_exact(count);
+        let mut answers = Vec::with_capacity(count);
+        for _ in 0..count {
+            let is_check =
+                self.overlay.oldest().is_some_and(|next| matches!(next.action, PlannedAction::Check));
+            self.apply_planned(context, changes, |answer| answers.push(MultiAnswer::of(answer, is_check)));
+        }
+        Answer::Multi(answers)
+    }
+
+    /// Applies one operation. Entries are taken apart at once, which spares copying them.
+    #[inline(always)]
+    fn apply_planned(&mut self, context: TxnContext<'_>, changes: &mut Changes, answer: impl FnOnce(Answer)) {
+        let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);
+        let PendingZnode { stat, crc, bookmark, acl: _unused, .. } = pending;
+        let children = Children { cversion: stat.cversion, pzxid: stat.pzxid };
+        let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
+        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc };
+        match action {
+            PlannedAction::SetData { data } => {
+                match self.set_data(context, target, data.of(context.record), stat.version) {
+                    Ok((stat, acl)) => {
+                        answer(Answer::Stat(stat));
+                        changes.push(Change { path, kind: ChangeKind::DataChanged, acl, parent_acl: None });
+                    }
+                    Err(error) => answer(Answer::Error(error)),
+                }
+            }
+            PlannedAction::Parent => self.apply_planned_child(context, &target, children, changes, answer),
+            PlannedAction::Check => answer(Answer::Empty),
+            PlannedAction::Unplanned | PlannedAction::Create { .. } | PlannedAction::Delete => {
+                unreachable!("a plan has a parent before each child")
+            }
+        }
+    }
+
+    /// Creates or deletes a child of `parent`, whose counters become `children`.
+    #[inline(always)]
+    fn apply_planned_child(
+        &mut self,
+        context: TxnContext<'_>,
+        parent: &ChangedNode<'_>,
+        children: Children,
+        changes: &mut Changes,
+        answer: impl FnOnce(Answer),
+    ) {
+        let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);
+        let PendingZnode { stat, crc, bookmark, acl, .. } = pending;
+        let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
+        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc };
+        let PlannedAction::Create { data, has_stat } = action else {
+            return match self.delete(context.zxid, target, parent) {
+                Ok((acl, parent_acl)) => {
+                    answer(Answer::Empty);
+                    changes.push(Change { path, kind: ChangeKind::Deleted, acl, parent_acl });
+                }
+                Err(error) => answer(Answer::Error(error)),
+            };
+        };
+        let newborn = Newborn {
+            czxid: context.zxid,
+            ctime_ms: context.time_ms,
+            owner: Owner::decode(stat.ephemeral_owner, self.config.extended_types),
+            acl: acl.expect("a new znode has an ACL"),
+            data: data.of(context.record),
+        };
+        match self.create(target, newborn, parent, children.cversion, has_stat) {
+            Ok((stat, acl, parent_acl)) => {
+                answer(Answer::Created { path: path.clone(), stat });
+                changes.push(Change { path, kind: ChangeKind::Created, acl, parent_acl });
+            }
+            Err(error) => answer(Answer::Error(error)),
+        }
+    }
+
+    #[inline(always)]
+    fn next_entry(&mut self, context: TxnContext<'_>) -> Entry {
+        if let Some(ahead) = self.overlay.upcoming(PREFETCHED_AHEAD) {
+            self.znodes.prefetch_slot(ahead.hash, ahead.pending.bookmark);
+        }
+        if let Some(bookmark) =
+            self.overlay.upcoming(PREFETCHED_AHEAD / 2).and_then(|ahead| ahead.pending.bookmark)
+        {
+            self.znodes.prefetch_version(bookmark);
+        }
+        let entry = self.overlay.pop();
+        assert!(entry.zxid == context.zxid, "a plan has an entry for each change");
+        entry
+    }
+}

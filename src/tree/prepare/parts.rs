@@ -1,0 +1,366 @@
+//! The operations that may be parts of a multi, alone or in one: from their [drafts](crate::draft) to the record, and to their
+//! [plans](crate::plan).
+
+use super::{Seen, look, next_version, require};
+use crate::{
+    Tree, acl,
+    draft::{Create, Drafter, ModeKind, NeededSession, Parent, Part, PartData, PartKind, Span},
+    overlay::{Entry, PendingZnode, PlannedAction},
+    owned::Owner,
+    path,
+    quota::Difference,
+    znodes::Key,
+};
+use bytes::{BufMut, BytesMut};
+use bytestring::ByteString;
+use std::collections::BTreeSet;
+use zkfast_wire::{Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute};
+
+/// Long ACLs, by their address, and what they were found to permit.
+type Granted = BTreeSet<(usize, Perms)>;
+
+/// What all parts of one request share.
+pub(super) struct Preparation<'a> {
+    header: &'a TxnHeader,
+    identities: &'a [Id<'static>],
+    /// Where the record begins in its buffer.
+    start: usize,
+    /// Of a multi, whose parts may all meet the same ACL.
+    granted: Option<&'a mut Granted>,
+}
+
+impl<'a> Preparation<'a> {
+    pub(super) fn new(header: &'a TxnHeader, identities: &'a [Id<'static>], start: usize) -> Self {
+        Self { header, identities, start, granted: None }
+    }
+
+    /// Writes a znode's path and data; where the data lies in the record.
+    #[inline(always)]
+    fn put_path_and_data(&self, path: &str, value: PartData<'_>, out: &mut BytesMut) -> Span {
+        let span = Span::new(out.len() - self.start + path.len() + 2 * size_of::<i32>(), value.data);
+        match value.encoded {
+            Some(encoded) => out.extend_from_slice(encoded),
+            None => {
+                jute::put_text(out, path);
+                jute::put_buffer(out, value.data);
+            }
+        }
+        span
+    }
+}
+
+impl Tree {
+    /// Writes the body of one operation, and leaves its plan in the overlay.
+    #[inline(always)]
+    pub(super) fn prepare_part(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        part: Part,
+        value: PartData<'_>,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        let Part { path, hash, kind } = part;
+        match kind {
+            PartKind::Create(create) => self.prepare_create(preparation, (path, hash), &create, value, out),
+            PartKind::Delete { version, parent } => {
+                self.prepare_delete(preparation, (path, hash), parent, version, out)
+            }
+            PartKind::SetData { version, content_crc } => {
+                self.prepare_set_data(preparation, (path, hash), (value, content_crc), version, out)
+            }
+            PartKind::Check { version } => self.prepare_check(preparation, (path, hash), version, out),
+            PartKind::Refused { needs, error } => {
+                self.require(needs, preparation.header.session).and(Err(error))
+            }
+        }
+    }
+
+    /// T33, T34: the parts are checked one after the other, each seeing the ones before; if one fails, none counts, and
+    /// the record says so with error parts from there on.
+    #[inline(never)]
+    pub(super) fn prepare_multi<'d, P>(
+        &mut self,
+        preparation: &Preparation<'_>,
+        mut parts: impl ExactSizeIterator<Item = P>,
+        draft: impl Fn(&Drafter, P) -> (Part, PartData<'d>),
+        out: &mut BytesMut,
+    ) {
+        jute::put_count(out, parts.len());
+        let mut granted = Granted::new();
+        let preparation = &mut Preparation { granted: Some(&mut granted), ..*preparation };
+        let digest_before = self.digests.prepared();
+        while let Some(part) = parts.next() {
+            let (part, value) = draft(&self.drafter, part);
+            let start = out.len();
+            out.put_i32(part.op().to_i32());
+            out.put_i32(0);
+            let outcome = self.prepare_part(preparation, part, value, out);
+            // J6: only lists of ACLs can have grown so much.
+            if let Err(error) = outcome.and(require(!self.is_too_long(out.len()), ErrorCode::INVALID_ACL)) {
+                out.truncate(start);
+                put_error_part(error, out);
+                (0..parts.len()).for_each(|_| put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, out));
+                self.overlay.roll_back(preparation.header.zxid);
+                self.digests.roll_back(digest_before);
+                self.quotas.roll_back(preparation.header.zxid);
+                return;
+            }
+            let bytes = i32::try_from(out.len() - start - 8).expect("bounded by jute.maxbuffer");
+            out[start + 4..start + 8].copy_from_slice(&bytes.to_be_bytes());
+        }
+    }
+
+    /// T28 from the session on; the draft has the lines before.
+    #[inline(never)]
+    fn prepare_create(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        (mut path, mut hash): (ByteString, u64),
+        create: &Create,
+        mut value: PartData<'_>,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
+        let Create { op, mode, .. } = *create;
+        self.require(mode.needs(), session)?;
+        let mut parent = self.parent_entry(preparation, &path, create.parent, Perms::CREATE)?;
+        let parent_before = parent.pending.stat;
+        if mode.sequential {
+            let mut numbered = String::with_capacity(path.len() + path::SEQUENCE_BYTES);
+            numbered.push_str(&path);
+            path::push_sequence(&mut numbered, parent_before.cversion);
+            (hash, path) = (self.znodes.key(&numbered).hash, numbered.into());
+            value.encoded = None;
+        }
+        require(create.is_valid, ErrorCode::BAD_ARGUMENTS)?;
+        let found = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        require(found.is_none(), ErrorCode::NODE_EXISTS)?;
+        require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
+        let data_bytes = value.data.map_or(0, <[u8]>::len);
+        let difference = Difference { count: 1, bytes: data_bytes as i64 };
+        self.check_quota(&path, difference)?;
+        self.prepare_quota(zxid, &path, difference);
+
+        // At its end the counter stays (T7), and a sequential name that was taken is refused from then on.
+        let parent_cversion = parent_before.cversion.wrapping_add(1);
+        if parent_cversion > parent_before.cversion {
+            (parent.pending.stat.cversion, parent.pending.stat.pzxid) = (parent_cversion, zxid);
+        }
+        parent.pending.children += 1;
+        self.count_stat(&parent.path, &parent_before, &mut parent.pending);
+        self.overlay.push(parent);
+
+        let action = PlannedAction::Create {
+            data: preparation.put_path_and_data(&path, value, out),
+            has_stat: op != OpCode::Create,
+        };
+        let (list, ttl_ms) = match create.options.as_deref() {
+            None => (&acl::OPEN_LIST[..], -1),
+            Some(options) => (&options.acl[..], options.ttl_ms),
+        };
+        match create.options {
+            None => out.extend_from_slice(Acl::OPEN_LIST_BYTES),
+            Some(_) => Acl::encode_list(list, out),
+        }
+        if matches!(op, OpCode::Create | OpCode::Create2) {
+            jute::put_bool(out, mode.kind == ModeKind::Ephemeral);
+        }
+        out.put_i32(parent_cversion);
+        if op == OpCode::CreateTtl {
+            out.put_i64(ttl_ms);
+        }
+
+        let owner = match (op, mode.kind) {
+            (OpCode::CreateContainer, _) => Owner::Container,
+            (OpCode::CreateTtl, _) => Owner::Ttl(ttl_ms),
+            (_, ModeKind::Ephemeral) => Owner::Session(session),
+            // The plain operations carry no more than the ephemeral flag: a container asked for with `create`
+            // becomes a persistent node, in Apache too.
+            _ => Owner::Nobody,
+        };
+        let stat = StatPersisted {
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime_ms: time_ms,
+            mtime_ms: time_ms,
+            ephemeral_owner: owner.encode(),
+            ..StatPersisted::default()
+        };
+        let crc = match mode.sequential {
+            true => self.digests.crc(&path, value.data, &stat),
+            false => self.digests.crc_of_content(&path, create.content_crc, &stat),
+        };
+        self.digests.prepare(0, crc);
+        let acl = Some(create.options.as_ref().and_then(|_| self.acls.intern(list)));
+        let pending =
+            PendingZnode { exists: true, stat, children: 0, data_bytes, owner, crc, acl, bookmark: None };
+        self.overlay.push(Entry { zxid, path, hash, action, crc_before: 0, pending });
+        Ok(())
+    }
+
+    /// An entry for the parent of `child`, as yet without a change, if that exists and permits `perms`.
+    #[inline(always)]
+    fn parent_entry(
+        &self,
+        preparation: &mut Preparation<'_>,
+        child: &ByteString,
+        parent: Parent,
+        perms: Perms,
+    ) -> Result<Entry, ErrorCode> {
+        let key = parent.key(child);
+        let node = look(&self.znodes, &self.overlay, key);
+        let node = node.ok_or(ErrorCode::NO_NODE)?;
+        self.require_permission_once(preparation, &node, perms)?;
+        let (zxid, path, pending) = (preparation.header.zxid, child.slice_ref(key.path), node.pending());
+        Ok(Entry {
+            zxid,
+            path,
+            hash: key.hash,
+            action: PlannedAction::Parent,
+            crc_before: pending.crc,
+            pending,
+        })
+    }
+
+    /// T29.
+    #[inline(never)]
+    fn prepare_delete(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        (path, hash): (ByteString, u64),
+        parent: Parent,
+        version: i32,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        let TxnHeader { session, zxid, .. } = *preparation.header;
+        self.require_session(session)?;
+        let mut parent = self.parent_entry(preparation, &path, parent, Perms::DELETE)?;
+        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let mut pending = node.ok_or(ErrorCode::NO_NODE)?.pending();
+        next_version(pending.stat.version, version)?;
+        require(pending.children == 0, ErrorCode::NOT_EMPTY)?;
+        self.count_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
+        jute::put_text(out, &path);
+        self.overlay.push(parent);
+        self.overlay.push(Entry {
+            zxid,
+            path,
+            hash,
+            action: PlannedAction::Delete,
+            crc_before: pending.crc,
+            pending,
+        });
+        Ok(())
+    }
+
+    /// T30. A path that names a node is valid, so it is looked at only when it does not.
+    #[inline(always)]
+    fn prepare_set_data(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        (path, hash): (ByteString, u64),
+        (value, content_crc): (PartData<'_>, u32),
+        version: i32,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
+        self.require_session(session)?;
+        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let node = node.ok_or_else(|| missing(&path))?;
+        self.require_permission_once(preparation, &node, Perms::WRITE)?;
+        // Taken apart, which spares copying it.
+        let PendingZnode {
+            mut stat,
+            children,
+            data_bytes: bytes_before,
+            owner,
+            crc: crc_before,
+            acl,
+            bookmark,
+            ..
+        } = node.pending();
+        let data_bytes = value.data.map_or(0, <[u8]>::len);
+        let difference = Difference { count: 0, bytes: data_bytes as i64 - bytes_before as i64 };
+        // T30: the quota before the version.
+        self.check_quota(&path, difference)?;
+        let version = next_version(stat.version, version)?;
+        self.prepare_quota(zxid, &path, difference);
+        (stat.version, stat.mzxid, stat.mtime_ms) = (version, zxid, time_ms);
+        let crc = self.digests.crc_of_content(&path, content_crc, &stat);
+        self.digests.prepare(crc_before, crc);
+        let action = PlannedAction::SetData { data: preparation.put_path_and_data(&path, value, out) };
+        out.extend_from_slice(&version.to_be_bytes());
+        let pending = PendingZnode { exists: true, stat, children, data_bytes, owner, crc, acl, bookmark };
+        self.overlay.push(Entry { zxid, path, hash, action, crc_before, pending });
+        Ok(())
+    }
+
+    /// T30, inside a multi.
+    #[inline(never)]
+    fn prepare_check(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        (path, hash): (ByteString, u64),
+        version: i32,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        let TxnHeader { session, zxid, .. } = *preparation.header;
+        self.require_session(session)?;
+        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let node = node.ok_or_else(|| missing(&path))?;
+        self.require_permission_once(preparation, &node, Perms::READ)?;
+        let pending = node.pending();
+        let version = next_version(pending.stat.version, version)?;
+        jute::put_text(out, &path);
+        out.put_i32(version);
+        self.overlay.push(Entry {
+            zxid,
+            path,
+            hash,
+            action: PlannedAction::Check,
+            crc_before: pending.crc,
+            pending,
+        });
+        Ok(())
+    }
+
+    #[inline]
+    fn require(&self, needs: NeededSession, session: SessionId) -> Result<(), ErrorCode> {
+        match needs {
+            NeededSession::None => Ok(()),
+            NeededSession::Any => self.require_session(session),
+            NeededSession::Global => self.require_global_session(session),
+        }
+    }
+
+    /// The same, without going through a long list twice for one request. A refusal ends the request, so it is not remembered.
+    #[inline(always)]
+    fn require_permission_once(
+        &self,
+        preparation: &mut Preparation<'_>,
+        node: &Seen<'_>,
+        perms: Perms,
+    ) -> Result<(), ErrorCode> {
+        let list = node.acl();
+        // No list that a node has, applied or prepared, is freed during the request, so no other gets its address.
+        if list.len() > acl::FEW
+            && let Some(granted) = &mut preparation.granted
+            && !granted.insert((list.as_ptr().addr(), perms))
+        {
+            return Ok(());
+        }
+        self.require_permission(list, perms, preparation.identities)
+    }
+}
+
+/// Why a path that should name a node does not.
+fn missing(path: &str) -> ErrorCode {
+    if path::is_valid(path) { ErrorCode::NO_NODE } else { ErrorCode::BAD_ARGUMENTS }
+}
+
+fn put_error_part(error: ErrorCode, out: &mut BytesMut) {
+    out.put_i32(OpCode::Error.to_i32());
+    out.put_i32(4);
+    out.put_i32(error.0);
+}
