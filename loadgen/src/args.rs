@@ -83,6 +83,9 @@ pub struct ScenarioArgs {
     /// Sessions, where the scenario leaves it open
     #[arg(long, short = 'c', value_name = "N", value_parser = count)]
     pub sessions: Option<u64>,
+    /// Nodes that are read and set, in place of the scenario's own number
+    #[arg(long, value_name = "N", value_parser = count)]
+    pub znodes: Option<u64>,
     /// How long to measure each step
     #[arg(long, short = 'd', default_value = "10s", value_name = "TIME", value_parser = duration)]
     pub duration: Duration,
@@ -145,8 +148,8 @@ pub struct RunArgs {
     /// Closed loop: each connection keeps --in-flight requests in flight, as most tools do
     #[arg(long, conflicts_with_all = ["writes", "reads", "rate", "poisson"], help_heading = "Load")]
     pub closed: bool,
-    /// Sessions, each on its own connection
-    #[arg(long, short = 'c', default_value = "64", value_parser = count, help_heading = "Load")]
+    /// Sessions, each on its own connection; a server takes 60 from one address unless maxClientCnxns says otherwise
+    #[arg(long, short = 'c', default_value = "50", value_parser = count, help_heading = "Load")]
     pub connections: u64,
     /// Requests in flight on each connection: the number in a closed loop, the limit in an open one
     /// [default: 1 closed, 1000 open]

@@ -136,6 +136,19 @@ pub fn run(settings: &Settings, stop: Arc<AtomicBool>, watcher: &mut dyn Watcher
     watcher.step("laying out the nodes");
     layout::prepare(&mut client, plan, settings.list_children, &stop)?;
     client.close();
+    run_laid_out(settings, stop, watcher)
+}
+
+/// The same where [`layout::prepare`] has made the nodes.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_laid_out(
+    settings: &Settings,
+    stop: Arc<AtomicBool>,
+    watcher: &mut dyn Watcher,
+) -> anyhow::Result<Outcome> {
+    let plan = &settings.plan;
     catch_up(settings);
     let server_before = ServerFacts::ask(&settings.hosts);
     let began = SystemTime::now();

@@ -61,7 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "lock",
         about: "Locks as Curator's InterProcessMutex takes them: 4 contenders a lock, ephemeral sequential nodes, each \
                 watches the one in front; the holder gives up at once",
-        sessions: 64,
+        sessions: 48,
         kind: Kind::Recipe(4),
     },
     Scenario {
@@ -155,6 +155,50 @@ pub const SCENARIOS: &[Scenario] = &[
         ]),
     },
     Scenario {
+        name: "keeper-production",
+        about: "keeper-bench of ClickHouse Keeper, the production mix: get 38, create or delete 34, multi 11 (5 parts), set 9, \
+                list 4; values of up to 162 bytes",
+        sessions: 0,
+        kind: Kind::Runs(&[(
+            "mix",
+            "--closed -c 50 --in-flight 4 --value 1..162 --multi-parts 5 --mix get=38,create=17,delete=17,multi=11,set=9,children=4",
+        )]),
+    },
+    Scenario {
+        name: "clickhouse-inserts",
+        about: "What inserts into a replicated table of ClickHouse 18.16 ask, merges included: for each 9.4 gets, 7.8 lists, \
+                6.2 multis of 420 bytes, 4.4 exists, 2.4 deletes, 1.2 creates and a watch that fires; one request at a time",
+        sessions: 0,
+        kind: Kind::Runs(&[(
+            "mix",
+            "--closed -c 50 --value 60 --multi-parts 4 \
+             --mix get=9.4,children=7.8,multi=6.2,exists=4.4,delete=2.4,create=1.2,watch=1",
+        )]),
+    },
+    Scenario {
+        name: "ycsb",
+        about: "YCSB A to D as in Oxia's benchmark: a million keys of 64 bytes, chosen by Zipf; D reads those, not the latest",
+        sessions: 0,
+        kind: Kind::Runs(&[
+            ("A", "--closed -c 50 --in-flight 16 --znodes 1M --value 64 --keys zipf --mix get=50,set=50"),
+            ("B", "--closed -c 50 --in-flight 16 --znodes 1M --value 64 --keys zipf --mix get=95,set=5"),
+            ("C", "--closed -c 50 --in-flight 16 --znodes 1M --value 64 --keys zipf --mix get"),
+            ("D", "--closed -c 50 --in-flight 16 --znodes 1M --value 64 --keys zipf --mix get=95,create=5"),
+        ]),
+    },
+    Scenario {
+        name: "large-requests",
+        about: "Requests that are more than one small value: multis of 10 sets, sets of 1 KB and of 64 KB, and lists of 1,000 \
+                children of which one in twenty requests changes one",
+        sessions: 0,
+        kind: Kind::Runs(&[
+            ("multi", "--closed -c 64 --in-flight 4 --multi-parts 10 --mix multi"),
+            ("1 KB", "--closed -c 64 --in-flight 16 --value 1k --mix set"),
+            ("64 KB", "--closed -c 16 --in-flight 2 --value 64k --znodes 100 --mix set"),
+            ("list", "--closed -c 16 --in-flight 4 --list-children 1000 --mix children=95,churn=5"),
+        ]),
+    },
+    Scenario {
         name: "reconnect-storm",
         about: "Every session loses its connection at the same moment and comes back with its id and password, as after \
                 the loss of a server",
@@ -169,6 +213,14 @@ pub const SCENARIOS: &[Scenario] = &[
         kind: Kind::ExpiryStorm,
     },
 ];
+
+impl Scenario {
+    /// The arguments of `loadgen` for its run with this label, if it has such a run.
+    pub fn arguments_of(&self, label: &str) -> Option<&'static str> {
+        let Kind::Runs(runs) = self.kind else { return None };
+        runs.iter().find(|(own, _)| *own == label).map(|(_, line)| *line)
+    }
+}
 
 /// The scenario of this name.
 ///

@@ -63,9 +63,9 @@ pub struct OperationRecord {
     pub service: Histogram<u64>,
     /// Answered with an error code, or not at all.
     pub failed: u64,
-    /// What throughput is taken of. In an open loop the successes whose answer came within the window: a server that
-    /// needs twenty seconds for the requests of ten has answered half of them by then. In a closed loop, which sends no
-    /// more than is answered, all successes.
+    /// What throughput is taken of. In an open loop the successes whose answer came within the window, whenever they were due: an
+    /// overloaded server may spend all of it on requests of the warm-up. In a closed loop, which sends no more than is
+    /// answered, the successes that were sent within it.
     pub answered: u64,
     /// Answers within the window to whatever was sent, be it in the warm-up: what CPU time is divided by.
     pub handled: u64,
@@ -177,13 +177,14 @@ impl Recorder {
     pub fn success(&mut self, operation: Operation, intended: Nanos, sent: Nanos, now: Nanos) {
         let response = now.saturating_sub(intended).max(1);
         self.interval.response.saturating_record(response);
-        let within = self.window.holds(now);
-        if within {
-            Self::of(&mut self.operations, operation).handled += 1;
+        if self.window.holds(now) {
+            let record = Self::of(&mut self.operations, operation);
+            record.handled += 1;
+            record.answered += u64::from(self.open_loop);
         }
         if self.counts(intended) {
             let record = Self::of(&mut self.operations, operation);
-            record.answered += u64::from(within || !self.open_loop);
+            record.answered += u64::from(!self.open_loop);
             record.service.saturating_record(now.saturating_sub(sent).max(1));
             if self.open_loop {
                 record.response.saturating_record(response);
@@ -352,8 +353,21 @@ mod tests {
         assert_eq!(set.succeeded(), 1, "the request of the warm-up does not count");
         assert!(set.response.max() >= 3 * SECOND - SECOND / 100);
         assert!(set.service.max() < SECOND + SECOND / 100);
-        assert_eq!(set.answered, 0, "the one of the window was answered behind it");
         assert_eq!(set.handled, 1, "the CPU time of the window went to the one of the warm-up");
+    }
+
+    /// Danger: a server that is busy with the backlog of the warm-up for the whole window is reported to answer nothing.
+    #[test]
+    fn an_overloaded_server_has_the_rate_at_which_it_answers() {
+        let (mut recorder, _lines) = recorder(true);
+        // 3,000 are due each second, and 1,000 answered.
+        for number in 0..9_000 {
+            let (due, answered) = (number * SECOND / 3_000, number * SECOND / 1_000);
+            recorder.success(Operation::Set, due, due, answered);
+        }
+        let measured = recorder.finish();
+        let (_, set) = measured.seen().next().unwrap();
+        assert_eq!((set.answered, set.succeeded()), (2_000, 6_000));
     }
 
     /// Three digits, also of what took a minute: the report's percentiles are no better than their histogram.

@@ -50,6 +50,7 @@ pub(super) fn plain_run(
     parsed.duration = arguments.duration;
     parsed.warmup = arguments.warmup;
     parsed.seed = arguments.seed;
+    parsed.znodes = arguments.znodes.unwrap_or(parsed.znodes);
     parsed.pid.clone_from(&arguments.pid);
     let settings = parsed.settings()?;
     let outcome = run::run(&settings, stop.clone(), watcher)?;

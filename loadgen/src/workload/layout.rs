@@ -85,7 +85,7 @@ pub fn prepare(
         (&[Operation::CreateSequential][..], "sequence"),
         (&[Operation::Ephemeral][..], "ephemeral"),
         (&[Operation::Watch][..], "watched"),
-        (&[Operation::Children][..], "list"),
+        (&[Operation::Children, Operation::Churn][..], "list"),
     ] {
         if uses(operations) {
             let path = format!("{}/{directory}", plan.root);

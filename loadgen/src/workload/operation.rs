@@ -65,6 +65,8 @@ operations! {
     Check = "check";
     /// The node that says whose a root is; it is in no measurement.
     Claim = "claim";
+    /// Create an ephemeral child of the node that is listed, or delete the one that this connection created before.
+    Churn = "churn";
 }
 
 impl Operation {
@@ -88,6 +90,7 @@ impl Operation {
                 | Self::Multi
                 | Self::Ephemeral
                 | Self::Session
+                | Self::Churn
         )
     }
 }

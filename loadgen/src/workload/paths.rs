@@ -35,6 +35,12 @@ pub fn put_list_path(root: &str, out: &mut Vec<u8>) {
     put_below(root, "/list", out);
 }
 
+/// Appends the path of child `number` that connection `link` adds to the list.
+pub(crate) fn put_churned_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
+    put_below(root, "/list/e", out);
+    put_numbers(link, number, 9, out);
+}
+
 #[inline]
 fn put_below(root: &str, rest: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(root.as_bytes());

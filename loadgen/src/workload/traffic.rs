@@ -130,6 +130,8 @@ struct Tally {
     ephemeral: bool,
     /// Ephemeral nodes created so far; the number of the newest.
     ephemerals: u64,
+    /// Changes of the list so far: a creation, its deletion, the next creation.
+    churned: u64,
     /// When the session churn on this link was meant to begin.
     session_intended: Nanos,
     /// When it did begin.

@@ -25,7 +25,7 @@ use support::{Kind, Server, Settings};
 
 /// Each operation that a mix may name.
 const ALL: &str = "create=2,create-seq=1,set=3,get=3,exists=1,children=1,delete=1,multi=1,ephemeral=2,session=1,watch=1,\
-                   sync=1,ping=1";
+                   sync=1,ping=1,churn=1";
 
 /// Acts once, when the first second is over.
 struct Acts<'a>(Option<Box<dyn FnOnce() + 'a>>);
@@ -70,9 +70,19 @@ fn every_operation_runs_without_an_error() {
         assert!(report.verified(), "{pace}: {:?}", report.verification);
         assert!(report.verification.as_ref().is_some_and(|found| found.checks > 1_000), "{pace}");
         // Those of the mix, and the events of the watches.
-        assert_eq!(report.operations.len(), 14, "{pace}: {:?}", report.operations.keys());
+        assert_eq!(report.operations.len(), 15, "{pace}: {:?}", report.operations.keys());
         assert!(!report.server_after.mntr.is_empty(), "mntr is asked");
     }
+}
+
+/// Danger: the first command that a user tries opens more connections than a stock zoo.cfg allows from one address.
+#[test]
+fn the_defaults_fit_a_stock_server() {
+    let home = support::directory();
+    let settings = Settings { lines: vec!["maxClientCnxns=60".into()], ..Settings::default() };
+    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let report = load("--writes 50k/s -d 100ms --warmup 0s", &server, &mut Acts(None));
+    assert_eq!(report.total.succeeded, 5_000, "rate x time: {:?}", report.failures);
 }
 
 /// What a user types by name must run to its end and find nothing wrong.
@@ -81,7 +91,7 @@ fn every_scenario_runs_without_an_error() {
     let home = support::directory();
     let server = start(home.path());
     for scenario in scenario::SCENARIOS {
-        let line = format!("scenario {} -c 24 -d 300ms --warmup 100ms", scenario.name);
+        let line = format!("scenario {} -c 24 --znodes 100 -d 300ms --warmup 100ms", scenario.name);
         let Some(Command::Scenario(arguments)) = parse(&line, &server).command else {
             panic!("{line} is a scenario");
         };

@@ -10,7 +10,6 @@ use crate::{
     table::Sample,
 };
 use anyhow::{Context, ensure};
-use loadgen::workload::mix::{Pace, Stream, mix};
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpStream,
@@ -46,11 +45,8 @@ pub fn measure(
     let (server, _neighbour) = (start("a", ports[0], ports[1])?, start("b", ports[2], ports[3])?);
     let hosts = server.hosts.clone();
     let group = Group::of(server, hosts);
-    let sets = |pair, measure| {
-        let streams =
-            vec![Stream { rate: sets_a_second.into(), mix: mix("set").map_err(anyhow::Error::msg)? }];
-        load(Pace::Open { streams, poisson: true, in_flight_limit: 100 }, 32, &group, pair, WARMUP, measure)
-    };
+    let arguments = format!("--writes {sets_a_second}/s --poisson --in-flight 100 -c 32");
+    let sets = |pair, measure| load(&arguments, &group, pair, WARMUP, measure);
     sets(0, lengths.first_warmup.max(WARMUP))?;
     let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
     for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {

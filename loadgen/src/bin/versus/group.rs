@@ -11,6 +11,7 @@ use loadgen::{
     workload::operation::{Mode, put_create},
 };
 use std::{
+    cell::Cell,
     fmt::Write,
     path::Path,
     sync::mpsc,
@@ -30,9 +31,17 @@ pub struct Group {
     /// All of them.
     pub hosts: Hosts,
     members: Vec<Server>,
+    /// How many loads it has had.
+    pub loads: Cell<u64>,
+    /// How many keys they have made.
+    pub keys: Cell<u64>,
 }
 
 impl Group {
+    fn new(make: Make, hosts: Hosts, members: Vec<Server>) -> Self {
+        Self { make, hosts, members, loads: Cell::new(0), keys: Cell::new(0) }
+    }
+
     /// Starts `count` servers beneath `directory` and waits until each opens sessions.
     ///
     /// # Errors
@@ -45,7 +54,7 @@ impl Group {
         let mut members = Vec::new();
         if let [port] = ports[..] {
             members.push(Server::start(make, directory, port)?);
-            return Ok(Self { make: make.clone(), hosts, members });
+            return Ok(Self::new(make.clone(), hosts, members));
         }
         let mut server_lines = String::new();
         for (index, pair) in peer_ports.chunks(2).enumerate() {
@@ -62,12 +71,12 @@ impl Group {
         for member in &mut members {
             member.wait()?;
         }
-        Ok(Self { make: make.clone(), hosts, members })
+        Ok(Self::new(make.clone(), hosts, members))
     }
 
     /// A server alone, which is loaded through `hosts`.
     pub fn of(server: Server, hosts: Hosts) -> Self {
-        Self { make: server.make.clone(), hosts, members: vec![server] }
+        Self::new(server.make.clone(), hosts, vec![server])
     }
 
     /// CPU time so far of zkfast's pipelines, of its client cores, and of the whole processes; nanoseconds.
@@ -78,6 +87,14 @@ impl Group {
         let pids = self.pids();
         let of = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
         Ok([of("pipeline"), of("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
+    }
+
+    /// Resident memory of all of them together, MB.
+    ///
+    /// # Errors
+    /// If a process has ended.
+    pub fn resident_mb(&self) -> anyhow::Result<f64> {
+        Ok(usage_of_all(&self.pids())?.unwrap_or_default().resident_bytes as f64 / 1e6)
     }
 
     /// Process ids.

@@ -52,6 +52,9 @@ struct Arguments {
     /// The zkfast binary
     #[arg(long, default_value = "target/release/zkfast")]
     zkfast: PathBuf,
+    /// A directory with the jars of Apache ZooKeeper, such as lib/ of its release [default: Debian's package]
+    #[arg(long, value_name = "DIRECTORY")]
+    apache: Option<PathBuf>,
     /// Cores of zkfast
     #[arg(long, default_value_t = 2)]
     cores: usize,
@@ -115,10 +118,11 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let zkfast = |binary: &Path| -> anyhow::Result<Make> {
         Ok(Make::Zkfast { binary: std::path::absolute(binary)?, cores: arguments.cores })
     };
+    let apache = Make::Apache { jars: arguments.apache.as_deref().map(std::path::absolute).transpose()? };
     let (makes, names) = match (&arguments.before, arguments.self_test) {
         (Some(before), _) => ([zkfast(before)?, zkfast(&arguments.zkfast)?], ["before", "zkfast"]),
-        (None, true) => ([Make::Apache, Make::Apache], ["Apache", "Apache again"]),
-        (None, false) => ([Make::Apache, zkfast(&arguments.zkfast)?], ["Apache", "zkfast"]),
+        (None, true) => ([apache.clone(), apache], ["Apache", "Apache again"]),
+        (None, false) => ([apache, zkfast(&arguments.zkfast)?], ["Apache", "zkfast"]),
     };
     for make in &makes {
         make.check()?;
@@ -126,10 +130,9 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let lengths =
         Lengths { pairs: arguments.pairs, measure: arguments.seconds, first_warmup: arguments.warmup };
     let mut reached = true;
-    let mut head = false;
+    let (mut head, mut kept) = (false, None);
     for row in ROWS.iter().filter(|row| wanted(row.id)) {
-        let directory = scratch(arguments)?;
-        let samples = match rows::measure(row, &makes, directory.path(), lengths) {
+        let samples = match rows::measure(row, &makes, scratch(arguments)?, lengths, &mut kept) {
             Ok(Some(samples)) => samples,
             Ok(None) => continue,
             // One that cannot form an ensemble, or lacks what TLS takes, must not keep the other rows from being measured.
@@ -149,6 +152,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         print!("{lines}");
         reached &= row_reached;
     }
+    drop(kept);
     // It sets zkfast against itself.
     if wanted("admin") && !arguments.self_test {
         reached &= beside_http(arguments, &makes[1], lengths)?;
@@ -193,6 +197,14 @@ fn line(what: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: 
     holds
 }
 
+/// Resident memory at the start and at the end of a row, of each side, MB.
+type Memory = [[Vec<f64>; 2]; 2];
+
+fn show_memory(names: [&str; 2], [start, end]: &Memory) {
+    line("RSS at start", names, start, "MB", 0.0);
+    line("RSS at end", names, end, "MB", 0.0);
+}
+
 fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::Result<bool> {
     /// The p99 of two equal measurements differ by about so much.
     const UNMOVED: f64 = 1.2;
@@ -208,6 +220,14 @@ fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::
     line("p50 of sets", names, &pick(|s| s.p50_ms), "ms", 0.0);
     line("p99 of sets", names, &pick(|s| s.p99_ms), "ms", 0.0);
     line("CPU beside the cores", names, &pick(|s| s.threads_us[2] * s.rate / 1e4), "%", 0.0);
+    let (first, last) = (all[0][0], all[0][all[0].len() - 1]);
+    line(
+        "memory",
+        ["at start", "at end"],
+        &[vec![first.resident_mb[0]], vec![last.resident_mb[1]]],
+        "MB",
+        0.0,
+    );
     let rate = Spread::of(rates);
     let [times, at_neighbour] = [1, 2].map(|at| {
         Spread::of(all[0].iter().zip(&all[at]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)))
@@ -241,6 +261,7 @@ fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::
     let all = afresh(arguments, makes, |make, directory| scale::nodes(make, directory, arguments.znodes))?;
     let pick = |of: fn(&scale::Nodes) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     println!("\n| {} znodes of 100 bytes | | | goal |\n|---|---|---|---|", arguments.znodes);
+    line("RSS at start", names, &pick(|n| n.empty_mb), "MB", 0.0);
     let mut reached = line("RSS when loaded", names, &pick(|n| n.resident_mb), "MB", 300.0);
     reached &= line("RSS after restart", names, &pick(|n| n.restarted_mb), "MB", 300.0);
     reached &= line("restart to first read", names, &pick(|n| n.restart_s), "s", 1.0);
@@ -272,6 +293,7 @@ fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyho
     }
     reached &= line("memory per idle session", names, &pick(|s| s.idle_kb), "KB", 8.0);
     line("sessions opened a second", names, &pick(|s| s.connects_per_s), "/s", 0.0);
+    show_memory(names, &[pick(|s| s.resident_mb[0]), pick(|s| s.resident_mb[1])]);
     Ok(reached)
 }
 
@@ -280,33 +302,38 @@ fn by_turns<T>(
     arguments: &Arguments,
     makes: &[Make; 2],
     act: impl Fn(&mut Group, usize) -> anyhow::Result<T>,
-) -> anyhow::Result<[Vec<T>; 2]> {
+) -> anyhow::Result<([Vec<T>; 2], Memory)> {
     let directories = [scratch(arguments)?, scratch(arguments)?];
     let start = |at: usize| Group::start(&makes[at], directories[at].path(), 3);
     let (mut groups, mut all) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
+    let resident = |[a, b]: &[Group; 2]| anyhow::Ok([vec![a.resident_mb()?], vec![b.resident_mb()?]]);
+    let at_start = resident(&groups)?;
     for round in 0..arguments.pairs {
         for (group, all) in groups.iter_mut().zip(&mut all) {
             all.push(act(group, round)?);
         }
     }
-    Ok(all)
+    Ok((all, [at_start, resident(&groups)?]))
 }
 
 /// Kills leaders of three servers, `--pairs` of each kind.
 fn leader_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let all = by_turns(arguments, makes, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
+    let (all, memory) =
+        by_turns(arguments, makes, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
     println!("\n| three servers | | | goal |\n|---|---|---|---|");
+    show_memory(names, &memory);
     Ok(line("kill -9 of the leader to the first accepted write", names, &all, "ms", 200.0))
 }
 
 /// Kills followers of three servers, `--pairs` of each kind.
 fn follower_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let all = by_turns(arguments, makes, faults::lose_follower)?;
+    let (all, memory) = by_turns(arguments, makes, faults::lose_follower)?;
     let pick =
         |of: fn(&faults::Disturbance) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
     println!("\n| three servers, 1000 sets a second through two of them | | | goal |\n|---|---|---|---|");
     line("p99 before kill -9 of the third, a follower", names, &pick(|d| d.before_ms), "ms", 0.0);
     line("p99 after it", names, &pick(|d| d.after_ms), "ms", 0.0);
+    show_memory(names, &memory);
     let times = pick(|d| d.after_ms / d.before_ms.max(1e-3));
     Ok(line("p99 after / p99 before", names, &times, "", 2.0))
 }

@@ -1,24 +1,25 @@
-//! The rows of the two tables, of a server alone and of three: each a closed loop with a goal against Apache.
+//! The rows of the two tables, of a server alone and of three: each a load with a goal against Apache.
 
 use crate::{group::Group, secure, servers::Make, table::Sample};
-use anyhow::ensure;
+use anyhow::{Context, bail};
+use clap::Parser;
 use loadgen::{
+    args::CommandLine,
     measure::timeline::Second,
     output::report::Report,
     run::{self, Settings, Watcher},
-    units::ByteRange,
+    scenario,
     workload::{
-        keys::{KeySpace, Popularity},
-        mix::{Pace, Plan, mix},
-        operation::Operation,
-        traffic::Phases,
+        keys::KeySpace,
+        layout,
+        mix::{Pace, Plan},
     },
 };
 use std::{
-    path::Path,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
+use tempfile::TempDir;
 
 /// A load and what zkfast must reach against Apache.
 #[derive(Clone, Copy, Debug)]
@@ -29,14 +30,46 @@ pub struct Row {
     pub servers: usize,
     /// Whether clients speak TLS; only with one server.
     pub tls: bool,
-    /// As `loadgen --mix` takes it.
-    pub mix: &'static str,
-    /// Connections.
-    pub connections: usize,
-    /// In flight on each.
-    pub in_flight: usize,
+    /// What is sent.
+    pub load: RowLoad,
     /// Goal.
     pub goal: Goal,
+}
+
+/// A load of loadgen's.
+#[derive(Clone, Copy, Debug)]
+pub enum RowLoad {
+    /// A closed loop: the mix, the connections, and the requests in flight on each.
+    Closed(&'static str, usize, usize),
+    /// So many sets a second, in an open loop.
+    Sets(u32),
+    /// The run of a scenario: its name, and the run's label.
+    Scenario(&'static str, &'static str),
+}
+
+impl RowLoad {
+    /// As loadgen's arguments.
+    fn arguments(self) -> anyhow::Result<String> {
+        Ok(match self {
+            Self::Closed(mix, connections, in_flight) => {
+                format!("--closed --mix {mix} -c {connections} --in-flight {in_flight}")
+            }
+            Self::Sets(rate) => format!("--writes {rate}/s --in-flight 100"),
+            Self::Scenario(name, label) => scenario::find(name)?
+                .arguments_of(label)
+                .with_context(|| format!("{name} has no run {label}"))?
+                .to_owned(),
+        })
+    }
+
+    /// For the table.
+    pub fn title(self) -> String {
+        match self {
+            Self::Closed(mix, connections, in_flight) => format!("{mix} {connections} x {in_flight}"),
+            Self::Sets(rate) => format!("{rate} sets a second"),
+            Self::Scenario(name, label) => format!("{name}: {label}"),
+        }
+    }
 }
 
 /// Limits of a row; 0 where there is none.
@@ -62,7 +95,18 @@ const fn row(
     p99: f64,
     cpu: f64,
 ) -> Row {
-    Row { id, servers: 1, tls: false, mix, connections, in_flight, goal: Goal { rate, p99, cpu } }
+    Row {
+        id,
+        servers: 1,
+        tls: false,
+        load: RowLoad::Closed(mix, connections, in_flight),
+        goal: Goal { rate, p99, cpu },
+    }
+}
+
+/// A row with a goal for the rate at most.
+const fn of(id: &'static str, load: RowLoad, rate: f64) -> Row {
+    Row { id, servers: 1, tls: false, load, goal: Goal { rate, p99: 0.0, cpu: 0.0 } }
 }
 
 /// The same load on an ensemble.
@@ -86,6 +130,17 @@ pub const ROWS: &[Row] = &[
     row("get-64x16", "get", 64, 16, 12.0, 10.0, 20.0),
     row("mix-64x16", "get=70,set=30", 64, 16, 10.0, 0.0, 15.0),
     row("set-512x1", "set", 512, 1, 2.2, 0.0, 3.0),
+    of("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0),
+    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 6.0),
+    of("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
+    of("list-16x4", RowLoad::Scenario("large-requests", "list"), 5.0),
+    of("keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0),
+    of("clickhouse", RowLoad::Scenario("clickhouse-inserts", "mix"), 0.0),
+    of("ycsb-a", RowLoad::Scenario("ycsb", "A"), 0.0),
+    of("ycsb-b", RowLoad::Scenario("ycsb", "B"), 0.0),
+    of("ycsb-c", RowLoad::Scenario("ycsb", "C"), 0.0),
+    of("ycsb-d", RowLoad::Scenario("ycsb", "D"), 0.0),
+    of("open-50k", RowLoad::Sets(50_000), 0.0),
     // An operation is a connection, a session and its end; with TLS a full handshake too.
     row("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
     tls(row("tls-set-64x16", "set", 64, 16, 8.0, 0.0, 0.0)),
@@ -95,6 +150,8 @@ pub const ROWS: &[Row] = &[
     three(row("three-set-64x1", "set", 64, 1, 4.0, 8.0, 0.0)),
     three(row("three-set-64x16", "set", 64, 16, 12.0, 0.0, 15.0)),
     three(row("three-create-64x16", "create", 64, 16, 12.0, 0.0, 15.0)),
+    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0)),
+    three(of("three-open-50k", RowLoad::Sets(50_000), 0.0)),
     three(row("three-get-64x16", "get", 64, 16, 10.0, 0.0, 0.0)),
     three(row("three-mix-64x16", "get=70,set=30", 64, 16, 12.0, 0.0, 0.0)),
 ];
@@ -113,6 +170,19 @@ pub struct Lengths {
 /// Load before each measurement, unless that is shorter.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
+/// zkfast's first warm-up at most: it has no compiler to wait for, and would create millions of znodes meanwhile.
+const ZKFAST_WARMUP: Duration = Duration::from_secs(3);
+
+/// Rows with so many keys share their servers with the next such row: to create the keys takes longer than to measure.
+const MANY_KEYS: u64 = 100_000;
+
+/// The servers of both sides, halted.
+pub struct Sides {
+    groups: [Group; 2],
+    /// Dropped after the servers.
+    _directory: TempDir,
+}
+
 /// The CPU times of a group's threads at the end of the warm-up: what it took to connect is not the load's.
 struct WarmedUp<'a>(&'a Group, anyhow::Result<[u64; 3]>);
 
@@ -126,20 +196,11 @@ impl Watcher for WarmedUp<'_> {
     fn step(&mut self, _text: &str) {}
 }
 
-/// Starts both servers, loads them alternately and returns the samples of each; `None` if the first is an earlier zkfast that
-/// does not speak TLS, and the row needs it.
-///
-/// # Errors
-/// If a server cannot be started or a load cannot be done.
-pub fn measure(
-    row: &Row,
-    makes: &[Make; 2],
-    directory: &Path,
-    lengths: Lengths,
-) -> anyhow::Result<Option<[Vec<Sample>; 2]>> {
+/// Starts both servers; `None` if the first is an earlier zkfast that does not speak TLS, and the row needs it.
+fn start(row: &Row, makes: &[Make; 2], directory: TempDir) -> anyhow::Result<Option<Sides>> {
     let start = |make, name| match row.tls {
-        true => secure::start(make, &directory.join(name)),
-        false => Group::start(make, &directory.join(name), row.servers),
+        true => secure::start(make, &directory.path().join(name)),
+        false => Group::start(make, &directory.path().join(name), row.servers),
     };
     let (first, second) = (start(&makes[0], "a"), start(&makes[1], "b")?);
     let first = match first {
@@ -149,19 +210,42 @@ pub fn measure(
         }
         first => first?,
     };
-    let mut groups = [first, second];
-    let mut samples = [Vec::new(), Vec::new()];
+    let groups = [first, second];
     groups.iter().for_each(Group::pause);
+    Ok(Some(Sides { groups, _directory: directory }))
+}
+
+/// Loads both sides alternately and returns the samples of each; `None` if the row is left out. `kept` has the servers of the row
+/// before, if they may serve this one.
+///
+/// # Errors
+/// If a server cannot be started or a load cannot be done.
+pub fn measure(
+    row: &Row,
+    makes: &[Make; 2],
+    directory: TempDir,
+    lengths: Lengths,
+    kept: &mut Option<Sides>,
+) -> anyhow::Result<Option<[Vec<Sample>; 2]>> {
+    let arguments = row.load.arguments()?;
+    let shares = row.servers == 1 && !row.tls && settings_of(&arguments)?.plan.keys.count >= MANY_KEYS;
+    let (mut sides, first_warmup) = match kept.take().filter(|_| shares) {
+        Some(sides) => (sides, lengths.first_warmup.min(ZKFAST_WARMUP)),
+        None => match start(row, makes, directory)? {
+            Some(sides) => (sides, lengths.first_warmup),
+            None => return Ok(None),
+        },
+    };
+    let mut samples = [Vec::new(), Vec::new()];
     for pair in 0..=lengths.pairs {
-        for (group, samples) in groups.iter_mut().zip(&mut samples) {
+        for (group, samples) in sides.groups.iter_mut().zip(&mut samples) {
             group.resume()?;
-            let (warmup, measure) = match pair {
-                0 => (lengths.first_warmup, Duration::from_millis(100)),
+            let (warmup, measure) = match (pair, &group.make) {
+                (0, Make::Zkfast { .. }) => (first_warmup.min(ZKFAST_WARMUP), Duration::from_millis(100)),
+                (0, _) => (first_warmup, Duration::from_millis(100)),
                 _ => (WARMUP.min(lengths.measure), lengths.measure),
             };
-            let pace =
-                Pace::Closed { mix: mix(row.mix).map_err(anyhow::Error::msg)?, in_flight: row.in_flight };
-            let sample = load(pace, row.connections, group, pair, warmup, measure);
+            let sample = load(&arguments, group, pair, warmup, measure);
             group.pause();
             if pair > 0 {
                 samples.push(sample?);
@@ -170,52 +254,62 @@ pub fn measure(
             }
         }
     }
+    *kept = shares.then_some(sides);
     Ok(Some(samples))
 }
 
-/// One measurement. In an open loop latencies count from when a request was due.
+fn settings_of(arguments: &str) -> anyhow::Result<Settings> {
+    CommandLine::try_parse_from(
+        ["loadgen", "--keep", "--drain", "20s"].into_iter().chain(arguments.split(' ')),
+    )?
+    .run
+    .settings()
+}
+
+/// Makes the nodes of a load. The keys are made once for a group; all else is the load's own.
+fn lay_out(settings: &Settings, group: &Group) -> anyhow::Result<()> {
+    let mut plan = Plan::clone(&settings.plan);
+    if group.keys.replace(plan.keys.count) == plan.keys.count {
+        plan.keys.count = 0;
+    }
+    let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
+    layout::prepare(&mut client, &plan, settings.list_children, &AtomicBool::new(false))?;
+    client.close();
+    Ok(())
+}
+
+/// One measurement with loadgen's `arguments`. In an open loop latencies count from when a request was due.
 ///
 /// # Errors
 /// If the load cannot be done, or an operation fails.
 pub fn load(
-    pace: Pace,
-    connections: usize,
+    arguments: &str,
     group: &Group,
     pair: usize,
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
-    let (creates, is_open) = (pace.has(Operation::Create), matches!(pace, Pace::Open { .. }));
-    let root = if creates { format!("/loadgen{pair}") } else { "/loadgen".to_owned() };
-    let nanos = loadgen::measure::clock::nanos;
-    let settings = Settings {
-        hosts: Arc::new(group.hosts.clone()),
-        plan: Arc::new(Plan {
-            pace,
-            keys: KeySpace { root: format!("{root}/keys"), count: 1000, depth: 1 },
-            popularity: Popularity::Uniform,
-            values: ByteRange { least: 100, most: 100 },
-            multi_parts: 1,
-            connections,
-            root,
-            seed: pair as u64,
-            verify: false,
-        }),
-        phases: Phases {
-            warmup: nanos(warmup),
-            duration: nanos(measure),
-            drain: nanos(Duration::from_secs(20)),
-        },
-        cores: 1,
-        timeout_ms: 30_000,
-        list_children: 0,
-        pids: group.pids(),
-        keep: true,
-    };
-    let mut warmed_up = WarmedUp(group, group.cpu());
-    let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
+    loadgen::measure::process::raise_open_files_limit();
+    let mut settings = settings_of(arguments)?;
+    let plan = Arc::make_mut(&mut settings.plan);
+    let is_open = matches!(plan.pace, Pace::Open { .. });
+    // What a load creates stays, so each has a root of its own.
+    plan.root = format!("/loadgen{}", group.loads.replace(group.loads.get() + 1));
+    plan.keys = KeySpace { root: "/loadgen/keys".to_owned(), ..plan.keys };
+    plan.seed = pair as u64;
+    (settings.hosts, settings.pids) = (Arc::new(group.hosts.clone()), group.pids());
+    (settings.phases.warmup, settings.phases.duration) =
+        (loadgen::measure::clock::nanos(warmup), loadgen::measure::clock::nanos(measure));
+    lay_out(&settings, group)?;
+    let (mut warmed_up, before_mb) = (WarmedUp(group, group.cpu()), group.resident_mb()?);
+    let outcome = run::run_laid_out(&settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
     let report = Report::new(&settings, &outcome);
-    ensure!(report.total.failed == 0, "{} failed {} operations", group.make.name(), report.total.failed);
+    // A server that cannot keep up with an open loop has not failed: its rate says so.
+    if let Some(failure) =
+        report.failures.iter().find(|failure| !(is_open && failure.name.ends_with("in time")))
+    {
+        bail!("{} failed {} operations: {}", group.make.name(), report.total.failed, failure.name);
+    }
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
     let (before, after) = (warmed_up.1?, group.cpu()?);
@@ -229,6 +323,20 @@ pub fn load(
         p99_ms: latency.p99 as f64 / 1e6,
         p999_ms: latency.p999 as f64 / 1e6,
         max_ms: latency.max as f64 / 1e6,
+        resident_mb: [before_mb, group.resident_mb()?],
         client_cpu_us: report.client_cpu_ns_per_operation / 1e3,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a row names a scenario that was renamed, which shows only ten minutes into a comparison.
+    #[test]
+    fn every_row_is_a_load_of_loadgen() {
+        for row in ROWS {
+            row.load.arguments().and_then(|arguments| settings_of(&arguments)).expect(row.id);
+        }
+    }
 }

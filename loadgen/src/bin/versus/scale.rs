@@ -29,6 +29,8 @@ const SETTLES: Duration = Duration::from_secs(3);
 /// What a million nodes cost.
 #[derive(Clone, Copy, Debug)]
 pub struct Nodes {
+    /// Resident memory of the empty server, MB.
+    pub empty_mb: f64,
     /// Loading them through one pipelined connection, seconds.
     pub load_s: f64,
     /// Resident memory when they are loaded, MB.
@@ -45,6 +47,7 @@ pub struct Nodes {
 /// If the server fails.
 pub fn nodes(make: &Make, directory: &Path, count: u64) -> anyhow::Result<Nodes> {
     let server = Server::start(make, directory, free_port()?)?;
+    let empty_mb = megabytes(process::usage(server.pid())?.resident_bytes);
     let keys = KeySpace { root: "/loadgen/keys".to_owned(), count, depth: 1 };
     let mut client = Client::connect(&server.hosts.list[0], 30_000)?;
     for path in keys.directories() {
@@ -65,12 +68,14 @@ pub fn nodes(make: &Make, directory: &Path, count: u64) -> anyhow::Result<Nodes>
     client.close();
     std::thread::sleep(SETTLES);
     let restarted_mb = megabytes(process::usage(server.pid())?.resident_bytes);
-    Ok(Nodes { load_s, resident_mb, restart_s, restarted_mb })
+    Ok(Nodes { empty_mb, load_s, resident_mb, restart_s, restarted_mb })
 }
 
 /// What thousands of sessions cost.
 #[derive(Clone, Copy, Debug)]
 pub struct Sessions {
+    /// Resident memory at the start and at the end, MB.
+    pub resident_mb: [f64; 2],
     /// Resident memory per idle session, KB.
     pub idle_kb: f64,
     /// Sessions opened a second.
@@ -135,6 +140,7 @@ pub fn sessions(make: &Make, directory: &Path, count: usize, rounds: usize) -> a
     let with_rereads = fan_out(Rereads::AtOnce, Box::new(|| {}))?;
     let (resident, took) = *seen.lock().expect("nobody panics with it");
     Ok(Sessions {
+        resident_mb: [before, process::usage(pid)?.resident_bytes].map(megabytes),
         idle_kb: (resident as f64 - before as f64) / 1e3 / count as f64,
         connects_per_s: count as f64 / took.as_secs_f64(),
         events_alone: LastEvent::of(&events_alone),

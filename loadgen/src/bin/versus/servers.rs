@@ -24,8 +24,11 @@ const JAVA_HEAP_OF_MEMBER: &str = "800m";
 /// Which server.
 #[derive(Clone, Debug)]
 pub enum Make {
-    /// Apache ZooKeeper of Debian's package `zookeeper`.
-    Apache,
+    /// Apache ZooKeeper.
+    Apache {
+        /// The directory of its jars, unless it is Debian's package `zookeeper`.
+        jars: Option<PathBuf>,
+    },
     /// A zkfast binary and how many cores it gets.
     Zkfast {
         /// Path of the binary.
@@ -39,7 +42,7 @@ impl Make {
     /// The name in the tables.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Apache => "Apache",
+            Self::Apache { .. } => "Apache",
             Self::Zkfast { .. } => "zkfast",
         }
     }
@@ -50,7 +53,10 @@ impl Make {
     /// That say what to install or build.
     pub fn check(&self) -> anyhow::Result<()> {
         match self {
-            Self::Apache if !Path::new("/usr/share/java/zookeeper.jar").exists() => {
+            Self::Apache { jars: Some(jars) } if !has_zookeeper_jar(jars) => {
+                bail!("{} has no zookeeper*.jar; name the directory lib/ of a release", jars.display())
+            }
+            Self::Apache { jars: None } if !Path::new("/usr/share/java/zookeeper.jar").exists() => {
                 bail!("Apache ZooKeeper is not installed; run: apt-get install zookeeper")
             }
             Self::Zkfast { binary, .. } if !binary.exists() => {
@@ -77,12 +83,17 @@ impl Make {
         let config = directory.join("zoo.cfg");
         fs::write(&config, text)?;
         match self {
-            Self::Apache => {
+            Self::Apache { jars } => {
+                let class_path = match jars {
+                    Some(jars) => jars.join("*"),
+                    None => "/usr/share/java/zookeeper.jar:/usr/share/java/*".into(),
+                };
                 let heap = if member.is_some() { JAVA_HEAP_OF_MEMBER } else { JAVA_HEAP };
                 let mut command = Command::new("java");
                 command
                     .args([format!("-Xmx{heap}"), format!("-Xms{heap}")])
-                    .args(["-cp", "/usr/share/java/zookeeper.jar:/usr/share/java/*"])
+                    .arg("-cp")
+                    .arg(class_path)
                     .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                     .arg(config);
                 Ok(command)
@@ -98,6 +109,12 @@ impl Make {
             }
         }
     }
+}
+
+fn has_zookeeper_jar(directory: &Path) -> bool {
+    let mut names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    names
+        .any(|name| name.to_str().is_some_and(|name| name.starts_with("zookeeper") && name.ends_with(".jar")))
 }
 
 /// Where a server runs.

@@ -1,6 +1,6 @@
 //! Medians, ratios and the Markdown tables.
 
-use crate::rows::{Goal, Row};
+use crate::rows::{Goal, Row, RowLoad};
 use loadgen::units::{show_count, three_digits};
 use std::fmt::Write;
 
@@ -23,6 +23,8 @@ pub struct Sample {
     pub max_ms: f64,
     /// Generator CPU per operation, microseconds.
     pub client_cpu_us: f64,
+    /// Resident memory of the servers before and after it, MB.
+    pub resident_mb: [f64; 2],
 }
 
 /// Median, smallest and largest of some numbers.
@@ -62,20 +64,20 @@ impl Spread {
 
 /// Heading of the load rows.
 pub const HEAD: &str = "\
-| load (connections x in flight) | server | ops/s | CPU us/op | p50 ms | p99 ms | p99.9 ms | max ms | generator us/op |
-|---|---|---|---|---|---|---|---|---|";
+| load (connections x in flight) | server | ops/s | CPU us/op | p50 ms | p99 ms | p99.9 ms | max ms | generator us/op | MB at start | MB at end |
+|---|---|---|---|---|---|---|---|---|---|---|";
 
 /// The lines of one row: each server's medians, then the ratios and the goal.
 pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (String, bool) {
     let mut out = String::new();
     let servers = if row.servers == 1 { String::new() } else { format!("{} servers, ", row.servers) };
     let tls = if row.tls { "TLS, " } else { "" };
-    let title = format!("{servers}{tls}{} {} x {}", row.mix, row.connections, row.in_flight);
+    let title = format!("{servers}{tls}{}", row.load.title());
     for (name, samples) in names.iter().zip(samples) {
         let median = |of: fn(&Sample) -> f64| Spread::of(samples.iter().map(of)).median;
         let _ = writeln!(
             out,
-            "| {title} | {name} | {} | {} | {} | {} | {} | {} | {} |",
+            "| {title} | {name} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
             show_count(median(|s| s.rate) as u64),
             three_digits(median(|s| s.cpu_us)),
             three_digits(median(|s| s.p50_ms)),
@@ -83,6 +85,8 @@ pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (Str
             three_digits(median(|s| s.p999_ms)),
             three_digits(median(|s| s.max_ms)),
             three_digits(median(|s| s.client_cpu_us)),
+            three_digits(samples[0].resident_mb[0]),
+            three_digits(samples[samples.len() - 1].resident_mb[1]),
         );
         let threads = [0, 1, 2].map(|at| Spread::of(samples.iter().map(|s| s.threads_us[at])).median);
         // Apache has no such threads, nor has zkfast with one core.
@@ -90,7 +94,7 @@ pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (Str
             let [pipeline, clients, others] = threads.map(three_digits);
             let _ = writeln!(
                 out,
-                "| {title} | - by thread | | pipeline {pipeline}, client cores {clients}, others {others} ||||||"
+                "| {title} | - by thread | | pipeline {pipeline}, client cores {clients}, others {others} ||||||||"
             );
         }
     }
@@ -116,7 +120,12 @@ pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (Str
             verdict.push(format!("{what} {}", spread.show()));
         }
     }
-    let _ = writeln!(out, "| {title} | ratio | {} ||||||||", verdict.join(", "));
+    if let RowLoad::Sets(due) = row.load {
+        let holds = Spread::of(samples[1].iter().map(|s| s.rate)).median >= 0.98 * f64::from(due);
+        reached &= holds;
+        verdict.push(format!("{} keeps up: {}", names[1], if holds { "pass" } else { "**FAIL**" }));
+    }
+    let _ = writeln!(out, "| {title} | ratio | {} |||||||||", verdict.join(", "));
     (out, reached)
 }
 

@@ -69,8 +69,10 @@ impl Traffic {
                 body.text("a path").is_ok_and(|path| path.starts_with('/'))
             }
             // Deletes the node of the last time, or creates another.
-            Operation::Ephemeral if request.key == 1 => true,
-            Operation::Ephemeral => body.text("a path").is_ok_and(|path| path.starts_with('/')),
+            Operation::Ephemeral | Operation::Churn if request.key == 1 => true,
+            Operation::Ephemeral | Operation::Churn => {
+                body.text("a path").is_ok_and(|path| path.starts_with('/'))
+            }
             Operation::Multi => MultiResult::decode_list(&mut body)
                 .is_ok_and(|results| results.len() == self.plan.multi_parts),
             Operation::Children => {
@@ -133,6 +135,9 @@ impl Traffic {
                 if let Some((data, stat)) = reply.data_and_stat() {
                     witness.value(connection, None, data, &stat);
                 }
+            }
+            Operation::Children if self.plan.pace.has(Operation::Churn) => {
+                witness.listed_under_churn(connection, reply.body);
             }
             Operation::Children => witness.listed(connection, reply.body),
             Operation::Exists => match Stat::decode(&mut Decoder::new(reply.body)) {

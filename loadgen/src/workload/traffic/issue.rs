@@ -13,7 +13,7 @@ use crate::{
             Mode, Operation, put_create, put_delete, put_multi_end, put_multi_part, put_path, put_read,
             put_set,
         },
-        paths::{put_created_path, put_ephemeral_path, put_list_path, put_sequence_path},
+        paths::{put_churned_path, put_created_path, put_ephemeral_path, put_list_path, put_sequence_path},
         stamp::Stamp,
     },
 };
@@ -95,6 +95,20 @@ impl Traffic {
                 tally.ephemerals += u64::from(!exists);
                 let (root, connection, number) = (&self.plan.root, link.number, tally.ephemerals);
                 let path = |out: &mut Vec<u8>| put_ephemeral_path(root, connection, number, out);
+                if exists {
+                    link.request(now, ask(OpCode::Delete, 1, number), |out| put_delete(out, path));
+                } else {
+                    link.request(now, ask(OpCode::Create, 0, number), |out| {
+                        put_create(out, path, b"", Mode::Ephemeral)
+                    });
+                }
+            }
+            Operation::Churn => {
+                let churned = &mut self.tallies[link.index].churned;
+                let (root, connection, number, exists) =
+                    (&self.plan.root, link.number, *churned / 2, *churned % 2 == 1);
+                *churned += 1;
+                let path = |out: &mut Vec<u8>| put_churned_path(root, connection, number, out);
                 if exists {
                     link.request(now, ask(OpCode::Delete, 1, number), |out| put_delete(out, path));
                 } else {

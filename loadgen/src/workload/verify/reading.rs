@@ -13,7 +13,7 @@ use zkfast_wire::{Stat, jute::Decoder};
 
 /// What is known of the list that nobody changes while a run reads it: names, and a sum that their order does not touch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct List {
+pub(crate) struct List {
     names: usize,
     sum: u64,
 }
@@ -67,6 +67,18 @@ impl Witness {
 
     /// A list of children with its stat, of the node that nobody changes while the run lasts.
     pub fn listed(&mut self, link: u64, body: &[u8]) {
+        let Some(list) = self.listed_under_churn(link, body) else { return };
+        let first = *self.list.get_or_insert(list);
+        self.findings.check(first == list, "a list that nobody changes has changed", || {
+            format!(
+                "connection {link}, /list: expected the {} names of before, found {}",
+                first.names, list.names
+            )
+        });
+    }
+
+    /// The same of a list that changes: it must agree with its stat.
+    pub(crate) fn listed_under_churn(&mut self, link: u64, body: &[u8]) -> Option<List> {
         let mut decoder = Decoder::new(body);
         let read = decoder.texts("GetChildren2Response.children").and_then(|names| {
             let sum = names.iter().fold(0_u64, |sum, name| {
@@ -79,7 +91,8 @@ impl Witness {
         let (list, children) = match read {
             Ok(read) => read,
             Err(error) => {
-                return self.findings.violation("a reply does not decode", || error.to_string());
+                self.findings.violation("a reply does not decode", || error.to_string());
+                return None;
             }
         };
         self.findings.check(
@@ -87,13 +100,7 @@ impl Witness {
             "a list has another length than its stat",
             || format!("connection {link}, /list: expected {children} names, found {}", list.names),
         );
-        let first = *self.list.get_or_insert(list);
-        self.findings.check(first == list, "a list that nobody changes has changed", || {
-            format!(
-                "connection {link}, /list: expected the {} names of before, found {}",
-                first.names, list.names
-            )
-        });
+        Some(list)
     }
 }
 
