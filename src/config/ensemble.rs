@@ -12,7 +12,7 @@ pub use security::{QuorumSasl, QuorumTls, SaslStage};
 
 use super::{error::ConfigError, limits, settings::Settings};
 use zkfast_wire::ServerId;
-use zkfast_zab::ProtocolKeys;
+use zkfast_zab::{Extensions, ProtocolKeys};
 
 const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>[:participant|:observer]\
                           [;[<client host>:]<client port>] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
@@ -72,6 +72,8 @@ pub struct EnsembleSettings {
 pub struct MemberKeys {
     /// What `zab` goes by. Without initLimit and syncLimit these are 0, which a member refuses.
     pub protocol: ProtocolKeys,
+    /// What zkfast adds to Apache's protocol: `keepClientConnections`.
+    pub extensions: Extensions,
     /// `multiAddress.enabled`: a server line may name several addresses; the election handshake is then Q11's V2.
     pub multi_address: bool,
     /// `quorumListenOnAllIPs`: bind the quorum and the election port on all addresses, not on those of the own line.
@@ -105,7 +107,10 @@ impl MemberKeys {
     pub(super) fn read(set: &mut Settings, tick_ms: u32) -> Result<Self, ConfigError> {
         let most = i64::from(i32::MAX);
         let protocol = protocol(set, tick_ms)?;
+        let mut extensions = Extensions::ALL;
+        extensions.keeps_connections = set.switch("keepClientConnections", true)?;
         Ok(Self {
+            extensions,
             multi_address: set.switch("multiAddress.enabled", false)?,
             listens_on_all: set.switch("quorumListenOnAllIPs", false)?,
             bind_tries: set.property_number("electionPortBindRetry", 3, 0, most) as u32,

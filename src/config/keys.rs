@@ -117,6 +117,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("memoryLimit", Obeyed),
     ("txnLogWriter", Obeyed),
     ("txnLogWritesInFlight", Obeyed),
+    ("keepClientConnections", Obeyed),
     ("flushDelay", Moot),
     ("maxWriteQueuePollTime", Moot),
     ("maxBatchSize", Moot),

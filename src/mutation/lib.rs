@@ -81,6 +81,8 @@ mutations! {
         CommittedGivenUp,
         /// What a server knew to be committed is forgotten with each restart.
         ProvenForgotten,
+        /// A learner that rejoins the same epoch sends its unanswered requests again.
+        ResentInSameEpoch,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).
@@ -129,6 +131,10 @@ mutations! {
         LeaseWithoutReceipt,
         /// Heartbeats follow the tick, however short sessions are.
         HeartbeatsByTick,
+        /// A connection outlives a leader change although its session has moved to another server.
+        MovedConnectionKept,
+        /// What is replayed during a leader change answers no request, so all are sent again.
+        ReplayedUnclaimed,
     }
 }
 

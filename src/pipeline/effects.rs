@@ -93,7 +93,9 @@ impl<F: LogDisk> Pipeline<F> {
             (Effect::Commit { through } | Effect::Replay { through }, _) => role.replay(owners, through),
             (Effect::Truncate { zxid }, Some(peers)) => {
                 assert!(!role.is_established(), "clients must not see history vanish");
-                role.end_suspension(owners, "what was replayed is truncated");
+                if owners.state.last_applied() > zxid {
+                    role.end_suspension(owners, "what was replayed is truncated");
+                }
                 peers.truncate(owners, zxid);
             }
             (Effect::Install { link, zxid }, Some(peers)) => {

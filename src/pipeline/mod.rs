@@ -66,7 +66,7 @@ use turn::Schedule;
 pub use turn::{Bell, SLEEP_MAX, Work};
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
-use zkfast_zab::{Node, quorum::QuorumError};
+use zkfast_zab::{Extensions, Node, quorum::QuorumError};
 
 /// The state of the pinned core.
 pub struct Pipeline<F: LogDisk = LogDevice> {
@@ -123,8 +123,9 @@ impl<F: LogDisk> Pipeline<F> {
         assert!(tree.last_applied() == appended, "recovery applies the whole log (P31)");
         assert!(log.appended() == appended && log.durable() == appended);
         let mut effects = Vec::new();
-        let node =
+        let mut node =
             Node::member(member.config.clone(), member.recovered.clone(), clock.now_ms(), &mut effects)?;
+        node.set_extensions(Extensions::ALL);
         let local = member.local_sessions.map(|upgrades| LocalSessions::new(upgrades, options.tick_ms));
         // A thread that busy-polls its lanes does not read the links.
         let context = TurnContext::new(PipelineOptions { looks_out: false, ..options }, clock, counters)
@@ -132,6 +133,12 @@ impl<F: LogDisk> Pipeline<F> {
         let mut this = Self::idle(context, tree, log, cores, Replication::new(node, effects));
         this.owners.local = local;
         Ok(Self { peers: Some(Box::new(Peers::new(member, links, doorbell, clock))), ..this })
+    }
+
+    /// A member that has only these extensions of the protocol, in place of all.
+    pub(crate) fn with_extensions(mut self, extensions: Extensions) -> Self {
+        self.owners.replication.set_extensions(extensions);
+        self
     }
 
     fn idle(

@@ -5,7 +5,7 @@
 
 use super::options::PipelineOptions;
 use crate::cores::messages::{ConnectionId, Touched};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_tree::{
     Tree,
@@ -25,7 +25,9 @@ pub(super) struct SessionTable {
     connections: HashMap<SessionId, ConnectionId>,
     /// Sessions that came in on another server while their connection here stands, and when; milliseconds of the server's
     /// clock.
-    moved: HashMap<SessionId, u64>,
+    moved: BTreeMap<SessionId, u64>,
+    /// The timeouts of connections that resumed their sessions, milliseconds. The tree has only a session's first timeout.
+    resumed_timeouts: BTreeMap<SessionId, i32>,
     /// Connections whose sessions have come back on another connection of this server, until their cores have closed
     /// them. What their clients sent may wait in a socket or a lane, and must not be done any more.
     left: HashSet<ConnectionId>,
@@ -51,7 +53,8 @@ impl SessionTable {
     pub(super) fn new(options: &PipelineOptions, machine_ms: i64) -> Self {
         Self {
             connections: HashMap::new(),
-            moved: HashMap::new(),
+            moved: BTreeMap::new(),
+            resumed_timeouts: BTreeMap::new(),
             left: HashSet::new(),
             expiry: ExpiryQueue::new(i64::from(options.tick_ms)),
             spared: HashMap::new(),
@@ -69,7 +72,8 @@ impl SessionTable {
     pub(super) fn clear(&mut self) {
         *self = Self {
             connections: HashMap::new(),
-            moved: HashMap::new(),
+            moved: BTreeMap::new(),
+            resumed_timeouts: BTreeMap::new(),
             left: HashSet::new(),
             expiry: ExpiryQueue::new(self.tick_ms),
             spared: HashMap::new(),
@@ -120,10 +124,16 @@ impl SessionTable {
         now_ms: u64,
     ) {
         self.track(session, timeout_ms, now_ms);
-        self.connect_only(session, connection);
+        self.connect_resumed(session, connection, timeout_ms);
     }
 
     /// The same on a learner, where no session expires.
+    pub(super) fn connect_resumed(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
+        self.connect_only(session, connection);
+        self.resumed_timeouts.insert(session, timeout_ms);
+    }
+
+    /// The same for a new session, or a local one.
     pub(super) fn connect_only(&mut self, session: SessionId, connection: ConnectionId) {
         self.moved.remove(&session);
         let earlier = self.connections.insert(session, connection);
@@ -145,6 +155,7 @@ impl SessionTable {
         self.left.retain(|connection| !is_there(connection));
         self.connections.retain(|_, connection| !is_there(connection));
         self.moved.retain(|session, _| self.connections.contains_key(session));
+        self.resumed_timeouts.retain(|session, _| self.connections.contains_key(session));
     }
 
     /// Whether the session of this connection has come back on another one. Nearly always none has.
@@ -191,9 +202,32 @@ impl SessionTable {
     /// The session came in on another server. A connection that it has here stays until its client speaks on it.
     pub(super) fn moved_away(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
         self.track(session, timeout_ms, now_ms);
+        self.note_elsewhere(session, now_ms);
+    }
+
+    /// The same on a learner, which learns of it from the log.
+    pub(super) fn note_elsewhere(&mut self, session: SessionId, now_ms: u64) {
         if self.connections.contains_key(&session) {
             self.moved.insert(session, now_ms);
         }
+    }
+
+    /// The log records a later move to this server.
+    pub(super) fn moved_here(&mut self, session: SessionId) {
+        self.moved.remove(&session);
+    }
+
+    /// The connections of sessions that have moved to other servers count no more, and are returned to be closed.
+    pub(super) fn leave_moved(&mut self) -> Vec<ConnectionId> {
+        let moved = std::mem::take(&mut self.moved).into_keys();
+        let connections: Vec<_> = moved.filter_map(|session| self.forget(session)).collect();
+        self.left.extend(&connections);
+        connections
+    }
+
+    /// The sessions that were resumed on their connections here, each with the timeout of that connection, milliseconds.
+    pub(super) fn resumed_timeouts(&self) -> Vec<(SessionId, i32)> {
+        self.resumed_timeouts.iter().map(|(session, timeout_ms)| (*session, *timeout_ms)).collect()
     }
 
     /// Whether it came over a connection that the session had left by then.
@@ -205,6 +239,7 @@ impl SessionTable {
     /// Forgets where the session lives; returns the connection that it had here.
     pub(super) fn forget(&mut self, session: SessionId) -> Option<ConnectionId> {
         self.moved.remove(&session);
+        self.resumed_timeouts.remove(&session);
         self.connections.remove(&session)
     }
 

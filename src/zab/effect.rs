@@ -261,11 +261,11 @@ pub enum Effect {
     /// Serve nobody any more: forget what clients asked and was not answered, discard what was prepared and not
     /// committed.
     StopServing,
-    /// In place of [`Effect::StopServing`] when the counter of the epoch is used up (S25): serve nobody, but let clients
-    /// keep their connections, and what they asked wait. What is replayed from here on shows which of it was ordered;
-    /// with [`Effect::Serve`] the rest is asked again, in its order. A [`Effect::Truncate`] or [`Effect::Install`] that
-    /// comes before ends that: then the clients are disconnected as with `StopServing`. A `StopServing` that comes before, because
-    /// it was not the end of the epoch after all, ends it too.
+    /// In place of [`Effect::StopServing`] when the counter of the epoch is used up (S25), and at other leader changes with
+    /// [`Extensions::keeps_connections`](crate::Extensions::keeps_connections). Clients keep their connections, and their
+    /// requests wait. What is replayed from here on shows which of them were ordered; with [`Effect::Serve`] the rest is sent
+    /// again, in its order. Before that, the clients are disconnected after all by an [`Effect::Install`], by an
+    /// [`Effect::Truncate`] of what was applied, and by a `StopServing`, which comes if the same epoch goes on.
     Suspend,
     /// This server stays out: to follow this leader it would have to discard committed history, which happens only after
     /// others have lost theirs. Its data stays as it is, and an operator must be alerted. It tries again now and then.

@@ -133,6 +133,10 @@ impl Leading {
         }
     }
 
+    pub(crate) fn learner_at(&self, link: LinkId) -> Option<ServerId> {
+        self.links.get(&link)?.server
+    }
+
     /// Through which transaction each voter that follows has acknowledged.
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
         let active =
@@ -228,6 +232,7 @@ impl Leading {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.learner_info(member, link, info, now_ms, effects);
             }
+            (Stage::AwaitAckEpoch, Packet::Ping { .. }) if progress.is_zkfast => progress.is_suspended = true,
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, current_epoch }) => {
                 self.ack_epoch(member, link, last, current_epoch, now_ms, effects);
             }

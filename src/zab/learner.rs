@@ -6,7 +6,9 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
+    extensions::{RECORDS_MOVES_VERSION, SUSPENSION_MS_MAX},
     member::{Outcome, Replica},
+    node::ROLLOVER_MARGIN,
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
@@ -53,6 +55,8 @@ pub(crate) struct Learner {
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
     epoch: Epoch,
+    /// Whether the leader records session moves in its log.
+    records_moves: bool,
     started_ms: u64,
     received_ms: u64,
     /// From when each unanswered lease request would count, oldest first.
@@ -67,6 +71,7 @@ impl Learner {
             link: None,
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),
+            records_moves: false,
             started_ms: now_ms,
             received_ms: now_ms,
             lease_requests: VecDeque::new(),
@@ -87,6 +92,15 @@ impl Learner {
 
     pub(crate) const fn link(&self) -> Option<LinkId> {
         self.link
+    }
+
+    /// Whether clients keep their connections when this role ends for this reason. A learner does not learn why its leader is
+    /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
+    pub(crate) fn keeps_connections(&self, member: &Replica, because: Trouble) -> bool {
+        let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
+        let is_enabled = self.records_moves && member.extensions.keeps_connections;
+        is_enabled && matches!(because, Trouble::LinkDown | Trouble::Silent)
+            || is_near_rollover && because == Trouble::LinkDown
     }
 
     // Connecting
@@ -183,7 +197,10 @@ impl Learner {
         self.received_ms = now_ms;
         match &mut self.stage {
             Stage::AwaitLeaderInfo => match packet {
-                Packet::LeaderInfo { epoch, .. } => self.leader_info(member, epoch, now_ms, effects),
+                Packet::LeaderInfo { epoch, protocol_version } => {
+                    self.records_moves = protocol_version == RECORDS_MOVES_VERSION;
+                    self.leader_info(member, epoch, now_ms, effects)
+                }
                 _ => Err(Trouble::OutOfPhase),
             },
             Stage::AwaitPlan => self.plan(member, packet, now_ms, effects),
@@ -269,6 +286,13 @@ impl Learner {
             (true, true) => Zxid::new(self.epoch, 0),
             (true, false) => Zxid(-1),
         };
+        let clients_wait = member.suspended.is_some_and(|(epoch, since_ms)| {
+            epoch != self.epoch && !overdue(self.received_ms, since_ms, SUSPENSION_MS_MAX)
+        });
+        if clients_wait && self.records_moves {
+            // Asks for records in place of a snapshot.
+            self.send(Packet::Ping { zxid: Zxid::ZERO, touched: None }, effects);
+        }
         let current_epoch = counts.then_some(member.current_epoch);
         self.send(Packet::AckEpoch { last, current_epoch }, effects);
     }
@@ -485,7 +509,8 @@ impl Learner {
         let service = if member.place.is_some() { Service::Following } else { Service::Observing };
         // The link broke and the epoch goes on: its leader may have ordered, or may yet order, what it was asked over the
         // old link, so nothing of it may be asked again.
-        if member.suspended_in.take() == Some(self.epoch) {
+        let is_same_epoch = member.suspended.take().is_some_and(|(epoch, _)| epoch == self.epoch);
+        if is_same_epoch && !Mutation::ResentInSameEpoch.is_on() {
             effects.push(Effect::StopServing);
         }
         effects.push(Effect::Serve { service, epoch: self.epoch });

@@ -5,6 +5,7 @@ use crate::{
     deadlines::Deadlines,
     effect::{Effect, EpochFile, Trouble},
     election::{ElectionContext, Pauses, Vote},
+    extensions::Extensions,
     members::Members,
     quorum::{Quorum, QuorumError},
     refused::RefusedLeaders,
@@ -36,6 +37,7 @@ const EXCUSED_OF_OWN_LEADER: u32 = 6;
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) config: Config,
+    pub(crate) extensions: Extensions,
     pub(crate) quorum: Quorum,
     pub(crate) deadlines: Deadlines,
     /// This server's place among the voters; `None` observes.
@@ -56,8 +58,8 @@ pub(crate) struct Replica {
     pub(crate) needs_snapshot: bool,
     /// Records above this one are cheaper to send than a snapshot is.
     pub(crate) cheap_from: Zxid,
-    /// The epoch whose end clients wait over, if they do.
-    pub(crate) suspended_in: Option<Epoch>,
+    /// The epoch in which this server last served, and since when its clients wait for the next one, if they do.
+    pub(crate) suspended: Option<(Epoch, u64)>,
     /// Leaders that would have this server discard what is committed.
     pub(crate) refused: RefusedLeaders,
     /// A leader's history was found to lack what this server knows to be committed, and none has proved since that it has it.
@@ -108,7 +110,8 @@ impl Replica {
             replayed,
             needs_snapshot: false,
             cheap_from: Zxid(i64::MAX),
-            suspended_in: None,
+            suspended: None,
+            extensions: Extensions::default(),
             refused: RefusedLeaders::default(),
             has_diverged: false,
             is_outsider: false,

@@ -12,6 +12,7 @@ use crate::{
     effect::{Effect, Trouble},
     election::{Elected, Election},
     event::{Event, LinkId},
+    extensions::Extensions,
     leader::{LINKS_MAX, Leading},
     learner::Learner,
     member::{Outcome, Replica},
@@ -104,6 +105,29 @@ impl Node {
         member.report_abstention(effects);
         let looking = look(&mut member, Trouble::Started, now_ms, effects);
         Ok(Self { state: State::Member(member, looking) })
+    }
+
+    /// Turns extensions on or off, before the first event. A server alone has none.
+    pub fn set_extensions(&mut self, extensions: Extensions) {
+        if let State::Member(member, _) = &mut self.state {
+            member.extensions = extensions;
+        }
+    }
+
+    /// The extensions that are on.
+    pub fn extensions(&self) -> Extensions {
+        match &self.state {
+            State::Alone(_) => Extensions::default(),
+            State::Member(member, _) => member.extensions,
+        }
+    }
+
+    /// On a leader: the server at the other end of a learner's link.
+    pub fn learner_at(&self, link: LinkId) -> Option<ServerId> {
+        match &self.state {
+            State::Member(_, MemberState::Leading(leading)) => leading.learner_at(link),
+            State::Alone(_) | State::Member(..) => None,
+        }
     }
 
     /// What this server is now.
@@ -307,9 +331,7 @@ fn leave(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) {
-    // A learner does not learn why its leader is gone. Where it was wrong about the reason its clients wait for a moment in
-    // vain.
-    let (served, rolls_over, epoch) = match state {
+    let (served, suspends, epoch) = match state {
         MemberState::Looking(looking) => {
             for (link, _) in std::mem::take(&mut looking.parked) {
                 effects.push(Effect::Close { link, because });
@@ -324,14 +346,13 @@ fn leave(
             if let Some(link) = learner.link() {
                 effects.push(Effect::Close { link, because });
             }
-            let is_near = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
-            (learner.is_active(), is_near && because == Trouble::LinkDown, learner.epoch())
+            (learner.is_active(), learner.keeps_connections(member, because), learner.epoch())
         }
     };
     if served {
         member.note_served();
-        member.suspended_in = rolls_over.then_some(epoch);
-        effects.push(if rolls_over { Effect::Suspend } else { Effect::StopServing });
+        member.suspended = suspends.then_some((epoch, now_ms));
+        effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
     }
     *state = look(member, because, now_ms, effects);
 }

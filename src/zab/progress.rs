@@ -55,6 +55,8 @@ pub(crate) struct Progress {
     pub(crate) place: Option<usize>,
     /// Whether it introduced itself as a zkfast server.
     pub(crate) is_zkfast: bool,
+    /// Whether its clients wait for this epoch.
+    pub(crate) is_suspended: bool,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
     pub(crate) new_leader_ms: u64,
@@ -74,6 +76,7 @@ impl Progress {
             observer: false,
             place: None,
             is_zkfast: false,
+            is_suspended: false,
             acked: Zxid::ZERO,
             new_leader_ms: now_ms,
             followed_ms: None,

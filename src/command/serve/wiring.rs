@@ -145,6 +145,7 @@ impl Wiring<'_> {
         };
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map(|pipeline| pipeline.with_memory_budget(budget))
+            .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
             .map_err(refused)
     }
 

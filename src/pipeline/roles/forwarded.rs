@@ -171,7 +171,7 @@ impl Forwarded {
         self.syncs.pop_front_if(|queued| is_it && queued.behind <= answered).map(|queued| queued.answer)
     }
 
-    /// Forgets the writes of connections that have gone, so that no leader is asked for them again; the ends of sessions stay.
+    /// Forgets the writes and touches of connections that have gone, so that no leader is asked for them again; the ends of sessions stay.
     /// `current` is the connection that a session has here.
     pub(super) fn forget_gone(&mut self, current: impl Fn(SessionId) -> Option<ConnectionId>) {
         for asked in &mut self.requests {
@@ -186,6 +186,24 @@ impl Forwarded {
             }
         }
         self.skip_answered();
+        // The next leader would take this server for the one where they live.
+        self.touched.retain(|session, _| current(*session).is_some());
+    }
+
+    /// Takes the resumptions of those sessions out of the syncs: the last leader agreed to them, and their clients have no answer yet.
+    pub(super) fn take_resumptions(
+        &mut self,
+        is_wanted: impl Fn(SessionId) -> bool,
+    ) -> Vec<(SessionId, ConnectionId, i32)> {
+        let mut taken = Vec::new();
+        self.syncs.retain(|queued| match queued.answer {
+            LaterAnswer::Resumed { connection, session, timeout_ms } if is_wanted(session) => {
+                taken.push((session, connection, timeout_ms));
+                false
+            }
+            _ => true,
+        });
+        taken
     }
 
     /// What the leader has to be asked again: it is a new one, and nothing of this has become a transaction (S25).

@@ -5,7 +5,8 @@
 //! (row Q45); sessions that are touched elsewhere live on (S11); a session writes through one server (S12).
 
 use super::learner_queues::{LearnerRequest, work_of_forwarded};
-use super::learners::{LearnersClients, Owner};
+use super::learners::{LearnersClients, Owner, empty_request};
+use super::moves;
 use crate::cores::messages::ReplyAddress;
 use crate::pipeline::{
     options::LogDisk,
@@ -13,7 +14,6 @@ use crate::pipeline::{
     questions::{LaterAnswer, Queued},
     state::Proposal,
 };
-use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Draft;
@@ -132,8 +132,12 @@ impl LeaderRole {
     }
 
     fn order_forwarded<F: LogDisk>(&mut self, owners: &mut Owners<F>, asked: &LearnerRequest) {
-        let LearnerRequest { link, ref request, is_left, is_shed } = *asked;
+        let LearnerRequest { link, ref request, is_left, is_shed, moved_to } = *asked;
         let session = request.session;
+        if let Some(server) = moved_to {
+            // The last record counts, and that of a later move may be ordered already.
+            return propose(owners, &moves::record(session, if is_left { moves::NO_SERVER } else { server }));
+        }
         let (cxid, owner) = (Xid(request.cxid), Owner::Learner(link));
         if request.op == ForwardedRequest::SYNC {
             return owners.deliver(Event::Sync { link });
@@ -218,14 +222,18 @@ impl LeaderRole {
             // The connection that it may have here is closed with the next packet on it (`touch`), as with Apache's leader; if
             // that is the end of the session, it is answered like that of the owner.
             owners.sessions.moved_away(session, timeout_ms, owners.context.clock.now_ms());
+            let is_move =
+                moves::are_recorded(owners) && self.learners.would_move(session, Owner::Learner(link));
             self.learners.own(session, Owner::Learner(link));
             self.learners.note_timeout(session, timeout_ms);
+            if is_move {
+                // An observer of Apache's may have no id.
+                let server = owners.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
+                self.learners.push_move(link, session, server);
+            }
         } else if owners.may_be_of_later_epoch(session) {
             // Ahead of the sync after which the learner tells its client.
-            let (op, body) = (OpCode::Error as i32, Bytes::new());
-            let nothing =
-                ForwardedRequest { session: SessionId(0), cxid: 0, op, body, identities: Vec::new() };
-            self.learners.push(link, Box::new(nothing), usize::MAX);
+            self.learners.push(link, Box::new(empty_request(SessionId(0))), usize::MAX);
         }
         is_alive
     }

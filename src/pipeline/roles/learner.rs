@@ -1,7 +1,7 @@
 //! The role of a follower or observer: its clients' writes are forwarded to the leader, and answered when the transaction that
 //! came of them is applied here (rows Q45, S10, S11, S23).
 
-use super::forwarded::Forwarded;
+use super::{forwarded::Forwarded, moves};
 use crate::{
     cores::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
     pipeline::{
@@ -161,6 +161,9 @@ impl LearnerRole {
         header: &TxnHeader,
         has_leader: bool,
     ) -> Option<ReplyAddress> {
+        if moves::note(owners, header) {
+            return None;
+        }
         let current = owners.sessions.connection(header.session);
         if let Some(question) = self.forwarded.claim_refused(header, current) {
             return question.asker();

@@ -2,7 +2,7 @@
 
 use crate::pipeline::admission::{ENTRY_BYTES, work_of};
 use std::collections::VecDeque;
-use zkfast_wire::{OpCode, quorum::ForwardedRequest};
+use zkfast_wire::{OpCode, ServerId, quorum::ForwardedRequest};
 use zkfast_zab::LinkId;
 
 /// The work after which the next learner has its turn ([`work_of`]).
@@ -17,6 +17,8 @@ pub(super) struct LearnerRequest {
     pub(super) is_left: bool,
     /// Its body was dropped for lack of memory: it is refused.
     pub(super) is_shed: bool,
+    /// It is no client's request, but stands for the [record](super::moves) of the session's move to this server.
+    pub(super) moved_to: Option<ServerId>,
 }
 
 /// One queue for each learner that has requests. Any order between two learners is one that the network could have made.
@@ -91,7 +93,7 @@ mod tests {
                 let request =
                     ForwardedRequest { session: SessionId(1), cxid, op, body, identities: Vec::new() };
                 let (link, request) = (LinkId(link), Box::new(request));
-                queues.push(LearnerRequest { link, request, is_left: false, is_shed: false });
+                queues.push(LearnerRequest { link, request, is_left: false, is_shed: false, moved_to: None });
             }
         }
         let order: Vec<i32> = std::iter::from_fn(|| queues.pop()).map(|queued| queued.request.cxid).collect();

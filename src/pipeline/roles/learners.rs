@@ -5,7 +5,7 @@ use super::learner_queues::{LearnerQueues, LearnerRequest};
 use crate::{config::limits, pipeline::admission::ENTRY_BYTES};
 use bytes::Bytes;
 use std::collections::HashMap;
-use zkfast_wire::{SessionId, quorum::ForwardedRequest};
+use zkfast_wire::{OpCode, ServerId, SessionId, quorum::ForwardedRequest};
 use zkfast_zab::LinkId;
 
 /// Through whom a session speaks.
@@ -17,6 +17,14 @@ pub(super) enum Owner {
     Learner(LinkId),
 }
 
+/// Where a session lives.
+#[derive(Clone, Copy, Debug)]
+struct Ownership {
+    owner: Owner,
+    /// The session was created or resumed there in this epoch. Otherwise that server was merely the first to act for it.
+    is_granted: bool,
+}
+
 /// How long it is remembered when a learner was heard, milliseconds, if there are very many.
 const HEARD_MS_KEPT: u64 = 3_600_000;
 
@@ -24,12 +32,23 @@ const HEARD_MS_KEPT: u64 = 3_600_000;
 #[derive(Debug, Default)]
 pub(super) struct LearnersClients {
     requests: LearnerQueues,
-    owners: HashMap<SessionId, Owner>,
+    owners: HashMap<SessionId, Ownership>,
     /// With which sessions came back last, milliseconds.
     timeouts: HashMap<SessionId, i32>,
     /// When each learner last said of which sessions it had heard, milliseconds of the server's clock; also of those whose
     /// links are gone, for a while.
     heard: HashMap<LinkId, u64>,
+}
+
+/// A request that can only become an error transaction.
+pub(super) const fn empty_request(session: SessionId) -> ForwardedRequest {
+    ForwardedRequest {
+        session,
+        cxid: 0,
+        op: OpCode::Error as i32,
+        body: Bytes::new(),
+        identities: Vec::new(),
+    }
 }
 
 impl LearnersClients {
@@ -42,7 +61,19 @@ impl LearnersClients {
             // A short body would keep all that was read with it.
             request.body = if is_shed { Bytes::new() } else { Bytes::copy_from_slice(&request.body) };
         }
-        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed });
+        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed, moved_to: None });
+    }
+
+    /// Queues the record of a session's move, ahead of all that the learner asks from now on.
+    pub(super) fn push_move(&mut self, link: LinkId, session: SessionId, server: ServerId) {
+        let request = Box::new(empty_request(session));
+        self.requests.push(LearnerRequest {
+            link,
+            request,
+            is_left: false,
+            is_shed: false,
+            moved_to: Some(server),
+        });
     }
 
     pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
@@ -65,13 +96,18 @@ impl LearnersClients {
     /// failure: 1. A client writes through F, and its requests wait here. 2. It goes to G, writes there and is answered.
     /// 3. It comes back to F, and the older requests, which are F's, land on the newer one.
     pub(super) fn own(&mut self, session: SessionId, owner: Owner) {
-        let before = self.owners.insert(session, owner);
-        if before.is_some_and(|before| before != owner) {
+        let before = self.owners.insert(session, Ownership { owner, is_granted: true });
+        if before.is_some_and(|before| before.owner != owner) {
             for forwarded in self.requests.iter_mut().filter(|forwarded| forwarded.request.session == session)
             {
                 forwarded.is_left = true;
             }
         }
+    }
+
+    /// Whether the session would move if it were resumed at `owner`, as far as this leader knows.
+    pub(super) fn would_move(&self, session: SessionId, owner: Owner) -> bool {
+        !self.owners.get(&session).is_some_and(|known| known.is_granted && known.owner == owner)
     }
 
     /// The session has come back to its owner with this timeout, milliseconds.
@@ -95,7 +131,7 @@ impl LearnersClients {
 
     /// When the learner through which the session speaks last said so.
     pub(super) fn owner_heard_ms(&self, session: SessionId) -> Option<u64> {
-        match self.owners.get(&session)? {
+        match &self.owners.get(&session)?.owner {
             Owner::Here => None,
             Owner::Learner(link) => self.heard.get(link).copied(),
         }
@@ -104,12 +140,12 @@ impl LearnersClients {
     /// Whether `owner` may speak for the session; who speaks first, of a session that nobody spoke for in this epoch,
     /// owns it (`SessionTrackerImpl.checkSession`).
     pub(super) fn may_speak(&mut self, session: SessionId, owner: Owner) -> bool {
-        *self.owners.entry(session).or_insert(owner) == owner
+        self.owners.entry(session).or_insert(Ownership { owner, is_granted: false }).owner == owner
     }
 
     /// Whether another one than `owner` is known to speak for the session.
     pub(super) fn is_elsewhere(&self, session: SessionId, owner: Owner) -> bool {
-        self.owners.get(&session).is_some_and(|known| *known != owner)
+        self.owners.get(&session).is_some_and(|known| known.owner != owner)
     }
 
     pub(super) fn closed(&mut self, session: SessionId) {

@@ -140,7 +140,7 @@ impl ServingRole {
 
     /// Closes the connections of local sessions whose deadline has passed. Once a tick.
     pub(in crate::pipeline) fn expire_local<F: LogDisk>(&self, owners: &mut Owners<F>) {
-        // During a suspension their touches wait in the lanes.
+        // During a suspension their clients may wait to resume them.
         let (Some(local), false) = (&mut owners.local, matches!(self, Self::Suspended(_))) else { return };
         for session in local.expired(owners.context.clock.now_ms()) {
             log::info!("local session {session} expired");

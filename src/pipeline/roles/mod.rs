@@ -8,7 +8,7 @@
 //! | [`submissions`] | what becomes of each submission, in each role; [`resume`]: of a client that comes back; [`local`]: of local sessions |
 //! | [`leader`] | a leader or standalone server: [`order`] for its own clients, [`learners`] for those of others, [`expiry`] |
 //! | [`learner`] | a follower or observer, and what it has [`forwarded`] |
-//! | [`suspended`] | clients wait for the next epoch |
+//! | [`suspended`] | clients wait for the next leader; [`moves`]: which of them have left |
 //! | [`apply`] | what is committed changes the tree, and is answered |
 
 mod apply;
@@ -19,6 +19,7 @@ mod learner;
 mod learner_queues;
 mod learners;
 mod local;
+mod moves;
 mod order;
 mod resume;
 mod submissions;
@@ -42,7 +43,7 @@ pub(super) enum ServingRole {
     Leader(LeaderRole),
     /// It forwards writes to the leader.
     Learner(LearnerRole),
-    /// The epoch's counter is used up. Clients keep their connections, and wait for the next role.
+    /// The leader changes. Clients keep their connections, and wait for the next role.
     Suspended(Suspension),
     /// It has no leader, and answers the reads of clients that ask for no more (S16).
     ReadOnly,
@@ -124,6 +125,10 @@ impl ServingRole {
         if !serves_clients {
             self.end_suspension(owners, "this server leads now, with leaderServes=no");
         }
+        if matches!(self, Self::Suspended(suspension) if suspension.members != owners.replication.node().members_text())
+        {
+            self.end_suspension(owners, "the ensemble's configuration has changed");
+        }
         // Ahead of all that clients ask, so that the lease is fresh before any of them is answered.
         owners.replication.queue(Event::Heartbeat { at_ms: owners.context.now_ms });
         owners.state.discard_prepared();
@@ -180,7 +185,7 @@ impl ServingRole {
         log::info!("not serving clients any more");
     }
 
-    /// The epoch's counter is used up.
+    /// The role ends, and its clients wait for the next one.
     pub(super) fn suspend<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let learner = match self {
             Self::Leader(_) if !owners.context.leader_serves() => return self.stop(owners),
@@ -201,12 +206,16 @@ impl ServingRole {
                 unreachable!("only a role that served is suspended")
             }
         };
-        *self = Self::Suspended(Suspension::new(learner, owners.context.clock.now_ms()));
+        *self = Self::Suspended(Suspension::new(
+            learner,
+            owners.replication.node().members_text(),
+            owners.context.clock.now_ms(),
+        ));
         owners.state.discard_prepared();
         owners.sessions.forget_deadlines();
         owners.fanout.note_view(owners.state.last_applied());
         owners.context.set_serving(false);
-        log::info!("the counter of this epoch is used up: clients wait for the next epoch");
+        log::info!("clients keep their connections, and wait for the next leader");
     }
 
     /// Disconnects the clients after all, if they wait for the next epoch.

@@ -1,6 +1,6 @@
 //! A client that comes back with its session: it is welcomed, or told that the session has ended (C9, C10, S10).
 
-use super::{ServingRole, leader::propose};
+use super::{ServingRole, leader::propose, learners::Owner, moves};
 use crate::{
     cores::messages::{CloseReason, ConnectionId},
     pipeline::{options::LogDisk, owners::Owners, questions::LaterAnswer, state::Proposal},
@@ -22,6 +22,12 @@ impl ServingRole {
                 self.refuse_session(owners, connection, session);
             }
             Self::Leader(leader) => {
+                if moves::are_recorded(owners) && leader.learners.would_move(session, Owner::Here) {
+                    if owners.lacks_space(0) && !owners.has_space_to_close(session) {
+                        return owners.fanout.close(connection, CloseReason::NoSpace);
+                    }
+                    propose(owners, &moves::record(session, owners.context.options.server_id));
+                }
                 owners.leave_earlier(session, connection);
                 owners.sessions.connect(session, connection, timeout_ms, owners.context.clock.now_ms());
                 leader.own_here(owners, session);
@@ -50,7 +56,7 @@ impl ServingRole {
         }
         // Another connection that asked for it at the same time.
         owners.leave_earlier(session, connection);
-        owners.sessions.connect_only(session, connection);
+        owners.sessions.connect_resumed(session, connection, timeout_ms);
         // The leader counts from its answer, the client from ours, and cannot send anything in between.
         learner.forwarded.touch(session, timeout_ms);
         self.welcome(owners, connection, session, timeout_ms);

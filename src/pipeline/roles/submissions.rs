@@ -36,7 +36,7 @@ fn is_abandoned(sessions: &SessionTable, submission: &Submission) -> bool {
 impl ServingRole {
     /// What becomes of a submission:
     ///
-    /// | | leader | learner | read-only | idle, suspended |
+    /// | | leader | learner | read-only | idle |
     /// |---|---|---|---|---|
     /// | a write | is ordered | goes to the leader | is refused (S16) | is dropped |
     /// | a new session | is ordered | goes to the leader | is refused | is dropped |
@@ -46,8 +46,9 @@ impl ServingRole {
     /// | a touch | moves the deadline | goes to the leader | no session expires | is dropped |
     /// | a closed connection | the same; it is forgotten | the same | the same | is dropped |
     ///
-    /// Also dropped is what was asked in a role that has ended: its connection is closed. Messages between the cores are the same in
-    /// every role. Local sessions go their own way ([`submit_local`](Self::submit_local)).
+    /// Also dropped is what was asked in a role that has ended: its connection is closed. During a suspension only touches are
+    /// taken from the lanes. Messages between the cores are the same in every role.
+    /// Local sessions go their own way ([`submit_local`](Self::submit_local)).
     pub(in crate::pipeline) fn submit<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -61,7 +62,11 @@ impl ServingRole {
             // The connection's earlier touches come by another lane. After its last one they would set its deadline back.
             self.take_touches(owners);
         }
-        let is_served = !owners.fanout.awaits_quiet(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
+        let is_served = !owners.fanout.awaits_quiet(core)
+            && match self {
+                Self::Suspended(_) => matches!(submission, Submission::Touch(_)),
+                _ => !matches!(self, Self::Idle),
+            };
         // S2: the session must be the client's own, whichever server answers for it.
         if let Submission::ResumeSession { connection, session, password, .. } = submission
             && is_served
@@ -173,7 +178,8 @@ impl ServingRole {
         match self {
             Self::Leader(leader) => leader.touch(owners, touched),
             Self::Learner(learner) => learner.touch(owners, touched),
-            Self::Suspended(_) | Self::ReadOnly | Self::Idle => {}
+            Self::Suspended(suspension) => suspension.learner.touch(owners, touched),
+            Self::ReadOnly | Self::Idle => {}
         }
     }
 

@@ -1,13 +1,12 @@
-//! Clients over the end of an epoch (row S25): when the counter of an epoch is used up the leader steps down for the next
-//! one, and nothing is wrong with anybody. Clients keep their connections, watches and sessions; what they asked and what
-//! they ask meanwhile waits, and is answered in its order. (Apache's servers close all connections.)
+//! Clients over a leader change, and over the end of an epoch's counter (S25). They keep their connections, watches and sessions.
+//! Their requests wait, and are answered in their order. Apache's servers close all connections.
 //!
-//! 1. The last transaction of the epoch is committed. The leader suspends its service, closes its links and looks for a
-//!    leader; so does a learner whose link ends near the end of the counter.
-//! 2. A request that a learner had forwarded is in the log of the next leader, or was never ordered: what was committed
-//!    is in every history that a leader can begin with, and what a leader had not ordered it forgot.
-//! 3. So, once the history of the next epoch is applied, what is not found in it is asked again, once. What is found is
-//!    answered.
+//! 1. A learner loses its leader, or a leader steps down with everything committed. It suspends its service and looks for a leader.
+//! 2. Once a later epoch is established, a request that was forwarded before is in that epoch's history, or never will be.
+//! 3. So what is found in the history is answered, and the rest is sent again, once. Not so for a client that has
+//!    [moved](super::moves) to another server: its connection here is closed.
+//!
+//! Client cores go on answering reads and pings meanwhile, for as long as the [lease](crate::cores::lease) allows.
 //!
 //! What is applied between the two roles may be taken back, as long as no leader is established (see [`Effect::Replay`]): it is
 //! shown to clients when one is. If it is taken back, or replaced by a snapshot, or if it takes too long, the clients'
@@ -15,23 +14,24 @@
 //!
 //! [`Effect::Replay`]: zkfast_zab::Effect::Replay
 
-use super::learner::LearnerRole;
+use super::{forwarded::Forwarded, learner::LearnerRole};
 use crate::{
     config::limits,
-    cores::messages::{ConnectionId, Delivery, Step},
+    cores::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
     pipeline::{options::LogDisk, owners::Owners, questions::LaterAnswer},
 };
+use bytes::Bytes;
+use zkfast_mutation::Mutation;
 use zkfast_tree::Applied;
-use zkfast_zab::Event;
-
-/// How long clients are kept waiting for the next epoch, milliseconds: below the least session timeout with Apache's
-/// tickTime (4000), so that a client whose server finds no leader has time for another.
-const SUSPENDED_MS_MAX: u64 = 2000;
+use zkfast_wire::OpCode;
+use zkfast_zab::{Event, SUSPENSION_MS_MAX};
 
 /// What clients have asked, and what they do not know yet.
 #[derive(Debug)]
 pub(in crate::pipeline) struct Suspension {
     since_ms: u64,
+    /// The ensemble's configuration as clients see it.
+    pub(super) members: Bytes,
     /// What was forwarded to the last leader; nothing if this server was that leader.
     pub(super) learner: LearnerRole,
     /// To be delivered in this order when the next role is established.
@@ -47,13 +47,13 @@ enum Undelivered {
 }
 
 impl Suspension {
-    pub(super) const fn new(learner: LearnerRole, since_ms: u64) -> Self {
-        Self { since_ms, learner, undelivered: Vec::new() }
+    pub(super) const fn new(learner: LearnerRole, members: Bytes, since_ms: u64) -> Self {
+        Self { since_ms, members, learner, undelivered: Vec::new() }
     }
 
     /// Why clients should not wait any longer, if so.
     pub(super) fn is_overdue(&self, now_ms: u64) -> Option<&'static str> {
-        if now_ms - self.since_ms >= SUSPENDED_MS_MAX {
+        if now_ms - self.since_ms >= SUSPENSION_MS_MAX {
             return Some("no leader was elected in time");
         }
         (self.undelivered.len() > limits::SUSPENDED_STEPS).then_some("too much was written meanwhile")
@@ -66,9 +66,15 @@ impl Suspension {
         while let Some(answer) = self.learner.forwarded.synced_before(&applied.header) {
             self.keep_answer(owners, answer);
         }
-        let asker = self.learner.claim(owners, &applied, false);
+        let is_claimed = !Mutation::ReplayedUnclaimed.is_on();
+        let asker = is_claimed.then(|| self.learner.claim(owners, &applied, false)).flatten();
         if self.learner.is_in_doubt() {
             return false;
+        }
+        // A leader that records no moves may have led meanwhile. Then only a write through another server shows one.
+        let is_write = applied.header.kind != OpCode::CreateSession && !says_moved(&applied.answer);
+        if asker.is_none() && is_write && is_claimed {
+            owners.sessions.note_elsewhere(applied.header.session, owners.context.now_ms);
         }
         self.undelivered.push(Undelivered::Step(owners.step_of(asker, applied)));
         while let Some(answer) = self.learner.forwarded.take_ready() {
@@ -87,7 +93,7 @@ impl Suspension {
     /// The next role is established: what was applied meanwhile is delivered, and what that does not answer is asked again.
     /// Returns what a learner goes on with.
     pub(super) fn resume<F: LogDisk>(self, owners: &mut Owners<F>, leads: bool) -> LearnerRole {
-        let Self { since_ms, mut learner, undelivered } = self;
+        let Self { since_ms, mut learner, undelivered, .. } = self;
         for undelivered in undelivered {
             match undelivered {
                 Undelivered::Step(step) => owners.fanout.add_step(step),
@@ -102,11 +108,12 @@ impl Suspension {
         }
         owners.push_batch();
         let forwarded = &mut learner.forwarded;
-        // Their clients may have written through another server since: an older write would land on newer ones.
-        forwarded.forget_gone(|session| owners.sessions.connection(session));
+        carry_sessions_over(owners, forwarded, leads);
         let asked = if leads {
-            owners.held.extend(forwarded.take_unanswered());
+            // What is held already was never forwarded, so it is younger.
+            let younger = std::mem::replace(&mut owners.held, forwarded.take_unanswered().into());
             owners.held.extend(forwarded.take_revalidations());
+            owners.held.extend(younger);
             owners.held.len()
         } else {
             let requests = forwarded.to_ask_again();
@@ -121,5 +128,33 @@ impl Suspension {
         let waited_ms = owners.context.clock.now_ms() - since_ms;
         log::info!("clients waited {waited_ms} ms for this epoch; {asked} requests are taken up again");
         learner
+    }
+}
+
+/// Decides which connections go on in the new epoch, and makes their timeouts known to its leader.
+fn carry_sessions_over<F: LogDisk>(owners: &mut Owners<F>, forwarded: &mut Forwarded, leads: bool) {
+    // The record of such a move may have been lost with the last leader, so the resumption begins again.
+    let resumptions = forwarded.take_resumptions(|session| owners.state.tree().sessions().contains(session));
+    for (session, connection, timeout_ms) in resumptions {
+        if owners.sessions.connection(session) == Some(connection) {
+            owners.sessions.forget(session);
+            forwarded.revalidate(session, connection, timeout_ms);
+        }
+    }
+    if !Mutation::MovedConnectionKept.is_on() {
+        for connection in owners.sessions.leave_moved() {
+            owners.fanout.close(connection, CloseReason::SessionMoved);
+        }
+    }
+    // Their clients may have written through another server since: an older write would land on newer ones.
+    forwarded.forget_gone(|session| owners.sessions.connection(session));
+    // The leader begins with each session's first timeout, which may be over before the client pings again.
+    let now_ms = owners.context.clock.now_ms();
+    for (session, timeout_ms) in owners.sessions.resumed_timeouts() {
+        if leads {
+            owners.sessions.track(session, timeout_ms, now_ms);
+        } else {
+            forwarded.touch(session, timeout_ms);
+        }
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     discovery::{Discovery, StateSummary},
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
+    extensions::RECORDS_MOVES_VERSION,
     member::{Outcome, Replica},
     progress::Stage,
     quorum::Voters,
@@ -71,7 +72,7 @@ impl Leading {
                 return Err(Trouble::OldEpoch);
             }
             if decided {
-                self.send_leader_info(link, effects);
+                self.send_leader_info(member, link, effects);
             }
             return Ok(());
         }
@@ -116,10 +117,12 @@ impl Leading {
         Ok(())
     }
 
-    pub(super) fn send_leader_info(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
+    pub(super) fn send_leader_info(&mut self, member: &Replica, link: LinkId, effects: &mut Vec<Effect>) {
         let progress = self.links.get_mut(&link).expect("a link of ours");
         progress.stage = Stage::AwaitAckEpoch;
-        let packet = Packet::LeaderInfo { epoch: self.epoch, protocol_version: PROTOCOL_VERSION };
+        let records_moves = progress.is_zkfast && member.extensions.keeps_connections;
+        let protocol_version = if records_moves { RECORDS_MOVES_VERSION } else { PROTOCOL_VERSION };
+        let packet = Packet::LeaderInfo { epoch: self.epoch, protocol_version };
         effects.push(Effect::Send { link, packet });
     }
 
@@ -157,7 +160,7 @@ impl Leading {
         }
         self.phase_since_ms = now_ms;
         for link in self.links_at(Stage::AwaitEpoch) {
-            self.send_leader_info(link, effects);
+            self.send_leader_info(member, link, effects);
         }
         self.try_finish_discovery(member, now_ms, effects);
     }
@@ -251,7 +254,7 @@ impl Leading {
         member.commit(member.tail.appended(), effects);
         // Notifications carry this epoch from now on, not the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
-        member.suspended_in = None;
+        member.suspended = None;
         // Its history is the ensemble's now.
         member.end_divergence();
         self.renew_leases(member, now_ms, effects);

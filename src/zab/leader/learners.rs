@@ -4,6 +4,7 @@ use super::Leading;
 use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
+    extensions::SUSPENSION_RECORDS_MAX,
     member::{Outcome, Replica},
     progress::{Progress, Stage, Transfer},
     sync_plan::{SyncInputs, SyncPlan, sync_plan},
@@ -29,12 +30,13 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) {
         let end = self.history_end(member);
+        let records_max = if self.links[&link].is_suspended { SUSPENSION_RECORDS_MAX } else { 0 };
         let inputs = SyncInputs {
             learner_last: last,
             history: &member.tail,
             end,
             force_snapshot: member.config.keys.force_snapshot,
-            diff_records_max: member.config.keys.diff_records_max,
+            diff_records_max: member.config.keys.diff_records_max.max(records_max),
             cheap_from: member.cheap_from,
         };
         let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));

@@ -1,0 +1,46 @@
+//! A session that moves to another server leaves a record in the log (S12).
+//!
+//! Only the leader knows through which server a session writes, and connections outlive the leader. Without the record:
+//!
+//! 1. A client sends a write through F, where it is delayed. It gives F up, resumes its session on G, and finds that the write
+//!    was not applied. It writes something newer.
+//! 2. The leader dies. F still has the old connection, and sends the write to the next leader.
+//! 3. That leader takes F for the session's server. The old write lands on the newer one, and G's client is refused.
+//!
+//! A session is resumed only after its record is committed. So F applies the record before it serves in a later epoch, and closes
+//! the connection. The record is an error transaction, which servers of every kind log and otherwise ignore: SESSION_MOVED, with
+//! the new server's id in place of the request number.
+
+use crate::pipeline::{options::LogDisk, owners::Owners, state::Proposal};
+use zkfast_wire::{ErrorCode, ServerId, SessionId, TxnHeader, Xid};
+
+/// The bits of a record's request number that hold the server id. Clients number their requests from 0 upwards.
+const SERVER_BITS: i32 = (1 << 30) - 1;
+
+/// In a record after which no server keeps its connection.
+pub(super) const NO_SERVER: ServerId = ServerId(-1);
+
+const fn request_number(server: ServerId) -> i32 {
+    i32::MIN | (server.0 as i32 & SERVER_BITS)
+}
+
+/// Whether this leader records moves.
+pub(super) fn are_recorded<F: LogDisk>(owners: &Owners<F>) -> bool {
+    owners.replication.node().extensions().keeps_connections
+}
+
+/// The record of a session's move to `server`.
+pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'static> {
+    Proposal::refusal(session, Xid(request_number(server)), ErrorCode::SESSION_MOVED)
+}
+
+/// On a learner: notes an applied SESSION_MOVED error, if it is such a record. Returns whether it is.
+pub(super) fn note<F: LogDisk>(owners: &mut Owners<F>, header: &TxnHeader) -> bool {
+    let is_record = header.cxid & !SERVER_BITS == i32::MIN;
+    if header.cxid == request_number(owners.context.options.server_id) {
+        owners.sessions.moved_here(header.session);
+    } else if is_record {
+        owners.sessions.note_elsewhere(header.session, owners.context.now_ms);
+    }
+    is_record
+}

@@ -1,0 +1,29 @@
+//! What zkfast adds to Apache's protocol, and how two servers find out that both understand it.
+
+use zkfast_wire::quorum::PROTOCOL_VERSION;
+
+/// The version in the LEADERINFO of a leader that records session moves. Only a zkfast learner is sent it, and older ones do
+/// not read it.
+pub(crate) const RECORDS_MOVES_VERSION: i32 = PROTOCOL_VERSION | 0x7a67;
+
+/// How long clients wait for the next epoch at most, milliseconds. It is half of the shortest session timeout with Apache's
+/// tickTime, so a client whose server finds no leader has time for another server.
+pub const SUSPENSION_MS_MAX: u64 = 2000;
+
+/// A learner whose clients wait is sent up to so many records in place of a snapshot, which would disconnect them.
+pub(crate) const SUSPENSION_RECORDS_MAX: u64 = 65_536;
+
+/// Each of these needs the driver's help, so a [`Node`](crate::Node) starts with none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// A learner that loses its leader asks for [`Effect::Suspend`](crate::Effect::Suspend), if that leader had this extension
+    /// too. A leader's driver must order a transaction for each session that moves to another server: the next leader does not
+    /// know where sessions live, and would accept the old requests of a connection that its client has left.
+    pub keeps_connections: bool,
+}
+
+impl Extensions {
+    /// All of them.
+    pub const ALL: Self = Self { keeps_connections: true };
+}
