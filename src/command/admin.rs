@@ -7,7 +7,7 @@ use crate::{
         admin::{self, Https},
         tls::{ClientAuth, TlsKeys},
     },
-    cores::{audit::AuditSender, inquiry::Inquiry, lanes::Doorbell},
+    cores::{audit::AuditSender, handover::HandoverRequests, inquiry::Inquiry, lanes::Doorbell},
     edge::{ClientInbox, digest_identity},
     ops::admin::{Admin, BackupOptions, Context, Identify, Offer, Sources, start_in},
     status::MetricsRegistry,
@@ -25,13 +25,14 @@ use zkfast_wire::Id;
 pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 
 /// Starts to answer over HTTP, as the configuration says. What cannot be had is told in the log: clients are served without it.
-pub fn serve_http(
+pub(super) fn serve_http(
     cfg: &ZooCfg,
     registry: Arc<MetricsRegistry>,
     cores: Vec<(ClientInbox, Doorbell)>,
     dirs: &DataDirs,
     backup: BackupOptions,
     audit: Option<AuditSender>,
+    handover: Option<Arc<HandoverRequests>>,
 ) -> Option<Admin> {
     // Never plain text in place of TLS.
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
@@ -72,6 +73,7 @@ pub fn serve_http(
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
         quorum_trust,
         audit,
+        handover,
         own_hosts: own_hosts(cfg),
         is_restored: std::env::var_os(RESTORED).is_some(),
     };

@@ -72,6 +72,8 @@ pub enum Verb {
     },
     /// Remove old snapshots and logs, as zkCleanup.sh does.
     Cleanup(CleanupArguments),
+    /// Have the leader hand over to the most up-to-date follower. Clients keep their connections.
+    Handover(super::handover::HandoverArguments),
     /// The verbs that work on logs, snapshots and backups.
     #[command(flatten)]
     Files(super::files::FileVerb),

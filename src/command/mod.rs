@@ -12,6 +12,7 @@ mod daemon;
 mod ensemble;
 mod expiry;
 mod files;
+mod handover;
 mod kerberos;
 mod lines;
 mod local_time;

@@ -20,6 +20,7 @@ use crate::{
     cores::{
         audit::AuditSender,
         clock::Clock,
+        handover::HandoverRequests,
         lanes::{Doorbell, doorbell},
         lease::Lease,
         placement::Placement,
@@ -98,6 +99,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         &dirs,
         backup,
         audit_sender,
+        options.ensemble.is_some().then(|| Arc::clone(&cores.handover)),
     );
     let purging =
         purge::start(cfg, purges_unasked, &dirs, Arc::clone(&cores.purged)).map_err(StartError::thread)?;
@@ -170,6 +172,7 @@ struct Cores {
     inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
     purged: Arc<PurgeMark>,
+    handover: Arc<HandoverRequests>,
     stop: Arc<StopFlag>,
     bell: Doorbell,
     placement: Placement,
@@ -216,13 +219,10 @@ impl Cores {
         let wiring = Wiring { options, dirs, registry, clock, lease, stage_times, audit, bell, purged };
         let mut clients = wiring.client_cores(&edge_config, &shared, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
-        let pipeline = wiring.pipeline(
-            data,
-            clients.lanes,
-            authentication.between_servers,
-            bell_end.as_ref(),
-            on_listening,
-        )?;
+        let handover = Arc::new(HandoverRequests::default());
+        let pipeline = wiring
+            .pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref(), on_listening)?
+            .with_handover_requests(Arc::clone(&handover));
         let Wiring { registry, bell, purged, .. } = wiring;
         signals.show(StatePage {
             registry: Arc::clone(&registry),
@@ -260,6 +260,7 @@ impl Cores {
             inboxes,
             registry,
             purged,
+            handover,
             stop,
             bell,
             placement,

@@ -61,6 +61,7 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             cleanup::run(&config, named_dir, arguments.count as usize)?;
             Ok(ExitCode::SUCCESS)
         }
+        Verb::Handover(arguments) => super::handover::run(arguments),
         Verb::Files(verb) => super::files::run(verb),
         Verb::PrintCmd(arguments) => {
             println!("{}", daemon(arguments)?.command_line());

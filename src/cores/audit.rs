@@ -46,6 +46,8 @@ pub enum Audited {
     Snapshot,
     /// Its command `restore`.
     Restore,
+    /// Its command `handover`.
+    Handover,
 }
 
 impl Audited {
@@ -63,6 +65,7 @@ impl Audited {
             Self::EphemeralGone => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
             Self::Snapshot => "snapshot",
             Self::Restore => "restore",
+            Self::Handover => "handover",
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod background;
 pub mod clock;
 pub mod expectation;
 pub mod gather;
+pub(crate) mod handover;
 pub mod inquiry;
 pub mod lanes;
 pub mod lease;

@@ -83,6 +83,8 @@ mutations! {
         ProvenForgotten,
         /// A learner that rejoins the same epoch sends its unanswered requests again.
         ResentInSameEpoch,
+        /// A leader that hands over stands for election with its whole history.
+        HandoverToItself,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).

@@ -80,6 +80,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.step(Event::Tick);
         self.role.watch_suspension(&mut self.owners);
         self.watch_disk();
+        self.serve_handover_requests();
         self.with_peers(|peers, owners, role| {
             peers.store_committed_soon(owners, role.is_established());
             let is_looking = owners.replication.node().role() == Role::Looking;

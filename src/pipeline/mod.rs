@@ -5,7 +5,7 @@
 //!
 //! | layer | modules | may call |
 //! |---|---|---|
-//! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop | all below |
+//! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop; [`handover`] | all below |
 //! | by role | [`roles`]: what becomes of clients' requests; [`peers`]: the other servers | the [`owners`], which they borrow for one call |
 //! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`], [`admission`], [`memory_guard`] | no other owner |
 //!
@@ -17,6 +17,7 @@ mod context;
 mod effects;
 mod fanout;
 mod fatal;
+mod handover;
 mod local_sessions;
 mod log_writer;
 mod member;
@@ -47,6 +48,7 @@ use crate::{
 use admission::WriteAdmission;
 use context::TurnContext;
 use fanout::Fanout;
+use handover::Handover;
 use local_sessions::LocalSessions;
 use log_writer::LogWriter;
 use memory_guard::MemoryGuard;
@@ -74,6 +76,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     role: ServingRole,
     /// The other servers of the ensemble; `None` on a standalone server.
     peers: Option<Box<Peers<F::Links>>>,
+    handover: Handover,
     reaper: Reaper,
     schedule: Schedule,
 }
@@ -152,6 +155,7 @@ impl<F: LogDisk> Pipeline<F> {
         Self {
             role: ServingRole::Idle,
             peers: None,
+            handover: Handover::default(),
             reaper: Reaper::new(options.reaping, context.wall_ms),
             schedule: Schedule::new(context.now_ms + u64::from(options.tick_ms)),
             owners: Owners {

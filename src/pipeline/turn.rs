@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use zkfast_mutation::Mutation;
 use zkfast_tree::Draft;
 use zkfast_wire::{OpCode, Zxid};
-use zkfast_zab::{Event, ROLLOVER_MARGIN};
+use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
 /// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
 /// of an idle server, and as many of the thread that stands by, are not to be seen in `top`.
@@ -75,6 +75,8 @@ pub(super) struct Schedule {
     next_tick_ms: u64,
     /// The server stops, and a member does not wait longer than until then for what is in flight.
     stop_by_ms: Option<u64>,
+    /// It was the leader, and hands over first.
+    hands_over: bool,
     expectation: Expectation,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
@@ -89,6 +91,7 @@ impl Schedule {
         Self {
             next_tick_ms,
             stop_by_ms: None,
+            hands_over: false,
             expectation: Expectation::default(),
             first_core: 0,
             is_own_first: false,
@@ -140,6 +143,9 @@ impl<F: LogDisk> Pipeline<F> {
             self.schedule.next_tick_ms = now_ms + u64::from(self.owners.context.options.tick_ms);
         }
         let stops = stop.is_raised();
+        if stops && self.schedule.stop_by_ms.is_none() {
+            self.begin_stop(now_ms);
+        }
         let is_busy = self.turn(!stops)?;
         if stops && self.is_over(now_ms) {
             return Ok(Work::Over);
@@ -498,10 +504,19 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Stopping
 
-    /// Whether a server that stops has answered all that it took.
-    fn is_over(&mut self, now_ms: u64) -> bool {
-        let by_ms = *self.schedule.stop_by_ms.get_or_insert(now_ms + STOP_TIMEOUT_MS);
-        let owners = &self.owners;
+    /// A leader hands over before it closes its clients' connections, so that they find an ensemble that serves.
+    fn begin_stop(&mut self, now_ms: u64) {
+        self.schedule.hands_over = self.hand_over();
+        let limit_ms = if self.schedule.hands_over { SUSPENSION_MS_MAX } else { STOP_TIMEOUT_MS };
+        self.schedule.stop_by_ms = Some(now_ms + limit_ms);
+    }
+
+    /// Whether a server that stops has answered all that it took, and has a successor if it led.
+    fn is_over(&self, now_ms: u64) -> bool {
+        let (owners, by_ms) = (&self.owners, self.schedule.stop_by_ms.unwrap_or(now_ms));
+        if owners.replication.node().is_handing_over() && now_ms < by_ms {
+            return false;
+        }
         let is_answered =
             owners.state.pending_count() == 0 && !self.role.has_waiting() && !owners.fanout.has_overflow();
         // What waits for space on a full disk is never answered.
@@ -533,10 +548,11 @@ impl<F: LogDisk> Pipeline<F> {
     /// # Errors
     /// As [`Pipeline::work`].
     pub fn finish(self) -> Result<(), LogFailure> {
-        let Self { mut owners, role, peers, .. } = self;
+        let Self { mut owners, role, peers, schedule, .. } = self;
         let node = owners.replication.node();
         // What was replayed and not committed must not get into a snapshot (ZOOKEEPER-1549).
-        let is_committed = role.is_established() && owners.state.last_applied() <= node.committed();
+        let is_committed =
+            (role.is_established() || schedule.hands_over) && owners.state.last_applied() <= node.committed();
         // With or without a role: where a whole ensemble stops, the last server has none. And a standalone server may join an
         // ensemble later. The links close with this, so the other servers notice at once.
         let directory = &owners.context.options.dirs.snapshots;

@@ -117,6 +117,9 @@ pub enum Trouble {
     /// Zxids cannot show that the leader continues this server's history, so the next attempt asks for a snapshot.
     #[error("asking for a snapshot, to check the leader's data against this server's")]
     NeedsSnapshot,
+    /// The leader was asked to hand over, and all that it ordered is committed.
+    #[error("this leader hands over to another server")]
+    HandedOver,
 }
 
 /// Something that must be done now.

@@ -159,6 +159,9 @@ pub enum Event {
         /// Why.
         because: Trouble,
     },
+    /// On the leader: order nothing more, and step down when everything is committed. The others then elect their most up-to-date
+    /// voter. Ignored unless [`Node::can_hand_over`](crate::Node::can_hand_over).
+    HandOver,
     /// On the leader: a learner's sync has come to the head of that learner's forwarded requests.
     Sync {
         /// The learner's link.

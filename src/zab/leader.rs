@@ -68,6 +68,8 @@ pub(crate) struct Leading {
     tally: Tally,
     /// The syncs of learners, each with the proposal that it waits for.
     pending_syncs: VecDeque<(Zxid, LinkId)>,
+    /// It orders nothing more, and steps down when everything is committed.
+    is_draining: bool,
     looked_ms: u64,
     /// When the voters were last asked to confirm this leader.
     pinged_ms: Option<u64>,
@@ -91,6 +93,7 @@ impl Leading {
             links: BTreeMap::new(),
             tally: Tally::new(&member.quorum),
             pending_syncs: VecDeque::new(),
+            is_draining: false,
             looked_ms: now_ms,
             pinged_ms: None,
         };
@@ -112,6 +115,10 @@ impl Leading {
 
     pub(crate) const fn is_established(&self) -> bool {
         matches!(self.phase, Phase::Established)
+    }
+
+    pub(crate) const fn is_draining(&self) -> bool {
+        self.is_draining
     }
 
     pub(crate) fn synced_followers(&self) -> usize {

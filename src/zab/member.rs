@@ -7,7 +7,7 @@ use crate::{
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
     members::Members,
-    quorum::{Quorum, QuorumError},
+    quorum::{Quorum, QuorumError, Voters},
     refused::RefusedLeaders,
     tail::Tail,
 };
@@ -83,6 +83,8 @@ pub(crate) struct Replica {
     failed_roles: (u32, u64),
     /// The disk was empty at the start, nobody vouches for that, and no leader has given this server a history since.
     pub(crate) is_blank: bool,
+    /// The last role ended with a handover: in this election the server supports any other candidate.
+    pub(crate) has_handed_over: bool,
     /// Until then it keeps out of elections.
     silent_until_ms: u64,
     members: Members,
@@ -122,6 +124,7 @@ impl Replica {
             election_epoch: 0,
             peers_up: BTreeSet::new(),
             failed_roles: (0, 0),
+            has_handed_over: false,
             silent_until_ms: 0,
         })
     }
@@ -193,6 +196,13 @@ impl Replica {
         self.silent_until_ms = now_ms + SILENCE_MS;
     }
 
+    /// Whether the other voters that have an election link are a quorum without this server.
+    pub(crate) fn are_others_a_quorum(&self) -> bool {
+        let places = self.peers_up.iter().filter_map(|peer| self.quorum.place(*peer));
+        self.quorum
+            .decides(places.filter(|place| Some(*place) != self.place).fold(Voters::NONE, Voters::with))
+    }
+
     /// When the next role may begin.
     ///
     /// A learner that refuses its leader finds the same one again at once, for the others name it as soon as they are
@@ -260,6 +270,10 @@ impl Replica {
             return Vote::NONE;
         }
         let abstains = self.is_blank || self.is_outsider || self.members.are_uncertain(&self.quorum);
+        if self.has_handed_over && !abstains && !Mutation::HandoverToItself.is_on() {
+            // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
+            return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Epoch(0) };
+        }
         let zxid = if abstains { Zxid(-1) } else { self.tail.appended() };
         let mut own = Vote { leader: self.config.server, zxid, peer_epoch: self.current_epoch };
         if Mutation::EpochNotCompared.is_on() {

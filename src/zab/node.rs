@@ -175,7 +175,7 @@ impl Node {
 
     /// The zxid that the next submitted transaction must carry.
     ///
-    /// `None` when this server does not order writes, or when the counter of its epoch is used up (S25,
+    /// `None` when this server does not order writes, during a handover, or when the counter of its epoch is used up (S25,
     /// ZOOKEEPER-1277): a member then steps down by itself, for a new epoch.
     pub fn next_zxid(&self) -> Option<Zxid> {
         match &self.state {
@@ -233,6 +233,23 @@ impl Node {
     /// driver has installed a snapshot that proves to have all of it, it takes no DIFF and no TRUNC.
     pub fn has_diverged(&self) -> bool {
         matches!(&self.state, State::Member(member, _) if member.has_diverged)
+    }
+
+    /// Whether this server leads, and the followers that are up to date are a quorum without it.
+    pub fn can_hand_over(&self) -> bool {
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.is_dispensable(member))
+    }
+
+    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves under its successor, when the first
+    /// election fails, or when too few other voters are left.
+    pub fn is_handing_over(&self) -> bool {
+        let State::Member(member, state) = &self.state else { return false };
+        let awaits_successor = member.has_handed_over && member.are_others_a_quorum();
+        match state {
+            MemberState::Leading(leading) => leading.is_draining() && member.are_others_a_quorum(),
+            MemberState::Looking(_) => awaits_successor,
+            MemberState::Learning(learner) => awaits_successor && !learner.is_active(),
+        }
     }
 
     /// The last transaction handed to the log.
@@ -306,6 +323,7 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
 /// Opens an election.
 fn look(member: &mut Replica, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) -> MemberState {
     effects.push(Effect::Look { because });
+    member.has_handed_over = because == Trouble::HandedOver;
     let own = member.own_vote();
     let election = Election::start(
         member.election_epoch,
@@ -340,7 +358,9 @@ fn leave(
         }
         MemberState::Leading(leading) => {
             leading.close_all(because, effects);
-            (leading.is_established(), because == Trouble::Rollover, member.accepted_epoch)
+            let suspends = because == Trouble::Rollover
+                || because == Trouble::HandedOver && member.extensions.keeps_connections;
+            (leading.is_established(), suspends, member.accepted_epoch)
         }
         MemberState::Learning(learner) => {
             if let Some(link) = learner.link() {
@@ -451,6 +471,10 @@ fn step_member(
                 Err(because)
             }
             MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => Ok(()),
+        },
+        Event::HandOver => match state {
+            MemberState::Leading(leading) => leading.hand_over(member),
+            MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
         },
         Event::Up { link, dialled } => {
             up(member, state, link, dialled, now_ms, effects);

@@ -51,6 +51,24 @@ pub(super) enum ReportFormat {
     Json,
 }
 
+/// Where AdminServers are, and how to prove an identity to them.
+#[derive(Clone, Debug, Args)]
+pub(in crate::command) struct AdminAccess {
+    /// The AdminServers of the ensemble, separated by commas.
+    #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:8080")]
+    pub(super) server: Vec<AdminUrl>,
+    /// A file with USER:PASSWORD of somebody who has all permissions on /. [default: $ZKFAST_DIGEST; else the certificate or the
+    /// address is the identity]
+    #[arg(long, value_name = "FILE")]
+    pub(super) digest_file: Option<PathBuf>,
+    /// For https: the authorities that sign the servers' certificates, in PEM.
+    #[arg(long, value_name = "FILE")]
+    pub(super) ca: Option<PathBuf>,
+    /// For https: a client certificate and its key, in one PEM file.
+    #[arg(long, value_name = "FILE", requires = "ca")]
+    pub(super) cert: Option<PathBuf>,
+}
+
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct FormatOption {
     /// How results are printed.
@@ -175,22 +193,11 @@ pub struct VerifyArguments {
 pub struct BackupArguments {
     /// The file to write.
     pub(super) backup: PathBuf,
-    /// The AdminServers of the ensemble, separated by commas. Any one that serves will do.
-    #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:8080")]
-    pub(super) server: Vec<AdminUrl>,
+    #[command(flatten)]
+    pub(super) access: AdminAccess,
     /// Go on appending committed transactions until SIGTERM or SIGINT. An existing backup is continued.
     #[arg(long)]
     pub(super) follow: bool,
-    /// A file with USER:PASSWORD of somebody who has all permissions on /. [default: $ZKFAST_DIGEST; else the certificate or the
-    /// address is the identity]
-    #[arg(long, value_name = "FILE")]
-    pub(super) digest_file: Option<PathBuf>,
-    /// For https: the authorities that sign the servers' certificates, in PEM.
-    #[arg(long, value_name = "FILE")]
-    pub(super) ca: Option<PathBuf>,
-    /// For https: a client certificate and its key, in one PEM file.
-    #[arg(long, value_name = "FILE", requires = "ca")]
-    pub(super) cert: Option<PathBuf>,
     /// Read this data directory, or that of this zoo.cfg, instead of asking a server.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["server", "follow", "digest_file", "ca"])]
     pub(super) from: Option<PathBuf>,

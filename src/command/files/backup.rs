@@ -62,13 +62,14 @@ pub(super) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
             create(path, &source.to_string_lossy(), |writer| copy_files(&dirs, arguments, writer, &printer))?
         }
         None => {
-            let mut remote = Remote::new(arguments)?;
+            let mut remote = Remote::new(&arguments.access)?;
             let (mut writer, mut position) = if exists && !arguments.force {
                 printer.stage("verifying", Some(place::file_bytes(path)));
                 let (writer, span) = BackupWriter::resume(path, |offset| printer.bar.set_position(offset))?;
                 (writer, Position { last: span.last, checksum: span.last_checksum, offset: None })
             } else {
-                let source = arguments.server.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+                let source =
+                    arguments.access.server.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
                 create(path, &source, |writer| follow::first_snapshot(&mut remote, writer, &printer))?
             };
             if arguments.follow {

@@ -15,7 +15,9 @@ mod restore;
 mod snapshot;
 mod verify;
 
+pub(super) use arguments::AdminAccess;
 pub use arguments::FileVerb;
+pub(super) use remote::Remote;
 
 use super::StartError;
 use crate::storage::backup_file::BackupError;
@@ -28,7 +30,7 @@ const WARNINGS: u8 = 3;
 
 /// Why a tool ends early. The texts are whole messages.
 #[derive(Debug)]
-enum ToolError {
+pub(super) enum ToolError {
     /// It could not do its work: exit code 1.
     Failed(String),
     /// It was given something that it cannot work on: exit code 2.
@@ -65,6 +67,11 @@ pub(super) fn run(verb: &FileVerb) -> Result<ExitCode, StartError> {
         FileVerb::Backup(arguments) => backup::run(arguments),
         FileVerb::Restore(arguments) => restore::run(arguments),
     };
+    finish(outcome)
+}
+
+/// Turns a tool's outcome into that of the process.
+pub(super) fn finish(outcome: Result<ExitCode, ToolError>) -> Result<ExitCode, StartError> {
     outcome.or_else(|error| match error {
         ToolError::Failed(message) => Err(StartError::new(message, "")),
         ToolError::Usage(message) => Err(StartError::configuration(message, "")),

@@ -1,11 +1,11 @@
-//! The AdminServers that a backup is taken from: HTTP with or without TLS, behind blocking calls. `ops/admin/feed` answers.
+//! A client of AdminServers: HTTP with or without TLS, behind blocking calls. `ops/admin/feed` answers those for a backup.
 
-use super::{ToolError, admin_url::AdminUrl, arguments::BackupArguments, output::escaped, point};
+use super::{ToolError, admin_url::AdminUrl, arguments::AdminAccess, output::escaped, point};
 use crate::ops::admin::feed;
 use bytes::{Buf, Bytes};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{
-    Request, Response, StatusCode,
+    Method, Request, Response, StatusCode,
     body::Incoming,
     client::conn::http1::{self, SendRequest},
     header::{AUTHORIZATION, HOST, HeaderValue},
@@ -61,7 +61,7 @@ pub(super) enum RemoteError {
 }
 
 /// The servers, and a connection to the current one.
-pub(super) struct Remote {
+pub(in crate::command) struct Remote {
     runtime: Runtime,
     urls: Vec<AdminUrl>,
     current: usize,
@@ -84,7 +84,7 @@ pub(super) struct Download<'a> {
 }
 
 impl Remote {
-    pub(super) fn new(arguments: &BackupArguments) -> Result<Self, ToolError> {
+    pub(in crate::command) fn new(arguments: &AdminAccess) -> Result<Self, ToolError> {
         let tls = arguments.ca.as_deref().map(|ca| connector(ca, arguments.cert.as_deref())).transpose()?;
         if let Some(url) = arguments.server.iter().find(|url| url.is_secure != tls.is_some()) {
             let cure = if url.is_secure {
@@ -105,7 +105,7 @@ impl Remote {
         })
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::command) fn len(&self) -> usize {
         self.urls.len()
     }
 
@@ -113,7 +113,7 @@ impl Remote {
         &self.urls[self.current]
     }
 
-    pub(super) fn next_server(&mut self) {
+    pub(in crate::command) fn next_server(&mut self) {
         (self.current, self.connection) = ((self.current + 1) % self.urls.len(), None);
     }
 
@@ -138,11 +138,12 @@ impl Remote {
     fn get(&mut self, target: &str) -> Result<Download<'_>, RemoteError> {
         let url = self.url().clone();
         let kept = self.connection.take();
-        let (connection, response) = self.runtime.block_on(self.exchange(kept, target)).map_err(|error| {
-            RemoteError::Failed(format!(
-                "{url}: {error} (this must be the port of the AdminServer, admin.serverPort)"
-            ))
-        })?;
+        let (connection, response) =
+            self.runtime.block_on(self.exchange(kept, Method::GET, target)).map_err(|error| {
+                RemoteError::Failed(format!(
+                    "{url}: {error} (this must be the port of the AdminServer, admin.serverPort)"
+                ))
+            })?;
         self.connection = Some(connection);
         let (head, body) = response.into_parts();
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
@@ -152,10 +153,7 @@ impl Remote {
             let offset = header(feed::OFFSET_HEADER).and_then(|text| text.parse().ok());
             return Ok(Download { runtime: &self.runtime, body, chunk: Bytes::new(), zxid, time_ms, offset });
         }
-        let body =
-            self.runtime.block_on(async { timeout(READ_TIMEOUT, Limited::new(body, 4096).collect()).await });
-        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
-        let fields: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let fields = self.fields(body);
         let said =
             fields["error"].as_str().map_or(head.status.to_string(), |error| escaped(error).into_owned());
         let said = format!("{url}: {}", said.trim_end_matches('.'));
@@ -177,14 +175,42 @@ impl Remote {
         })
     }
 
+    /// Posts a command without a body to the current server, over a new connection so that it is sent once. Returns the fields
+    /// of its answer; or the status, if there is one, and a message that names the server.
+    pub(in crate::command) fn post(
+        &self,
+        target: &str,
+    ) -> Result<serde_json::Value, (Option<StatusCode>, String)> {
+        let url = self.url();
+        let exchanged = self.runtime.block_on(self.exchange(None, Method::POST, target));
+        let (_connection, response) = exchanged.map_err(|error| (None, format!("{url}: {error}")))?;
+        let (status, fields) = (response.status(), self.fields(response.into_body()));
+        match fields["error"].as_str() {
+            Some(error) => Err((Some(status), format!("{url}: {}", escaped(error)))),
+            None if status == StatusCode::OK => Ok(fields),
+            None => Err((Some(status), format!("{url}: {status}"))),
+        }
+    }
+
+    /// A short answer in JSON; null if it is none.
+    fn fields(&self, body: Incoming) -> serde_json::Value {
+        let body =
+            self.runtime.block_on(async { timeout(READ_TIMEOUT, Limited::new(body, 4096).collect()).await });
+        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
+        serde_json::from_slice(&body).unwrap_or_default()
+    }
+
     async fn exchange(
         &self,
         kept: Option<SendRequest<Empty<Bytes>>>,
+        method: Method,
         target: &str,
     ) -> io::Result<(SendRequest<Empty<Bytes>>, Response<Incoming>)> {
         let ask = async |mut connection: SendRequest<Empty<Bytes>>| {
-            let request =
-                Request::get(target).header(HOST, format!("{}:{}", self.url().host, self.url().port));
+            let request = Request::builder()
+                .method(&method)
+                .uri(target)
+                .header(HOST, format!("{}:{}", self.url().host, self.url().port));
             let request = request
                 .header(AUTHORIZATION, &self.authorization)
                 .body(Empty::new())
@@ -255,7 +281,7 @@ impl Read for Download<'_> {
 }
 
 /// The password is never on the command line, where other users would see it.
-fn authorization(arguments: &BackupArguments) -> Result<HeaderValue, ToolError> {
+fn authorization(arguments: &AdminAccess) -> Result<HeaderValue, ToolError> {
     let digest = match &arguments.digest_file {
         Some(file) => Some(
             std::fs::read(file)

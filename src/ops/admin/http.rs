@@ -207,8 +207,10 @@ async fn answer(
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
-    let needs_identity =
-        is_backup || ["/console/tree", feed::SNAPSHOT_PATH, feed::LOG_PATH].contains(&request.uri().path());
+    let is_handover = command == Some(super::handover::NAME);
+    let needs_identity = is_backup
+        || is_handover
+        || ["/console/tree", feed::SNAPSHOT_PATH, feed::LOG_PATH].contains(&request.uri().path());
     let forwarded =
         (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(request.headers()));
     let caller = match &forwarded {
@@ -220,6 +222,14 @@ async fn answer(
     };
     if is_restore && (request.method() == Method::POST || is_read) {
         return service.restore(request, caller).await;
+    }
+    if is_handover && request.method() == Method::POST {
+        return service.hand_over(request.headers(), caller).await;
+    } else if is_handover {
+        let mut answer =
+            json(StatusCode::METHOD_NOT_ALLOWED, &refusal(super::handover::NAME, "use POST".to_owned()));
+        answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+        return answer;
     }
     let is_edit = offer == Offer::Everything
         && request.method() == Method::POST

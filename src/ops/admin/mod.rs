@@ -10,6 +10,7 @@ mod content;
 mod edit;
 pub(crate) mod feed;
 mod guard;
+pub(crate) mod handover;
 mod http;
 mod origin;
 mod page;
@@ -24,6 +25,7 @@ use crate::{
         audit::AuditSender,
         clock,
         gather::{Gather, Inquirer},
+        handover::HandoverRequests,
         inquiry::Inquiry,
         memory,
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
@@ -100,6 +102,8 @@ pub(crate) struct Context {
     pub quorum_trust: Option<Credentials>,
     /// Whether this start follows a restore.
     pub is_restored: bool,
+    /// Where a member takes requests for a handover.
+    pub handover: Option<Arc<HandoverRequests>>,
 }
 
 /// What a port is for.

@@ -77,7 +77,8 @@ impl ServingRole {
                 let pending = owners.state.pending_count();
                 pending >= limits::PENDING_TRANSACTIONS
                     || owners.admission.is_full()
-                    || pending > 0 && owners.replication.node().next_zxid().is_none()
+                    || owners.replication.node().next_zxid().is_none()
+                        && (pending > 0 || owners.context.is_member())
             }
             Self::Learner(learner) => learner.forwarded.is_full(owners.context.budget.in_flight_bytes()),
             Self::Suspended(_) => true,

@@ -18,7 +18,7 @@ impl Leading {
     /// The place of the next proposal: e:1 opens the epoch. The last counter of an epoch is never used (S25,
     /// `Leader.propose`).
     pub(crate) fn next_zxid(&self, member: &Replica) -> Option<Zxid> {
-        if !self.is_established() {
+        if !self.is_established() || self.is_draining {
             return None;
         }
         let last = member.tail.appended();
@@ -102,10 +102,25 @@ impl Leading {
             self.send_commits(next, last, effects);
         }
         member.commit(last, effects);
-        if member.committed == member.tail.appended() && self.next_zxid(member).is_none() {
-            return Err(Trouble::Rollover);
+        self.end_if_drained(member)
+    }
+
+    /// Begins a handover, if the others can do without this server.
+    pub(crate) fn hand_over(&mut self, member: &Replica) -> Outcome {
+        if !self.is_dispensable(member) {
+            return Ok(());
         }
-        Ok(())
+        self.is_draining = true;
+        self.end_if_drained(member)
+    }
+
+    /// A leader that orders nothing more steps down when everything is committed. None of its own clients' requests is in doubt
+    /// then, and some other voter has its whole history. Without a quorum that never happens, and `hold_quorum` ends the role.
+    fn end_if_drained(&self, member: &Replica) -> Outcome {
+        if member.committed < member.tail.appended() || self.next_zxid(member).is_some() {
+            return Ok(());
+        }
+        Err(if self.is_draining { Trouble::HandedOver } else { Trouble::Rollover })
     }
 
     pub(super) fn send_commits(&self, first: Zxid, last: Zxid, effects: &mut Vec<Effect>) {

@@ -1,0 +1,57 @@
+//! An operator's request that the leader hand over: from the AdminServer to the pipeline, and the outcome back.
+
+use std::{
+    fmt,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+use zkfast_wire::ServerId;
+
+/// Why no other server has taken over.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum HandoverError {
+    #[error("this server does not lead: server {0} does")]
+    NotLeader(ServerId),
+    #[error("this server has no leader")]
+    NoLeader,
+    #[error(
+        "the followers that are up to date are no quorum without this server, so it goes on leading. Start the missing \
+         servers, or wait until they have caught up"
+    )]
+    NoSuccessor,
+    #[error("this server stepped down, but no other one took over at once. Its log has the reason")]
+    Failed,
+}
+
+/// Receives the new leader.
+pub(crate) type HandoverReply = Box<dyn FnOnce(Result<ServerId, HandoverError>) + Send>;
+
+/// Requests that wait for the pipeline at most. It takes them every 50 ms.
+const REQUESTS_MAX: usize = 64;
+
+/// The requests that the pipeline has not taken yet.
+#[derive(Default)]
+pub(crate) struct HandoverRequests(Mutex<Vec<HandoverReply>>);
+
+impl HandoverRequests {
+    /// Beyond the bound `reply` is dropped without a call.
+    pub(crate) fn push(&self, reply: HandoverReply) {
+        let mut requests = self.lock();
+        if requests.len() < REQUESTS_MAX {
+            requests.push(reply);
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<HandoverReply> {
+        std::mem::take(&mut self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<HandoverReply>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for HandoverRequests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HandoverRequests").finish_non_exhaustive()
+    }
+}
