@@ -72,7 +72,7 @@ pub struct EnsembleSettings {
 pub struct MemberKeys {
     /// What `zab` goes by. Without initLimit and syncLimit these are 0, which a member refuses.
     pub protocol: ProtocolKeys,
-    /// What zkfast adds to Apache's protocol: `keepClientConnections`.
+    /// What zkfast adds to Apache's protocol: `keepClientConnections`, `linearizableSync`.
     pub extensions: Extensions,
     /// `multiAddress.enabled`: a server line may name several addresses; the election handshake is then Q11's V2.
     pub multi_address: bool,
@@ -109,6 +109,7 @@ impl MemberKeys {
         let protocol = protocol(set, tick_ms)?;
         let mut extensions = Extensions::ALL;
         extensions.keeps_connections = set.switch("keepClientConnections", true)?;
+        extensions.confirms_syncs = set.switch("linearizableSync", true)?;
         Ok(Self {
             extensions,
             multi_address: set.switch("multiAddress.enabled", false)?,

@@ -118,6 +118,7 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("txnLogWriter", Obeyed),
     ("txnLogWritesInFlight", Obeyed),
     ("keepClientConnections", Obeyed),
+    ("linearizableSync", Obeyed),
     ("flushDelay", Moot),
     ("maxWriteQueuePollTime", Moot),
     ("maxBatchSize", Moot),

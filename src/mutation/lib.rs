@@ -85,6 +85,10 @@ mutations! {
         ResentInSameEpoch,
         /// A leader that hands over stands for election with its whole history.
         HandoverToItself,
+        /// A leader answers a sync without a quorum's confirmation, as Apache's does.
+        SyncUnconfirmed,
+        /// The answer to a PING that was sent before a sync confirms it.
+        SyncConfirmedByOldPing,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).

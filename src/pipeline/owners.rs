@@ -138,6 +138,12 @@ impl<F: LogDisk> Owners<F> {
         self.fanout.send_to_each(|core| delivery(self.state.reader_of(core)));
     }
 
+    /// Puts requests that were under way in the last role ahead of those that it had not taken up yet.
+    pub(super) fn hold_first(&mut self, older: VecDeque<Question>) {
+        let younger = std::mem::replace(&mut self.held, older);
+        self.held.extend(younger);
+    }
+
     // Sessions
 
     /// A client that came back has abandoned the connection that it had here, if it had one: that is closed, and what

@@ -162,6 +162,8 @@ pub enum Event {
     /// On the leader: order nothing more, and step down when everything is committed. The others then elect their most up-to-date
     /// voter. Ignored unless [`Node::can_hand_over`](crate::Node::can_hand_over).
     HandOver,
+    /// On the leader: a sync of its own client waits for [`Node::sync_round`](crate::Node::sync_round) to be confirmed.
+    Confirm,
     /// On the leader: a learner's sync has come to the head of that learner's forwarded requests.
     Sync {
         /// The learner's link.

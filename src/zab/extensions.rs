@@ -21,9 +21,12 @@ pub struct Extensions {
     /// too. A leader's driver must order a transaction for each session that moves to another server: the next leader does not
     /// know where sessions live, and would accept the old requests of a connection that its client has left.
     pub keeps_connections: bool,
+    /// A leader answers a sync only after a quorum has confirmed that it still leads. For the leader's own clients the driver
+    /// waits for [`Node::is_confirmed`](crate::Node::is_confirmed).
+    pub confirms_syncs: bool,
 }
 
 impl Extensions {
     /// All of them.
-    pub const ALL: Self = Self { keeps_connections: true };
+    pub const ALL: Self = Self { keeps_connections: true, confirms_syncs: true };
 }

@@ -24,7 +24,11 @@ mod broadcast;
 mod establish;
 mod learners;
 mod lease;
+mod syncs;
 mod timeouts;
+
+use syncs::PendingSync;
+pub use syncs::PingRound;
 
 /// Links that a leader holds at once: every voter twice over (one link dying, one coming) and hundreds of observers.
 pub(crate) const LINKS_MAX: usize = 1024;
@@ -51,7 +55,7 @@ pub struct Learners {
     pub synced_non_voting_followers: usize,
     /// Observers that are up to date.
     pub synced_observers: usize,
-    /// Syncs that wait for a commit.
+    /// Syncs that wait for a commit, or for a quorum's confirmation.
     pub pending_syncs: usize,
 }
 
@@ -66,8 +70,13 @@ pub(crate) struct Leading {
     elsewhere: Voters,
     links: BTreeMap<LinkId, Progress>,
     tally: Tally,
-    /// The syncs of learners, each with the proposal that it waits for.
-    pending_syncs: VecDeque<(Zxid, LinkId)>,
+    /// The syncs of learners, oldest first.
+    pending_syncs: VecDeque<PendingSync>,
+    /// The stamp of the last PING (`lease.rs`), and that of the last one that a quorum has answered. 0 before the first.
+    ping_stamp: u64,
+    confirmed_stamp: u64,
+    /// The newest round that a sync waits for.
+    unconfirmed: Option<PingRound>,
     /// It orders nothing more, and steps down when everything is committed.
     is_draining: bool,
     looked_ms: u64,
@@ -93,6 +102,9 @@ impl Leading {
             links: BTreeMap::new(),
             tally: Tally::new(&member.quorum),
             pending_syncs: VecDeque::new(),
+            ping_stamp: 0,
+            confirmed_stamp: 0,
+            unconfirmed: None,
             is_draining: false,
             looked_ms: now_ms,
             pinged_ms: None,
@@ -215,7 +227,7 @@ impl Leading {
         {
             self.tally.forget(place);
         }
-        self.pending_syncs.retain(|(_, waiting)| *waiting != link);
+        self.pending_syncs.retain(|sync| sync.link != link);
         true
     }
 

@@ -34,7 +34,7 @@ pub use deprecated::{mutation, mutation::Mutation};
 pub use effect::{Effect, EpochFile, Service, Trouble};
 pub use event::{Event, LinkId};
 pub use extensions::{Extensions, SUSPENSION_MS_MAX};
-pub use leader::Learners;
+pub use leader::{Learners, PingRound};
 pub use members::counts_alike;
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};

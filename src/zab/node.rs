@@ -13,7 +13,7 @@ use crate::{
     election::{Elected, Election},
     event::{Event, LinkId},
     extensions::Extensions,
-    leader::{LINKS_MAX, Leading},
+    leader::{LINKS_MAX, Leading, PingRound},
     learner::Learner,
     member::{Outcome, Replica},
     quorum::QuorumError,
@@ -233,6 +233,20 @@ impl Node {
     /// driver has installed a snapshot that proves to have all of it, it takes no DIFF and no TRUNC.
     pub fn has_diverged(&self) -> bool {
         matches!(&self.state, State::Member(member, _) if member.has_diverged)
+    }
+
+    /// On a leader: what must be confirmed before a sync of its own client, which arrives now, is answered; `None` if nothing.
+    /// The driver delivers [`Event::Confirm`] next. The commit of a later proposal confirms it as well.
+    pub fn sync_round(&self) -> Option<PingRound> {
+        match &self.state {
+            State::Member(member, MemberState::Leading(leading)) => leading.round_for(member, None),
+            State::Alone(_) | State::Member(..) => None,
+        }
+    }
+
+    /// Whether a quorum has confirmed this leader since `round`, which must be of its present epoch.
+    pub fn is_confirmed(&self, round: PingRound) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Leading(leading)) if leading.is_confirmed(round))
     }
 
     /// Whether this server leads, and the followers that are up to date are a quorum without it.
@@ -507,7 +521,8 @@ fn step_leading(
         Event::EpochSaved { file, epoch } => leading.epoch_saved(member, file, epoch, now_ms, effects),
         Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
-        Event::Sync { link } => leading.sync(member, link, effects),
+        Event::Sync { link } => leading.sync(member, link, now_ms, effects),
+        Event::Confirm => leading.confirm(now_ms, effects),
         Event::RevalidateAnswer { link, session, valid } => {
             leading.answer_revalidation(link, Packet::RevalidateAnswer { session, valid }, effects);
         }

@@ -62,6 +62,8 @@ pub(crate) struct Progress {
     pub(crate) new_leader_ms: u64,
     /// When the newest packet that it has answered was sent: it followed this leader then.
     pub(crate) followed_ms: Option<u64>,
+    /// The stamp of the newest PING that it has answered; 0 before the first.
+    pub(crate) answered_stamp: u64,
     /// When its unanswered requests for a lease arrived, oldest first.
     pub(crate) lease_requests: VecDeque<u64>,
     received_ms: u64,
@@ -80,6 +82,7 @@ impl Progress {
             acked: Zxid::ZERO,
             new_leader_ms: now_ms,
             followed_ms: None,
+            answered_stamp: 0,
             lease_requests: VecDeque::new(),
             received_ms: now_ms,
             watched: None,

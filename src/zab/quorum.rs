@@ -131,6 +131,17 @@ impl Quorum {
         })
     }
 
+    /// The highest value that a deciding set has reached, given values with the places of their voters.
+    pub(crate) fn reached(&self, values: impl Iterator<Item = (u64, usize)>) -> Option<u64> {
+        let mut values: Vec<_> = values.collect();
+        values.sort_unstable();
+        let mut counted = Voters::NONE;
+        values.into_iter().rev().find_map(|(value, place)| {
+            counted = counted.with(place);
+            self.decides(counted).then_some(value)
+        })
+    }
+
     /// Whether these voters may decide.
     pub fn decides(&self, set: Voters) -> bool {
         match &self.rule {

@@ -11,7 +11,7 @@ use crate::cores::messages::ReplyAddress;
 use crate::pipeline::{
     options::LogDisk,
     owners::Owners,
-    questions::{LaterAnswer, Queued},
+    questions::{LaterAnswer, Question},
     state::Proposal,
 };
 use std::collections::VecDeque;
@@ -21,14 +21,31 @@ use zkfast_wire::{
     Decoder, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
     quorum::{ForwardedRequest, touches},
 };
-use zkfast_zab::{Event, LinkId};
+use zkfast_zab::{Event, LinkId, PingRound};
 
 /// The state of a server that orders writes.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LeaderRole {
     /// Answers that wait until everything proposed ahead of them is applied, oldest first.
-    waiting: VecDeque<Queued<Zxid>>,
+    waiting: VecDeque<Waiting>,
     pub(super) learners: LearnersClients,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    /// The last proposal before it.
+    after: Zxid,
+    /// Of a sync: a quorum must confirm this leader, too.
+    round: Option<PingRound>,
+    answer: LaterAnswer,
+}
+
+impl Waiting {
+    fn is_ready<F: LogDisk>(&self, owners: &Owners<F>) -> bool {
+        let node = owners.replication.node();
+        self.after <= owners.state.last_applied()
+            && self.round.is_none_or(|round| self.after < node.committed() || node.is_confirmed(round))
+    }
 }
 
 /// Validates a request into a transaction, or an error transaction, and gives it the next zxid.
@@ -65,11 +82,21 @@ impl LeaderRole {
 
     /// Whether an answer must leave before this transaction is applied.
     pub(super) fn has_waiting_before(&self, zxid: Zxid) -> bool {
-        self.waiting.front().is_some_and(|waiting| waiting.behind < zxid)
+        self.waiting.front().is_some_and(|waiting| waiting.after < zxid)
     }
 
-    pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &Owners<F>, answer: LaterAnswer) {
-        self.waiting.push_back(Queued { behind: owners.state.last_ordered(), answer });
+    pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
+        let is_sync = matches!(answer, LaterAnswer::Synced { .. });
+        let round = is_sync.then(|| owners.replication.node().sync_round()).flatten();
+        if round.is_some() {
+            owners.deliver(Event::Confirm);
+        }
+        self.waiting.push_back(Waiting { after: owners.state.last_ordered(), round, answer });
+    }
+
+    /// The role ends with everything committed. Returns the syncs that no quorum has confirmed, and what stands after them.
+    pub(super) fn take_waiting(&mut self) -> VecDeque<Question> {
+        self.waiting.drain(..).map(|waiting| Question::Later(waiting.answer)).collect()
     }
 
     /// Answers in turn; but while the log waits for free space, the requests of other sessions are not waited for.
@@ -94,9 +121,8 @@ impl LeaderRole {
     /// Answers what waited for everything ahead of it to be applied. Called when the batch with all that has been
     /// pushed and nothing later has, so that the answer stands in the lane just where it stands in the order.
     pub(super) fn answer_waiting<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
-        let applied = owners.state.last_applied();
-        while let Some(queued) = self.waiting.pop_front_if(|queued| queued.behind <= applied) {
-            owners.answer_now(queued.answer);
+        while let Some(waiting) = self.waiting.pop_front_if(|waiting| waiting.is_ready(owners)) {
+            owners.answer_now(waiting.answer);
         }
     }
 

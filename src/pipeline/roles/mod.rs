@@ -195,8 +195,11 @@ impl ServingRole {
             Self::Leader(leader) => {
                 owners.push_batch();
                 leader.answer_waiting(owners);
-                let is_answered = owners.state.pending_count() == 0 && !leader.has_waiting();
-                assert!(is_answered, "a leader steps down when all that it ordered is committed");
+                assert!(
+                    owners.state.pending_count() == 0,
+                    "a leader steps down when all that it ordered is committed"
+                );
+                owners.hold_first(leader.take_waiting());
                 LearnerRole::default()
             }
             Self::Learner(learner) => {

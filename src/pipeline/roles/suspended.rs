@@ -110,10 +110,9 @@ impl Suspension {
         let forwarded = &mut learner.forwarded;
         carry_sessions_over(owners, forwarded, leads);
         let asked = if leads {
-            // What is held already was never forwarded, so it is younger.
-            let younger = std::mem::replace(&mut owners.held, forwarded.take_unanswered().into());
-            owners.held.extend(forwarded.take_revalidations());
-            owners.held.extend(younger);
+            owners.hold_first(
+                forwarded.take_unanswered().into_iter().chain(forwarded.take_revalidations()).collect(),
+            );
             owners.held.len()
         } else {
             let requests = forwarded.to_ask_again();

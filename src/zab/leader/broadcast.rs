@@ -1,6 +1,6 @@
 //! Writes while the epoch is established: proposed, acknowledged by a quorum, committed in their order.
 
-use super::Leading;
+use super::{Leading, syncs::PendingSync};
 use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
@@ -9,10 +9,6 @@ use crate::{
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid};
-
-/// Syncs that wait for a commit at once. Each belongs to a request of a learner's client, whose number in flight the
-/// edge bounds; beyond this the learner's link is closed.
-const PENDING_SYNCS_MAX: usize = 65_536;
 
 impl Leading {
     /// The place of the next proposal: e:1 opens the epoch. The last counter of an epoch is never used (S25,
@@ -91,7 +87,7 @@ impl Leading {
         let first = member.tail.after(member.committed).expect("what is acknowledged was appended");
         assert!(first.epoch() == self.epoch, "history was committed when the epoch was established");
         let mut next = first;
-        while let Some((after, link)) = self.pending_syncs.pop_front_if(|(after, _)| *after <= last) {
+        while let Some(PendingSync { after, link, .. }) = self.take_sync(last) {
             if after >= next {
                 self.send_commits(next, after, effects);
                 next = Zxid(after.0 + 1);
@@ -131,20 +127,6 @@ impl Leading {
             } else {
                 effects.push(Effect::SendInforms { link, first, last });
             }
-        }
-    }
-
-    /// `Leader.processSync`: at once if nothing is outstanding, else after the last proposal so far (S23).
-    pub(crate) fn sync(&mut self, member: &Replica, link: LinkId, effects: &mut Vec<Effect>) {
-        if !self.links.contains_key(&link) {
-            return;
-        }
-        if member.committed == member.tail.appended() || Mutation::SyncAnsweredEarly.is_on() {
-            effects.push(Effect::Send { link, packet: Packet::Sync });
-        } else if self.pending_syncs.len() < PENDING_SYNCS_MAX {
-            self.pending_syncs.push_back((member.tail.appended(), link));
-        } else {
-            self.close(link, Trouble::TooMany, effects);
         }
     }
 }

@@ -9,21 +9,18 @@ use crate::{
     event::LinkId,
     member::Replica,
     progress::Stage,
-    quorum::Voters,
 };
 use zkfast_wire::{Packet, Zxid, quorum::LEASE_SESSION};
 
 /// Lease requests of one learner that wait for a quorum. A learner has far fewer outstanding.
 const LEASE_REQUESTS_MAX: usize = 1024;
 
-/// The zxid of a PING that is sent at this time. Learners of every kind echo it, and read nothing into it.
-const fn token(sent_ms: u64) -> Zxid {
-    Zxid(i64::MIN + sent_ms.cast_signed())
-}
+/// A PING's stamp is the time of sending, milliseconds, above so many bits that number the PINGs of one millisecond.
+const SEQUENCE_BITS: u32 = 16;
 
-/// When the PING with this zxid was sent, if it is a [`token`] of the past.
-fn sent_ms(token: Zxid, now_ms: u64) -> Option<u64> {
-    Some(token.0.abs_diff(i64::MIN)).filter(|sent_ms| *sent_ms <= now_ms)
+/// The zxid of the PING with this stamp. Learners of every kind echo it, and read nothing into it.
+const fn token(stamp: u64) -> Zxid {
+    Zxid(i64::MIN + stamp.cast_signed())
 }
 
 impl Leading {
@@ -33,13 +30,18 @@ impl Leading {
         self.renew_leases(member, now_ms, effects);
     }
 
+    pub(super) fn ping_voters(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.ping(|place| place.is_some(), now_ms, effects);
+    }
+
     fn ping(&mut self, is_asked: fn(Option<usize>) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
         self.pinged_ms = Some(now_ms);
+        self.ping_stamp = (self.ping_stamp + 1).max(now_ms << SEQUENCE_BITS);
         for (link, progress) in &self.links {
             if progress.stage == Stage::Active && is_asked(progress.place) {
                 effects.push(Effect::Send {
                     link: *link,
-                    packet: Packet::Ping { zxid: token(now_ms), touched: None },
+                    packet: Packet::Ping { zxid: token(self.ping_stamp), touched: None },
                 });
             }
         }
@@ -53,10 +55,17 @@ impl Leading {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(sent_ms) = sent_ms(echoed, now_ms) else { return };
+        let stamp = echoed.0.abs_diff(i64::MIN);
+        if stamp > self.ping_stamp {
+            // No token of this leader.
+            return;
+        }
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
-        progress.followed_ms = progress.followed_ms.max(Some(sent_ms));
+        progress.followed_ms = progress.followed_ms.max(Some(stamp >> SEQUENCE_BITS));
+        progress.answered_stamp = progress.answered_stamp.max(stamp);
         self.renew_leases(member, now_ms, effects);
+        self.note_confirmations(member, now_ms, effects);
+        self.answer_syncs(member, effects);
     }
 
     /// A learner asks for its lease. It is answered once a quorum is known to have followed this leader when it asked.
@@ -77,7 +86,7 @@ impl Leading {
         requests.push_back(now_ms);
         self.grant_leases(member, link, now_ms, effects);
         if !self.links[&link].lease_requests.is_empty() && self.pinged_ms != Some(now_ms) {
-            self.ping(|place| place.is_some(), now_ms, effects);
+            self.ping_voters(now_ms, effects);
         }
     }
 
@@ -108,13 +117,8 @@ impl Leading {
     fn followed_by_quorum_ms(&self, member: &Replica, also: Option<usize>, now_ms: u64) -> Option<u64> {
         let voters =
             self.links.values().filter_map(|progress| Some((progress.followed_ms?, progress.place?)));
-        let mut voters: Vec<_> =
-            voters.chain([self.own_place].into_iter().chain(also).map(|place| (now_ms, place))).collect();
-        voters.sort_unstable();
-        let mut counted = Voters::NONE;
-        voters.into_iter().rev().find_map(|(followed_ms, place)| {
-            counted = counted.with(place);
-            member.quorum.decides(counted).then_some(followed_ms)
-        })
+        member
+            .quorum
+            .reached(voters.chain([self.own_place].into_iter().chain(also).map(|place| (now_ms, place))))
     }
 }
