@@ -73,7 +73,7 @@ fn a_frozen_leader_that_wakes_up_leads_no_more() {
     cluster.await_all();
     assert_ne!(cluster.leader(), old);
     load.await_writes(100);
-    load.finish(&cluster, Syncs::MayMeetADeposedLeader);
+    load.finish(&cluster, Syncs::after_a_cut(&cluster));
     cluster.stop(old);
 }
 
@@ -101,7 +101,7 @@ fn frozen_servers_lose_nothing() {
             frozen + 1
         );
     }
-    let report = load.finish(&cluster, Syncs::MayMeetADeposedLeader);
+    let report = load.finish(&cluster, Syncs::after_a_cut(&cluster));
     let gap = report.history.longest_gap();
     println!("frozen servers: longest gap between writes {:.3} s", gap.as_secs_f64());
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);

@@ -7,7 +7,7 @@
 //! write without an answer may stand in it once, or not at all. Reads behind a sync are held to real time too, plain
 //! reads only to the order of their session, as ZooKeeper promises.
 //!
-//! Two limits are ZooKeeper's. A sync asks the leader without asking whether it still leads: while a partition lasts, a
+//! Two limits are Apache's. A sync asks the leader without asking whether it still leads: while a partition lasts, a
 //! leader that does not know yet that it was deposed answers with what it has. [`Syncs`] says what a test may expect.
 //! And a leader of Apache's answers the syncs of its own clients like reads: it has told its followers of a commit
 //! before it applies it itself (`Leader.tryToCommit`), and its CommitProcessor waits for syncs of a learner's clients
@@ -17,6 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+use support::{Kind, cluster::Cluster};
 use zkfast_wire::Zxid;
 
 /// What was asked.
@@ -70,6 +71,14 @@ pub enum Syncs {
     AreFresh,
     /// One was.
     MayMeetADeposedLeader,
+}
+
+impl Syncs {
+    /// What holds although a living leader was cut off. A leader of zkfast's has a quorum confirm it.
+    pub fn after_a_cut(cluster: &Cluster) -> Self {
+        let has_apache = (0..cluster.size()).any(|index| cluster.kind(index) == Kind::Apache);
+        if has_apache { Self::MayMeetADeposedLeader } else { Self::AreFresh }
+    }
 }
 
 /// Everything that clients did.

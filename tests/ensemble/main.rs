@@ -15,6 +15,7 @@ mod diverged;
 mod failover;
 mod guide;
 mod history;
+mod leader_changes;
 mod leases;
 mod lifetimes;
 mod limits;

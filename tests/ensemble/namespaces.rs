@@ -105,6 +105,6 @@ fn run(network: &Network) {
     let writes = load.await_write_after(healed);
     println!("a write {:.3} s after all links came back", writes.as_secs_f64());
     cluster.await_all();
-    let report = load.finish(&cluster, Syncs::MayMeetADeposedLeader);
+    let report = load.finish(&cluster, Syncs::after_a_cut(&cluster));
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }

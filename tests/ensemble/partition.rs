@@ -43,7 +43,7 @@ fn an_isolated_leader_stops_serving_within_sync_limit() {
     assert!(time < limit, "{time:?} is more than {limit:?}");
     cluster.heal();
     cluster.await_all();
-    let report = load.finish(&cluster, Syncs::MayMeetADeposedLeader);
+    let report = load.finish(&cluster, Syncs::after_a_cut(&cluster));
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }
 
@@ -95,7 +95,7 @@ fn partitions_and_healing_lose_nothing() {
         cluster.await_all();
         println!("round {round}: {story}; a write {:.3} s after healing", writes.as_secs_f64());
     }
-    let report = load.finish(&cluster, Syncs::MayMeetADeposedLeader);
+    let report = load.finish(&cluster, Syncs::after_a_cut(&cluster));
     println!(
         "{} writes acknowledged, longest gap {:.3} s, {} sessions expired",
         report.history.acknowledged().len(),

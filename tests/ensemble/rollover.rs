@@ -30,13 +30,13 @@ enum Asked {
 }
 
 /// Writes, syncs and reads of one client on one connection that never ends. A set goes by the version before, so that
-/// none can be left out, overtaken or done twice.
-fn keep_busy(mut client: Client, path: &str, versions: i32) -> Client {
+/// none can be left out, overtaken or done twice. It goes on while `wants_more` of the number of sets so far.
+pub fn keep_busy(mut client: Client, path: &str, mut wants_more: impl FnMut(i32) -> bool) -> Client {
     let mut asked = VecDeque::new();
     let mut next = 0;
     let mut answered = 0;
-    while answered < versions {
-        while asked.len() < UNDER_WAY && next < versions {
+    loop {
+        while asked.len() < UNDER_WAY && wants_more(next) {
             client.submit(OpCode::SetData, &client::set(path, Some(&next.to_be_bytes()), next));
             next += 1;
             asked.push_back(Asked::Set(next));
@@ -46,6 +46,9 @@ fn keep_busy(mut client: Client, path: &str, versions: i32) -> Client {
             }
             client.submit(OpCode::GetData, &client::path_watch(path, false));
             asked.push_back(Asked::Get(next));
+        }
+        if asked.is_empty() {
+            return client;
         }
         client.flush().expect("the connection stays");
         let Some(Incoming::Reply { err, body, .. }) = client.next() else {
@@ -68,11 +71,6 @@ fn keep_busy(mut client: Client, path: &str, versions: i32) -> Client {
             Asked::Sync => {}
         }
     }
-    for _ in asked {
-        let answer = client.next();
-        assert!(matches!(answer, Some(Incoming::Reply { err: 0, .. })), "{answer:?}");
-    }
-    client
 }
 
 /// Danger (S25): at the end of an epoch clients lose their connections, or a request that was under way is lost, done
@@ -100,7 +98,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
                     let path = format!("/busy-{index}-{copy}");
                     let mut client = client;
                     client.create(&path, b"", 0).expect("a node");
-                    keep_busy(client, &path, VERSIONS).close();
+                    keep_busy(client, &path, |sets| sets < VERSIONS).close();
                 });
             }
         }

@@ -4,6 +4,7 @@ mod differential;
 mod directories;
 mod drop_in;
 mod examples;
+mod leader_changes;
 mod links;
 mod recipes;
 mod sasl;

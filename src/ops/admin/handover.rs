@@ -4,7 +4,7 @@ use super::{
     HttpCaller, Service, TIMEOUT,
     backup::Job,
     commands,
-    http::{Answer, json},
+    content::{Answer, json},
 };
 use crate::cores::{
     audit::{AuditResult, Audited},

@@ -1,12 +1,8 @@
 //! What is sent when nothing goes wrong, packet by packet: by a server that looks, by a learner, and by a leader with a
 //! follower and an observer.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
+use crate::story::*;
 use bytes::Bytes;
-use story::*;
 use zkfast_wire::{
     Ensemble, Epoch, Notification, Packet, ServerId, SessionId, Zxid,
     quorum::{ForwardedRequest, LearnerInfo},

@@ -1,10 +1,6 @@
 //! Clients do not notice a leader change: suspension, handover, and syncs that a quorum confirms.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
-use story::*;
+use crate::story::*;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
     quorum::{LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},

@@ -1,10 +1,6 @@
 //! A lease starts when something is sent, and counts only once it is answered.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
-use story::*;
+use crate::story::*;
 use zkfast_wire::{Packet, Zxid, quorum::LEASE_SESSION};
 use zkfast_zab::{Effect, Event, LinkId};
 

@@ -1,11 +1,7 @@
 //! The data-loss bugs that others shipped, each as a short story that must end well. The simulator (`tests/simulators/sim`)
 //! searches for such stories; these are the ones that are known.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
-use story::*;
+use crate::story::*;
 use zkfast_wire::{Ensemble, Epoch, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Service, Tail, Trouble};
 

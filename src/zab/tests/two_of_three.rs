@@ -1,11 +1,7 @@
 //! Two of three must come to a quorum, whatever the third left them with: two whole servers with instant links between them.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
+use crate::story::*;
 use std::collections::VecDeque;
-use story::*;
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail, Trouble};
 

@@ -1,11 +1,7 @@
 //! What ends a wait, and with whom a server does not go on: silence, lag, refusals, names that are taken. Ticks are of 2 s,
 //! initLimit is 10 and syncLimit 5.
 
-#![allow(missing_docs, reason = "a test")]
-
-mod story;
-
-use story::*;
+use crate::story::*;
 use zkfast_wire::{Ensemble, Epoch, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{
     Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Service, Tail, Trouble,

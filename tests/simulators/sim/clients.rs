@@ -1,4 +1,4 @@
-//! What clients asked of a server and wait for, over the end of an epoch too (row S25).
+//! What clients asked of a server and wait for, over leader changes too (row S25).
 
 use super::{checks::Check, plan::Sabotage, records::session_of, world::World};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use std::{
     collections::{HashSet, VecDeque},
     ops::Range,
 };
-use zkfast_wire::{Decoder, SessionId, TxnHeader, quorum::ForwardedRequest};
+use zkfast_wire::{Decoder, SessionId, TxnHeader, Zxid, quorum::ForwardedRequest};
 use zkfast_zab::{Event, Node, Service};
 
 /// Requests that the clients of one server have under way at once.
@@ -18,6 +18,8 @@ struct Asked {
     session: SessionId,
     payload: u64,
     op: i32,
+    /// What any server had committed when it was made.
+    committed: Zxid,
 }
 
 impl Asked {
@@ -26,7 +28,7 @@ impl Asked {
     }
 
     fn to_event(self) -> Event {
-        let Self { session, payload, op } = self;
+        let Self { session, payload, op, .. } = self;
         let body = Bytes::copy_from_slice(&payload.to_be_bytes());
         Event::Forward {
             request: Box::new(ForwardedRequest { session, cxid: 1, op, body, identities: Vec::new() }),
@@ -70,7 +72,24 @@ impl World {
             return self.step(server, Event::Revalidate { session, timeout_ms: 4000 });
         }
         let op = if !leads && self.rng.chance(15) { ForwardedRequest::SYNC } else { 1 };
-        let asked = Asked { session, payload, op };
+        self.ask(server, session, payload, op)
+    }
+
+    /// A client of this learner syncs.
+    pub fn sync(&mut self, server: usize) -> Check {
+        self.next_payload += 1;
+        let payload = self.next_payload;
+        self.ask(
+            server,
+            session_of(server, self.servers[server].life, payload),
+            payload,
+            ForwardedRequest::SYNC,
+        )
+    }
+
+    fn ask(&mut self, server: usize, session: SessionId, payload: u64, op: i32) -> Check {
+        let leads = self.servers[server].serving == Some(Service::Leading);
+        let asked = Asked { session, payload, op, committed: self.checks.committed_last() };
         self.asked_by.insert(payload, session);
         let state = &mut self.servers[server];
         let is_full = leads && state.node.as_ref().and_then(Node::next_zxid).is_none();
@@ -148,12 +167,18 @@ impl World {
     }
 
     /// The oldest sync is complete.
-    pub fn sync_answered(&mut self, server: usize) {
-        let clients = &mut self.servers[server].clients;
-        if let Some(oldest) = clients.asked.iter().position(Asked::is_sync) {
-            let asked = clients.asked.remove(oldest).expect("found above");
-            clients.owed.remove(&asked.payload);
+    pub fn sync_answered(&mut self, server: usize) -> Check {
+        let state = &mut self.servers[server];
+        let Some(oldest) = state.clients.asked.iter().position(Asked::is_sync) else { return Ok(()) };
+        let asked = state.clients.asked.remove(oldest).expect("found above");
+        state.clients.owed.remove(&asked.payload);
+        let has = state.node.as_ref().map_or(Zxid::ZERO, Node::committed);
+        if has < asked.committed && self.plan.extensions && !self.checks.is_history_lost {
+            let story =
+                format!("server {server} has {has} after a sync that was made after {}", asked.committed);
+            return self.violated("SyncIsLinearizable", story);
         }
+        Ok(())
     }
 
     /// The number of the request that a record came of.

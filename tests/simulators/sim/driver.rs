@@ -39,7 +39,9 @@ impl World {
             }
             Effect::Replay { through } => self.apply(server, through)?,
             Effect::Truncate { zxid } => {
-                self.drop_clients(server);
+                if self.servers[server].applied > self.servers[server].disk.count_through(zxid) {
+                    self.drop_clients(server);
+                }
                 self.servers[server].flush_generation += 1;
                 self.servers[server].flushing = false;
                 self.servers[server].busy = true;
@@ -329,6 +331,7 @@ impl World {
                 return self.step(server, Event::PeerDown { peer });
             }
             What::Client => return self.client(server),
+            What::HandOver => return self.step(server, Event::HandOver),
             What::AskAgain => return self.ask_again(server),
             What::Prove => self.prove(server),
             What::Snapshot => {
@@ -519,7 +522,7 @@ impl World {
     fn sync_done(&mut self, server: usize) -> Check {
         let link = self.links.iter().rposition(|link| link.ends[0] == server && link.open[0]);
         let link = link.expect("a sync is answered on an open link");
-        self.sync_answered(server);
+        self.sync_answered(server)?;
         let promised = self.promised_syncs.get_mut(&link).and_then(|syncs| syncs.pop_front());
         let promised = promised.expect("a sync that was asked for");
         let committed = self.servers[server].node.as_ref().map_or(Zxid::ZERO, Node::committed);

@@ -19,6 +19,7 @@ impl World {
                 let fault = *self.rng.pick(&self.plan.faults.clone());
                 self.fault(fault);
                 self.lose_disks();
+                self.plan_handover();
                 let every_us = self.plan.fault_every_us;
                 let delay_us = self.rng.below(2 * every_us);
                 self.after(delay_us, Whom::World(Deed::Fault), What::Tick);
@@ -96,6 +97,14 @@ impl World {
                 let span_us = self.rng.between(20_000, 2 * SYNC_LIMIT_TICKS * TICK_MS * 1000);
                 self.pause(server, span_us);
             }
+        }
+    }
+
+    /// Some time before the next fault, so that this may strike at any step of the handover.
+    fn plan_handover(&mut self) {
+        if let Some(leader) = self.leader().filter(|_| self.plan.handovers) {
+            let delay_us = self.loss_rng.below(self.plan.fault_every_us);
+            self.after(delay_us, self.whom(leader), What::HandOver);
         }
     }
 

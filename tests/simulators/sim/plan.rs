@@ -113,6 +113,10 @@ pub struct Plan {
     /// without them.
     pub loses_epoch_files: bool,
     pub loss: Loss,
+    /// All servers have zkfast's extensions of the protocol.
+    pub extensions: bool,
+    /// Leaders are asked to hand over, about as often as faults happen.
+    pub handovers: bool,
 }
 
 /// Every so many seeds the servers have real trees and real files: such a schedule costs some twenty others.
@@ -148,6 +152,8 @@ impl Plan {
             // Dice of its own: the seeds that are known for something keep it.
             leaves_down: Rng::new(!seed).chance(50),
             loses_epoch_files: Rng::new(seed.rotate_left(32)).chance(30),
+            extensions: Rng::new(seed.rotate_left(8)).chance(80),
+            handovers: Rng::new(seed.rotate_left(40)).chance(60),
             loss: match Rng::new(seed.rotate_left(16)).below(10) {
                 0 => Loss::One,
                 1 if seed % REAL_EVERY != REAL_EVERY - 1 => Loss::Any,
@@ -177,6 +183,8 @@ impl Plan {
             leaves_down: false,
             loses_epoch_files: false,
             loss: Loss::Never,
+            extensions: true,
+            handovers: false,
             ..Self::from_seed(seed)
         }
     }

@@ -135,6 +135,15 @@ impl Story {
         self.world.run(until_us, |_| false)
     }
 
+    fn link(&self, learner: usize, leader: usize) -> usize {
+        let mut links = self.world.links.iter();
+        links.rposition(|link| link.ends == [learner, leader] && link.open == [true; 2]).expect("it follows")
+    }
+
+    fn break_link(&mut self, learner: usize, leader: usize) {
+        self.world.break_link(self.link(learner, leader));
+    }
+
     fn slow(&mut self, server: usize) {
         self.world.servers[server].slow_until_us = u64::MAX;
     }
@@ -363,6 +372,71 @@ fn clients_wait_over_the_end_of_an_epoch(plan: Plan) -> Check {
     story.end()
 }
 
+/// Leaders hand over and die while all servers' clients write. Only a dead server's clients lose their connections.
+fn clients_wait_over_leader_changes(plan: Plan) -> Check {
+    let mut story =
+        Story::start(Plan { voters: 5, observers: 1, diff_records_max: 0, latency_us_max: 3_000, ..plan })?;
+    let drops = |world: &World| world.servers.iter().map(|server| server.clients.drops).collect::<Vec<_>>();
+    for round in 0..6 {
+        story.settle()?;
+        let (old, mut before) = (story.leader(), drops(&story.world));
+        for asked in 0..40 * 6 {
+            story.world.after(asked * 200, story.world.whom(asked as usize % 6), What::Client);
+        }
+        story.pass(10_000)?;
+        if round % 2 == 0 {
+            story.world.after(0, story.world.whom(old), What::HandOver);
+        } else {
+            story.world.kill(old);
+            before[old] = 0;
+        }
+        story.another_leads(old)?;
+        story
+            .until("all answers", |world| world.servers.iter().all(|server| server.clients.are_content()))?;
+        story.pass(100_000)?;
+        if drops(&story.world) != before {
+            return story.world.violated("KeptIsAnswered", format!("a connection is lost in round {round}"));
+        }
+        story.world.start(old)?;
+    }
+    story.end()
+}
+
+/// A follower's link breaks while its request waits for a commit, and the same leader goes on.
+fn a_broken_link_repeats_no_request(plan: Plan) -> Check {
+    let mut story = Story::start(plan)?;
+    let (leader, others) = (story.leader(), story.others());
+    story.hang(leader);
+    story.hang(others[1]);
+    (0..4).for_each(|_| story.ask(others[0]));
+    story.pass(5_000)?;
+    story.break_link(others[0], leader);
+    story.pass(100_000)?;
+    story.end()
+}
+
+/// The leader and one of four followers are cut off unawares, while the others elect a leader and write.
+fn a_deposed_leader_answers_no_sync(plan: Plan) -> Check {
+    let mut story = Story::start(Plan { voters: 5, ..plan })?;
+    let (old, others) = (story.leader(), story.others());
+    story.world.sync(others[0])?;
+    story.pass(5_000)?;
+    let is_inside = |server: usize| server == old || server == others[0];
+    story.world.block(|from, to| is_inside(from) != is_inside(to));
+    for outside in &others[1..] {
+        let link = story.link(*outside, old);
+        story.world.after(0, story.world.whom(*outside), What::LinkDown { link });
+    }
+    story.another_leads(old)?;
+    let before = story.world.checks.committed().len();
+    (0..8).for_each(|_| story.ask(others[1]));
+    story.until("a commit", |world| world.checks.committed().len() > before)?;
+    assert!(story.world.servers[others[0]].serving.is_some(), "it has not noticed yet");
+    story.world.sync(others[0])?;
+    story.pass(5_000)?;
+    story.end()
+}
+
 /// An isolated leader serves no longer than syncLimit.
 fn an_isolated_leader_stops(plan: Plan) -> Check {
     let mut story = Story::start(plan)?;
@@ -405,11 +479,7 @@ fn a_broken_link_costs_no_transaction(plan: Plan) -> Check {
         story.ask(leader);
         story.pass(100)?;
         if round == 25 {
-            let link = (0..story.world.links.len()).rfind(|link| {
-                story.world.links[*link].ends == [others[0], leader]
-                    && story.world.links[*link].open == [true; 2]
-            });
-            story.world.break_link(link.expect("it follows"));
+            story.break_link(others[0], leader);
         }
     }
     story.settle()?;
@@ -552,6 +622,18 @@ const KNOWN: &[Known] = &[
         story: clients_wait_over_the_end_of_an_epoch,
         broken_by: Driver(Sabotage::ReplayedUnclaimed),
     },
+    Known { ids: "Q59", story: clients_wait_over_leader_changes, broken_by: Zab(Mutation::HandoverToItself) },
+    Known {
+        ids: "Q59",
+        story: a_broken_link_repeats_no_request,
+        broken_by: Zab(Mutation::ResentInSameEpoch),
+    },
+    Known { ids: "S23", story: a_deposed_leader_answers_no_sync, broken_by: Zab(Mutation::SyncUnconfirmed) },
+    Known {
+        ids: "S23",
+        story: a_deposed_leader_answers_no_sync,
+        broken_by: Zab(Mutation::SyncConfirmedByOldPing),
+    },
     Known { ids: "2247 Q58 Q59", story: an_isolated_leader_stops, broken_by: Zab(Mutation::NeverStepsDown) },
     Known {
         ids: "2247",
@@ -587,7 +669,7 @@ const SEEDS: u64 = 12;
 fn history_across_an_image_is_noticed_twice() {
     for seed in 0..SEEDS {
         for sabotage in [None, Some(Sabotage::HistoryAcrossImages)] {
-            let plan = Plan { sabotage, ..plan(seed) };
+            let plan = Plan { sabotage, extensions: false, ..plan(seed) };
             if let Err(violation) = schedule::guarded(|| history_is_not_told_across_an_image(plan)) {
                 panic!("seed {seed}, {sabotage:?}: {}: {}", violation.invariant, violation.story);
             }

@@ -24,7 +24,15 @@ fn no_schedule_breaks_an_invariant() {
 fn every_mutation_is_caught() {
     // Chance seldom makes a snapshot of a state that is taken back: `scenarios` does. Nor does it bring a promise that is given
     // twice to bear: `a_promise_is_given_once` in `src/zab/tests/waits.rs` tells of that.
-    let told = [Mutation::CutBelowSnapshot, Mutation::EpochAckedTwice];
+    // Those of the extensions have their stories, too.
+    let told = [
+        Mutation::CutBelowSnapshot,
+        Mutation::EpochAckedTwice,
+        Mutation::ResentInSameEpoch,
+        Mutation::HandoverToItself,
+        Mutation::SyncUnconfirmed,
+        Mutation::SyncConfirmedByOldPing,
+    ];
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
@@ -36,7 +44,12 @@ fn every_mutation_is_caught() {
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {
-            let plan = Plan { mutation: Some(mutation), ..Plan::from_seed(seed) };
+            let plan = Plan {
+                mutation: Some(mutation),
+                extensions: false,
+                handovers: false,
+                ..Plan::from_seed(seed)
+            };
             schedule::run(&plan).err().map(|violation| (seed, violation))
         });
         let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));

@@ -19,7 +19,8 @@ use std::{
 };
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, ServerId, SessionId, Zxid};
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, LinkId, Node, ProtocolKeys, Quorum, RecoveredHistory, Service, Trouble,
+    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, Quorum, RecoveredHistory,
+    Service, Trouble,
 };
 
 /// tickTime of all servers: short, so that a schedule of seconds holds many elections.
@@ -95,6 +96,8 @@ pub enum What {
     Healthy,
     /// A client comes with a request.
     Client,
+    /// An operator asks for a handover.
+    HandOver,
     /// What clients asked in the last epoch is asked again.
     AskAgain,
     Snapshot,
@@ -404,7 +407,10 @@ impl World {
         }
         let state = &mut self.servers[server];
         let recovered = state.found.take().unwrap_or_else(|| state.disk.recovered());
-        let node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
+        let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
+        if self.plan.extensions {
+            node.set_extensions(Extensions::ALL);
+        }
         let state = &mut self.servers[server];
         state.applied = state.disk.entries().len();
         state.known = state.disk.proven();

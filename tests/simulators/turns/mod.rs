@@ -117,6 +117,25 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     assert!(runs < 100 || much && is_strained, "nothing much happened");
 }
 
+/// Q59, S12, S23. Danger: a leader change disconnects a client, repeats its write, or lets an old one land late; or a deposed
+/// leader answers a sync. Ordinary plans seldom come to these.
+#[test]
+fn clients_do_not_notice_leader_changes() {
+    for seed in seeds(15) {
+        for focus in
+            [Plan::with_leader_changes, Plan::with_moves_at_leader_changes, Plan::with_deposed_leaders]
+        {
+            let plan = Plan { left_out: left_out(), ..focus(Plan::from_seed(seed)) };
+            if let Err(trouble) = try_run(&plan) {
+                if setting("ZKFAST_TURNS_SEED").is_some() {
+                    tell(plan.clone(), &trouble);
+                }
+                panic!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
+            }
+        }
+    }
+}
+
 /// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.
 #[test]
 fn the_last_copy_of_the_data_stays() {

@@ -50,6 +50,9 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
     ("EndToldEarly", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 40),
     ("UnknownToldEnded", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 61),
     ("OwnerAloneHeard", Plan::with_stalls, 847),
+    ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 0),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 0),
     ("TouchesUnawaited", Plan::with_stalls, 357),
 ];
 

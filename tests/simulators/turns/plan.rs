@@ -42,9 +42,14 @@ pub enum Fault {
     StoppedProcess,
     /// Somebody sets a server's calendar.
     Calendar,
+    /// The leader is asked to hand over.
+    Handover,
+    /// The leader is killed, if all servers serve.
+    KillLeader,
 }
 
 impl Fault {
+    /// But for those that need a leader, which plans add.
     const ALL: [Self; 14] = [
         Self::Crash,
         Self::CrashAll,
@@ -69,7 +74,7 @@ impl Fault {
 
     /// Whether a learner may lose its link by it, while its leader goes on.
     const fn ends_links(self) -> bool {
-        matches!(self, Self::Crash | Self::BreakLink | Self::HangingDisk | Self::FullDisk)
+        matches!(self, Self::Crash | Self::BreakLink | Self::HangingDisk | Self::FullDisk | Self::KillLeader)
     }
 
     /// Whether what a server tells its leader may be lost while it speaks to its clients.
@@ -116,7 +121,7 @@ pub struct Plan {
     pub holds_ms_max: u64,
     pub faults: Vec<Fault>,
     pub lasting: Option<Lasting>,
-    /// Nothing fails and no client moves, so no server may disconnect a client.
+    /// No client moves and nothing fails but leaders, so no server that lives may disconnect a client.
     pub is_calm: bool,
     /// Mean time between two faults, and how long one lasts at most.
     pub fault_every_ms: u64,
@@ -193,6 +198,9 @@ impl Plan {
             7 if servers > 1 && lasting.is_none() => plan.with_resets(5),
             8 if servers > 1 => plan.with_slow_links(),
             9 => plan.calm(),
+            10 if servers > 1 => plan.with_leader_changes(),
+            11 if servers > 1 => plan.with_moves_at_leader_changes(),
+            12..18 if servers > 1 => plan.with_fault(Fault::Handover),
             _ => plan,
         }
     }
@@ -226,6 +234,56 @@ impl Plan {
             moves_one_in: 1 << 40,
             ..self.with_long_locks()
         }
+    }
+
+    /// Leaders hand over and die under healthy clients, who must not notice.
+    pub fn with_leader_changes(self) -> Self {
+        Self {
+            shape: Shape { servers: 3, tick_ms: TICK_MS, ..self.shape },
+            faults: vec![Fault::Handover, Fault::KillLeader],
+            writers: 3,
+            lockers: 2,
+            acts_one_in: 16,
+            fault_every_ms: 400,
+            fault_ms_max: 200,
+            active_ms: 2000,
+            round_ms_max: 10,
+            latency_ms_max: self.latency_ms_max.min(5),
+            ..self.calm()
+        }
+    }
+
+    /// Clients leave servers that stand still, and the leader changes before those run again.
+    pub fn with_moves_at_leader_changes(self) -> Self {
+        let faults = vec![Fault::Handover, Fault::StalledPipeline, Fault::StalledPipeline];
+        let plan = self.with_leader_changes();
+        Self {
+            faults,
+            is_calm: false,
+            moves_one_in: 10,
+            lockers: 0,
+            fault_every_ms: 200,
+            fault_ms_max: 600,
+            ..plan
+        }
+    }
+
+    /// Leaders are cut off unawares, while clients of all servers write, sync and read.
+    pub fn with_deposed_leaders(self) -> Self {
+        let plan = self.with_leader_changes();
+        Self {
+            faults: vec![Fault::Reset],
+            is_calm: false,
+            lockers: 0,
+            fault_every_ms: 1000,
+            fault_ms_max: 2000,
+            ..plan
+        }
+    }
+
+    fn with_fault(mut self, fault: Fault) -> Self {
+        self.faults.push(fault);
+        self
     }
 
     /// Everybody writes all the time on a standalone server of which a part stays broken.

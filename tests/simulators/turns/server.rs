@@ -26,7 +26,7 @@ use zkfast::{
         Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
         Work,
     },
-    status::MetricsRegistry,
+    status::{MetricsRegistry, four_letter::Word, snapshot::Mode},
     storage::{DataDirs, LogConfig, epochs, proven, purge::PurgeMark, recovery::Recovered},
 };
 use zkfast_wire::{Ensemble, Zxid};
@@ -74,6 +74,7 @@ pub struct Server {
     is_writing: bool,
     mount: Rc<Mount>,
     ids: Vec<ConnectionId>,
+    registry: Arc<MetricsRegistry>,
     stop: StopFlag,
     dirs: DataDirs,
     /// The pipeline's, then those of the client cores.
@@ -211,6 +212,7 @@ impl Server {
             is_writing: false,
             mount: store::mount(&dirs.logs),
             ids: Vec::new(),
+            registry,
             stop: StopFlag::default(),
             dirs,
             bells,
@@ -225,6 +227,20 @@ impl Server {
     /// From now on no snapshot gets on.
     pub fn hang_snapshots(&self) {
         self.time.hang_work();
+    }
+
+    pub fn is_serving(&self) -> bool {
+        self.registry.is_serving()
+    }
+
+    pub fn leads(&self) -> bool {
+        self.is_serving() && self.registry.status(Word::Ruok).mode == Mode::Leader
+    }
+
+    /// As the pipeline does when it finds an operator's request.
+    pub fn hand_over(&mut self) {
+        self.pipeline.hand_over();
+        self.pipeline_wakes_ms = 0;
     }
 
     pub fn backlog(&self) -> Backlog {

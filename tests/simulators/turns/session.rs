@@ -178,7 +178,8 @@ impl<A> Session<A> {
             heard.push(Heard::Answer(what, answer));
         }
         if is_closed {
-            assert!(!world.plan.is_calm || self.is_opening, "{}: a healthy client is disconnected", self.id);
+            let is_excused = !world.plan.is_calm || self.is_opening || world.is_lost(wire);
+            assert!(is_excused, "{}: a healthy client is disconnected", self.id);
             self.leave(world, &mut heard);
         } else if !self.is_opening && world.now_ms >= self.said_ms + self.timeout_ms / 3 {
             self.say(world, Xid::PING, &Request::Ping);

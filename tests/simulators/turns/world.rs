@@ -44,6 +44,8 @@ struct Wire {
     /// The client has turned to another connection: nobody reads this one.
     is_left: bool,
     is_closed: bool,
+    /// By the end of its server.
+    is_lost: bool,
 }
 
 /// A server's machine: what goes on whether its process lives or not.
@@ -185,13 +187,18 @@ impl World {
         let id = self.machines[server].server.as_mut()?.accept(core);
         let (up, down) = (Vec::new(), Vec::new());
         self.machines[server].wires[core].push(self.wires.len());
-        self.wires.push(Wire { server, id, up, down, is_left: false, is_closed: false });
+        self.wires.push(Wire { server, id, up, down, is_left: false, is_closed: false, is_lost: false });
         Some(self.wires.len() - 1)
     }
 
     /// To which server a connection goes.
     pub fn server_of(&self, wire: usize) -> usize {
         self.wires[wire].server
+    }
+
+    /// Whether the server of a connection has died.
+    pub fn is_lost(&self, wire: usize) -> bool {
+        self.wires[wire].is_lost
     }
 
     pub fn send(&mut self, wire: usize, bytes: &[u8]) {
@@ -342,7 +349,8 @@ impl World {
     fn start(&mut self, index: usize) {
         let dirs = self.machines[index].dirs.clone();
         let server = Server::start(index, self.plan.shape, dirs, &self.network, self.now_ms);
-        if self.plan.lasting == Some(Lasting::HangingSnapshots) {
+        // A member that truncates its log would wait for ever.
+        if self.plan.lasting == Some(Lasting::HangingSnapshots) && self.machines.len() == 1 {
             server.hang_snapshots();
         }
         self.machines[index].server = Some(server);
@@ -420,7 +428,7 @@ impl World {
         self.network.borrow_mut().stop(index);
         server.crash(&mut self.random);
         for wire in self.machines[index].wires.iter_mut().flat_map(std::mem::take) {
-            self.wires[wire].is_closed = true;
+            (self.wires[wire].is_closed, self.wires[wire].is_lost) = (true, true);
         }
         self.machines[index].starts_at_ms = self.now_ms + for_ms;
     }
@@ -489,11 +497,27 @@ impl World {
             }
             Fault::StalledPipeline => self.machines[index].stalled_until_ms[0] = until_ms,
             Fault::StoppedProcess => self.machines[index].stalled_until_ms.fill(until_ms),
+            Fault::Handover => {
+                if let Some(leader) = self.leader().filter(|leader| self.runs(*leader, 0)) {
+                    story::note(self.now_ms, leader);
+                    self.server(leader).hand_over();
+                }
+            }
+            Fault::KillLeader => {
+                let serves = |machine: &Machine| machine.server.as_ref().is_some_and(Server::is_serving);
+                if let Some(leader) = self.leader().filter(|_| self.machines.iter().all(serves)) {
+                    self.crash(leader, for_ms);
+                }
+            }
             Fault::Calendar => {
                 let by_ms = self.random.below(7_200_000).cast_signed() - 3_600_000;
                 self.machines[index].server.iter().for_each(|server| server.leap(by_ms));
             }
         }
+    }
+
+    fn leader(&self) -> Option<usize> {
+        self.machines.iter().position(|machine| machine.server.as_ref().is_some_and(Server::leads))
     }
 
     /// No further fault comes. Until when the last one lasts, as far as that matters to sessions.

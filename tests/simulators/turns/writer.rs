@@ -98,6 +98,13 @@ impl Writer {
                 let asked = Asked::SetShared { least: world.told.by_anybody + 1 };
                 self.session.ask(world, &Request::SetData(set), asked);
             }
+            30..33 => {
+                // S23: whatever any client was shown, on any server.
+                let asked = Asked::GetShared { least: world.told.by_anybody, watches: false };
+                self.session.ask(world, &Request::Sync(Some("/".into())), Asked::Nothing);
+                let get = PathWatch { path: SHARED.into(), watch: false };
+                self.session.ask(world, &Request::GetData(get), asked);
+            }
             _ => {
                 let watches = world.chance(3);
                 let server = self.session.server(world).expect("it is connected");

@@ -1,7 +1,5 @@
 //! One server under test, driven packet by packet.
 
-#![allow(missing_docs, dead_code, reason = "a test, of which each file uses a part")]
-
 use bytes::Bytes;
 use zkfast_wire::{
     Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,

@@ -1,0 +1,9 @@
+//! Stories of one server, packet by packet.
+
+mod conversation;
+mod leader_changes;
+mod leases;
+mod scenarios;
+mod story;
+mod two_of_three;
+mod waits;

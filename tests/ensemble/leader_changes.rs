@@ -1,0 +1,278 @@
+//! Clients do not notice a leader change: they keep their connections, a leader hands over, and a deposed one answers no sync.
+
+use crate::{catch_up::same_state, rollover::keep_busy, rounds, summary};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    process::Command,
+    sync::atomic::{AtomicBool, AtomicI32, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Handshake, Incoming, Kind, client,
+    cluster::{Cluster, Shape},
+    proxy::Way,
+    script,
+};
+use zkfast_wire::{Acl, OpCode};
+
+const TIMEOUT_MS: i32 = 8000;
+const EPHEMERAL: i32 = 1;
+const NODE_CREATED: i32 = 1;
+
+fn with_lines(lines: &[&str]) -> Shape {
+    Shape { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Shape::default() }
+}
+
+fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
+    (0..cluster.size()).filter(|index| *index != than).collect()
+}
+
+fn await_that(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        // Polled: the writers are not to be slowed down.
+        thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Raises a flag when it is dropped, so that threads end after a failure too.
+struct Raise<'a>(&'a AtomicBool);
+
+impl Drop for Raise<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Runs `change` while clients of these servers pipeline verified writes, syncs and reads, each with a watch and an ephemeral.
+/// None may lose its connection. Returns the longest pause of a client.
+fn unnoticed(
+    cluster: &mut Cluster,
+    servers: &[usize],
+    name: &str,
+    change: impl FnOnce(&mut Cluster),
+) -> Duration {
+    let (is_over, late) = (AtomicBool::new(false), format!("/{name}"));
+    let sets: Vec<_> = servers.iter().map(|_| AtomicI32::new(0)).collect();
+    let await_sets = || {
+        for count in &sets {
+            let wanted = count.load(Ordering::Relaxed) + 50;
+            await_that("each client has written", || count.load(Ordering::Relaxed) >= wanted);
+        }
+    };
+    thread::scope(|scope| {
+        let stop = Raise(&is_over);
+        let writers: Vec<_> = (servers.iter().zip(&sets))
+            .map(|(index, count)| {
+                let (mut client, path) =
+                    (cluster.server(*index).client(TIMEOUT_MS), format!("/{name}-{index}"));
+                client.create(&path, b"", EPHEMERAL).expect("a node");
+                client.exists(&late, true).expect_err("not there yet");
+                let is_over = &is_over;
+                scope.spawn(move || {
+                    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+                    let client = keep_busy(client, &path, |sets| {
+                        count.store(sets, Ordering::Relaxed);
+                        longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
+                        !is_over.load(Ordering::Relaxed)
+                    });
+                    (client, longest)
+                })
+            })
+            .collect();
+        await_sets();
+        change(cluster);
+        await_sets();
+        drop(stop);
+        let (mut clients, pauses): (Vec<Client>, Vec<Duration>) =
+            writers.into_iter().map(|writer| writer.join().expect("a client notices nothing")).unzip();
+        clients[0].create(&late, b"", 0).expect("a node");
+        for mut client in clients {
+            assert_eq!(client.event(), (NODE_CREATED, late.clone()), "a watch from before");
+            client.close();
+        }
+        pauses.into_iter().max().expect("a client")
+    })
+}
+
+/// Q59. Danger: a leader's end closes the connections on other servers, or a write that was under way is lost, repeated or
+/// overtaken.
+#[test]
+fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
+    let mut cluster =
+        Cluster::start(&[Kind::Zkfast; 4], Shape { observers: 1, alone: true, ..Shape::default() });
+    for (how, end) in [("stop", Cluster::stop as fn(&mut Cluster, usize)), ("kill", Cluster::kill)] {
+        let mut pauses = Vec::new();
+        for round in 0..rounds(2) {
+            let leader = cluster.leader();
+            let survivors = others(&cluster, leader);
+            let handovers =
+                |cluster: &Cluster| cluster.log_text(leader).matches("this leader hands over").count();
+            let before = handovers(&cluster);
+            pauses.push(unnoticed(&mut cluster, &survivors, &format!("{how}{round}"), |cluster| {
+                end(cluster, leader)
+            }));
+            assert_eq!(handovers(&cluster) > before, how == "stop");
+            cluster.launch(leader);
+            cluster.await_all();
+        }
+        println!("{how} of the leader, longest pause of a client: {}", summary(&pauses));
+    }
+    same_state(&cluster);
+}
+
+/// Danger: the key does nothing.
+#[test]
+fn without_keep_client_connections_a_leader_change_disconnects() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], with_lines(&["keepClientConnections=false"]));
+    let mut client = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    cluster.kill(cluster.leader());
+    cluster.await_all();
+    assert_eq!(client.try_create("/after"), None);
+}
+
+/// S12. Danger: a write is delayed on its way through a follower, and its client goes on elsewhere. The next leader does not know
+/// that, and applies the write after the client has seen that it is not there.
+#[test]
+fn a_write_on_a_connection_that_was_left_does_not_reach_the_next_leader() {
+    let shape = Shape { proxied: true, sync_limit_ticks: Some(50), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let leader = cluster.leader();
+    let [first, second] = others(&cluster, leader)[..] else { panic!("three servers") };
+    let mut left = cluster.server(first).client(TIMEOUT_MS);
+    left.create("/value", b"", 0).expect("a node");
+    cluster.set_way(first, leader, Way::Hold);
+    cluster.set_way(leader, first, Way::Hold);
+    left.submit(OpCode::SetData, &client::set("/value", Some(b"late"), -1));
+    left.flush().expect("an open connection");
+    let mut moved = cluster.resume(second, &left.ticket()).expect("its session");
+    assert_eq!(moved.exists("/value", false).expect("the node").version, 0);
+    // Its client says nothing more, so the first server is the first to act for the session.
+    cluster.kill(leader);
+    cluster.break_links(leader);
+    assert!(!matches!(left.try_next(), Ok(Some(_))), "the connection that was left is closed");
+    cluster.await_all();
+    assert_eq!(moved.set("/value", b"newer", -1).expect("the session's own server").version, 1);
+}
+
+/// S3. Danger: the next leader knows only a session's first timeout, and expires a connected client that has a longer one.
+#[test]
+fn the_timeout_of_a_resumed_session_outlives_the_leader() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
+    let leader = cluster.leader();
+    let resumed = others(&cluster, leader).into_iter().map(|index| {
+        let first = cluster.server(index).client(1000);
+        cluster.resume(index, &Handshake { timeout_ms: TIMEOUT_MS, ..first.ticket() }).expect("its session")
+    });
+    let resumed: Vec<Client> = resumed.collect();
+    let mut witness = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    cluster.kill(leader);
+    // A session with the first timeout expires after those would.
+    witness.create("/elected", b"", 0).expect("the next leader");
+    let mut short = cluster.server(cluster.leader()).client(1500);
+    short.create("/short", b"", EPHEMERAL).expect("a node");
+    let mut watcher = cluster.server(cluster.leader()).client(TIMEOUT_MS);
+    watcher.exists("/short", true).expect("it is there");
+    watcher.event();
+    for (number, mut client) in resumed.into_iter().enumerate() {
+        assert_eq!(client.try_create(&format!("/alive-{number}")), Some(Ok(())));
+    }
+}
+
+/// One round: the leader is cut off unawares, the others write, and its client syncs and reads. Whether that read is stale.
+fn reads_stale(cluster: &Cluster, wait: Duration) -> bool {
+    let old = cluster.leader();
+    let mut reader = cluster.server(old).client(TIMEOUT_MS);
+    let mut writer = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    cluster.cut_off_silently(&[old]);
+    let version = writer.set("/value", b"", -1).expect("the next leader takes it").version;
+    assert_eq!(cluster.server(old).mode().as_deref(), Some("leader"), "it has not noticed");
+    let sync = reader.submit(OpCode::Sync, &client::path_alone("/value"));
+    reader.submit(OpCode::GetData, &client::path_watch("/value", false));
+    reader.flush().expect("an open connection");
+    let is_stale = !reader.is_silent_for(wait)
+        && reader.reply(sync).is_ok()
+        && {
+            matches!(reader.next(), Some(Incoming::Reply { body, .. }) if client::data_and_stat(&body).1.version < version)
+        };
+    cluster.break_links(old);
+    cluster.heal();
+    cluster.await_all();
+    writer.close();
+    is_stale
+}
+
+/// S23. Danger: a leader that was replaced answers a sync, and the read after it misses an acknowledged write.
+#[test]
+fn a_deposed_leader_answers_no_sync() {
+    for (line, count, wait) in [
+        ("linearizableSync=true", rounds(3), Duration::from_millis(30)),
+        ("linearizableSync=false", 1, DEADLINE),
+    ] {
+        let shape = Shape { proxied: true, ..with_lines(&[line, "fastleader.minNotificationInterval=20"]) };
+        let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+        cluster.server(0).client(TIMEOUT_MS).create("/value", b"", 0).expect("a node");
+        let stale = (0..count).filter(|_| reads_stale(&cluster, wait)).count();
+        assert_eq!(stale, usize::from(line.ends_with("false")), "{line}");
+    }
+}
+
+/// HOST:PORT of a server's AdminServer.
+fn admin_address(cluster: &Cluster, index: usize) -> String {
+    cluster.server(index).await_log(&["AdminServer: http"]);
+    let log = cluster.log_text(index);
+    let (_, rest) = log.rsplit_once("AdminServer: http://").expect("awaited");
+    rest.split_once('/').expect("a URL").0.to_owned()
+}
+
+/// `zkfast handover`: whether it succeeded, and what it printed.
+fn hand_over(servers: &str, digest: &str) -> (bool, String) {
+    let mut command = Command::new(support::program());
+    let output = script::run(command.args(["handover", "--server", servers]).env("ZKFAST_DIGEST", digest));
+    (output.status.success(), script::text(&output.stdout) + &script::text(&output.stderr))
+}
+
+/// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is open to a link or
+/// to a stranger.
+#[test]
+fn a_handover_on_request_disconnects_nobody() {
+    let lines = ["admin.enableServer=true", "admin.serverPort=0"];
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], with_lines(&lines));
+    let addresses: Vec<_> = (0..3).map(|index| admin_address(&cluster, index)).collect();
+    let all = addresses.join(",");
+    for round in 0..rounds(2) {
+        let old = cluster.leader();
+        unnoticed(&mut cluster, &[0, 1, 2], &format!("round{round}"), |cluster| {
+            let printed = hand_over(&all, "");
+            assert_ne!(cluster.leader(), old);
+            assert_eq!(printed, (true, format!("Server {} leads now.\n", cluster.leader() + 1)));
+        });
+    }
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let is_refused = |servers: &str, digest: &str, why: &str| {
+        let (is_done, printed) = hand_over(servers, digest);
+        assert!(!is_done && printed.contains(why), "{printed}");
+    };
+    is_refused(&addresses[follower], "", &format!("server {} does", leader + 1));
+
+    let (mut stream, mut answer) = (TcpStream::connect(&addresses[leader]).expect("a port"), String::new());
+    write!(stream, "GET /commands/handover HTTP/1.0\r\nAuthorization: ip\r\n\r\n").expect("a connection");
+    stream.read_to_string(&mut answer).expect("an answer");
+    assert!(answer.contains(" 405 "), "{answer}");
+
+    let mut owner = cluster.server(leader).client(TIMEOUT_MS);
+    assert_eq!(owner.auth("digest", b"admin:secret"), 0);
+    let only_owner = Acl { id: zkfast_wire::Id { scheme: "auth".into(), id: "".into() }, ..Acl::OPEN };
+    owner.call(OpCode::SetAcl, &client::set_acl("/", &[only_owner], -1)).expect("a list");
+    is_refused(&addresses[leader], "admin:wrong", "all permissions on /");
+
+    cluster.stop(follower);
+    await_that("the leader has noticed", || {
+        cluster.server(leader).monitor("zk_synced_followers").as_deref() == Some("1")
+    });
+    is_refused(&all, "admin:secret", "no quorum without this server");
+    assert_eq!(cluster.leaders(), [leader]);
+}

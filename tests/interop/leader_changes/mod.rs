@@ -1,0 +1,86 @@
+//! Client libraries over leader changes: kazoo, the Java client, and Curator's `LeaderLatch`.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    process::{Child, ChildStdout, Command, Stdio},
+};
+use support::{
+    Kind,
+    cluster::{Cluster, Shape},
+    script,
+};
+
+/// A program that writes all the time. For each line of input it waits for further writes, then prints how many troubles it has
+/// seen, and the longest pause of a write since the last line in milliseconds.
+struct Writer {
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Writer {
+    fn start(command: &mut Command) -> Self {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a client");
+        Self { output: BufReader::new(child.stdout.take().expect("a pipe")), child }
+    }
+
+    fn report(&mut self) -> (u64, u64) {
+        writeln!(self.child.stdin.as_ref().expect("a pipe")).expect("the client runs");
+        let mut line = String::new();
+        self.output.read_line(&mut line).expect("text");
+        let (troubles, pause_ms) = line.trim().split_once(' ').expect("the client writes on");
+        (troubles.parse().expect("a number"), pause_ms.parse().expect("a number"))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Q59. Danger: a leader change on another server makes a library report a disconnect or an error, or give up its leadership.
+/// With `ZKFAST_UNDER_TEST=apache` it only measures.
+#[test]
+fn libraries_notice_no_leader_change() {
+    let rounds = std::env::var("ZKFAST_ENSEMBLE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
+    let classes = support::directory();
+    let jars = ["curator-recipes", "curator-framework", "curator-client", "guava"];
+    let jars = jars.map(|jar| format!("/usr/share/java/{jar}.jar")).join(":");
+    script::compile_with(
+        &script::test_file("interop/leader_changes/LatchHolder.java"),
+        classes.path(),
+        &jars,
+    );
+    // The clients' server is a follower without weight, which is never elected.
+    let lines = ["group.1=1:2:3:4", "weight.1=0"].map(String::from).to_vec();
+    let mut cluster = Cluster::start(&[Kind::under_test(); 4], Shape { lines, ..Shape::default() });
+    let address = cluster.address(0).to_string();
+    let kazoo = script::test_file("interop/leader_changes/kazoo_writer.py");
+    let mut writers = [
+        ("Java", Writer::start(script::java_with("LatchHolder", classes.path(), &jars).arg(&address))),
+        ("kazoo", Writer::start(Command::new(script::python()).arg(kazoo).arg(&address))),
+    ];
+    for (how, end) in [("stop", Cluster::stop as fn(&mut Cluster, usize)), ("kill -9", Cluster::kill)] {
+        let mut pauses_ms = [Vec::new(), Vec::new()];
+        for _ in 0..rounds {
+            writers.iter_mut().for_each(|(_, writer)| _ = writer.report());
+            let leader = cluster.leader();
+            end(&mut cluster, leader);
+            for ((name, writer), pauses_ms) in writers.iter_mut().zip(&mut pauses_ms) {
+                let (troubles, pause_ms) = writer.report();
+                assert!(troubles == 0 || Kind::under_test() == Kind::Apache, "{name} has noticed a {how}");
+                pauses_ms.push(pause_ms);
+            }
+            cluster.launch(leader);
+            cluster.await_all();
+        }
+        for ((name, _), mut pauses_ms) in writers.iter().zip(pauses_ms) {
+            pauses_ms.sort_unstable();
+            let (median, longest) = (pauses_ms[rounds / 2], pauses_ms[rounds - 1]);
+            println!(
+                "{how} of the leader, {rounds} times: {name} pauses {median} ms (median), {longest} ms at most"
+            );
+        }
+    }
+}
