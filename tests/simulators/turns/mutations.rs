@@ -15,7 +15,7 @@ const SEEDS: u64 = 10_000;
 
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
-    ("LeftConnectionObeyed", 14),
+    ("LeftConnectionObeyed", 29),
     ("DiskAwaited", 11),
     ("ExpiryPutOff", 59),
     ("CoreAwaited", 66),
@@ -32,7 +32,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
-    ("LaneOvertaken", 58),
+    ("LaneOvertaken", 156),
 ];
 
 /// Turns an ordinary plan into one about something that ordinary plans seldom come to.
@@ -40,25 +40,25 @@ type Focus = fn(Plan) -> Plan;
 
 /// The same for those that need such plans.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 17),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 5),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 31),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 45),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 3),
+    ("PulseUnheard", |plan| plan.with_resets(5), 18),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
-    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 23),
-    ("EndToldEarly", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 40),
-    ("UnknownToldEnded", |plan| Plan { moves_one_in: 20, ..plan.with_resets(3) }, 61),
-    ("OwnerAloneHeard", Plan::with_stalls, 847),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 97),
+    ("EndToldEarly", Plan::with_lasting_resets, 127),
+    ("UnknownToldEnded", Plan::with_lasting_resets, 53),
+    ("OwnerAloneHeard", Plan::with_stalls, 1405),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 0),
-    ("SyncUnconfirmed", Plan::with_deposed_leaders, 0),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 74),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 6),
     ("TouchesUnawaited", Plan::with_stalls, 357),
 ];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 1), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+    &[("ForeignImageTaken", 13), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
 /// Those that no seed is known to notice.
 const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];

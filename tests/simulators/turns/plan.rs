@@ -103,6 +103,8 @@ pub struct Plan {
     pub shape: Shape,
     pub writers: usize,
     pub lockers: usize,
+    /// The first so many writers only sync and read: a write that cannot commit would hold their syncs up.
+    pub readers: usize,
     /// Of the node that all writers share. Long values fill blocks of the log, so that several writes are in flight.
     pub value_bytes: usize,
     /// Of all sessions.
@@ -172,6 +174,7 @@ impl Plan {
             shape,
             writers: 1 + random.below(4) as usize,
             lockers: random.below(4) as usize,
+            readers: 0,
             timeout_ms: [4000, 6000, 10_000][random.below(3) as usize],
             moves_one_in: [20, 200, 1000][random.below(3) as usize],
             holds_ms_max: [100, 2000, 20_000][random.below(3) as usize],
@@ -215,6 +218,17 @@ impl Plan {
     pub fn with_resets(self, servers: usize) -> Self {
         let shape = Shape { servers, ..self.shape };
         Self { shape, faults: vec![Fault::Reset], fault_every_ms: 6000, ..self.with_long_locks() }
+    }
+
+    /// The same with clients that mostly ping and move now and then, and leaders that go on for longer than sessions last.
+    pub fn with_lasting_resets(self) -> Self {
+        let shape = Shape { tick_ms: LONG_TICK_MS, ..self.shape };
+        Self {
+            lockers: 6,
+            writers: 0,
+            moves_one_in: 100,
+            ..Self { shape, lasting: None, ..self }.with_resets(3)
+        }
     }
 
     /// Long values fill slow links while locks are held.
@@ -273,6 +287,7 @@ impl Plan {
         let plan = self.with_leader_changes();
         Self {
             faults: vec![Fault::Reset],
+            readers: 2,
             is_calm: false,
             lockers: 0,
             fault_every_ms: 1000,

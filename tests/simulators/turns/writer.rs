@@ -11,6 +11,9 @@ use zkfast_wire::{
 
 const SHARED: &str = "/shared";
 
+/// The first roll of the dice that means a sync and a read.
+const SYNCED_READ: u64 = 30;
+
 /// What was asked, and what the answer must say.
 #[derive(Debug)]
 pub enum Asked {
@@ -30,6 +33,7 @@ pub enum Asked {
 
 pub struct Writer {
     path: String,
+    number: usize,
     pub session: Session<Asked>,
     /// Whether the own node is known to be there, and the shared one.
     is_made: [bool; 2],
@@ -56,6 +60,7 @@ impl Writer {
         let (path, session) = (format!("/own{number}"), Session::new(timeout_ms));
         Self {
             path,
+            number,
             session,
             is_made: [false; 2],
             written: 0,
@@ -89,7 +94,8 @@ impl Writer {
         if self.session.outstanding() as u64 > world.random.pick(world.plan.outstanding_max) {
             return;
         }
-        match world.random.below(40) {
+        let only_reads = self.number < world.plan.readers && !world.recovers;
+        match if only_reads { SYNCED_READ } else { world.random.below(40) } {
             0..12 => self.write(world),
             12..24 => self.read(world),
             24..30 => {
@@ -98,7 +104,7 @@ impl Writer {
                 let asked = Asked::SetShared { least: world.told.by_anybody + 1 };
                 self.session.ask(world, &Request::SetData(set), asked);
             }
-            30..33 => {
+            SYNCED_READ..33 => {
                 // S23: whatever any client was shown, on any server.
                 let asked = Asked::GetShared { least: world.told.by_anybody, watches: false };
                 self.session.ask(world, &Request::Sync(Some("/".into())), Asked::Nothing);

@@ -22,6 +22,9 @@ fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Appli
 fn resume(fixture: &mut Fixture, service: Service) -> Vec<Event> {
     let pipeline = &mut fixture.pipeline;
     pipeline.owners.replication = Replication::new(Node::alone(pipeline.state().last_applied()), Vec::new());
+    if let ServingRole::Suspended(suspension) = &mut pipeline.role {
+        suspension.members = pipeline.owners.replication.node().members_text();
+    }
     pipeline.carry_out(Effect::Serve { service, epoch: Epoch(2) });
     queued(pipeline).into_iter().filter(|event| !matches!(event, Event::Heartbeat { .. })).collect()
 }
@@ -324,6 +327,63 @@ fn a_truncation_ends_the_wait() {
     assert!(matches!(fixture.pipeline.role, ServingRole::Idle));
     let deliveries = fixture.take_deliveries();
     assert!(matches!(deliveries.first(), Some(Delivery::StopServing)), "{deliveries:?}");
+}
+
+/// Danger: a follower has logged more than the next leader, and loses its clients though they were shown none of it.
+#[test]
+fn a_truncation_of_what_was_not_applied_does_not() {
+    let mut fixture = suspended();
+    fixture.append(1);
+    fixture.pipeline.carry_out(Effect::Truncate { zxid: zxid(3) });
+    assert!(matches!(fixture.pipeline.role, ServingRole::Suspended(_)));
+}
+
+/// S12. Danger: the record of a move is lost with the leader, and the client is welcomed without one. Its last server then keeps
+/// the old connection.
+#[test]
+fn a_resumption_without_an_answer_begins_again() {
+    let mut fixture = Fixture::new(1);
+    fixture.make_session(SESSION, TIMEOUT_MS);
+    fixture.follow();
+    let pipeline = &mut fixture.pipeline;
+    forwarded(&mut pipeline.role).revalidate(SESSION, asker(0).connection, TIMEOUT_MS);
+    pipeline.role.revalidated(&mut pipeline.owners, SESSION, true);
+    pipeline.carry_out(Effect::Suspend);
+    let revalidate = Event::Revalidate { session: SESSION, timeout_ms: TIMEOUT_MS };
+    assert_eq!(resume(&mut fixture, Service::Following), [revalidate]);
+}
+
+/// S12. Danger: a connection is closed for an earlier move of its session, or kept after a later one. Or it is kept after a write
+/// through another server, under a leader that records no moves.
+#[test]
+fn the_last_move_decides_whether_a_connection_goes_on() {
+    let (here, elsewhere) = ((i32::MIN + 1, MOVED), (i32::MIN + 2, MOVED));
+    for (history, is_kept) in [
+        (vec![elsewhere.clone(), here.clone()], true),
+        (vec![here, elsewhere], false),
+        (vec![(77, Answer::Empty)], false),
+        (vec![(77, MOVED)], true),
+    ] {
+        let (mut fixture, [(first, _), _]) = two_clients();
+        let pipeline = &mut fixture.pipeline;
+        pipeline.carry_out(Effect::Suspend);
+        let ServingRole::Suspended(suspension) = &mut pipeline.role else { panic!("it waits") };
+        for (cxid, answer) in history.clone() {
+            assert!(suspension.keep(&mut pipeline.owners, applied(first, cxid, answer)));
+        }
+        assert_eq!(pipeline.owners.sessions.leave_moved().is_empty(), is_kept, "{history:?}");
+    }
+}
+
+/// S11. Danger: a client pings during the election, the next leader never learns of it, and the lease vouches for it all the same.
+#[test]
+fn touches_during_a_suspension_reach_the_next_leader() {
+    let (mut fixture, [(session, ReplyAddress { connection, .. }), _]) = two_clients();
+    fixture.pipeline.carry_out(Effect::Suspend);
+    let touch = Touched { connection, session, timeout_ms: TIMEOUT_MS, at_ms: 1, is_copy: false };
+    fixture.pipeline.submit(0, Submission::Touch(vec![touch]));
+    resume(&mut fixture, Service::Following);
+    assert_eq!(Vec::from_iter(forwarded(&mut fixture.pipeline.role).take_touched()), [(session, TIMEOUT_MS)]);
 }
 
 /// Danger: a server that finds no leader keeps what is applied meanwhile without a bound.
