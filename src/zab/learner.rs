@@ -8,7 +8,6 @@ use crate::{
     event::LinkId,
     extensions::{RECORDS_MOVES_VERSION, SUSPENSION_MS_MAX},
     member::{Outcome, Replica},
-    node::ROLLOVER_MARGIN,
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
@@ -97,10 +96,8 @@ impl Learner {
     /// Whether clients keep their connections when this role ends for this reason. A learner does not learn why its leader is
     /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
     pub(crate) fn keeps_connections(&self, member: &Replica, because: Trouble) -> bool {
-        let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
         let is_enabled = self.records_moves && member.extensions.keeps_connections;
         is_enabled && matches!(because, Trouble::LinkDown | Trouble::Silent)
-            || is_near_rollover && because == Trouble::LinkDown
     }
 
     // Connecting

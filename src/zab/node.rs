@@ -380,7 +380,10 @@ fn leave(
             if let Some(link) = learner.link() {
                 effects.push(Effect::Close { link, because });
             }
-            (learner.is_active(), learner.keeps_connections(member, because), learner.epoch())
+            let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
+            let suspends = learner.keeps_connections(member, because)
+                || is_near_rollover && because == Trouble::LinkDown;
+            (learner.is_active(), suspends, learner.epoch())
         }
     };
     if served {

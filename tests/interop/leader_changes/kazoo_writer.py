@@ -29,6 +29,7 @@ class Writer:
     def write(self) -> None:
         version, last = 0, time.monotonic()
         while True:
+            # Sleeps to pace the writes, which must not starve the election of CPU.
             time.sleep(0.002)
             try:
                 version = self.client.set("/kazoo", b"", version).version
