@@ -1,6 +1,12 @@
 //! Clients do not notice a leader change: they keep their connections, a leader hands over, and a deposed one answers no sync.
 
-use crate::{catch_up::same_state, rollover::keep_busy, rounds, summary};
+use crate::{
+    catch_up::same_state,
+    history::Syncs,
+    load::{Load, Plan},
+    rollover::keep_busy,
+    rounds, summary,
+};
 use std::{
     io::{Read, Write},
     net::TcpStream,
@@ -122,6 +128,39 @@ fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
         println!("{how} of the leader, longest pause of a client: {}", summary(&pauses));
     }
     same_state(&cluster);
+}
+
+/// The runbook's upgrade, and the way back, under load. `ZKFAST_OLD_PROGRAM` names the earlier build; without it this is a rolling
+/// restart. Danger: the two builds do not understand each other, whichever leads.
+#[test]
+fn a_rolling_upgrade_and_downgrade_lose_nothing() {
+    let old = std::env::var("ZKFAST_OLD_PROGRAM").ok().filter(|path| !path.is_empty());
+    let old = old.unwrap_or_else(|| support::program().to_owned());
+    let launch = |cluster: &mut Cluster, index: usize, program: &str| {
+        // The shell puts this program in place of the first word.
+        let launcher = ["sh", "-c", r#"shift; exec "$0" "$@""#, program].map(String::from).to_vec();
+        let myid = cluster.data_dir(index).join("myid");
+        std::fs::create_dir_all(cluster.data_dir(index)).expect("a directory");
+        cluster.launch_behind(index, launcher, &myid);
+    };
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
+    (0..3).for_each(|index| launch(&mut cluster, index, &old));
+    cluster.await_all();
+    let load = Load::start(&cluster, Plan { moves_one_in: 20, ..Plan::default() });
+    // Up with the leader last, and back with the leader first.
+    for (program, leader_place) in [(support::program(), 2), (&old, 0)] {
+        let leader = cluster.leader();
+        let mut order = others(&cluster, leader);
+        order.insert(leader_place, leader);
+        for index in order {
+            cluster.stop(index);
+            launch(&mut cluster, index, program);
+            cluster.await_all();
+            load.await_writes(100);
+        }
+    }
+    let report = load.finish(&cluster, Syncs::AreFresh);
+    assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }
 
 /// Danger: the key does nothing.
