@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "No server leads: nothing can be written"
 
+      - alert: ZooKeeperFrequentLeaderChanges
+        # A rolling restart of three servers changes the leader up to three times.
+        expr: round(increase(leader_changes{job="zookeeper"}[15m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen {{ $value }} new leaders in 15 minutes: check the disks, the network and the CPUs"
+
       - alert: ZooKeeperFollowerMissing
         expr: synced_followers{job="zookeeper"} < quorum_size{job="zookeeper"} - 1
         for: 5m
@@ -30,6 +37,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Server {{ $labels.key }} is {{ $value }} transactions behind"
+
+      - alert: ZooKeeperDiskSpaceLow
+        # Less than a tenth, and less than 10 GiB.
+        expr: disk_free_bytes{job="zookeeper"} < clamp_max(disk_total_bytes{job="zookeeper"} / 10, 10 * 2^30)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.key }} directory of {{ $labels.instance }} has {{ $value | humanize1024 }}B of free space left"
 
       - alert: ZooKeeperDiskFull
         expr: log_space_low{job="zookeeper"} == 1

@@ -9,6 +9,7 @@ pub mod checks;
 mod cleanup;
 mod cluster_status;
 mod daemon;
+mod disk_space;
 mod ensemble;
 mod expiry;
 mod files;

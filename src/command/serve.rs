@@ -9,7 +9,7 @@ mod threads;
 mod wiring;
 
 use super::{
-    access, address, admin, check, checks, daemon, expiry, member,
+    access, address, admin, check, checks, daemon, disk_space, expiry, member,
     options::ServeOptions,
     signals::{SignalWatch, StopCause},
     start_error::StartError,
@@ -207,6 +207,7 @@ impl Cores {
         let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port(&entrances)));
         registry.set_start(data.start);
         authentication.report_expiry(&registry);
+        disk_space::report(&registry, dirs);
         let clock = Clock::start();
         let lease = Arc::new(Lease::new(cfg.session_timeout_ms_min));
         let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);

@@ -34,7 +34,13 @@ impl Core {
             }
         }
         let position = connection.outstanding.find(completion.kind(), asker.xid);
-        match position.expect("the pipeline answered what nobody asked") {
+        let position = position.expect("the pipeline answered what nobody asked");
+        if let Completion::Write(_, Some(step)) = &completion {
+            let body_bytes =
+                || connection.outstanding.iter().nth(position).map_or(0, |write| write.body_bytes as usize);
+            super::traffic::count_write(&self.counters, step, body_bytes);
+        }
+        match position {
             0 => {
                 let waiting = self.pop_waiting(&mut connection).expect("found at the head");
                 match (waiting.what, completion) {

@@ -29,11 +29,12 @@ pub struct Lists {
 }
 
 impl Lists {
-    /// Appends the names of the children of `node`, which `path` names, to `out`.
-    pub fn put(&mut self, out: &mut Vec<u8>, path: &str, node: &NodeRef<'_>) {
+    /// Appends the names of the children of `node`, which `path` names, to `out`. For a long list, whether it was cached.
+    pub fn put(&mut self, out: &mut Vec<u8>, path: &str, node: &NodeRef<'_>) -> Option<bool> {
         let count = node.num_children().unsigned_abs() as usize;
         if count < limits::LIST_KEPT_MIN {
-            return reply::put_names(out, node.children());
+            reply::put_names(out, node.children());
+            return None;
         }
         let stat = node.persisted();
         let at = self.lists.iter().position(|list| *list.path == *path);
@@ -42,7 +43,8 @@ impl Lists {
         if let Some(list) = at.map(|at| &self.lists[at]).filter(|list| is_same(list))
             && !list.names.is_empty()
         {
-            return out.extend_from_slice(&list.names);
+            out.extend_from_slice(&list.names);
+            return Some(true);
         }
         let was_asked_for = at.is_some_and(|at| is_same(&self.lists[at]));
         if let Some(list) = at.and_then(|at| self.lists.remove(at)) {
@@ -60,6 +62,7 @@ impl Lists {
         while self.bytes > limits::LISTS_BYTES_MAX || self.lists.len() > limits::LISTS_MAX {
             self.bytes -= self.lists.pop_front().map_or(0, |list| list.names.len());
         }
+        Some(false)
     }
 }
 

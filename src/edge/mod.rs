@@ -46,6 +46,7 @@ mod slow;
 mod socket;
 mod sweep;
 mod throttle;
+mod traffic;
 mod turn;
 mod uplink;
 mod watch_registry;

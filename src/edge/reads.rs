@@ -3,7 +3,7 @@
 //! All of a read is of one view: the check of the ACL, the data and the stat. A watch is left after the read succeeded
 //! at that view; whatever changes later lies in the lane, because the view moves only when the lane is drained (W18).
 
-use super::{AccessRules, auth::user_name, connection::Connection, core::Core, watches::Modes};
+use super::{AccessRules, auth::user_name, connection::Connection, core::Core, traffic, watches::Modes};
 use crate::config::limits;
 use bytes::BufMut;
 use std::borrow::Cow;
@@ -61,6 +61,7 @@ impl Core {
         }
         let reply_bytes = connection.output.unsent().len() - before;
         assert!(reply_bytes > 0, "{op:?} was not answered");
+        traffic::count_read(&self.counters, op, body, reply_bytes);
         let is_short = matches!(op, OpCode::GetData | OpCode::Exists) && reply_bytes <= SHORT_REPLY_BYTES;
         self.clock.refresh_after_read(is_short);
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);

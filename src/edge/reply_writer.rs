@@ -61,11 +61,17 @@ impl ReplyWriter {
         stat: Option<Stat>,
     ) {
         let mut lists = std::mem::take(&mut self.lists);
+        let mut was_cached = None;
         self.write(connection, header, |out, _| {
-            lists.put(out, node.path(), node);
+            was_cached = lists.put(out, node.path(), node);
             stat.inspect(|stat| stat.encode(out));
         });
         self.lists = lists;
+        match was_cached {
+            Some(true) => self.counters.list_cache_hits.increment(),
+            Some(false) => self.counters.list_cache_misses.increment(),
+            None => {}
+        }
     }
 
     /// Writes a packet that is no reply, with its frame.

@@ -7,71 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
+pub use super::atomics::{Counter, Gauge};
 use super::{
     activity::Activity,
     histogram::Histogram,
+    namespaces::NamespaceCounters,
     operations::OperationLatencies,
     sampling::{PickedRequests, Picker},
 };
 
 /// What a write waits for, one after the other. A learner's waits for `leader` in place of the first two.
 pub const STAGES: [&str; 7] = ["queue", "prepare", "leader", "disk", "quorum", "apply", "reply"];
-
-/// A number that only grows, written by one thread.
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
-
-impl Counter {
-    /// One more. Only the owning thread may call this.
-    #[inline]
-    pub fn increment(&self) {
-        self.add(1);
-    }
-
-    /// `count` more. Only the owning thread may call this.
-    #[inline]
-    pub fn add(&self, count: u64) {
-        self.0.store(self.0.load(Relaxed).wrapping_add(count), Relaxed);
-    }
-
-    /// The number now, from any thread.
-    #[inline]
-    pub fn get(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-}
-
-/// A number that goes up and down, written by one thread.
-#[derive(Debug, Default)]
-pub struct Gauge(AtomicU64);
-
-impl Gauge {
-    /// One more. Only the owning thread may call this.
-    #[inline]
-    pub fn increment(&self) {
-        self.0.store(self.0.load(Relaxed) + 1, Relaxed);
-    }
-
-    /// One less. Only the owning thread may call this.
-    #[inline]
-    pub fn decrement(&self) {
-        let now = self.0.load(Relaxed);
-        assert!(now > 0, "a gauge went below zero");
-        self.0.store(now - 1, Relaxed);
-    }
-
-    /// This much. Only the owning thread may call this.
-    #[inline]
-    pub fn set(&self, value: u64) {
-        self.0.store(value, Relaxed);
-    }
-
-    /// The number now, from any thread.
-    #[inline]
-    pub fn get(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-}
 
 /// Last, least and greatest of a size in bytes, written by one thread; extremes are forgotten by `srst`.
 #[derive(Debug)]
@@ -199,6 +145,12 @@ pub struct CoreCounters {
     pub stages: [Histogram; STAGES.len()],
     /// Sizes of replies.
     pub response_bytes: SizeGauge,
+    /// Reads and writes by the first name of their paths.
+    pub(crate) namespaces: NamespaceCounters,
+    /// Long lists of children that were answered from the core's cache.
+    pub(crate) list_cache_hits: Counter,
+    /// Those that were collected from the tree.
+    pub(crate) list_cache_misses: Counter,
 }
 
 /// Watch events by what happened.

@@ -112,6 +112,26 @@ pub(super) const COUNTS: &[CountMetric] = &[
         "watch events for changed children",
     ),
     row(
+        "response_packet_get_children_cache_hits",
+        Cores(|core| core.list_cache_hits.get()),
+        "long lists of children that were answered from the cache",
+    ),
+    row(
+        "response_packet_get_children_cache_misses",
+        Cores(|core| core.list_cache_misses.get()),
+        "long lists of children that were collected from the tree",
+    ),
+    row(
+        "prep_processor_request_queued",
+        Server(|pipeline, _| pipeline.appended.get()),
+        "writes that this server has prepared",
+    ),
+    row(
+        "request_commit_queued",
+        Server(|pipeline, _| pipeline.committed.get() + pipeline.learner_commits.get()),
+        "committed transactions that were queued to be applied",
+    ),
+    row(
         "stale_sessions_expired",
         Server(|pipeline, _| pipeline.sessions_expired.get()),
         "sessions that ran out of time",

@@ -1,7 +1,7 @@
 //! Everything that is measured, by Apache's names, so that dashboards go on working: the lines of `mntr` (row O81) and of
 //! `/commands/monitor`, and what [`super::prometheus`] writes.
 //!
-//! What Apache measures inside its processors and thread pools has no counterpart here and no line (`tests/ensemble/metrics`
+//! Most of what Apache measures inside its processors and thread pools has no counterpart here and no line (`tests/ensemble/metrics`
 //! names each, with the reason). Durations are in
 //! milliseconds as there; since most of ours are far below one, means keep four decimals and the `_us` lines at the
 //! end tell microseconds.
@@ -9,7 +9,8 @@
 use super::counters::{PipelineCounters, STAGES};
 use super::histogram::Reading;
 use super::operations::OPERATIONS;
-use super::snapshot::{Spans, StatusSnapshot, server_state};
+use super::sampling::ONE_IN;
+use super::snapshot::{Spans, StatusSnapshot, Totals, server_state};
 use super::version;
 use std::ops::RangeInclusive;
 
@@ -141,11 +142,11 @@ impl Summary {
     }
 
     /// Of what was only counted.
-    fn counted(count: u64) -> Self {
+    fn counted(count: u64, sum: u64) -> Self {
         let (mean, min, max) = (0.0, 0.0, 0.0);
         Self {
             count,
-            sum: count as f64,
+            sum: sum as f64,
             mean,
             min,
             max,
@@ -228,7 +229,7 @@ pub fn all(status: &StatusSnapshot) -> Vec<Metric> {
     // Counters of things that cannot happen here.
     metrics.count("stale_requests", 0);
     for (name, count) in totals.counters().filter(|(name, _)| name.ends_with("_watch_count")) {
-        metrics.summary(name, None, Summary::counted(count));
+        metrics.summary(name, None, Summary::counted(count, count));
     }
     let start = status.start;
     metrics.once("dbinittime", start.map(|start| start.whole_ms));
@@ -254,8 +255,37 @@ pub fn all(status: &StatusSnapshot) -> Vec<Metric> {
     {
         metrics.summary(name, None, Summary::read(reading, 1e3, Printed::Finer));
     }
+    counterparts(totals, &mut metrics);
     details(status, &mut metrics);
     metrics.0
+}
+
+/// Apache's times of request processors, each with the one of [`STAGES`] that does that processor's work here.
+const PROCESSOR_TIMES: [(&str, &str); 4] = [
+    ("prep_processor_queue_time_ms", "queue"),
+    ("prep_process_time", "prepare"),
+    ("local_write_committed_time_ms", "apply"),
+    ("write_final_proc_time_ms", "reply"),
+];
+
+/// What Apache measures in its request processors and its tree, where a part of this server does the same work.
+fn counterparts(totals: &Totals, metrics: &mut Metrics) {
+    for (name, stage) in PROCESSOR_TIMES {
+        let reading = &totals.stages[STAGES.iter().position(|own| *own == stage).expect("a stage")];
+        // Dashboards draw the rate of the sum, so it is scaled from the sample to all writes.
+        let sampled = Summary::read(reading, 1.0, Printed::Advanced);
+        let (count, sum) = (sampled.count * u64::from(ONE_IN), sampled.sum * f64::from(ONE_IN));
+        metrics.summary(name, None, Summary { count, sum, ..sampled });
+    }
+    for name in ["sync_process_time", "sync_processor_queue_flush_time_ms"] {
+        metrics.summary(name, None, Summary::read(&totals.flush_latency, 1e6, Printed::Advanced));
+    }
+    metrics.count("sync_processor_request_queued", totals.flush_records.sum());
+    for (namespace, sides) in &totals.namespaces {
+        for (name, [count, bytes]) in ["read_per_namespace", "write_per_namespace"].into_iter().zip(*sides) {
+            metrics.summary(name, Some(namespace.clone()), Summary::counted(count, bytes));
+        }
+    }
 }
 
 /// What Apache does not tell: histograms, and numbers by operation, by stage and by core.
@@ -290,6 +320,11 @@ fn details(status: &StatusSnapshot, metrics: &mut Metrics) {
         metrics.gauge("core_connections", Some(key()), Value::Integer(core.connections as i64));
         metrics.gauge("core_outstanding_requests", Some(key()), Value::Integer(core.outstanding as i64));
         metrics.count_of("core_packets_received", key(), core.received);
+    }
+    for disk in &status.disks {
+        for (name, bytes) in [("disk_free_bytes", disk.free_bytes), ("disk_total_bytes", disk.total_bytes)] {
+            metrics.gauge(name, Some(disk.directory.to_owned()), Value::Integer(bytes as i64));
+        }
     }
     for (key, days) in &status.certificate_days {
         metrics.gauge("certificate_expiry_days", Some(key.clone()), Value::Double(*days));
@@ -345,6 +380,7 @@ fn gauges(status: &StatusSnapshot, metrics: &mut Metrics) {
     metrics.integer("quorum_size", quorum.quorum_size as i64);
     metrics.integer("synced_observers", quorum.synced_observers as i64);
     metrics.integer("diverged", status.has_diverged.into());
+    metrics.count("leader_changes", status.leader_changes);
     metrics.count("looking_count", quorum.searches);
     metrics.count("diff_count", quorum.diffs_sent);
     metrics.count("snap_count", quorum.images_sent);

@@ -4,17 +4,20 @@
 //! them when somebody asks; [`four_letter`] turns a status snapshot into text. Only `cluster`, which asks the other members, knows a socket.
 
 pub mod activity;
+mod atomics;
 pub mod calendar;
 pub(crate) mod cluster;
 pub mod counters;
 mod counts;
 pub mod environment;
+pub(crate) mod events;
 pub mod four_letter;
 pub mod histogram;
 pub mod links;
 mod meanings;
 mod memory;
 pub mod metrics;
+pub(crate) mod namespaces;
 pub mod operations;
 pub mod prometheus;
 pub mod registry;

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::status::{
         metrics,
-        snapshot::{LeaderStatus, LearnerStatus, QuorumStatus, QuotaStatus, StatusSnapshot},
+        snapshot::{DiskSpace, LeaderStatus, LearnerStatus, QuorumStatus, QuotaStatus, StatusSnapshot},
     };
 
     fn whole() -> StatusSnapshot {
@@ -144,6 +144,8 @@ mod tests {
             ..StatusSnapshot::default()
         };
         status.totals.quota_refusals = [("a".to_owned(), 4)].into();
+        status.totals.namespaces.insert("a".to_owned(), [[1, 2], [3, 4]]);
+        status.disks.push(DiskSpace { directory: "log", free_bytes: 1, total_bytes: 2 });
         status.cores.push(Default::default());
         status.certificate_days.insert("client_CN_a".to_owned(), 1.5);
         status.core_cpu_ms.insert("pipeline".to_owned(), 10);

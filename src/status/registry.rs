@@ -6,16 +6,20 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
+use super::events::EnsembleEvents;
 use super::four_letter::Word;
+use super::namespaces::NamespaceCounters;
 use super::sampling::Busiest;
-use super::snapshot::{ConfStatus, CoreStatus, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals};
+use super::snapshot::{
+    ConfStatus, CoreStatus, DiskSpace, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals, server_state,
+};
 use crate::config::ZooCfg;
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
@@ -31,6 +35,8 @@ pub struct MetricsRegistry {
     core_cpu_ms: Mutex<BTreeMap<String, u64>>,
     /// By kind of port, then by certificate.
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
+    disks: Mutex<Vec<DiskSpace>>,
+    events: Mutex<EnsembleEvents>,
     settings: ConfStatus,
     started: Instant,
     serving: AtomicBool,
@@ -47,12 +53,16 @@ impl MetricsRegistry {
     /// Not serving yet.
     pub fn new(client_cores: usize, cfg: &ZooCfg, client_port: u16) -> Self {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf()).join("version-2");
+        let namespaces = NamespaceCounters::default();
+        let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         Self {
-            cores: (0..=client_cores).map(|_| Arc::default()).collect(),
+            cores: (0..=client_cores).map(core).collect(),
             pipeline: Arc::default(),
             backup: BackupCounters::default(),
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
+            disks: Mutex::default(),
+            events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
             settings: ConfStatus {
                 client_port: if client_port == 0 { -1 } else { client_port.into() },
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
@@ -120,6 +130,24 @@ impl MetricsRegistry {
         self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).insert(port, days);
     }
 
+    /// Sets the space of the data directories.
+    pub(crate) fn set_disks(&self, disks: Vec<DiskSpace>) {
+        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+    }
+
+    /// What has happened to the ensemble. The pipeline takes this lock once a tick: hold it for no more than a moment.
+    pub(crate) fn events(&self) -> MutexGuard<'_, EnsembleEvents> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The role, or `looking`.
+    pub(crate) fn server_state(&self) -> &'static str {
+        match &*self.quorum.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some((mode, quorum)) => server_state(*mode, Some(quorum)),
+            None => Mode::Standalone.name(),
+        }
+    }
+
     /// Who has asked most of late, and for what.
     pub fn busiest(&self) -> Busiest {
         Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
@@ -147,6 +175,7 @@ impl MetricsRegistry {
 
     /// Shows the role of a member of an ensemble.
     pub fn set_quorum(&self, mode: Mode, status: QuorumStatus) {
+        self.events().note_role(Instant::now(), mode, &status);
         *self.quorum.lock().unwrap_or_else(PoisonError::into_inner) = Some((mode, status));
     }
 
@@ -179,7 +208,11 @@ impl MetricsRegistry {
             outstanding: core.outstanding.get(),
             received: core.packets_received.get(),
         });
+        let disks = self.disks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let leader_changes = self.events().leader_changes();
         StatusSnapshot {
+            disks,
+            leader_changes,
             serving: self.is_serving(),
             mode: quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode),
             quorum: quorum.map(|(_, status)| status),

@@ -14,6 +14,7 @@ use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
 use super::counts::{COUNTS, CountedBy};
 use super::histogram::Reading;
 use super::links::LinkMetrics;
+use super::namespaces::NamespaceTraffic;
 use super::operations::{OPERATIONS, READS};
 
 /// The role that `srvr` and `zkServer.sh status` tell.
@@ -84,6 +85,10 @@ pub struct StatusSnapshot {
     pub resident_bytes: u64,
     /// How close the server is to its memory limit.
     pub memory: super::MemoryStatus,
+    /// The file systems of the data directories.
+    pub disks: Vec<DiskSpace>,
+    /// New epochs that this member has joined since its start, after the first.
+    pub leader_changes: u64,
     /// Each client core.
     pub cores: Vec<CoreStatus>,
     /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.
@@ -117,6 +122,17 @@ pub struct StatusSnapshot {
     pub digests: Vec<(Zxid, i64)>,
     /// What `stmk` said last.
     pub trace_mask: i64,
+}
+
+/// The file system of a data directory.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// `data` for `dataDir`, `log` for `dataLogDir`.
+    pub directory: &'static str,
+    /// What the server may still take.
+    pub free_bytes: u64,
+    /// Its size.
+    pub total_bytes: u64,
 }
 
 /// What one client core has to do.
@@ -377,6 +393,8 @@ pub struct Totals {
     pub transaction_latencies: [Reading; PipelineCounters::LATENCIES.len()],
     /// Requests refused because of a hard quota, by the first name of its path.
     pub quota_refusals: BTreeMap<String, u64>,
+    /// Reads and writes by the first name of their paths.
+    pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
 }
 
 impl Totals {
@@ -406,6 +424,7 @@ impl Totals {
             ..Self::default()
         };
         for core in cores {
+            core.namespaces.add_to(&mut totals.namespaces);
             for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
                 if let CountedBy::Cores(read) = count.by {
                     *total += read(core);
@@ -435,8 +454,18 @@ impl Totals {
         for (count, before) in counts.0.iter_mut().zip(earlier.counts.0) {
             *count = count.wrapping_sub(before);
         }
+        let mut namespaces = self.namespaces.clone();
+        for (name, sides) in &mut namespaces {
+            let before = earlier.namespaces.get(name).copied().unwrap_or_default();
+            sides
+                .as_flattened_mut()
+                .iter_mut()
+                .zip(before.as_flattened())
+                .for_each(|(now, then)| *now = now.saturating_sub(*then));
+        }
         Self {
             counts,
+            namespaces,
             read_latency: self.read_latency.since(&earlier.read_latency),
             update_latency: self.update_latency.since(&earlier.update_latency),
             flush_latency: self.flush_latency.since(&earlier.flush_latency),

@@ -16,17 +16,16 @@ const ABSENT: &[(&str, &str)] = &[
     (
         "its request processors' threads, queues and batches; here one thread takes a request all the way",
         "\
-        close_session_prep_time outstanding_changes_queued outstanding_changes_removed prep_process_time \
-        prep_processor_queue_size prep_processor_queue_time_ms prep_processor_request_queued proposal_process_time \
-        sync_process_time sync_processor_queue_and_flush_time_ms sync_processor_queue_flush_time_ms \
-        sync_processor_queue_size sync_processor_queue_time_ms sync_processor_request_queued \
+        close_session_prep_time outstanding_changes_queued outstanding_changes_removed \
+        prep_processor_queue_size proposal_process_time sync_processor_queue_and_flush_time_ms \
+        sync_processor_queue_size sync_processor_queue_time_ms \
         commit_commit_proc_req_queued commit_process_time concurrent_request_processing_in_commit_processor \
-        local_write_committed_time_ms server_write_committed_time_ms pending_session_queue_size \
+        server_write_committed_time_ms pending_session_queue_size \
         read_commit_proc_issued read_commit_proc_req_queued read_commitproc_time_ms read_final_proc_time_ms \
-        reads_after_write_in_session_queue reads_issued_from_session_queue request_commit_queued \
+        reads_after_write_in_session_queue reads_issued_from_session_queue \
         requests_in_session_queue session_queues_drained time_waiting_empty_pool_in_commit_processor_read_ms \
         write_batch_time_in_commit_processor write_commit_proc_issued write_commit_proc_req_queued \
-        write_commitproc_time_ms write_final_proc_time_ms learner_request_processor_queue_size \
+        write_commitproc_time_ms learner_request_processor_queue_size \
         requests_not_forwarded_to_commit_processor skip_learner_request_to_next_processor_count \
         request_throttle_queue_time_ms request_throttle_wait_count stale_replies",
     ),
@@ -41,12 +40,7 @@ const ABSENT: &[(&str, &str)] = &[
         add_dead_watcher_stall_time dead_watchers_cleaner_latency dead_watchers_cleared dead_watchers_queued",
     ),
     ("Java's garbage collector and Netty", "jvm_pause_time_ms netty_queued_buffer_capacity"),
-    (
-        "its cache of encoded replies",
-        "\
-        response_packet_cache_hits response_packet_cache_misses response_packet_get_children_cache_hits \
-        response_packet_get_children_cache_misses",
-    ),
+    ("its cache of replies to getData", "response_packet_cache_hits response_packet_cache_misses"),
     (
         "no TLS, no SASL, no admin server (docs/differences.md, Missing)",
         "insecure_admin_count tls_handshake_exceeded",
@@ -58,7 +52,7 @@ const ABSENT: &[(&str, &str)] = &[
     ),
     ("tokens are taken at once or not at all", "connection_token_deficit"),
     (
-        "a path's first name is the client's: one line for each of as many as there are",
+        "counts and sums only, of the changes that a server's own clients asked for",
         "\
         read_per_namespace write_per_namespace",
     ),
@@ -166,8 +160,11 @@ impl Names {
             assert!(missing.iter().all(|name| is_named(name)), "{role}: {missing:#?}");
         }
         let told = self.zkfast.values().flatten();
-        let needless: Vec<_> =
-            told.filter(|name| is_named(name) && !name.ends_with("_watch_count")).collect();
+        let needless: Vec<_> = told
+            .filter(|name| {
+                is_named(name) && !name.ends_with("_watch_count") && !name.ends_with("_per_namespace")
+            })
+            .collect();
         assert!(needless.is_empty(), "named as absent, and told: {needless:?}");
     }
 }

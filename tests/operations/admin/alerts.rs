@@ -34,7 +34,10 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperFollowerMissing", "ZooKeeperServerDown"], follower_stopped),
     (&["ZooKeeperNoLeader", "ZooKeeperServerDown"], quorum_lost),
     (&["ZooKeeperFollowerBehind"], follower_frozen),
-    (&["ZooKeeperDiskFull"], disk_full),
+    (&["ZooKeeperFrequentLeaderChanges"], leader_changed),
+    (&[], || disk_filled(0)),
+    (&["ZooKeeperDiskSpaceLow"], || disk_filled(95)),
+    (&["ZooKeeperDiskFull", "ZooKeeperDiskSpaceLow"], disk_full),
     (&["ZooKeeperMemoryNearLimit"], || memory_holds(16)),
     (&["ZooKeeperMemoryFull", "ZooKeeperMemoryNearLimit"], || memory_holds(20)),
     (&["ZooKeeperSlowDisk"], slow_disk),
@@ -107,6 +110,19 @@ fn healthy_after_an_election() -> Option<Vec<Step>> {
     around(&addresses, || (0..4).for_each(|index| write(cluster.server(index), 100)))
 }
 
+fn leader_changed() -> Option<Vec<Step>> {
+    let (mut cluster, addresses) = ensemble(0, 100);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let changes = samples(&get(addresses[follower], "/metrics").2)["leader_changes"];
+    around(&addresses[follower..=follower], || {
+        cluster.stop(leader);
+        cluster.launch(leader);
+        cluster.await_all();
+        await_sample(addresses[follower], "leader_changes", |count| count > changes);
+        await_sample(admin_addresses(&cluster)[cluster.leader()], "synced_followers", |count| count == 2.0);
+    })
+}
+
 fn follower_stopped() -> Option<Vec<Step>> {
     let (mut cluster, addresses) = ensemble(0, 100);
     around(&addresses, || {
@@ -153,6 +169,25 @@ fn disk_full() -> Option<Vec<Step>> {
     around(&[address], || {
         let mut client = server.client(10_000);
         assert!((0..2000).any(|_| client.set("/", &[1; 64 << 10], -1).is_err()), "the disk takes everything");
+        // Writes are refused when the next log file does not fit, which may leave much of so small a disk free.
+        disk.fill("other", 40 << 20);
+        await_sample(address, "disk_free_bytes", |bytes| bytes < f64::from(4 << 20));
+    })
+}
+
+/// Another program takes so many percent of the free space.
+fn disk_filled(percent: u32) -> Option<Vec<Step>> {
+    let home = support::directory();
+    let disk = SmallDisk::mount(home.path(), Medium::Tmpfs, 100, "rw")?;
+    let (_server, address) =
+        start_with(home.path(), Settings { launcher: disk.launcher(), ..Settings::default() });
+    let page = get(address, "/metrics").2;
+    assert_eq!(samples(&page)[r#"disk_total_bytes{key="log"}"#], f64::from(100 << 20));
+    let free = samples(&page)[r#"disk_free_bytes{key="data"}"#];
+    let taken = free * f64::from(percent) / 100.0;
+    around(&[address], || {
+        disk.fill("other", taken as usize);
+        await_sample(address, "disk_free_bytes", |bytes| bytes < free - taken + 8192.0);
     })
 }
 
@@ -267,7 +302,13 @@ fn evaluate(rules: &str, steps: &[Step], expected: &[&str]) -> Result<(), String
         input.push(json!({ "series": format!("up{{{target}}}"), "values": up }));
         let (before, page) =
             (samples(before.as_deref().unwrap_or_default()), after.as_deref().unwrap_or_default());
-        for (series, value) in samples(page) {
+        let all = samples(page);
+        // A full disk of the test machine is no fault of the server.
+        let has_own_disk =
+            all.get(r#"disk_total_bytes{key="log"}"#).is_some_and(|bytes| *bytes <= f64::from(100 << 20));
+        for (series, value) in
+            all.into_iter().filter(|(series, _)| has_own_disk || !series.starts_with("disk_"))
+        {
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
             let is_counter = page.contains(&format!("# TYPE {name} counter\n"));
             let growth = if is_counter { value - before.get(series).unwrap_or(&0.0) } else { 0.0 };

@@ -17,6 +17,44 @@ pub fn repeat(client: &mut Client, op: OpCode, body: &[u8], times: usize, meanwh
     xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("an answer")));
 }
 
+/// Danger: panels of Apache's dashboard stay empty, or show requests that failed.
+#[test]
+fn traffic_is_counted_by_namespace_and_stages_have_apache_s_names() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[]);
+    let mut client = server.client(10_000);
+    for path in ["/brokers", "/brokers/ids", "/config"] {
+        client.create(path, &[0; 100], 0).expect("a node");
+    }
+    command(address, "stat_reset");
+    let set = client::set("/brokers/ids", Some(&[1; 10]), -1);
+    repeat(&mut client, OpCode::SetData, &set, 600, || ());
+    repeat(&mut client, OpCode::GetData, &client::path_watch("/config", false), 7, || ());
+    assert!(client.get("/missing", false).is_err() && client.set("/missing", b"", -1).is_err());
+    let child = |index| {
+        (OpCode::Create, client::create(&format!("/config/{index}"), None, &[zkfast_wire::Acl::OPEN], 0))
+    };
+    client.call(OpCode::Multi, &client::multi(&(0..2000).map(child).collect::<Vec<_>>())).expect("nodes");
+    let told = command(address, "monitor");
+    // Length, header, data and stat.
+    assert_eq!(told["sum_config_read_per_namespace"], 7 * (4 + 16 + 104 + 68));
+    assert_eq!(told["sum_brokers_write_per_namespace"], 600 * set.len());
+    assert_eq!(told["cnt_config_write_per_namespace"], 2000);
+    assert!(told["cnt_brokers_read_per_namespace"] == 0 && !told.to_string().contains("missing"), "{told}");
+    for name in ["prep_processor_request_queued", "sync_processor_request_queued", "request_commit_queued"] {
+        assert_eq!(told[name], 602, "{name}");
+    }
+    assert_eq!(told["cnt_sync_processor_queue_flush_time_ms"], told["cnt_fsynctime"]);
+    assert!(told["cnt_prep_process_time"].as_u64() >= Some(256), "{told}");
+
+    repeat(&mut client, OpCode::GetChildren, &client::path_watch("/config", false), 5, || ());
+    let told = command(address, "monitor");
+    assert_eq!(
+        ["hits", "misses"].map(|end| &told[format!("response_packet_get_children_cache_{end}")]),
+        [3, 2]
+    );
+}
+
 /// Danger: an operator looks for the client that floods the server, and is shown another.
 #[test]
 fn operations_paths_and_sessions_are_told_apart() {
