@@ -75,6 +75,7 @@ pub(super) fn serve_http(
         audit,
         handover,
         own_hosts: own_hosts(cfg),
+        member: cfg.is_distributed().then(|| cfg.clone()),
         is_restored: std::env::var_os(RESTORED).is_some(),
     };
     start_in(ports, &cfg.admin, sources, context)

@@ -148,6 +148,11 @@ impl<'a> NodeRef<'a> {
         self.child_count()
     }
 
+    /// The nodes below this one, each parent before its children.
+    pub fn descendants(self) -> impl Iterator<Item = Self> {
+        std::iter::successors(self.next_in_walk(self), move |node| node.next_in_walk(self))
+    }
+
     /// Whether this is the root.
     pub fn is_root(&self) -> bool {
         self.path() == path::ROOT

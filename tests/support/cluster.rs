@@ -66,6 +66,8 @@ pub struct Shape {
     pub java_flags: Vec<String>,
     /// The last so many servers observe.
     pub observers: usize,
+    /// The `server` lines end with the client ports, so that members can ask each other.
+    pub lists_client_ports: bool,
     /// The host of every line, if not 127.0.0.1.
     pub host: Option<&'static str>,
     /// A second address in every line, behind `|`, with ports of its own.
@@ -195,6 +197,9 @@ impl Cluster {
             }
             if self.observes(index) {
                 line.push_str(":observer");
+            }
+            if self.shape.lists_client_ports {
+                line.push_str(&format!(";{}", self.address(index)));
             }
             line
         };

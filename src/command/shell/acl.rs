@@ -6,25 +6,13 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
+use crate::ops::export_format::{LETTERS, acl_json, letters};
 use serde_json::{Value, json};
 use zkfast_client::path;
 use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
 
-/// In the order in which zkCli prints them.
-const LETTERS: [(char, Perms); 5] = [
-    ('c', Perms::CREATE),
-    ('d', Perms::DELETE),
-    ('r', Perms::READ),
-    ('w', Perms::WRITE),
-    ('a', Perms::ADMIN),
-];
-
 /// Requests of `setAcl -R` that are in flight together.
 const BATCH: usize = 256;
-
-fn letters(perms: Perms) -> String {
-    LETTERS.iter().filter(|(_, bit)| perms.any(*bit)).map(|(letter, _)| letter).collect()
-}
 
 fn permission(letter: char) -> Option<Perms> {
     LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
@@ -56,12 +44,7 @@ pub(super) fn empty() -> CommandError {
     CommandError::refused(ErrorCode::INVALID_ACL, "null")
 }
 
-pub(super) fn to_json(acl: &[Acl<'_>]) -> Value {
-    let entry = |entry: &Acl<'_>| json!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": letters(entry.perms) });
-    acl.iter().map(entry).collect()
-}
-
-/// The inverse of [`to_json`]; `None` for anything else, and for an empty list.
+/// The inverse of [`acl_json`]; `None` for anything else, and for an empty list.
 pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
     let entry = |entry: &Value| {
         let perms = entry["perms"]
@@ -93,7 +76,7 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             letters(*perms)
         ))?;
     }
-    shell.output.json(|| json!({ "path": path, "acl": to_json(&acl), "stat": stat_json(&stat) }))?;
+    shell.output.json(|| json!({ "path": path, "acl": acl_json(&acl), "stat": stat_json(&stat) }))?;
     shell.output.stat(&stat, invocation.has("s"))
 }
 

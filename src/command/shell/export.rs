@@ -2,12 +2,12 @@
 //! which `import` knows that the file is complete. docs/shell.md, "Export and import", describes the format.
 
 use super::{
-    acl,
     error::{AtPath, CommandError, CommandResult},
-    output::{counted, node_json},
+    output::counted,
     state::Shell,
     syntax::Invocation,
 };
+use crate::ops::export_format;
 use serde_json::{Value, json};
 use std::{
     fs::File,
@@ -17,9 +17,6 @@ use std::{
 use tempfile::NamedTempFile;
 use zkfast_client::{Walk, WalkOptions, path};
 use zkfast_wire::SessionId;
-
-pub(super) const FORMAT: &str = "zkfast-export";
-pub(super) const VERSION: u64 = 1;
 
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let root = invocation.path();
@@ -96,7 +93,7 @@ fn write(
         }
         let node = visit.node.at(&visit.path)?;
         if visit.depth == 0 {
-            put(shell, json!({ "format": FORMAT, "version": VERSION, "root": root }))?;
+            put(shell, export_format::header(root))?;
         }
         if node.stat.ephemeral_owner != SessionId(0) {
             ephemerals += 1;
@@ -110,11 +107,10 @@ fn write(
                 visit.path
             )));
         }
-        let mut line = node_json(path::relative(root, &visit.path).unwrap_or("/"), node.data.as_deref());
-        line["acl"] = acl::to_json(&node.acl);
-        put(shell, line)?;
+        let relative = path::relative(root, &visit.path).unwrap_or("/");
+        put(shell, export_format::node(relative, node.data.as_deref(), &node.acl))?;
         nodes += 1;
     }
-    put(shell, json!({ "nodes": nodes, "ephemerals": ephemerals }))?;
+    put(shell, export_format::trailer(nodes, ephemerals))?;
     Ok((nodes, ephemerals))
 }

@@ -6,11 +6,11 @@
 use super::{
     acl,
     error::{AtPath, CommandError, CommandResult},
-    export::{FORMAT, VERSION},
     output::counted,
     state::Shell,
     syntax::Invocation,
 };
+use crate::ops::export_format::{FORMAT, VERSION};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::{

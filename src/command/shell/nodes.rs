@@ -3,11 +3,12 @@
 use super::{
     acl,
     error::{AtPath, CommandError, CommandResult, keeper_message},
-    output::{hex_dump, node_json, stat_json},
+    output::{hex_dump, stat_json},
     state::Shell,
     subtree,
     syntax::Invocation,
 };
+use crate::ops::export_format::node_json;
 use base64::{
     Engine, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},

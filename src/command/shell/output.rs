@@ -2,7 +2,6 @@
 
 use super::error::{CommandError, CommandResult};
 use crate::command::local_time::java_date;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use std::{
     borrow::Cow,
@@ -188,14 +187,6 @@ pub(super) fn stat_json(stat: &Stat) -> Value {
         "dataLength": stat.data_length,
         "numChildren": stat.num_children,
     })
-}
-
-/// A node's path, and its data as `data` if that is null or UTF-8, else as `dataBase64`.
-pub(super) fn node_json(path: &str, data: Option<&[u8]>) -> Value {
-    match data.map(str::from_utf8).transpose() {
-        Ok(text) => json!({ "path": path, "data": text }),
-        Err(_) => json!({ "path": path, "dataBase64": BASE64_STANDARD.encode(data.unwrap_or_default()) }),
-    }
 }
 
 /// The table that `get -x` prints (Netty's `ByteBufUtil.prettyHexDump`).

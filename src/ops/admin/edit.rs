@@ -15,13 +15,15 @@ use crate::cores::{
     inquiry::{Inquiry, LocalConnection},
     read_handle::{ReadHandle, ReadHandleKind},
 };
+use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
+use serde_json::Value;
 use std::{io, os::unix::net::UnixStream, sync::Arc};
 use zkfast_client::{Client, ClientOptions, SessionOptions};
 use zkfast_wire::{
-    Acl, ErrorCode, OpCode, Request,
-    request::{CreateRequest, PathVersion, SetDataRequest},
+    Acl, ErrorCode, Id, OpCode, Perms, Request,
+    request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
 };
 
 /// A browser lets no page of another site send a header of its own here.
@@ -32,9 +34,13 @@ const SESSION_MS: i32 = 10_000;
 const UNKNOWN: Denial =
     (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Check whether the change was made.");
 const NO_NODE: Denial = (StatusCode::NOT_FOUND, "There is no such node.");
+const LOCKS_OUT: Denial = (
+    StatusCode::PRECONDITION_REQUIRED,
+    "This ACL does not give you the admin permission: you could not change it again.",
+);
 
 impl Service {
-    /// `POST /console/tree?path=/a&do=create|set|delete&version=N`, with the data as its body.
+    /// `POST /console/tree?path=/a&do=create|set|delete|acl&version=N`, with the data, or the ACL as JSON, as its body.
     pub(super) async fn edit(
         &self,
         request: hyper::Request<Incoming>,
@@ -63,7 +69,7 @@ impl Service {
         if !head.headers.contains_key(PROOF_OF_ORIGIN) {
             return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
         }
-        self.as_client(&head.headers, caller)?;
+        let identities = self.as_client(&head.headers, caller)?;
         let Ok(Ok(data)) = tokio::time::timeout(TIMEOUT, Limited::new(body, DATA_BYTES_MAX).collect()).await
         else {
             return Err((
@@ -71,8 +77,8 @@ impl Service {
                 "The console takes 64 KiB of data, within 5 seconds.",
             ));
         };
-        let data = data.to_bytes();
-        let (path, data) = (query.get("path").unwrap_or_default(), Some(&data[..]));
+        let bytes = data.to_bytes();
+        let (path, data) = (query.get("path").unwrap_or_default(), Some(&bytes[..]));
         let change = match (query.get("do"), query.get("version").and_then(|text| text.parse().ok())) {
             (Some("create"), _) => {
                 let acl = Some(self.acl_above(path).await?);
@@ -85,10 +91,20 @@ impl Service {
                 Request::SetData(SetDataRequest { path: path.into(), data, version })
             }
             (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
+            (Some("acl"), Some(version)) => {
+                let acl = parse_acl(&bytes)?;
+                if query.get("force") != Some("true")
+                    && !self.sources.skip_acl
+                    && locks_out(&acl, &identities)
+                {
+                    return Err(LOCKS_OUT);
+                }
+                Request::SetAcl(SetAclRequest { path: path.into(), acl: Some(acl), version })
+            }
             _ => {
                 return Err((
                     StatusCode::BAD_REQUEST,
-                    "Say do=create, or do=set or do=delete with the node's version.",
+                    "Say do=create, or do=set, do=delete or do=acl with the node's version.",
                 ));
             }
         };
@@ -121,6 +137,41 @@ impl Service {
     }
 }
 
+/// Reads `[{"scheme": "ip", "id": "10.0.0.1", "perms": 31}]`.
+fn parse_acl(body: &[u8]) -> Result<Vec<Acl<'static>>, Denial> {
+    let entry = |entry: &Value| {
+        let perms = entry["perms"].as_i64().filter(|perms| (0..=i64::from(Perms::ALL.0)).contains(perms))?;
+        Some(Acl {
+            perms: Perms(perms as _),
+            id: Id::new(entry["scheme"].as_str()?, entry["id"].as_str()?).into_owned(),
+        })
+    };
+    let list = serde_json::from_slice::<Value>(body).ok();
+    let acl: Option<Vec<_>> = list.and_then(|list| list.as_array()?.iter().map(entry).collect());
+    let acl = acl.filter(|acl| !acl.is_empty()).ok_or((
+        StatusCode::BAD_REQUEST,
+        "An ACL needs one entry at least, each with scheme, id and perms.",
+    ))?;
+    // The server would take a password for a hash, store it for all to read, and let nobody in.
+    let is_hashed = |id: &str| {
+        id.split_once(':')
+            .is_some_and(|(_, hash)| BASE64_STANDARD.decode(hash).is_ok_and(|hash| hash.len() >= 16))
+    };
+    if acl.iter().any(|entry| entry.id.scheme == "digest" && !is_hashed(&entry.id.id)) {
+        return Err((
+            StatusCode::BAD_REQUEST,
+            "The id of a digest entry is user:hash, not the password. Log in as that user and choose the scheme auth.",
+        ));
+    }
+    Ok(acl)
+}
+
+/// Whether a caller with these identities could not change `acl` again. An `auth` entry stands for the caller.
+fn locks_out(acl: &[Acl<'_>], identities: &[Id<'_>]) -> bool {
+    !zkfast_tree::acl::allowed(acl, Perms::ADMIN, identities)
+        && !acl.iter().any(|entry| entry.id.scheme == "auth" && entry.perms.any(Perms::ADMIN))
+}
+
 /// The reply to the change, whose body is encoded; `None` if there is none.
 fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) -> Option<ErrorCode> {
     let session = SessionOptions {
@@ -145,6 +196,10 @@ fn in_words(code: ErrorCode) -> Result<(), Denial> {
         ErrorCode::NO_NODE => NO_NODE,
         ErrorCode::NO_AUTH => (StatusCode::FORBIDDEN, "The ACL does not let you do this. Log in, perhaps."),
         ErrorCode::BAD_ARGUMENTS => (StatusCode::BAD_REQUEST, "That is no path that can be changed."),
+        ErrorCode::INVALID_ACL => (
+            StatusCode::BAD_REQUEST,
+            "The server refuses this ACL: an id does not fit its scheme, or the scheme is auth and you are not logged in.",
+        ),
         ErrorCode::BAD_VERSION => {
             (StatusCode::CONFLICT, "Another client has changed the node meanwhile. Open it again.")
         }

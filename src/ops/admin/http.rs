@@ -210,7 +210,8 @@ async fn answer(
     let is_handover = command == Some(super::handover::NAME);
     let needs_identity = is_backup
         || is_handover
-        || ["/console/tree", feed::SNAPSHOT_PATH, feed::LOG_PATH].contains(&request.uri().path());
+        || ["/console/tree", "/console/export", feed::SNAPSHOT_PATH, feed::LOG_PATH]
+            .contains(&request.uri().path());
     let forwarded =
         (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(request.headers()));
     let caller = match &forwarded {
@@ -265,6 +266,7 @@ async fn answer(
         feed::SNAPSHOT_PATH | feed::LOG_PATH => {
             return service.feed(path, request.headers(), caller, &query).await;
         }
+        "/console/export" => return service.export(request.headers(), caller, &query).await,
         "/console/busiest" => return service.busiest(),
         "/console/status" => return service.console_status().await,
         _ => {}

@@ -8,6 +8,7 @@ mod commands;
 mod console;
 mod content;
 mod edit;
+mod export;
 pub(crate) mod feed;
 mod guard;
 pub(crate) mod handover;
@@ -20,7 +21,7 @@ mod seats;
 mod tree;
 
 use crate::{
-    config::AdminKeys,
+    config::{AdminKeys, ZooCfg},
     cores::{
         audit::AuditSender,
         clock,
@@ -42,7 +43,7 @@ use crate::{
 use backup::Paces;
 pub use backup::{BackupOptions, BeginAnew};
 use commands::{Command, Facts, Fields, Files};
-use console::{Recording, SAMPLE_EVERY};
+use console::{Probes, Recording, SAMPLE_EVERY};
 use guard::RateLimit;
 pub use guard::{HttpCaller, Identify};
 use query::Query;
@@ -53,7 +54,7 @@ use std::{
     thread::{self, JoinHandle},
     time::{Duration, Instant, UNIX_EPOCH},
 };
-use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
@@ -104,6 +105,8 @@ pub(crate) struct Context {
     pub is_restored: bool,
     /// Where a member takes requests for a handover.
     pub handover: Option<Arc<HandoverRequests>>,
+    /// The configuration of a member of an ensemble, by which the console finds the others.
+    pub member: Option<ZooCfg>,
 }
 
 /// What a port is for.
@@ -155,6 +158,8 @@ pub(crate) fn start_in(
         context,
         feed_limits: feed::FeedLimits::default(),
         history: Recording::default(),
+        probes: Probes::default(),
+        export_turn: Arc::new(Semaphore::new(1)),
         recent: Mutex::default(),
         stranger_lines: RateLimit::new(Duration::from_secs(1)),
     });
@@ -169,6 +174,7 @@ pub(crate) fn start_in(
             for (listener, offer) in ports {
                 if let (Offer::Everything, Ok(address)) = (offer, listener.local_addr()) {
                     drop(tokio::spawn(Arc::clone(&service).warn_if_open(address)));
+                    drop(tokio::spawn(probe(Arc::clone(&service))));
                 }
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
@@ -210,12 +216,26 @@ impl Drop for Admin {
     }
 }
 
+/// Asks the other members how they are, for ever.
+async fn probe(service: Arc<Service>) {
+    if let Some(cfg) = service.context.member.clone() {
+        service.probes.run(cfg, Arc::clone(&service.sources.board)).await;
+    }
+}
+
 /// Adds to the history for ever.
 async fn record(service: Arc<Service>) {
     let mut pace = tokio::time::interval(SAMPLE_EVERY);
+    let mut leader = None;
     loop {
         pace.tick().await;
         let registry = &service.sources.board;
+        // The list of events should say why a leader was lost.
+        let (before, now) = (leader, registry.events().leader());
+        if before.is_some() && before != now {
+            service.probes.request();
+        }
+        leader = now;
         registry.look_at_cpu();
         service.history.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
     }
@@ -232,6 +252,8 @@ struct Service {
     paces: Paces,
     feed_limits: feed::FeedLimits,
     history: Recording,
+    probes: Probes,
+    export_turn: Arc<Semaphore>,
     recent: Mutex<recent::RecentPages>,
     /// How often a failed handshake or a refused caller is logged.
     stranger_lines: RateLimit,

@@ -27,6 +27,9 @@ const FOUND_MAX: usize = 200;
 /// How long a search looks: what it holds back in memory meanwhile is bounded by that.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
+/// Descendants that are counted for a node, and again for all children of a page: some tens of milliseconds.
+const DESCENDANTS_MAX: usize = 2_000_000;
+
 /// What is to be shown.
 struct Look {
     path: String,
@@ -38,25 +41,37 @@ struct Look {
     is_deep: bool,
 }
 
-/// Eyes, and for whom they look.
-struct Visitor {
-    reader: Reader,
+/// A reader of the tree, and whose rights it has.
+pub(super) struct Visitor {
+    pub(super) reader: Reader,
     identities: Vec<Id<'static>>,
     skip_acl: bool,
 }
 
 impl Service {
+    /// The tree as the caller may see it.
+    pub(super) async fn visitor(
+        &self,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+    ) -> Result<Visitor, (StatusCode, String)> {
+        let identities =
+            self.as_client(headers, caller).map_err(|(status, words)| (status, words.to_owned()))?;
+        match self.handle(ReadHandleKind::Reader).await {
+            Ok(ReadHandle::Reader(reader)) => {
+                Ok(Visitor { reader, identities, skip_acl: self.sources.skip_acl })
+            }
+            Ok(_) => unreachable!("a reader was asked for"),
+            Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error)),
+        }
+    }
+
     /// `/console/tree?path=/a&after=NAME&find=TEXT&deep=true`.
     pub(super) async fn tree(&self, headers: &HeaderMap, caller: &HttpCaller, query: &Query) -> Answer {
         const NAME: &str = "tree";
-        let identities = match self.as_client(headers, caller) {
-            Ok(identities) => identities,
-            Err((status, words)) => return json(status, &refusal(NAME, words.to_owned())),
-        };
-        let reader = match self.handle(ReadHandleKind::Reader).await {
-            Ok(ReadHandle::Reader(reader)) => reader,
-            Ok(_) => unreachable!("a reader was asked for"),
-            Err(error) => return json(StatusCode::SERVICE_UNAVAILABLE, &refusal(NAME, error)),
+        let mut visitor = match self.visitor(headers, caller).await {
+            Ok(visitor) => visitor,
+            Err((status, words)) => return json(status, &refusal(NAME, words)),
         };
         let text = |name| query.get(name).unwrap_or_default().to_owned();
         let look = Look {
@@ -65,7 +80,6 @@ impl Service {
             wanted: text("find").to_lowercase(),
             is_deep: query.get("deep") == Some("true"),
         };
-        let mut visitor = Visitor { reader, identities, skip_acl: self.sources.skip_acl };
         match tokio::task::spawn_blocking(move || visitor.look(&look)).await {
             Ok(Ok(mut fields)) => {
                 fields.insert("is_writable".to_owned(), self.keys.is_writable.into());
@@ -78,7 +92,7 @@ impl Service {
 }
 
 impl Visitor {
-    fn may(&self, node: NodeRef<'_>, wanted: Perms) -> bool {
+    pub(super) fn may(&self, node: NodeRef<'_>, wanted: Perms) -> bool {
         self.skip_acl || acl::allowed(node.acl(), wanted, &self.identities)
     }
 
@@ -101,6 +115,9 @@ impl Visitor {
                 put("matching", matching.into());
                 put("is_cut", is_cut.into());
             }
+            let (count, has_more) = descendants(node, DESCENDANTS_MAX);
+            put("descendants", count.into());
+            put("has_more_descendants", has_more.into());
             let data = node.data();
             let shown = data.map(|data| STANDARD.encode(&data[..data.len().min(DATA_BYTES_MAX)]));
             put("data", shown.into());
@@ -132,13 +149,20 @@ impl Visitor {
         }
         names.sort_unstable();
         let base = if node.is_root() { "" } else { node.path() };
+        let mut left = DESCENDANTS_MAX;
         let child = |name: &&str| {
             let child =
                 self.reader.node(&format!("{base}/{name}")).filter(|child| self.may(*child, Perms::READ));
-            let Some(stat) = child.map(|child| child.stat()) else { return value!({ "name": name }) };
+            let Some(child) = child else { return value!({ "name": name }) };
+            // Those after a huge one still get a share.
+            let (stat, (count, has_more)) =
+                (child.stat(), descendants(child, left.max(DESCENDANTS_MAX / CHILDREN_MAX)));
+            left = left.saturating_sub(count);
             value!({
                 "name": name,
                 "children": stat.num_children,
+                "descendants": count,
+                "has_more_descendants": has_more,
                 "bytes": stat.data_length,
                 "is_ephemeral": stat.ephemeral_owner != SessionId(0),
             })
@@ -173,6 +197,12 @@ impl Visitor {
     }
 }
 
+/// How many nodes are below `node`, as `getAllChildrenNumber` counts them, but no more than `limit`; and whether there are more.
+fn descendants(node: NodeRef<'_>, limit: usize) -> (usize, bool) {
+    let count = node.descendants().take(limit + 1).count();
+    (count.min(limit), count > limit)
+}
+
 fn stat(node: NodeRef<'_>) -> Value {
     let stat = node.stat();
     // Numbers of 64 bits as text: a browser has no room for them.
@@ -198,11 +228,13 @@ mod tests {
 
     /// Danger: in a tree of some shape a search never looks at the clock, and all that is written meanwhile stays in memory.
     #[test]
-    fn a_search_ends_when_its_time_is_over() {
+    fn searches_and_counts_end_at_their_limits() {
         let mut tree = Tree::new(TreeConfig::default());
         let mut visitor = Visitor { reader: tree.reader(), identities: Vec::new(), skip_acl: true };
         let in_time = visitor.search("/", "quota", Instant::now() + Duration::from_secs(3600));
         assert_eq!(in_time, (vec!["/zookeeper/quota".to_owned()], false));
         assert_eq!(visitor.search("/", "quota", Instant::now()), (Vec::new(), true));
+        let root = visitor.reader.node("/").expect("the root");
+        assert_eq!([2, 3, 4].map(|limit| descendants(root, limit)), [(2, true), (3, false), (3, false)]);
     }
 }

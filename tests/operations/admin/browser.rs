@@ -74,7 +74,7 @@ impl Browser {
 
     /// The value of a script in the page.
     pub fn run(&mut self, script: &str) -> Value {
-        self.call("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
+        self.call("Runtime.evaluate", json!({ "expression": script, "returnByValue": true }))["result"]["value"].take()
     }
 
     /// Waits until the page shows these words.
@@ -100,6 +100,21 @@ impl Browser {
         }
     }
 
+    /// Moves the pointer onto an element, near its right edge.
+    pub fn point_at(&mut self, selector: &str) {
+        let mut place = self.run(&format!(
+            "((it) => (it.scrollIntoView({{ block: 'nearest' }}), it = it.getBoundingClientRect(), {{ x: it.right - 3, y: it.top + 40 }}))\
+             (document.querySelector({selector:?}))"
+        ));
+        place["type"] = "mouseMoved".into();
+        self.call("Input.dispatchMouseEvent", place);
+    }
+
+    /// Saves downloads in `folder`.
+    pub fn download_to(&mut self, folder: &std::path::Path) {
+        self.call("Page.setDownloadBehavior", json!({ "behavior": "allow", "downloadPath": folder }));
+    }
+
     /// Types where the focus is.
     pub fn write(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
@@ -107,7 +122,7 @@ impl Browser {
 
     /// The page fits a phone in the dark and a desktop by day. `ZKFAST_PICTURES` names a folder for screenshots of both.
     pub fn look(&mut self, name: &str) {
-        for (width, height, scheme) in [(390, 1300, "dark"), (1400, 850, "light")] {
+        for (width, height, scheme) in [(390, 1500, "dark"), (1400, 900, "light")] {
             self.call(
                 "Emulation.setDeviceMetricsOverride",
                 json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false }),

@@ -1,11 +1,12 @@
 //! The console: what it is told, and the page in a real browser.
 
 use super::{LINES, admin_address, ask, await_that, browser::Browser, details::repeat, start};
-use serde_json::Value;
-use std::net::SocketAddr;
+use serde_json::{Value, json};
+use std::{net::SocketAddr, process::Command};
 use support::{
     Client, Kind, client,
     cluster::{Cluster, Shape},
+    script,
 };
 use zkfast_wire::{Acl, OpCode, Perms};
 
@@ -53,7 +54,7 @@ fn a_hundred_thousand_children_are_browsed_and_secrets_stay() {
     }
     assert_eq!(seen, CHILDREN);
     let found = tree(address, "path=/&find=N012345&deep=true", "");
-    assert_eq!(found["found"], serde_json::json!(["/many/n012345"]));
+    assert_eq!(found["found"], json!(["/many/n012345"]));
     let filtered = tree(address, "path=/many&find=99", "");
     assert!(filtered["matching"].as_u64() > Some(1000) && filtered["is_cut"] == true);
 
@@ -77,8 +78,161 @@ const CONSOLE: &str = "X-Console: 1\r\n";
 
 /// The status of a change whose data are `new`.
 fn edit(address: SocketAddr, query: &str, more: &str) -> u16 {
-    let head = "HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 3";
-    ask(address, &format!("POST /console/tree?{query} {head}\r\n{more}\r\nnew")).0
+    edit_to("new", address, query, more)
+}
+
+fn edit_to(body: &str, address: SocketAddr, query: &str, more: &str) -> u16 {
+    let head = format!("HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+    ask(address, &format!("POST /console/tree?{query} {head}\r\n{more}\r\n{body}")).0
+}
+
+/// Danger: a slip in the editor locks everybody out, stores a password in an ACL, or overwrites another change.
+#[test]
+fn acls_are_edited_with_care() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &["admin.console.writable=true"]);
+    server.client(10_000).create("/app", b"", 0).expect("a node");
+    let ann = format!("{CONSOLE}Authorization: digest ann:secret\r\n");
+    for (scheme, id, perms, query, more, status) in [
+        ("digest", "ann:secret", 31, "version=0&force=true", ann.as_str(), 400),
+        ("ip", "nonsense", 31, "version=0&force=true", &ann, 400),
+        ("world", "anyone", 64, "version=0", &ann, 400),
+        ("world", "anyone", 1, "version=0", &ann, 428),
+        ("auth", "", 31, "version=0", CONSOLE, 400),
+        ("auth", "", 31, "version=0", &ann, 200),
+        ("world", "anyone", 31, "version=1", CONSOLE, 403),
+        ("world", "anyone", 31, "version=0", &ann, 409),
+        ("world", "anyone", 1, "version=1&force=true", &ann, 200),
+    ] {
+        let acl = json!([{ "scheme": scheme, "id": id, "perms": perms }]).to_string();
+        assert_eq!(
+            edit_to(&acl, address, &format!("do=acl&path=/app&{query}"), more),
+            status,
+            "{acl} {query}"
+        );
+    }
+    assert_eq!(
+        tree(address, "path=/app", "")["acl"],
+        json!([{ "scheme": "world", "id": "anyone", "perms": 1 }])
+    );
+    ["[]", "{", ""]
+        .into_iter()
+        .for_each(|acl| assert_eq!(edit_to(acl, address, "do=acl&path=/&version=0", &ann), 400));
+}
+
+/// Danger: an export that the shell cannot import, that shows what an ACL hides or lacks it silently, or that fills the memory.
+#[test]
+fn an_export_is_the_shell_s_or_is_refused() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[]);
+    let mut client = server.client(10_000);
+    for (path, data, flags) in [
+        ("/app", &b"a\n\""[..], 0),
+        ("/app/b", b"\xff", 0),
+        ("/app/a", b"", 0),
+        ("/app/a/c", b"", 0),
+        ("/app/lock", b"", 1),
+    ] {
+        client.create(path, data, flags).expect("a node");
+    }
+    let export = |path: &str, more: &str| {
+        let (status, _, body) = ask(
+            address,
+            &format!("GET /console/export?path={path} HTTP/1.0\r\nHost: localhost\r\n{more}\r\n"),
+        );
+        (status, body)
+    };
+    for path in ["/", "/app"] {
+        let mut shell = Command::new(support::program());
+        shell.args(["cli", "-server", &server.address.to_string(), "export", path]);
+        assert_eq!(export(path, ""), (200, script::transcript(&mut shell)));
+    }
+    let root = tree(address, "path=/", "");
+    assert_eq!([&root["descendants"], &root["children"][0]["descendants"]], [8, 4]);
+    assert_eq!(export("/none", "").0, 404);
+
+    client.auth("digest", b"ann:secret");
+    let own = Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("auth", "") };
+    for (path, acl) in [
+        ("/app/b/own", vec![own.clone()]),
+        ("/app/a/shared", vec![own, Acl { perms: Perms::READ, ..Acl::OPEN }]),
+    ] {
+        client.call(OpCode::Create, &client::create(path, Some(b"hidden"), &acl, 0)).expect("a node");
+        let (status, refusal) = export("/app", "");
+        assert!(status == 403 && refusal.contains(path) && !refusal.contains("hidden"), "{refusal}");
+    }
+    assert!(
+        export("/app", "Authorization: digest ann:secret\r\n")
+            .1
+            .ends_with("{\"nodes\":6,\"ephemerals\":1}\n")
+    );
+    // JSON takes six bytes for each of these.
+    (0..6).for_each(|index| {
+        drop(client.create(&format!("/app/b/{index}"), &[1; 1_000_000], 0).expect("a node"))
+    });
+    let (status, refusal) = export("/app/b", "Authorization: digest ann:secret\r\n");
+    assert!(status == 413 && refusal.contains("zkfast cli export"), "{status}");
+}
+
+/// Danger: a follower stays green while a member is dead, or a member without a leader calls itself a follower.
+#[test]
+fn a_follower_shows_the_ensemble_in_a_browser() {
+    let lines = LINES.iter().chain(&["memoryLimit=2g"]).map(|line| (*line).to_owned()).collect();
+    let shape = Shape { lines, lists_client_ports: true, sync_limit_ticks: Some(100), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let other = 3 - leader - follower;
+    cluster.server(follower).await_log(&["looking for a leader; clients on"]);
+    let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(follower))));
+    let states = |browser: &mut Browser| {
+        browser.run("[...document.querySelectorAll('#members .badge')].map((it) => it.innerText)")
+    };
+    browser.see("Failure tolerance 1");
+    browser.see("of 2.0 GiB");
+    await_that("each member has its version and its free disk", || {
+        browser.run("[...document.querySelectorAll('#members li')].filter((it) => /zkfast \\d[^]*Free disk/.test(it.innerText)).length") == 3
+    });
+    repeat(
+        &mut cluster.server(follower).client(10_000),
+        OpCode::SetData,
+        &client::set("/", None, -1),
+        500,
+        || (),
+    );
+
+    cluster.kill(other);
+    browser.see(&format!("Server {} does not answer", other + 1));
+    for words in [
+        "Failure tolerance 0",
+        "2 of 3 serving",
+        "follower, ",
+        &format!("Server {} is down: connection refused", other + 1),
+    ] {
+        browser.see(words);
+    }
+    assert_eq!(
+        [leader, follower, other].map(|index| states(&mut browser)[index].take()),
+        ["leader", "follower", "down"]
+    );
+    browser.look("member-down");
+    await_that("a chart shows the time under the pointer", || {
+        browser.point_at(".u-over");
+        browser.run("/^at \\d\\d:\\d\\d:\\d\\d$/.test(document.querySelector('figure time').innerText)")
+            == true
+    });
+
+    cluster.kill(leader);
+    for words in ["No quorum", "looking, 3 problems", &format!("Lost the leader, server {}", leader + 1)] {
+        browser.see(words);
+    }
+    assert_eq!(browser.run("document.getElementById('verdict').className"), "critical");
+    browser.look("no-quorum");
+
+    [leader, other].into_iter().for_each(|index| cluster.launch(index));
+    browser.see("Failure tolerance 1");
+    browser.see(" joined");
+    cluster.kill(follower);
+    browser.see("out of date");
 }
 
 /// Danger: the console is a way round ACLs, enforced logins or the audit log; or another site's page writes through a browser.
@@ -135,7 +289,7 @@ fn an_operator_finds_his_way_in_a_browser() {
     }
     create_many(&mut client, "/many", 100_000);
     let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(leader))));
-    browser.see("All is well.");
+    browser.see("3 of 3 serving");
     browser.see("Requests a second");
 
     let mut client = cluster.server(leader).client(30_000);
@@ -178,6 +332,23 @@ fn an_operator_finds_his_way_in_a_browser() {
     browser.see("1 of data");
     let (data, _) = cluster.server(leader).client(10_000).get("/many/99999 & more", false).expect("the node");
     assert_eq!(data, Some("größer".into()));
+    let downloads = support::directory();
+    browser.download_to(downloads.path());
+    browser.click("export");
+    await_that("the export is saved", || {
+        std::fs::read_to_string(downloads.path().join("99999 & more.jsonl"))
+            .is_ok_and(|text| text.contains("größer"))
+    });
+    browser.click("do-acl");
+    browser.run("document.querySelector('#entries label:last-child input').click()");
+    browser.click("add-entry");
+    browser.write("10.0.0.0/8");
+    browser.click("edit-do");
+    browser.see("you could not change it again");
+    browser.look("acl");
+    browser.click("edit-do");
+    browser.see("1 of ACL");
+    browser.see("ip:10.0.0.0/8");
     browser.click("do-delete");
     browser.click("edit-do");
     browser.see("Children: 100,000");

@@ -24,6 +24,7 @@ fn pages() -> Vec<Page> {
     let docs = fs::read_dir(root().join("docs")).expect("docs").flatten();
     let mut paths: Vec<String> =
         docs.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("UTF-8"))).collect();
+    paths.retain(|path| path.ends_with(".md"));
     paths.sort();
     paths.splice(0..0, [README, TUNING, "loadgen/README.md"].map(String::from));
     paths.iter().map(|path| Page::read(path)).collect()

@@ -41,7 +41,7 @@ pub struct Recording(Mutex<Recorder>);
 
 #[derive(Debug, Default)]
 struct Recorder {
-    samples: VecDeque<Sample>,
+    samples: VecDeque<(Instant, Sample)>,
     last: Option<(Instant, Totals)>,
 }
 
@@ -64,7 +64,7 @@ impl Recording {
             if recorder.samples.len() == SAMPLES_MAX {
                 recorder.samples.pop_front();
             }
-            recorder.samples.push_back(sample);
+            recorder.samples.push_back((now, sample));
         }
         recorder.last = Some((now, totals));
     }
@@ -72,9 +72,12 @@ impl Recording {
     /// All of them as the page wants them, and the newest.
     pub fn read(&self) -> (Value, Sample) {
         let recorder = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let column = |value: fn(&Sample) -> Value| recorder.samples.iter().map(value).collect::<Value>();
+        let column = |value: fn(&Sample) -> Value| {
+            recorder.samples.iter().map(|(_, sample)| value(sample)).collect::<Value>()
+        };
         let told = json!({
             "every_ms": SAMPLE_EVERY.as_millis() as u64,
+            "age_ms": recorder.samples.iter().map(|(at, _)| at.elapsed().as_millis() as u64).collect::<Value>(),
             "reads": column(|sample| (sample.reads.round() as u64).into()),
             "writes": column(|sample| (sample.writes.round() as u64).into()),
             "read_us": column(|sample| sample.read_us.into()),
@@ -82,6 +85,6 @@ impl Recording {
             "flush_us": column(|sample| sample.flush_us.into()),
             "outstanding": column(|sample| sample.outstanding.into()),
         });
-        (told, recorder.samples.back().copied().unwrap_or_default())
+        (told, recorder.samples.back().map(|(_, sample)| *sample).unwrap_or_default())
     }
 }

@@ -1,8 +1,10 @@
 //! The console: a page for people, what it shows of the server every two seconds, and in words what is wrong.
 //!
-//! The page has nothing from outside and runs no script but its own.
+//! The page has nothing from outside: its scripts, and the chart library uPlot, are in this program. `jsconfig.json` checks their types.
 
+mod ensemble;
 mod history;
+mod probes;
 mod verdict;
 
 use super::{
@@ -10,22 +12,39 @@ use super::{
     commands::{Fields, success},
     content::{Answer, json, text},
 };
-use crate::status::{
-    four_letter::Word,
-    snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state},
-    version,
-};
+use crate::status::{four_letter::Word, snapshot::server_state, version};
+use ensemble::EnsembleView;
 pub use history::{Recording, SAMPLE_EVERY};
 use hyper::{
     StatusCode,
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS},
 };
+pub(super) use probes::Probes;
 use serde_json::{Value, json as value};
-use zkfast_wire::Ensemble;
+use std::sync::Arc;
 
 const PAGE: &str = include_str!("page.html");
-const SCRIPT: &str = include_str!("script.js");
-const STYLE: &str = include_str!("style.css");
+
+const JAVASCRIPT: &str = "text/javascript;charset=utf-8";
+const CSS: &str = "text/css;charset=utf-8";
+
+/// What the page loads from `/console/`: name, type and text.
+const FILES: &[(&str, &str, &str)] = &[
+    ("acl.js", JAVASCRIPT, include_str!("acl.js")),
+    ("charts.js", JAVASCRIPT, include_str!("charts.js")),
+    ("clients.js", JAVASCRIPT, include_str!("clients.js")),
+    ("dom.js", JAVASCRIPT, include_str!("dom.js")),
+    ("editor.js", JAVASCRIPT, include_str!("editor.js")),
+    ("overview.js", JAVASCRIPT, include_str!("overview.js")),
+    ("requests.js", JAVASCRIPT, include_str!("requests.js")),
+    ("script.js", JAVASCRIPT, include_str!("script.js")),
+    ("tree.js", JAVASCRIPT, include_str!("tree.js")),
+    ("style.css", CSS, include_str!("style.css")),
+    // The chart library, as its package has it.
+    ("uplot.js", JAVASCRIPT, include_str!("uplot/uPlot.iife.min.js")),
+    ("uplot.css", CSS, include_str!("uplot/uPlot.min.css")),
+    ("uplot.txt", "text/plain;charset=utf-8", include_str!("uplot/LICENSE")),
+];
 
 /// Nothing runs or loads but what this server sends as a file of its own, and nobody frames it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
@@ -36,9 +55,11 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
     let escaped = || commands.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
     let (kind, body) = match path {
         "/" | "/console" => ("text/html;charset=utf-8", PAGE.replace("{{commands}}", &escaped())),
-        "/console/script.js" => ("text/javascript;charset=utf-8", SCRIPT.to_owned()),
-        "/console/style.css" => ("text/css;charset=utf-8", STYLE.to_owned()),
-        _ => return None,
+        _ => {
+            let (_, kind, text) =
+                FILES.iter().find(|(name, ..)| path.strip_prefix("/console/") == Some(name))?;
+            (*kind, (*text).to_owned())
+        }
     };
     let mut answer = text(StatusCode::OK, kind, body);
     let headers: [(HeaderName, &'static str); 3] =
@@ -67,8 +88,11 @@ impl Service {
 
     /// `/console/status`.
     pub(super) async fn console_status(&self) -> Answer {
+        let round = if self.context.member.is_some() { self.probes.recent().await } else { Arc::default() };
         // It needs nothing of the cores: it is shown when they hang, too.
         let status = self.sources.board.status(Word::Mntr);
+        let ensemble =
+            status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
         let (samples, recent) = self.history.read();
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
@@ -77,8 +101,17 @@ impl Service {
         put("server_id", status.settings.server_id.0.into());
         put("uptime_ms", status.uptime_ms.into());
         put("last_zxid", status.last_zxid.to_string().into());
-        put("problems", verdict::problems(&status, recent).into());
-        put("servers", status.quorum.as_ref().map(|quorum| servers(&status, quorum)).into());
+        let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
+        put("problems", problems.into());
+        put("severity", severity.into());
+        put("servers", ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)).into());
+        put("has_quorum", ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum).into());
+        put("failure_tolerance", ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance).into());
+        let events = self.sources.board.events().recent().into_iter().map(|event| {
+            value!({ "age_ms": event.at.elapsed().as_millis() as u64, "text": event.text, "is_bad": event.is_bad })
+        });
+        put("events", events.collect());
+        let disk = status.disks.iter().min_by_key(|disk| disk.free_bytes);
         put(
             "now",
             value!({
@@ -89,6 +122,10 @@ impl Service {
                 "ephemerals": status.ephemerals,
                 "data_bytes": status.data_bytes,
                 "outstanding": status.outstanding,
+                "resident_bytes": status.resident_bytes,
+                "memory_limit_bytes": Some(status.memory.limit_bytes).filter(|bytes| *bytes > 0),
+                "disk_free_bytes": disk.map(|disk| disk.free_bytes),
+                "disk_total_bytes": disk.map(|disk| disk.total_bytes),
             }),
         );
         put("samples", samples);
@@ -97,43 +134,16 @@ impl Service {
     }
 }
 
-/// Each member, as this server sees it.
-fn servers(status: &StatusSnapshot, quorum: &QuorumStatus) -> Vec<Value> {
-    let members = Ensemble::parse(&quorum.membership).unwrap_or_default();
-    let leads = status.mode == Mode::Leader;
-    let told = members.members.iter().map(|member| {
-        let is_self = member.id == status.settings.server_id;
-        let link = quorum.links.iter().find(|link| link.server == Some(member.id));
-        let behind = quorum.learners.iter().find(|learner| learner.server == member.id);
-        let role = if quorum.led_by == Some(member.id) {
-            "leader"
-        } else if member.observer {
-            "observer"
-        } else {
-            "follower"
-        };
-        value!({
-            "id": member.id.0,
-            "host": member.addresses.first().map(|address| address.host.as_str()),
-            "role": role,
-            "is_self": is_self,
-            // Followers see their leader alone.
-            "is_linked": if is_self { Some(true) } else if leads || link.is_some() { Some(link.is_some()) } else { None },
-            "behind": behind.filter(|_| leads && link.is_some()).and_then(|learner| learner.behind),
-            "queued_packets": link.filter(|_| leads).map(|link| link.queued_packets),
-        })
-    });
-    told.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_page_has_nothing_from_outside() {
-        for text in [PAGE, SCRIPT, STYLE] {
-            assert!(!text.contains("://") && !text.contains("innerHTML"), "{text}");
+        for (name, _, text) in [("page", "", PAGE)].iter().chain(FILES) {
+            // The library's first line names its home.
+            let text = text.replace("/*! https://", "");
+            assert!(!text.contains("://") && !text.contains("innerHTML"), "{name}");
         }
         assert!(file("/", "/a\"><b").is_some() && file("/other", "").is_none());
     }

@@ -1,19 +1,43 @@
 //! What is wrong, in words, worst first. Pure.
 
-use super::history::Sample;
+use super::{
+    ensemble::{EnsembleView, MemberView},
+    history::Sample,
+};
 use crate::{
     config::limits::FILES_RESERVED,
-    status::snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state},
+    status::snapshot::{DiskSpace, Mode, StatusSnapshot, server_state},
 };
-use zkfast_wire::Ensemble;
 
 /// A follower that lags by fewer is only busy.
 const BEHIND_MIN: u64 = 1000;
 /// A flush that takes longer is felt by clients.
 const FLUSH_US_MAX: u64 = 100_000;
 
-/// Sentences for whoever looks at the console; none if all is well.
-pub fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
+/// Sentences for whoever looks at the console, none if all is well; and `ok`, `warning`, or `critical` if this server refuses
+/// writes or its data are in doubt.
+pub(super) fn judged(
+    status: &StatusSnapshot,
+    recent: Sample,
+    ensemble: Option<&EnsembleView>,
+) -> (Vec<String>, &'static str) {
+    let state = server_state(status.mode, status.quorum.as_ref());
+    let mut found = problems(status, recent);
+    found.extend(ensemble.into_iter().flat_map(|view| member_problems(view, state == "leader")));
+    let is_full = status.log_space_low > 0 || status.memory.is_low;
+    let takes_writes = (status.serving || state == "leader") && state != "read-only" && !is_full;
+    let is_in_doubt = status.has_diverged
+        || status.totals.counters().any(|count| matches!(count, ("digest_mismatches_count", 1..)));
+    let severity = match (takes_writes && !is_in_doubt, found.is_empty()) {
+        (false, _) => "critical",
+        (true, false) => "warning",
+        (true, true) => "ok",
+    };
+    (found, severity)
+}
+
+/// What is wrong with this server.
+fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     let mut found = Vec::new();
     if status.has_diverged {
         found.push("This server has committed writes that the leader lacks, and stays out. The file version-2/diverged in its dataDir says what to do.".to_owned());
@@ -35,8 +59,14 @@ pub fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
         found.push("The disk of the log is full: writes are refused until it has free space.".to_owned());
     }
     found.extend(memory(&status.memory));
-    if let (Mode::Leader, Some(quorum)) = (status.mode, &status.quorum) {
-        found.extend(learners(status, quorum));
+    for disk in status.disks.iter().filter(|disk| status.log_space_low == 0 && is_nearly_full(disk)) {
+        let words = format!(
+            "A disk has only {} MiB of free space left: free some, or writes will soon be refused.",
+            thousands(disk.free_bytes >> 20)
+        );
+        if !found.contains(&words) {
+            found.push(words);
+        }
     }
     if let Some(flush_us) = recent.flush_us.filter(|us| *us > FLUSH_US_MAX) {
         found.push(format!("The disk of the log is slow: it takes {} ms to write.", flush_us / 1000));
@@ -76,19 +106,41 @@ fn memory(memory: &crate::status::MemoryStatus) -> Option<String> {
     ))
 }
 
-/// What the leader knows of the others.
-fn learners(status: &StatusSnapshot, quorum: &QuorumStatus) -> Vec<String> {
-    let members = Ensemble::parse(&quorum.membership).unwrap_or_default();
-    let others = members.members.iter().filter(|member| member.id != status.settings.server_id);
-    let told = others.filter_map(|member| {
-        if !quorum.links.iter().any(|link| link.server == Some(member.id)) {
-            return Some(format!("Server {} is not connected to this leader.", member.id));
-        }
-        let learner = quorum.learners.iter().find(|learner| learner.server == member.id)?;
-        let behind = learner.behind.filter(|behind| *behind >= BEHIND_MIN)?;
-        Some(format!("Server {} is {} transactions behind.", member.id, thousands(behind)))
-    });
-    told.collect()
+/// As the alert `ZooKeeperDiskSpaceLow` has it.
+fn is_nearly_full(disk: &DiskSpace) -> bool {
+    disk.free_bytes < (disk.total_bytes / 10).min(10 << 30)
+}
+
+/// What is wrong with the members, as far as this one can tell.
+fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
+    // Only a leader compares two servers at one instant.
+    let behind_min = if leads { BEHIND_MIN } else { 10 * BEHIND_MIN };
+    let problem = |member: &MemberView| {
+        let words = match (member.state.as_str(), &member.problem) {
+            (_, _) if member.is_in_ensemble() => {
+                format!(
+                    "is {} transactions behind",
+                    thousands(member.behind.filter(|behind| *behind >= behind_min)?)
+                )
+            }
+            (_, _) if member.is_self => return None,
+            ("syncing", _) => "is catching up".to_owned(),
+            (_, _) if leads => "is not connected to this leader".to_owned(),
+            ("unknown", _) => return None,
+            ("down", Some(problem)) => format!("does not answer ({problem})"),
+            _ => "runs, but has no leader".to_owned(),
+        };
+        Some(format!("Server {} {words}.", member.id))
+    };
+    let mut found: Vec<String> = view.members.iter().filter_map(problem).collect();
+    // An ensemble of two never tolerates a failure: that is no news.
+    if view.failure_tolerance == Some(0)
+        && view.members.iter().any(|member| !member.is_in_ensemble())
+        && let Some(last) = found.last_mut()
+    {
+        last.push_str(" One more failure can stop the ensemble.");
+    }
+    found
 }
 
 /// `12,000`.
@@ -107,13 +159,30 @@ fn thousands(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::{links::LinkMetrics, snapshot::LearnerStatus};
+    use crate::{
+        ops::admin::console::probes::ProbeRound,
+        status::{
+            cluster::{self, MemberStatus, State, Target},
+            links::LinkMetrics,
+            snapshot::{LearnerStatus, QuorumStatus},
+        },
+    };
     use zkfast_wire::ServerId;
 
-    fn link(server: i64) -> LinkMetrics {
-        LinkMetrics {
+    /// What server 1 of three shows, which is in `peer_state`, has `links`, and got these replies from 2 and 3.
+    fn seen(
+        peer_state: &str,
+        links: &[i64],
+        replies: [State; 2],
+    ) -> (Vec<String>, &'static str, Option<usize>) {
+        let (mode, led_by) = match peer_state {
+            "leading - broadcast" => (Mode::Leader, Some(ServerId(1))),
+            "following - broadcast" => (Mode::Follower, Some(ServerId(2))),
+            _ => (Mode::Standalone, None),
+        };
+        let link = |server: &i64| LinkMetrics {
             link: 1,
-            server: Some(ServerId(server)),
+            server: Some(ServerId(*server)),
             address: "127.0.0.1:1".parse().expect("an address"),
             is_leader: false,
             up_ms: 1,
@@ -121,13 +190,84 @@ mod tests {
             queued_packets: 0,
             queued_bytes: 0,
             is_transferring: false,
+        };
+        let quorum = QuorumStatus {
+            membership: "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n".to_owned(),
+            quorum_size: 3,
+            peer_state: peer_state.to_owned(),
+            led_by,
+            links: links.iter().map(link).collect(),
+            learners: vec![LearnerStatus {
+                server: ServerId(3),
+                behind: Some(1200),
+                ..LearnerStatus::default()
+            }],
+            ..QuorumStatus::default()
+        };
+        let mut status = StatusSnapshot {
+            serving: led_by.is_some(),
+            mode,
+            quorum: Some(quorum.clone()),
+            ..StatusSnapshot::default()
+        };
+        status.settings.server_id = ServerId(1);
+        let mut round = ProbeRound::default();
+        for (id, state) in (2..).zip(replies) {
+            let target = Target {
+                id: ServerId(id),
+                host: String::new(),
+                is_observer: false,
+                address: None,
+                is_tls: false,
+            };
+            round.others.push(MemberStatus { target, state });
         }
+        let view = EnsembleView::of(&status, &quorum, &round);
+        let (problems, severity) = judged(&status, Sample::default(), Some(&view));
+        (problems, severity, view.failure_tolerance)
+    }
+
+    /// Danger: a follower stays green while a member is dead; or a client port that is closed to other members raises an alarm.
+    #[test]
+    fn any_member_says_what_is_wrong_with_the_others() {
+        let serving = |mode: &str| {
+            cluster::parse(&format!(
+                "Zookeeper version: 1\nConnections: 1\nZxid: 0x0\nMode: {mode}\nNode count: 5"
+            ))
+        };
+        let (down, unknown) = (|| State::Down("refused".to_owned()), || State::Unknown("TLS".to_owned()));
+        let (leading, following) = ("leading - broadcast", "following - broadcast");
+        let check = |state, links: &[i64], replies, problems: &[&str], severity, tolerance| {
+            let problems = problems.iter().map(|problem| (*problem).to_owned()).collect();
+            assert_eq!(seen(state, links, replies), (problems, severity, tolerance));
+        };
+        check(following, &[2], [serving("leader"), serving("follower")], &[], "ok", Some(1));
+        check(following, &[2], [down(), serving("follower")], &[], "ok", Some(1));
+        check(following, &[2], [unknown(), unknown()], &[], "ok", None);
+        let words = "Server 3 does not answer (refused). One more failure can stop the ensemble.";
+        check(following, &[2], [serving("leader"), down()], &[words], "warning", Some(0));
+        check(
+            leading,
+            &[2, 3],
+            [down(), unknown()],
+            &["Server 3 is 1,200 transactions behind."],
+            "warning",
+            Some(1),
+        );
+        let words = "Server 3 is not connected to this leader. One more failure can stop the ensemble.";
+        check(leading, &[2], [serving("follower"), unknown()], &[words], "warning", Some(0));
+        let words = [
+            "This server has no leader and serves no clients. 2 of the 3 voters must run and reach each other.",
+            "Server 2 runs, but has no leader.",
+            "Server 3 does not answer (refused).",
+        ];
+        check("leader election", &[], [State::NotServing, down()], &words, "critical", None);
     }
 
     /// Danger: whoever is called at night sees numbers and not what is wrong.
     #[test]
     fn what_is_wrong_is_said_in_words() {
-        let mut status = StatusSnapshot { serving: true, ..StatusSnapshot::default() };
+        let status = StatusSnapshot { serving: true, ..StatusSnapshot::default() };
         assert_eq!(problems(&status, Sample::default()), [""; 0]);
         let refusing = StatusSnapshot { files: (900, 1024), ..status.clone() };
         assert!(problems(&refusing, Sample::default())[0].contains("900 of 1,024 files"));
@@ -141,30 +281,16 @@ mod tests {
                 "{problem}"
             );
         }
-        status.mode = Mode::Leader;
-        status.settings.server_id = ServerId(1);
-        status.quorum = Some(QuorumStatus {
-            membership: "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n".to_owned(),
-            quorum_size: 3,
-            links: vec![link(2)],
-            learners: vec![LearnerStatus {
-                server: ServerId(2),
-                behind: Some(12_000),
-                ..LearnerStatus::default()
-            }],
-            ..QuorumStatus::default()
-        });
         let slow = Sample { flush_us: Some(1_200_000), ..Sample::default() };
-        assert_eq!(
-            problems(&status, slow),
-            [
-                "Server 2 is 12,000 transactions behind.",
-                "Server 3 is not connected to this leader.",
-                "The disk of the log is slow: it takes 1200 ms to write.",
-            ]
-        );
-        let looking = StatusSnapshot { serving: false, mode: Mode::Standalone, ..status };
-        assert!(problems(&looking, Sample::default())[0].contains("2 of the 3 voters"));
+        assert_eq!(problems(&status, slow), ["The disk of the log is slow: it takes 1200 ms to write."]);
+        for (free_gib, total_gib, count) in [(1, 20, 1), (3, 20, 0), (50, 4000, 0)] {
+            let disk =
+                DiskSpace { directory: "log", free_bytes: free_gib << 30, total_bytes: total_gib << 30 };
+            assert_eq!(
+                problems(&StatusSnapshot { disks: vec![disk; 2], ..status.clone() }, Sample::default()).len(),
+                count
+            );
+        }
         assert_eq!([0, 999, 1000, 1_234_567].map(thousands), ["0", "999", "1,000", "1,234,567"]);
     }
 }

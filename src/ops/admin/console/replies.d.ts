@@ -1,0 +1,95 @@
+// What the server sends to the page. Numbers of 64 bits come as text.
+
+type Severity = "ok" | "warning" | "critical";
+
+/** `/console/status`. */
+interface Status {
+  version: string;
+  mode: string;
+  server_id: number;
+  uptime_ms: number;
+  last_zxid: string;
+  problems: string[];
+  severity: Severity;
+  /** Null for a standalone server. */
+  servers: Member[] | null;
+  /** Null without a quorum, or if members that cannot be asked might change it. */
+  failure_tolerance: number | null;
+  has_quorum: boolean;
+  /** Newest first. */
+  events: { age_ms: number; text: string; is_bad: boolean }[];
+  now: Record<"connections" | "sessions" | "watches" | "znodes" | "ephemerals" | "data_bytes" | "resident_bytes", number> & {
+    memory_limit_bytes: number | null;
+    disk_free_bytes: number | null;
+    disk_total_bytes: number | null;
+  };
+  samples: Samples;
+}
+
+interface Member {
+  id: number;
+  host: string;
+  is_self: boolean;
+  /** leader, follower, observer, read-only, looking, down or unknown. */
+  state: string;
+  /** Why it is down or unknown. */
+  problem: string | null;
+  version: string | null;
+  zxid: string | null;
+  behind: number | null;
+  clients: number | null;
+  resident_bytes: number | null;
+  disk_free_bytes: number | null;
+}
+
+type Column = "reads" | "writes" | "read_us" | "write_us" | "flush_us" | "outstanding";
+
+/** Oldest first. */
+type Samples = Record<Column, (number | null)[]> & { age_ms: number[] };
+
+interface AclEntry {
+  scheme: string;
+  id: string;
+  perms: number;
+}
+
+interface Descendants {
+  descendants?: number;
+  /** The count stopped there. */
+  has_more_descendants?: boolean;
+}
+
+interface Child extends Descendants {
+  name: string;
+  children?: number;
+  bytes?: number;
+  is_ephemeral?: boolean;
+}
+
+/** `/console/tree`. What the ACL hides is missing. */
+interface Znode extends Descendants {
+  path: string;
+  may_read: boolean;
+  is_writable: boolean;
+  is_cut?: boolean;
+  found?: string[];
+  children?: Child[];
+  matching?: number;
+  /** Base64. */
+  data?: string | null;
+  acl?: AclEntry[];
+  stat?: Record<"czxid" | "mzxid" | "pzxid" | "ephemeral_owner", string> &
+    Record<"ctime" | "mtime" | "version" | "cversion" | "aversion" | "data_length" | "num_children", number>;
+}
+
+type Rates = Record<"reads_per_second" | "writes_per_second", number>;
+
+/** `/console/busiest`. */
+interface Busiest {
+  paths: (Rates & { path: string })[];
+  sessions: (Rates & { session: string; address: string })[];
+}
+
+/** A row of the command `connections`. */
+type Connection = Record<"remote_socket_address" | "session_id" | "last_operation", string> &
+  Record<"established" | "session_timeout" | "outstanding_requests" | "packets_received" | "packets_sent" | "avg_latency", number>;

@@ -1,0 +1,136 @@
+//! A subtree as a file for `zkfast cli import`, read at one moment.
+//!
+//! It is made in memory, so that a slow browser does not keep old versions of the tree alive, and a refusal comes before the first
+//! byte. Hence a limit on its size, and one export at a time.
+
+use super::{
+    Service,
+    commands::refusal,
+    content::{Answer, Content, json, stream},
+    guard::HttpCaller,
+    query::Query,
+    tree::Visitor,
+};
+use crate::ops::export_format;
+use http_body_util::Full;
+use hyper::{
+    HeaderMap, StatusCode,
+    body::Bytes,
+    header::{CACHE_CONTROL, HeaderValue},
+};
+use serde_json::Value;
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+use zkfast_client::path;
+use zkfast_wire::{Perms, SessionId};
+
+const BYTES_MAX: usize = 32 << 20;
+/// No node has a shorter line.
+const LINE_BYTES_MIN: usize = 64;
+
+/// A file, which keeps the next export waiting until it is sent.
+struct ExportFile {
+    bytes: Vec<u8>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for ExportFile {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Service {
+    /// `/console/export?path=/a`.
+    pub(super) async fn export(&self, headers: &HeaderMap, caller: &HttpCaller, query: &Query) -> Answer {
+        match self.export_file(headers, caller, query).await {
+            Ok(file) => {
+                let mut answer = stream(Content::Whole(Full::new(Bytes::from_owner(file))));
+                answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+                answer
+            }
+            Err((status, words)) => json(status, &refusal("export", words)),
+        }
+    }
+
+    async fn export_file(
+        &self,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+        query: &Query,
+    ) -> Result<ExportFile, (StatusCode, String)> {
+        let mut visitor = self.visitor(headers, caller).await?;
+        let turn = Arc::clone(&self.export_turn).try_acquire_owned().map_err(|_| {
+            (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.".to_owned())
+        })?;
+        let root = query.get("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+        let made = tokio::task::spawn_blocking(move || {
+            Ok(ExportFile { bytes: lines(&mut visitor, &root)?, _turn: turn })
+        });
+        made.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    }
+}
+
+fn lines(visitor: &mut Visitor, root: &str) -> Result<Vec<u8>, (StatusCode, String)> {
+    let mut file = Vec::new();
+    put(&mut file, &export_format::header(root));
+    let (mut pending, mut nodes, mut ephemerals) = (vec![root.to_owned()], 0, 0);
+    let mut pending_bytes = root.len();
+    while let Some(path) = pending.pop() {
+        pending_bytes -= path.len();
+        // Or the pipeline takes this thread for one that stands still, and waits for it.
+        visitor.reader.publish();
+        let node =
+            visitor.reader.node(&path).ok_or((StatusCode::NOT_FOUND, "There is no such node.".to_owned()))?;
+        if node.stat().ephemeral_owner != SessionId(0) {
+            ephemerals += 1;
+            continue;
+        }
+        let has_digests = node.acl().iter().any(|entry| entry.id.scheme == "digest");
+        let lacking = match () {
+            () if !visitor.may(node, Perms::READ) => Some("read it"),
+            () if has_digests && !visitor.may(node, Perms::ADMIN) => {
+                Some("see its password digests, which an import needs")
+            }
+            () => None,
+        };
+        if let Some(lacking) = lacking {
+            return Err((
+                StatusCode::FORBIDDEN,
+                format!("The ACL of {path} does not let you {lacking}. Log in, perhaps."),
+            ));
+        }
+        put(
+            &mut file,
+            &export_format::node(path::relative(root, &path).unwrap_or("/"), node.data(), node.acl()),
+        );
+        nodes += 1;
+        let is_too_large = |pending: &[String], pending_bytes: usize| {
+            file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > BYTES_MAX
+        };
+        let (base, first) = (if node.is_root() { "" } else { &path }, pending.len());
+        // Quotas and members belong to the ensemble, not to its data.
+        for name in node.children().filter(|name| !(node.is_root() && *name == "zookeeper")) {
+            if is_too_large(&pending, pending_bytes) {
+                break;
+            }
+            pending_bytes += base.len() + 1 + name.len();
+            pending.push(format!("{base}/{name}"));
+        }
+        if is_too_large(&pending, pending_bytes) {
+            let words = format!(
+                "The console exports up to {} MiB. Use 'zkfast cli export' for this subtree.",
+                BYTES_MAX >> 20
+            );
+            return Err((StatusCode::PAYLOAD_TOO_LARGE, words));
+        }
+        pending[first..].sort_unstable_by(|one, other| other.cmp(one));
+    }
+    put(&mut file, &export_format::trailer(nodes, ephemerals));
+    Ok(file)
+}
+
+fn put(file: &mut Vec<u8>, line: &Value) {
+    file.extend(line.to_string().as_bytes());
+    file.push(b'\n');
+}
