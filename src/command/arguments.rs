@@ -28,7 +28,7 @@ pub struct CommandLine {
 /// The verbs of `zkServer.sh`, with its outputs and exit codes (row O106).
 ///
 /// A ZOO_CFG without a slash is looked for in $ZOOCFGDIR if that is set, else in the working directory, in ../conf
-/// beside the program and in /etc/zookeeper/conf. Without ZOO_CFG it is $ZOOCFG, or zoo.cfg.
+/// beside the program, in /etc/zookeeper/conf and in /etc/zkfast. Without ZOO_CFG it is $ZOOCFG, or zoo.cfg.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Verb {
     /// Start the server in the background; its process id goes into dataDir/zookeeper_server.pid.
@@ -74,6 +74,17 @@ pub enum Verb {
     Cleanup(CleanupArguments),
     /// Have the leader hand over to the most up-to-date follower. Clients keep their connections.
     Handover(super::handover::HandoverArguments),
+    /// Print the script with which a shell completes verbs and options.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages, for a package.
+    #[command(hide = true)]
+    Manual {
+        /// Where they go.
+        directory: PathBuf,
+    },
     /// The verbs that work on logs, snapshots and backups.
     #[command(flatten)]
     Files(super::files::FileVerb),

@@ -18,6 +18,7 @@ mod kerberos;
 mod lines;
 mod local_time;
 pub mod logger;
+mod manual;
 mod member;
 pub mod options;
 mod probe;
@@ -30,6 +31,7 @@ mod signals;
 mod spelling;
 pub mod start_error;
 mod state_page;
+mod systemd;
 mod table;
 mod verbs;
 

@@ -14,6 +14,7 @@ use super::{
     signals::{SignalWatch, StopCause},
     start_error::StartError,
     state_page::StatePage,
+    systemd::Readiness,
 };
 use crate::{
     config::zoo_cfg::ZooCfg,
@@ -115,8 +116,10 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         audit.started();
     }
     daemon::announce(options.detached, cores.listening.take());
+    let readiness = Readiness::report(&cores.registry);
 
     let cause = signals.await_stop();
+    readiness.end(matches!(cause, StopCause::Restored(_)));
     match &cause {
         StopCause::Signal(signal) => {
             log::info!("signal {signal}: finishing the requests in flight, then stopping")

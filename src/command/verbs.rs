@@ -7,16 +7,20 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use super::arguments::{Arguments, Verb};
+use clap::CommandFactory;
+
+use super::arguments::{Arguments, CommandLine, Verb};
 use super::daemon::Daemon;
 use super::scripts::{self, Installation};
 use super::start_error::StartError;
-use super::{check, cleanup, cluster_status, ensemble, lines::Lines, probe, run_server, secure, shell};
+use super::{
+    check, cleanup, cluster_status, ensemble, lines::Lines, manual, probe, run_server, secure, shell,
+};
 use crate::config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use crate::status::version;
 
-/// Where the packages of Debian keep the configuration.
-const SYSTEM_CONFIG_DIR: &str = "/etc/zookeeper/conf";
+/// Where packages keep the configuration: Debian's of Apache ZooKeeper, and that of zkfast.
+const SYSTEM_CONFIG_DIRS: [&str; 2] = ["/etc/zookeeper/conf", "/etc/zkfast"];
 
 /// Does what `verb` says.
 ///
@@ -62,6 +66,12 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             Ok(ExitCode::SUCCESS)
         }
         Verb::Handover(arguments) => super::handover::run(arguments),
+        Verb::Completions { shell } => {
+            manual::completions(CommandLine::command(), *shell).map(|()| ExitCode::SUCCESS)
+        }
+        Verb::Manual { directory } => {
+            manual::pages(CommandLine::command(), directory).map(|()| ExitCode::SUCCESS)
+        }
         Verb::Files(verb) => super::files::run(verb),
         Verb::PrintCmd(arguments) => {
             println!("{}", daemon(arguments)?.command_line());
@@ -136,7 +146,8 @@ impl Search {
             vec![dir.join(name)]
         } else {
             let beside = self.beside_program.iter().cloned();
-            let dirs = std::iter::once(PathBuf::new()).chain(beside).chain([SYSTEM_CONFIG_DIR.into()]);
+            let dirs =
+                std::iter::once(PathBuf::new()).chain(beside).chain(SYSTEM_CONFIG_DIRS.map(PathBuf::from));
             dirs.map(|dir| dir.join(name)).collect()
         };
         if let Some(found) = places.iter().find(|place| exists(place)) {
@@ -183,6 +194,7 @@ mod tests {
         check(None, Some("/other/x.cfg"), None, &["/other/x.cfg"], "/other/x.cfg");
         check(None, None, None, &["/opt/zk/conf/zoo.cfg"], "/opt/zk/conf/zoo.cfg");
         check(None, None, None, &["/etc/zookeeper/conf/zoo.cfg"], "/etc/zookeeper/conf/zoo.cfg");
+        check(None, None, None, &["/etc/zkfast/zoo.cfg"], "/etc/zkfast/zoo.cfg");
         check(None, None, None, &[], "no configuration file zoo.cfg, /opt/zk/conf/zoo.cfg");
         check(None, None, Some("/x/a.cfg"), &[], "no configuration file /x/a.cfg");
     }

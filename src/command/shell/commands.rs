@@ -178,7 +178,7 @@ fn unknown(name: &str) -> CommandError {
 }
 
 /// One line for each command.
-pub(super) fn overview() -> String {
+pub(in crate::command) fn overview() -> String {
     let lines: Vec<_> =
         COMMANDS.iter().map(|command| format!("  {:22}{}", command.name, command.summary)).collect();
     lines.join("\n") + "\n\n'help COMMAND' shows its arguments."

@@ -20,6 +20,7 @@ mod subtree;
 mod syntax;
 mod watches;
 
+pub(super) use commands::overview;
 pub(super) use options::HELP;
 
 use super::{scripts::Script, start_error::StartError};
@@ -44,7 +45,7 @@ pub(super) fn has_command(word: &str) -> bool {
 /// Runs the shell. The exit code is that of its last command.
 pub(super) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
     let Some(options) = ShellOptions::parse(words)? else {
-        println!("{HELP}\n\nCommands:\n{}", commands::overview());
+        println!("{HELP}\n\nCommands:\n{}", overview());
         return Ok(ExitCode::SUCCESS);
     };
     let client_options = access::client_options(&options)?;

@@ -1,0 +1,48 @@
+# An image that takes the place of the official ZooKeeper image: the same variables, directories, user and command.
+# From the root of the repository:
+#
+#   docker build -f packaging/container/Dockerfile -t zkfast .
+#
+# '--build-context program=target/release' takes a program that is already built.
+
+FROM rust:1.95-bookworm AS compiler
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked && strip target/release/zkfast
+
+FROM scratch AS program
+COPY --from=compiler /source/target/release/zkfast /zkfast
+
+FROM debian:bookworm-slim
+
+ENV ZOO_CONF_DIR=/conf \
+    ZOO_DATA_DIR=/data \
+    ZOO_DATA_LOG_DIR=/datalog \
+    ZOO_LOG_DIR=/logs \
+    ZOOCFGDIR=/conf \
+    ZOO_TICK_TIME=2000 \
+    ZOO_INIT_LIMIT=5 \
+    ZOO_SYNC_LIMIT=2 \
+    ZOO_MAX_CLIENT_CNXNS=60 \
+    ZOO_STANDALONE_ENABLED=true \
+    ZOO_ADMINSERVER_ENABLED=true \
+    ZOO_AUTOPURGE_PURGEINTERVAL=0 \
+    ZOO_AUTOPURGE_SNAPRETAINCOUNT=3
+
+# The library is for Kerberos. Health checks that were written for the official image call nc or wget.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends libgssapi-krb5-2 netcat-openbsd wget \
+    && rm -rf /var/lib/apt/lists/* \
+    && groupadd --gid 1000 zookeeper \
+    && useradd --uid 1000 --gid zookeeper --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper \
+    && install -d -o zookeeper -g zookeeper /conf /data /datalog /logs \
+    && for script in zkServer.sh zkCli.sh zkCleanup.sh; do ln -s zkfast "/usr/local/bin/$script"; done
+
+COPY --from=program /zkfast /usr/local/bin/zkfast
+COPY packaging/container/docker-entrypoint.sh /docker-entrypoint.sh
+
+VOLUME ["/data", "/datalog", "/logs"]
+# Clients, learners, elections, the AdminServer.
+EXPOSE 2181 2888 3888 8080
+ENTRYPOINT ["/docker-entrypoint.sh"]
+CMD ["zkServer.sh", "start-foreground"]

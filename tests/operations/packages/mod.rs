@@ -1,0 +1,28 @@
+//! What `packaging/` has: the .deb with its service, the container's entry point, and the StatefulSet.
+
+mod container;
+mod deb;
+mod readiness;
+
+use std::{path::PathBuf, process::Command};
+use support::script;
+
+fn packaging(name: &str) -> PathBuf {
+    support::repository().join("packaging").join(name)
+}
+
+/// A script of this folder, in mounts, a network and a process tree of its own; `None` where the test may not have them.
+fn isolated(name: &str) -> Option<Command> {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]);
+        command
+    };
+    if !script::run(unshare().arg("true")).status.success() {
+        support::skip::because("it needs root, to change users in namespaces of its own");
+        return None;
+    }
+    let mut command = unshare();
+    command.arg("bash").arg(script::test_file(&format!("operations/packages/{name}")));
+    Some(command)
+}
