@@ -225,14 +225,44 @@ pub fn put_count(out: &mut impl BufMut, count: usize) {
 
 /// Writes a vector of names whose number is known only behind the last.
 pub fn put_names<'n>(out: &mut Vec<u8>, names: impl Iterator<Item = &'n str>) {
+    /// The vector grows by so many bytes at once, as far as it has capacity.
+    const STEP_BYTES: usize = 512;
     let count_at = out.len();
     out.put_i32(0);
-    let mut count = 0i32;
+    let (mut count, mut end) = (0usize, out.len());
     for name in names {
-        put_text(out, name);
-        count = count.checked_add(1).expect("a jute vector has fewer than 2^31 elements");
+        let start = end;
+        end += 4 + name.len();
+        if end > out.len() {
+            out.resize((end + STEP_BYTES).min(out.capacity()).max(end), 0);
+        }
+        let (length, bytes) = out[start..end].split_at_mut(4);
+        length.copy_from_slice(
+            &i32::try_from(name.len()).expect("a jute buffer is shorter than 2 GiB").to_be_bytes(),
+        );
+        copy_name(name.as_bytes(), bytes);
+        count += 1;
     }
+    out.truncate(end);
+    let count = i32::try_from(count).expect("a jute vector has fewer than 2^31 elements");
     out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
+}
+
+/// Copies a short name as two pieces that overlap. A call of `memcpy` for each was a third of a long list's cost.
+#[inline(always)]
+fn copy_name(name: &[u8], to: &mut [u8]) {
+    #[inline(always)]
+    fn copy_ends<const N: usize>(name: &[u8], to: &mut [u8]) {
+        let last = name.len() - N;
+        to[..N].copy_from_slice(&name[..N]);
+        to[last..last + N].copy_from_slice(&name[last..]);
+    }
+    match name.len() {
+        4..8 => copy_ends::<4>(name, to),
+        8..16 => copy_ends::<8>(name, to),
+        16..=32 => copy_ends::<16>(name, to),
+        _ => to.copy_from_slice(name),
+    }
 }
 
 /// Bytes that are not all UTF-8, read as Java does: U+FFFD for each broken piece, but one alone for what stands for half
@@ -278,6 +308,23 @@ mod tests {
         assert_eq!(decoder.buffer("a"), Ok(None));
         assert_eq!(decoder.buffer("b"), Ok(Some(&b""[..])));
         assert_eq!(decoder.remaining(), 0);
+    }
+
+    /// Danger: the short ways of copying lose a byte of a name of some length, or leave their zeros after the list.
+    #[test]
+    fn names_of_every_length_are_written_as_texts() {
+        let letters: String = ('a'..='z').cycle().take(700).collect();
+        let names = || (0..70).chain([700, 3]).map(|length| &letters[..length]);
+        let mut expected = b"before".to_vec();
+        put_count(&mut expected, names().count());
+        names().for_each(|name| put_text(&mut expected, name));
+        for capacity in [0, 100, expected.len(), 10_000] {
+            let mut out = Vec::with_capacity(capacity);
+            out.extend_from_slice(b"before");
+            put_names(&mut out, names());
+            assert_eq!(out, expected);
+            assert!(capacity < expected.len() || out.capacity() == capacity, "what was reserved is enough");
+        }
     }
 
     /// J1: a byte other than 0 and 1, which no client of ours would send, means true to Java.
