@@ -92,7 +92,12 @@ pub(crate) struct Pauses {
     pub(crate) hold_until_ms: u64,
     /// It does not take part.
     pub(crate) silent_until_ms: u64,
+    /// It is an observer whose clients wait. Voters notify only each other, so it learns the outcome by asking again soon.
+    pub(crate) is_urgent: bool,
 }
+
+/// The first interval between the notifications of such an observer, milliseconds: about what an election takes.
+const URGENT_INTERVAL_MS: u64 = 10;
 
 /// What a round rests on, whatever its state.
 pub(crate) struct ElectionContext<'a> {
@@ -135,7 +140,9 @@ impl Election {
         context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Self {
-        let resend_interval_ms = context.config.keys.notification_interval_ms_min;
+        let interval_ms = context.config.keys.notification_interval_ms_min;
+        let resend_interval_ms =
+            if pauses.is_urgent { interval_ms.min(URGENT_INTERVAL_MS) } else { interval_ms };
         let mut election = Self {
             clock: clock.wrapping_add(1),
             own,

@@ -213,7 +213,11 @@ impl Replica {
             (0 | 1, _) => 0,
             (count, began_ms) => began_ms + (ROLE_PAUSE_MS_MIN << (count - 2).min(16)).min(ROLE_PAUSE_MS_MAX),
         };
-        Pauses { hold_until_ms, silent_until_ms: self.silent_until_ms }
+        let is_urgent = self.extensions.keeps_connections
+            && self.place.is_none()
+            && self.suspended.is_some()
+            && self.failed_roles.0 == 0;
+        Pauses { hold_until_ms, silent_until_ms: self.silent_until_ms, is_urgent }
     }
 
     pub(crate) fn election_context(&self) -> ElectionContext<'_> {

@@ -28,7 +28,11 @@ fn promise_to(story: &mut Story, epoch: i64, protocol_version: i32) {
 }
 
 fn following(extensions: Extensions, protocol_version: i32) -> Story {
-    let mut story = Story::start(&[z(1, 1)], 1);
+    learning_as("participant", extensions, protocol_version)
+}
+
+fn learning_as(role: &str, extensions: Extensions, protocol_version: i32) -> Story {
+    let mut story = Story::start_as(role, &[z(1, 1)], 1);
     story.node.set_extensions(extensions);
     promise_to(&mut story, 2, protocol_version);
     story.packet(Packet::Diff { zxid: z(1, 1) });
@@ -53,6 +57,17 @@ fn connections_are_kept_only_if_both_sides_have_the_extension() {
     let mut story = following(Extensions::ALL, RECORDS_MOVES);
     story.packet(Packet::Commit { zxid: z(2, 9) });
     assert!(story.asks(&Effect::StopServing), "a leader that breaks the protocol");
+}
+
+/// Danger: an observer asks the voters before they have missed the leader, and its clients wait 200 ms until it asks again.
+#[test]
+fn an_observer_whose_clients_wait_asks_again_soon() {
+    for (role, asks) in [("observer", true), ("participant", false)] {
+        let mut story = learning_as(role, Extensions::ALL, RECORDS_MOVES);
+        story.on(Event::Down { link: LINK });
+        story.now_ms += 10;
+        assert_eq!(matches!(story.on(Event::Tick), [Effect::Notify { .. }, ..]), asks, "{role}");
+    }
 }
 
 /// Danger: a leader of another kind is sent a packet that it does not expect, and closes the link.

@@ -28,6 +28,11 @@ pub struct Story {
 impl Story {
     /// Server 2 of three, with this log and these epochs.
     pub fn start(zxids: &[Zxid], epoch: i64) -> Self {
+        Self::start_as("participant", zxids, epoch)
+    }
+
+    /// The same with this role in its line.
+    pub fn start_as(role: &str, zxids: &[Zxid], epoch: i64) -> Self {
         let tail = Tail::with_records(Zxid::ZERO, zxids.iter().copied());
         let recovered = RecoveredHistory {
             tail,
@@ -36,8 +41,8 @@ impl Story {
             committed: Zxid::ZERO,
             members: None,
         };
-        let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
-        let config = Config::new(ME, Ensemble::parse(text).unwrap());
+        let text = format!("server.1=a:1:2\nserver.2=b:1:2:{role}\nserver.3=c:1:2\nversion=0");
+        let config = Config::new(ME, Ensemble::parse(&text).unwrap());
         let mut effects = Vec::new();
         let node = Node::member(config, recovered, 0, &mut effects).unwrap();
         Self { node, effects, now_ms: 0 }
