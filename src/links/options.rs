@@ -5,6 +5,7 @@ use super::{
     security::LinkSecurity,
 };
 use crate::config::{
+    MemoryBudget,
     ensemble::{EnsembleSettings, HostPort, PeerAddress},
     limits,
 };
@@ -95,6 +96,14 @@ impl LinkOptions {
             kept_bytes_max: limits::LINKS_KEPT_BYTES.max(16 * frame_bytes_limit as usize),
             ..Self::new(settings.me, settings.addresses.clone(), protocol)
         }
+    }
+
+    /// The same, with the buffers that a memory limit allows.
+    pub(crate) fn within(self, budget: MemoryBudget, frame_bytes_limit: u32) -> Self {
+        let kept_bytes =
+            budget.learner_request_bytes().max(self.packet_bytes_max + self.packet_bytes_max / 2);
+        let queue_bytes_max = budget.link_queue_bytes(frame_bytes_limit);
+        Self { queue_bytes_max, kept_bytes_max: self.kept_bytes_max.min(kept_bytes), ..self }
     }
 }
 

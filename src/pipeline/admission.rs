@@ -38,6 +38,11 @@ pub(super) fn overhead_of(tree: &Tree, session: SessionId, request: &Request<'_>
     }
 }
 
+/// About the memory of a list of a session's ephemerals.
+pub(super) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
+    tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
+}
+
 /// Decides whether a leader takes more requests.
 #[derive(Debug)]
 pub(super) struct WriteAdmission {
@@ -69,7 +74,7 @@ impl WriteAdmission {
         self.admitted - self.applied >= self.bytes_max || self.is_draining || !self.links.awaited.is_empty()
     }
 
-    /// A transaction was prepared.
+    /// A transaction was prepared, or a long answer waits for those that are.
     #[inline]
     pub(super) fn admit(&mut self, bytes: usize) {
         assert!(

@@ -24,6 +24,9 @@ const REPORT_SESSION: SessionId = SessionId(i64::MIN);
 /// Between two measurements of the process, milliseconds, unless transactions of a 128th of the limit come sooner.
 const MEASURE_MS: u64 = 250;
 
+/// Far from the limit, memory is given back once in this time at most, milliseconds.
+const TRIM_MS: u64 = 1000;
+
 /// For how long a learner's limit holds after its last report, milliseconds: it must fit the tree when it is back from a restart.
 const LEARNER_LIMIT_MS: u64 = 600_000;
 
@@ -68,8 +71,11 @@ impl Report {
 pub(super) struct MemoryGuard {
     budget: MemoryBudget,
     resident: Option<ResidentSize>,
-    /// The last measurement: its time, and the applied bytes then.
-    measured_at: (u64, u64),
+    /// The next measurement is due at this time, or when a 128th of the limit was applied on top of these bytes.
+    next_measurement: (u64, u64),
+    /// The least that the process has taken besides the tree since memory was given back, bytes.
+    overhead_bytes_min: u64,
+    next_trim_ms: u64,
     own: Report,
     learners: BTreeMap<ServerId, (Report, u64)>,
     /// The smallest limit of the tree and the highest pressure, each with the learner that has it, unless it is this server.
@@ -86,7 +92,9 @@ impl MemoryGuard {
         Self {
             budget,
             resident: budget.limit_bytes().and_then(|_| ResidentSize::open()),
-            measured_at: (0, 0),
+            next_measurement: (0, 0),
+            overhead_bytes_min: u64::MAX,
+            next_trim_ms: 0,
             own: Report { tree_bytes_max: budget.tree_bytes(), pressure: Pressure::None },
             learners: BTreeMap::new(),
             tree_bytes_max: (budget.tree_bytes(), None),
@@ -117,17 +125,26 @@ impl MemoryGuard {
     // Measuring
 
     pub(super) fn is_measurement_due(&self, applied_bytes: u64, now_ms: u64) -> bool {
-        let (at_ms, at_bytes) = self.measured_at;
-        now_ms >= at_ms + MEASURE_MS
+        let (at_ms, at_bytes) = self.next_measurement;
+        now_ms >= at_ms
             || self.budget.limit_bytes().is_some_and(|limit| applied_bytes - at_bytes >= limit / 128)
     }
 
-    /// Measures the process. If it is large, `free` is called first, and says whether it has freed anything.
+    /// Measures the process. `free` is called first, with whether the process has too much, and says whether it has freed anything.
+    ///
+    /// Too much is also a 32nd of the limit more besides the tree than it had lately: each thread's allocator keeps what was freed.
     pub(super) fn measure(&mut self, applied_bytes: u64, now_ms: u64, free: impl FnOnce(bool) -> bool) {
-        self.measured_at = (now_ms, applied_bytes);
+        self.next_measurement = (now_ms + MEASURE_MS, applied_bytes);
         let read = || self.resident.as_ref().map_or(0, ResidentSize::bytes);
-        let before = read();
-        let bytes = if free(before >= self.budget.resident_high_bytes()) { read() } else { before };
+        let overhead = |bytes: u64| bytes.saturating_sub(self.counters.memory.tree_bytes.get());
+        let mut bytes = read();
+        self.overhead_bytes_min = self.overhead_bytes_min.min(overhead(bytes));
+        let excess = overhead(bytes) - self.overhead_bytes_min;
+        let has_excess = self.budget.limit_bytes().is_some_and(|limit| excess > limit / 32);
+        if free(has_excess && now_ms >= self.next_trim_ms || bytes >= self.budget.resident_high_bytes()) {
+            bytes = read();
+            (self.overhead_bytes_min, self.next_trim_ms) = (overhead(bytes), now_ms + TRIM_MS);
+        }
         self.note_resident(bytes);
         self.combine(now_ms);
     }

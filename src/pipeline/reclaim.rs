@@ -37,6 +37,8 @@ pub(super) struct Reclaimer {
     freed_bytes: u64,
     /// The largest size of the tree since memory was given back.
     tree_bytes_peak: u64,
+    /// Memory was given back once since the tree shrank. Readers may have held some of it then, so it is done twice.
+    is_half_given_back: bool,
     next_give_back_ms: u64,
 }
 
@@ -78,7 +80,7 @@ impl Reclaimer {
         }
     }
 
-    /// A few times a second, busy or not. Gives memory back if the process is near its limit (`is_urgent`), or the tree has lost an
+    /// A few times a second, busy or not. Gives memory back if the process has too much (`is_urgent`), or the tree has lost an
     /// eighth and that is freed. Returns whether it did.
     pub(super) fn give_back(
         &mut self,
@@ -95,8 +97,10 @@ impl Reclaimer {
         if !has_shrunk && !is_urgent || clock.now_ms() < self.next_give_back_ms {
             return false;
         }
-        if has_shrunk {
-            self.tree_bytes_peak = tree_bytes;
+        self.is_half_given_back ^= has_shrunk;
+        if has_shrunk && !self.is_half_given_back {
+            // What readers still hold goes when the server is quiet.
+            (self.tree_bytes_peak, self.freed_bytes) = (tree_bytes, GIVE_BACK_BYTES);
         }
         let begun_ns = clock.now_ns();
         tree.reclaim(URGENT_STEPS);

@@ -17,7 +17,7 @@
 
 use super::{
     Pipeline,
-    admission::work_of,
+    admission::{list_bytes, work_of},
     options::{LogDisk, StopFlag},
     roles::ServingRole,
 };
@@ -34,7 +34,7 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 use zkfast_mutation::Mutation;
-use zkfast_tree::Draft;
+use zkfast_tree::{Draft, Tree};
 use zkfast_wire::{OpCode, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
@@ -113,9 +113,12 @@ fn ends_group(submission: &Submission) -> bool {
     matches!(submission, Submission::Write(write) if write.body.len() > 4096 || write.op == OpCode::CloseSession)
 }
 
-fn work_of_submission(submission: &Submission) -> usize {
+fn work_of_submission(tree: &Tree, submission: &Submission) -> usize {
     match submission {
         Submission::Write(write) => work_of(write.op, write.body.len()),
+        Submission::GetEphemerals { session, .. } => {
+            work_of(OpCode::GetEphemerals, list_bytes(tree, *session))
+        }
         _ => 1,
     }
 }
@@ -320,7 +323,7 @@ impl<F: LogDisk> Pipeline<F> {
             && !group.last().is_some_and(ends_group)
             && let Some(submission) = self.owners.fanout.next_submission(core)
         {
-            work += work_of_submission(&submission);
+            work += work_of_submission(self.state(), &submission);
             group.push(submission);
         }
         self.state().prefetch_drafts(group.iter().filter_map(draft_of));

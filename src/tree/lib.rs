@@ -286,7 +286,7 @@ impl Tree {
         steps + self.acls.sweep(steps_max - steps)
     }
 
-    /// Frees at once every old version that no reader needs. Takes as long as it takes: for measurements and tests.
+    /// Frees at once every old version that no reader needs. Takes as long as it takes: for the end of recovery, measurements and tests.
     pub fn settle(&mut self) {
         self.znodes.settle();
     }

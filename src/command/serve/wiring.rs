@@ -117,11 +117,8 @@ impl Wiring<'_> {
                 Pipeline::new(options, self.clock, tree, log, lanes, counters).with_memory_budget(budget)
             );
         };
-        let link_options = LinkOptions {
-            security,
-            queue_bytes_max: budget.link_queue_bytes(frame_bytes),
-            ..LinkOptions::of(settings, frame_bytes)
-        };
+        let link_options =
+            LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.tell_when_listening(listening);
         let member = MemberOptions {

@@ -8,6 +8,7 @@ use crate::{
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
     pipeline::{
+        admission,
         options::LogDisk,
         owners::Owners,
         questions::{LaterAnswer, Question},
@@ -114,6 +115,9 @@ impl ServingRole {
                 self.answer_in_turn(owners, LaterAnswer::Synced { asker, session })
             }
             Submission::GetEphemerals { asker, session, prefix } => {
+                if self.is_leader() {
+                    owners.admission.admit(admission::list_bytes(owners.state.tree(), session));
+                }
                 self.answer_in_turn(owners, LaterAnswer::Ephemerals { asker, session, prefix });
             }
             Submission::Touch(touched) => self.touch(owners, &touched),

@@ -59,7 +59,7 @@ pub(in crate::pipeline) struct Fixture {
     other_server: TcpListener,
     /// Of which sessions the core has heard.
     pub(in crate::pipeline) touches: LaneSender<Vec<Touched>>,
-    _asks: LaneSender<Submission>,
+    pub(in crate::pipeline) submissions: LaneSender<Submission>,
     _bells: [BellEnd; 2],
     home: tempfile::TempDir,
 }
@@ -200,7 +200,7 @@ impl Fixture {
             touches: touched,
             author,
             other_server,
-            _asks: asks,
+            submissions: asks,
             _bells: bells,
             home,
         }

@@ -1,5 +1,6 @@
 //! Tests of the turn, and the [`fixture`] that those of all parts of the pipeline use.
 
+mod budgets;
 pub(super) mod fixture;
 mod nothing_left;
 

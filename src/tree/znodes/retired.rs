@@ -305,20 +305,25 @@ impl Retirement {
     pub(super) fn reclaim(&mut self, limit: usize, newest: i64, shared: &Shared, fill: &mut [Fill]) -> usize {
         self.look(newest, shared);
         let moves = self.free_some(limit, shared, fill);
+        self.shrink_queues();
+        moves
+    }
+
+    fn shrink_queues(&mut self) {
         if self.waiting() < QUEUE_CAPACITY_KEPT / 2 {
             self.retired.shrink_to(QUEUE_CAPACITY_KEPT);
             self.kept.shrink_to(QUEUE_CAPACITY_KEPT);
             self.unlinked.shrink_to(QUEUE_CAPACITY_KEPT);
         }
-        moves
     }
 
-    /// Frees everything that can go now: for tests, and before memory is measured.
+    /// Frees everything that can go now, however long that takes.
     pub(super) fn settle(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
         for _ in 0..3 {
             self.look(newest, shared);
             self.free_some(usize::MAX, shared, fill);
         }
+        self.shrink_queues();
     }
 
     fn look(&mut self, newest: i64, shared: &Shared) {

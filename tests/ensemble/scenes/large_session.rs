@@ -75,7 +75,7 @@ fn expire(count: usize, limit_mib: u64) -> Cost {
         [0, 0]
     );
     await_that("the memory of the replay is given back", || is_given_back(&server, seen.first_bytes));
-    Cost { time: seen.longest_write, memory_bytes: seen.grown_bytes() }
+    Cost { time: seen.longest_write.max(seen.longest_read), memory_bytes: seen.grown_bytes() }
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_million_stall_no_write_for_seconds() {
     if is_full() {
         grows_linearly("ephemerals", 0, 1_000_000, |count| {
             let cost = expire(count, 2048);
-            assert!(cost.time < Duration::from_millis(1500), "a write took {} ms", cost.time.as_millis());
+            assert!(cost.time < Duration::from_millis(1500), "a request took {} ms", cost.time.as_millis());
             cost
         });
     }

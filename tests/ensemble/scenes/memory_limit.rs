@@ -1,9 +1,9 @@
 //! Clients grow the tree past the memory limit. Growth is refused, all else goes on, no server is killed, and deleting recovers.
 
 use super::{
-    Cost, MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, await_that,
+    MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, await_that,
     container::Container,
-    grows_linearly, is_full, metric, pipeline,
+    is_full, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
 use std::time::Instant;
@@ -50,8 +50,8 @@ fn check_rules(client: &mut Client) {
     assert_eq!(replace.map(|body| client::multi_errors(&body)), Ok(None));
 }
 
-fn standalone(limit_mib: usize) -> Cost {
-    let (home, container) = (support::directory(), Container::new(limit_mib as u64));
+fn standalone(limit_mib: u64) {
+    let (home, container) = (support::directory(), Container::new(limit_mib));
     let lines = [TIMEOUT_LINE, "snapshot.compression.method=snappy"].map(String::from).to_vec();
     let settings =
         Settings { has_default_files: true, lines, launcher: container.launcher(), ..Settings::default() };
@@ -85,16 +85,19 @@ fn standalone(limit_mib: usize) -> Cost {
         seen.peak_bytes / MIB,
         anonymous_bytes(server.pid()) / MIB
     );
-    Cost { time, memory_bytes: seen.grown_bytes() }
+    println!("{limit_mib} MiB were filled in {} ms", time.as_millis());
+    assert!(
+        seen.grown_bytes() < tree_bytes + container.limit_bytes / 4,
+        "the estimate of the tree is too low"
+    );
 }
 
 #[test]
 fn a_server_refuses_growth_and_recovers() {
-    if is_full() {
-        grows_linearly("the memory limit", 0, 640, standalone);
-    } else if Kind::under_test() == Kind::Zkfast {
-        // There is no smaller limit.
-        standalone(64);
+    if Kind::under_test() == Kind::Zkfast {
+        // There is no smaller limit than 64 MiB.
+        let limits_mib = if is_full() { &[64, 640][..] } else { &[64] };
+        limits_mib.iter().copied().for_each(standalone);
     }
 }
 
