@@ -13,7 +13,8 @@ fn taken_in_a_turn(op: OpCode, body_bytes: usize) -> i64 {
     let mut fixture = Fixture::new(1);
     for xid in 0..60 {
         let body = vec![0x7f; body_bytes].into();
-        let write = Write { asker: asker(xid), session: SessionId(9), op, body, identities: [].into() };
+        let write =
+            Write { asker: asker(xid), session: SessionId(9), op, body, identities: [].into(), draft: None };
         fixture.submissions.push(Submission::Write(write)).expect("space");
     }
     let pipeline = fixture.alone();
