@@ -81,7 +81,7 @@ pub mod clock {
 
 pub mod edge {
     use crate::{
-        config::{Whitelist, ZooCfg, protection::Protection},
+        config::{MemoryBudget, Whitelist, ZooCfg, protection::Protection},
         cores::{
             audit::AuditSender,
             clock::Clock,
@@ -90,8 +90,8 @@ pub mod edge {
             stage_times::StageTimes,
         },
         edge::{
-            AccessRules, ClientCoreParts, ClientTimeouts, ConnectionLimits, EdgeConfig, EdgeShared,
-            LogThrottle, Logins, Phase, Refused, RequestReporting, core::Core,
+            AccessRules, BufferLimits, ClientCoreParts, ClientTimeouts, ConnectionLimits, EdgeConfig,
+            EdgeShared, LogThrottle, Logins, Phase, Refused, RequestReporting, core::Core,
         },
         status::CoreCounters,
     };
@@ -188,6 +188,7 @@ pub mod edge {
                 tick_ms: old.tick_ms,
                 frame_bytes_limit: old.frame_bytes_limit,
                 outstanding_limit: old.outstanding_limit,
+                buffers: BufferLimits::new(MemoryBudget::UNLIMITED, old.client_cores),
                 whitelist: old.whitelist,
                 protection: old.protection,
                 timeouts: ClientTimeouts {
@@ -302,6 +303,7 @@ pub mod edge {
         let defaults = EdgeOptions::new(&cfg, 3, true, config.clock);
         let flat = Arc::new(EdgeOptions { tick_ms: 7, session_timeout_ms_min: 9, ..defaults });
         (config.tick_ms, config.timeouts.session_ms_min) = (7, 9);
+        config.buffers = BufferLimits::new(MemoryBudget::UNLIMITED, 3);
         assert_eq!(format!("{:?}", EdgeConfig::from(flat)), format!("{config:?}"));
     }
 }

@@ -39,6 +39,17 @@ pub const PREFETCHED: usize = 32;
 /// hundreds, Kafka's controller thousands. Full: its socket is not read until an answer leaves.
 pub const OUTSTANDING_PER_CONNECTION: usize = 4096;
 
+/// Bytes of one connection's requests that are in the server at once: what other clients' writes may have to wait for. The last
+/// request may exceed it. Full: as above.
+pub const OUTSTANDING_BYTES_PER_CONNECTION: usize = 2 << 20;
+
+/// How many times each byte of a multi counts there: a few dozen of them change a znode.
+pub const MULTI_BYTE_COST: usize = 4;
+
+/// Requests and replies from this length on wait while their memory is used up; shorter ones never do. It is also the largest
+/// buffer that a connection may have without being counted.
+pub const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+
 /// Identities that one connection may prove. Any password makes one, and each travels with every write; applications have a few.
 pub const IDENTITIES_MAX: usize = 256;
 
@@ -49,8 +60,8 @@ pub const IDENTITY_BYTES_MAX: usize = 256 * IDENTITIES_MAX;
 /// say otherwise: 256 connections with 64 in flight each. Full: only connections that wait for nothing are read.
 pub const OUTSTANDING_PER_CORE: u32 = 16_384;
 
-/// Bytes of request bodies that one client core holds at once, so that a few clients with packets of a megabyte cannot
-/// fill the memory before the log has taken them. Full: as above.
+/// Bytes of requests that one client core holds at once, whole or partly read, or less under a memory limit. Full: large
+/// requests stay in their sockets, and small ones are read only from connections that wait for little.
 pub const OUTSTANDING_BYTES_PER_CORE: usize = 64 << 20;
 
 /// Sessions in one submission of touches (row S5).
@@ -76,15 +87,42 @@ pub const SWEEP_LATE_MS: u64 = 1000;
 /// were taken in before and wait behind a write are answered later, unless another write waits behind them.
 pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 
-/// Bytes of answers and events that one connection may leave unread when one more event or list of ephemeral nodes comes
-/// for it; beyond it the connection is closed (row R9: Apache queues without limit). Above the largest single answer
-/// that Apache's client accepts, 1 MiB, with room for a burst of events. Reads between two writes of one session, taken
-/// in together, are answered up to here; beyond it they wait for the client to read, and may then show the later write.
-/// Answers to writes, which are about as long as what was asked, are added beyond it: nothing more is read from such a
-/// connection, so its session expires unless the client reads, and with its session it is closed at once.
+/// Unread bytes of one connection up to which the reads between two of its writes are answered. Beyond it they wait for the
+/// client to read, and may then show the later write.
 pub const OUT_BUFFER_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of connections' buffers that a client core frees between two sweeps before it gives them back to the kernel. A
+/// Bytes of replies and events that wait for all clients together, or less under a memory limit (row R9: Apache queues without
+/// limit). Full: large reads wait, and connections that make no progress are closed (`edge/blocks`).
+pub const OUTPUT_BYTES: usize = 384 << 20;
+
+/// Bytes by which output that cannot wait may exceed its share of that: events, and reads between two writes of a session. More:
+/// watchers get [`STALLED_MS_URGENT`] only, and a connection with such a read is closed if the read is large.
+pub const OUTPUT_OVERDRAFT_BYTES: usize = 2 * OUT_BUFFER_BYTES_MAX;
+
+/// Milliseconds without progress after which a connection is closed, if others need its memory. Most pauses of a garbage
+/// collector are shorter, and the clients that wait for the memory give up after two thirds of a session timeout.
+pub const STALLED_MS: u64 = 2000;
+
+/// The same while events exceed their overdraft.
+pub const STALLED_MS_URGENT: u64 = 500;
+
+/// Bytes of a long output that one connection is sent in a turn, some 0.1 ms, and that its socket may hold unsent
+/// (`TCP_NOTSENT_LOWAT`). The kernel would take 4 MiB for each client that does not read, and charge them to the cgroup.
+pub const SEND_BYTES_PER_TURN: usize = 256 << 10;
+
+/// Bytes of events and long outputs that a client core sends in one turn, to all connections together.
+pub const BULK_BYTES_PER_TURN: usize = 32 * SEND_BYTES_PER_TURN;
+
+/// Nanoseconds of long reads in one turn after which the next ones wait until a turn has served the other requests.
+pub const LONG_READS_NS_PER_TURN: u64 = 5_000_000;
+
+/// Watches that a client core lists, or removes for closed connections, in one turn: a few milliseconds.
+pub const WATCHES_PER_TURN: usize = 16_384;
+
+/// Bytes of the AdminServer's `watches` or `watches_by_path`, about four million watches. More: an error that says so.
+pub const JSON_LISTING_BYTES_MAX: usize = 256 << 20;
+
+/// Bytes of connections' buffers that a client core frees before it gives them back to the kernel. A
 /// hundred clients that do not read may hold a hundred times as much, and leave at once.
 pub const FREED_BYTES_KEPT: usize = 16 << 20;
 
@@ -98,6 +136,10 @@ pub const fn multi_read_bytes(frame_bytes: usize) -> usize {
     let four = frame_bytes.saturating_mul(4);
     if four > MULTI_READ_BYTES { four } else { MULTI_READ_BYTES }
 }
+
+/// Bytes read from one socket at a time while many connections are held back, each of which keeps what was read last. A record
+/// of TLS must fit.
+pub const READ_CHUNK_BYTES_SMALL: usize = 20 << 10;
 
 /// Bytes read from one socket at a time: a full frame of the usual sizes, and 512 connections stay within 32 MiB.
 pub const READ_CHUNK_BYTES: usize = 64 << 10;
@@ -162,12 +204,16 @@ pub const EXPIRIES_PER_TURN: usize = 256;
 pub const FILES_RESERVED: u64 = 128;
 
 /// Nanoseconds that the reads of one connection may take before the others have their turn. A thousand short reads take
-/// half of it; only lists and counts of very many children take longer, one of them at a time.
+/// half of it; only counts of very many descendants and multiReads take much longer, one of them at a time.
 pub const TIME_PER_CONNECTION_NS: u64 = 1_000_000;
 
 /// Children from which on a client core keeps the list that it sends, for others who ask for it: fewer are gathered as
 /// soon as copied (docs/design-decisions.md, "Lists, counts and watches").
 pub const LIST_KEPT_MIN: usize = 1_000;
+/// Children that a client core encodes in one turn, a millisecond or two. A longer list is made in pieces.
+pub const LIST_PIECE_CHILDREN: usize = 16_384;
+/// The same in bytes, for long names.
+pub const LIST_PIECE_BYTES: usize = 1 << 20;
 /// Lists that one client core keeps. Full: the oldest one goes.
 pub const LISTS_MAX: usize = 32;
 /// Bytes of the lists that one client core keeps: those of 500,000 children with names of 28 bytes. Full: as above, and

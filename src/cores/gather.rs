@@ -9,10 +9,11 @@ use super::reply_address::ConnectionId;
 use crate::status::{
     four_letter::Word,
     snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
+    watch_list::WatchListing,
 };
 use std::fmt;
 use std::sync::{
-    Mutex, PoisonError,
+    Arc, Mutex, PoisonError,
     atomic::{AtomicUsize, Ordering},
 };
 use zkfast_wire::{SessionId, Zxid};
@@ -56,6 +57,7 @@ pub struct Gather {
     inquirer: Inquirer,
     missing: AtomicUsize,
     rows: Mutex<Rows>,
+    watches: Mutex<WatchListing>,
 }
 
 impl Gather {
@@ -65,7 +67,13 @@ impl Gather {
     /// If there are no cores: nobody could ever send it back.
     pub fn new(word: Word, inquirer: Inquirer, cores: usize) -> Self {
         assert!(cores > 0, "somebody must add the last rows");
-        Self { word, inquirer, missing: AtomicUsize::new(cores), rows: Mutex::default() }
+        Self {
+            word,
+            inquirer,
+            missing: AtomicUsize::new(cores),
+            rows: Mutex::default(),
+            watches: Mutex::default(),
+        }
     }
 
     /// What is asked for.
@@ -93,6 +101,32 @@ impl Gather {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner).digests = digests;
     }
 
+    /// Adds a core's watches, before that core calls [`Self::add`].
+    pub(crate) fn add_watches(&self, watches: WatchListing) {
+        self.watches.lock().unwrap_or_else(PoisonError::into_inner).append(watches);
+    }
+
+    /// Takes them out as they are. [`Self::fill`] would make a string of each.
+    pub(crate) fn take_watches(&self) -> WatchListing {
+        std::mem::take(&mut self.watches.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The number of lines in its answer, roughly.
+    pub(crate) fn row_count(&self) -> usize {
+        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let dump = &rows.sessions_dump;
+        let sessions =
+            dump.expiring.iter().map(|(_, sessions)| sessions.len()).chain(dump.global.iter().map(Vec::len));
+        let ephemerals = dump.ephemerals.iter().map(|(_, paths)| paths.len());
+        let watches = self.watches.lock().unwrap_or_else(PoisonError::into_inner).len();
+        rows.connections.len() + sessions.chain(ephemerals).sum::<usize>() + watches
+    }
+
+    /// Whether the thread that asked has stopped waiting, and `this` is the last reference.
+    pub(crate) fn is_abandoned(this: &Arc<Self>) -> bool {
+        matches!(this.inquirer, Inquirer::Thread(_)) && Arc::strong_count(this) == 1
+    }
+
     /// Adds a core's rows; each core calls this exactly once. True for the last, which then sends the collector back.
     pub fn add(&self, mut rows: Rows) -> bool {
         {
@@ -108,6 +142,7 @@ impl Gather {
         let rows = std::mem::take(&mut *self.rows.lock().unwrap_or_else(PoisonError::into_inner));
         status.connections = rows.connections;
         status.watches = rows.watches;
+        status.watches.append(&mut self.take_watches().rows().into_lists());
         status.sessions_dump = rows.sessions_dump;
         status.digests = rows.digests;
         status.quotas = rows.quotas;

@@ -198,6 +198,9 @@ impl AcceptThread {
     ) -> io::Result<Option<Self>> {
         for port in &ports {
             port.listener.set_nonblocking(true)?;
+            // Accepted sockets inherit it. Where the kernel refuses, a client that does not read takes more of its memory.
+            let _ = socket2::SockRef::from(&port.listener)
+                .set_tcp_notsent_lowat(limits::SEND_BYTES_PER_TURN as u32);
         }
         if let ([core], [ClientPort { listener, opening: None }]) = (cores, &ports[..]) {
             return core.listen_on(acceptor, Arc::clone(listener)).map(|()| None);

@@ -5,10 +5,7 @@ use super::{
     core::Core,
     outstanding::{AwaitedKind, Outcome, What},
 };
-use crate::{
-    config::limits,
-    cores::messages::{ReplyAddress, Step, says_moved},
-};
+use crate::cores::messages::{ReplyAddress, Step, says_moved};
 use std::sync::Arc;
 use zkfast_tree::{Answer, MultiAnswer};
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, jute, multi, reply};
@@ -22,16 +19,6 @@ impl Core {
         let Some(mut connection) = self.connections.borrow(asker.connection) else { return };
         if connection.is_ending() {
             return self.put_back(connection);
-        }
-        // A short request with a long answer: what the client has not read bounds it, not what it asked.
-        if matches!(completion, Completion::Ephemerals(_)) {
-            let waiting = connection.output.unsent().len() + connection.outstanding.kept_bytes();
-            if waiting > limits::OUT_BUFFER_BYTES_MAX {
-                log::warn!("Closing {}: it has not read {waiting} bytes of answers.", connection.name());
-                connection.kill();
-                self.counters.connections_dropped.increment();
-                return self.put_back(connection);
-            }
         }
         let position = connection.outstanding.find(completion.kind(), asker.xid);
         let position = position.expect("the pipeline answered what nobody asked");

@@ -1,7 +1,7 @@
 //! The part of the configuration that the client cores use.
 
 use crate::{
-    config::{Whitelist, ZooCfg, limits, protection::Protection},
+    config::{MemoryBudget, Whitelist, ZooCfg, limits, protection::Protection},
     cores::{audit::AuditSender, clock::Clock, stage_times::StageTimes},
     status::environment,
 };
@@ -28,6 +28,8 @@ pub struct EdgeConfig {
     pub frame_bytes_limit: usize,
     /// Unanswered requests that one core holds (O40).
     pub outstanding_limit: usize,
+    /// Memory for requests and replies.
+    pub buffers: BufferLimits,
     /// Timeouts of sessions and connections.
     pub timeouts: ClientTimeouts,
     /// How many connections are accepted.
@@ -40,6 +42,27 @@ pub struct EdgeConfig {
     pub protection: Protection,
     /// The audit log and slow requests.
     pub reporting: RequestReporting,
+}
+
+/// Memory of one client core for requests and replies.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct BufferLimits {
+    /// Bytes of requests that are unanswered or partly read.
+    pub request_bytes: usize,
+    /// Bytes of replies and events that are not sent yet.
+    pub output_bytes: usize,
+}
+
+impl BufferLimits {
+    /// One core's share. However many cores there are, each can work on two messages of the default `jute.maxbuffer`.
+    pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
+        let share = |total: usize| (total / client_cores).max(3 << 20);
+        Self {
+            request_bytes: share(budget.request_bytes()).min(limits::OUTSTANDING_BYTES_PER_CORE),
+            output_bytes: share(budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES)),
+        }
+    }
 }
 
 /// Timeouts of sessions and connections.
@@ -121,6 +144,7 @@ impl EdgeConfig {
             tick_ms: cfg.tick_ms,
             frame_bytes_limit: cfg.frame_bytes_limit as usize,
             outstanding_limit: outstanding_limit(cfg, client_cores),
+            buffers: BufferLimits::new(cfg.memory_limit.budget(), client_cores),
             timeouts: ClientTimeouts {
                 session_ms_min: ms(cfg.session_timeout_ms_min),
                 session_ms_max: ms(cfg.session_timeout_ms_max),

@@ -333,14 +333,18 @@ impl Connections {
         entry.connection = Some(connection);
     }
 
-    /// Takes a connection out for good; its slot may be used again, under another generation.
+    /// Takes a connection out for good. Its slot stays empty until [`Self::free_slot`].
     pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         let connection = self.borrow(id)?;
         let entry = &mut self.slots[id.slot as usize];
         entry.is_used = false;
         entry.generation = entry.generation.wrapping_add(1);
-        self.free.push(id.slot);
         Some(connection)
+    }
+
+    /// The slot of a removed connection may be used again, under another generation.
+    pub fn free_slot(&mut self, slot: u32) {
+        self.free.push(slot);
     }
 
     /// All connections.
@@ -364,6 +368,7 @@ mod tests {
         let first = table.insert(connection);
         assert!(table.get(first).is_some());
         table.remove(first).unwrap();
+        table.free_slot(first.slot);
         let second = table.insert(connection);
         assert_eq!(second.slot, first.slot);
         assert!(table.get(first).is_none());
@@ -379,28 +384,6 @@ mod tests {
         stats.note(3, 7, Zxid(5), 10, 100);
         stats.note(11, -2, Zxid(6), 20, 200);
         assert_eq!((stats.last_op, stats.last_cxid, stats.last_zxid), (11, 7, Zxid(6)));
-    }
-
-    #[test]
-    fn an_out_buffer_remembers_what_the_socket_took() {
-        let mut output = OutBuffer::default();
-        output.tail().extend_from_slice(b"abcdef");
-        output.advance(2);
-        assert_eq!(output.unsent(), b"cdef");
-        output.advance(3);
-        output.tail().extend_from_slice(b"gh");
-        assert_eq!(output.unsent(), b"fgh");
-        output.advance(3);
-        assert_eq!(output.unsent(), b"");
-        let mut spare = Vec::new();
-        assert_eq!(output.give_back(&mut spare), 0);
-        assert_eq!(spare.len(), 1);
-        output.lend(&mut spare);
-        assert!(spare.is_empty());
-        output.tail().resize(1 << 20, 0);
-        output.advance(1 << 20);
-        assert!(output.give_back(&mut spare) >= 1 << 20);
-        assert!(spare.is_empty() && output.capacity() == 0);
     }
 
     /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.

@@ -12,7 +12,6 @@ use super::{
     cached_clock::CachedClock,
     connection::{Connection, Connections, Phase},
     downlink::Downlink,
-    kerberos::KerberosWorker,
     liveness::Liveness,
     mode::ServingMode,
     outstanding::Outstanding,
@@ -20,6 +19,7 @@ use super::{
     request_log::RequestLog,
     uplink::Uplink,
     watch_registry::WatchRegistry,
+    workers::Workers,
 };
 use crate::{
     config::limits,
@@ -49,8 +49,7 @@ pub struct Core {
     pub(super) watches: WatchRegistry,
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
-    /// `None` unless clients log in with Kerberos.
-    pub(super) kerberos: Option<KerberosWorker>,
+    pub(super) workers: Workers,
 }
 
 impl Core {
@@ -77,11 +76,11 @@ impl Core {
             downlink: Downlink::new(deliveries),
             connections: Connections::new(index),
             liveness: Liveness::new(touches),
-            backpressure: Backpressure::default(),
+            backpressure: Backpressure::new(config.buffers.request_bytes),
             watches: WatchRegistry::new(index, Arc::clone(&counters)),
-            replies: ReplyWriter::new(Arc::clone(&counters)),
+            replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
             request_log: RequestLog::new(config.reporting.audit.clone()),
-            kerberos: None,
+            workers: Workers::default(),
             config,
             shared,
             counters,
@@ -126,6 +125,15 @@ impl Core {
                 connection.input.extend_from_slice(&bytes[taken..]);
             }
         } else {
+            if let Some((frame_bytes, progress)) = connection.hold.large_frame() {
+                progress.add(bytes.len());
+                // Once, with space for the last read.
+                if connection.input.capacity() < frame_bytes {
+                    connection
+                        .input
+                        .reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
+                }
+            }
             connection.input.extend_from_slice(bytes);
             self.go_on(&mut connection);
         }
@@ -134,17 +142,27 @@ impl Core {
 
     /// Takes in what lies in the connection's input, as far as may be.
     pub(super) fn go_on(&mut self, connection: &mut Connection) {
-        if connection.input.is_empty() {
+        let large_frame_bytes = connection.hold.large_frame_bytes();
+        if connection.input.len() < large_frame_bytes.unwrap_or(1) {
             return;
         }
         let mut input = std::mem::take(&mut connection.input);
-        let taken = self.take_in(connection, &input);
+        let mut taken = 0;
+        if let Some(bytes) = large_frame_bytes {
+            taken = self.take_in(connection, &input[..bytes]);
+            if taken == 0 {
+                connection.input = input;
+                return;
+            }
+            self.backpressure.end_large_frame(&mut connection.hold);
+        }
+        taken += self.take_in(connection, &input[taken..]);
         if connection.is_ending() || taken == input.len() {
             return;
         }
         input.drain(..taken);
-        if input.capacity() > limits::READ_CHUNK_BYTES && input.len() < input.capacity() / 4 {
-            input.shrink_to(limits::READ_CHUNK_BYTES.max(input.len()));
+        if input.capacity() > limits::LARGE_MESSAGE_BYTES && input.len() < input.capacity() / 4 {
+            input.shrink_to_fit();
         }
         connection.input = input;
     }
@@ -174,15 +192,19 @@ impl Core {
 
     /// The connection's socket is closed: forget it.
     pub fn closed(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.remove(id) else { return };
+        let Some(mut connection) = self.connections.remove(id) else { return };
         self.counters.connections.decrement();
-        self.replies.closed(&connection);
+        self.replies.discard(&mut connection);
+        self.replies.note_freed(connection.input.capacity());
+        self.backpressure.end_large_frame(&mut connection.hold);
         self.forget_outstanding(&connection.outstanding);
         let now_ms = self.clock.now_ms();
         if let Some(audit) = self.request_log.audit() {
             audit.closed(id, now_ms);
         }
-        self.watches.remove_connection(&self.reader, id);
+        if self.watches.close(&self.reader, id) {
+            self.connections.free_slot(id.slot);
+        }
         if self.connections.unbind_if(connection.session, id) {
             let touch = self.liveness.note_closed(&connection);
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard: touch });
@@ -199,8 +221,8 @@ impl Core {
 
     /// Ends [`Connections::borrow`], and remembers what must be sent or closed.
     pub(super) fn put_back(&mut self, mut connection: Box<Connection>) {
-        if !connection.output.unsent().is_empty() || connection.is_ending() {
-            self.replies.mark_dirty(&mut connection);
+        if !connection.output.is_empty() || connection.is_ending() {
+            self.replies.end_replies(&mut connection);
         }
         connection.outstanding.shrink();
         self.connections.put_back(connection);
@@ -219,11 +241,25 @@ impl Core {
         self.replies.take_dirty(&mut self.connections, out)
     }
 
-    /// What a connection has to send, and whether it shall be closed after that. Nothing to send means now.
+    /// What a connection has to send next, and whether it shall be closed after that. Nothing to send means now. A long output
+    /// comes in pieces: after each, the connection is dirty again.
     pub fn output(&mut self, id: ConnectionId) -> Option<(&[u8], Phase)> {
         let connection = self.connections.get(id)?;
-        let unsent = if connection.phase == Phase::Dead { &[] } else { connection.output.unsent() };
-        Some((unsent, connection.phase))
+        Some(match connection.phase {
+            Phase::Dead => (&[], Phase::Dead),
+            Phase::Finishing => {
+                let piece = self.replies.front(connection);
+                (piece, if piece.len() < connection.output.len() { Phase::Serving } else { Phase::Finishing })
+            }
+            phase => (self.replies.front(connection), phase),
+        })
+    }
+
+    /// Whether [`Self::output`] has bytes for the connection, without preparing them.
+    pub(super) fn has_unsent(&mut self, id: ConnectionId) -> bool {
+        self.connections
+            .get(id)
+            .is_some_and(|connection| !connection.is_dead() && !connection.output.is_empty())
     }
 
     /// The socket took `count` bytes.
@@ -233,6 +269,13 @@ impl Core {
         if let Some(connection) = self.connections.get(id) {
             connection.activity.note_io(now_ms);
             self.replies.sent(connection, count);
+            // A client's pings are not read while it takes a long output, which shows as well that it is alive.
+            if count >= limits::LARGE_MESSAGE_BYTES
+                && connection.hold.is_held()
+                && connection.phase == Phase::Serving
+            {
+                self.liveness.touch(connection, now_ms);
+            }
         }
     }
 
@@ -259,12 +302,32 @@ impl Core {
     /// The end of a turn, before the sockets are written to: what was held back goes on, and the pipeline is woken.
     pub fn end_turn(&mut self) {
         self.uplink.pump();
+        self.backpressure.begin_releases();
         if self.has_held() {
             self.clock.refresh();
             self.release_held();
         }
+        self.backpressure.end_turn();
+        if self.replies.list_view().is_some() {
+            self.replies.continue_list(&mut self.reader, &mut self.connections);
+        }
+        if self.watches.has_closing() {
+            self.watches.continue_closing(&self.reader, |slot| self.connections.free_slot(slot));
+        }
+        if self.workers.listings().is_active() {
+            self.continue_listings();
+        }
         self.liveness.send_late_touches(&mut self.connections);
         self.uplink.ring();
+    }
+
+    /// Whether long work was left for the next turn, which therefore must not wait.
+    pub(super) fn has_work_left(&self) -> bool {
+        self.replies.has_dirty()
+            || self.replies.list_view().is_some()
+            || self.backpressure.awaits_turn()
+            || self.watches.has_closing()
+            || self.workers.listings().is_collecting()
     }
 
     /// Shows the tree's writer what this core has seen: when nothing borrowed from the tree is held. Once a turn.

@@ -71,7 +71,7 @@ impl Core {
                 }
                 Delivery::StartOver => self.start_over(),
                 Delivery::Gather(gather) => self.add_rows(gather),
-                Delivery::Gathered(gather) => self.gathered(&gather),
+                Delivery::Gathered(gather) => self.gathered(gather),
                 Delivery::Stop => self.mode.enter(ServingMode::Stopping),
             }
         }
@@ -89,7 +89,7 @@ impl Core {
     fn take_reader(&mut self, reader: Reader) {
         self.reader = reader;
         // Of another history, maybe.
-        self.replies.forget_lists();
+        self.replies.forget_lists(&mut self.connections);
         self.mode.end_eviction();
         self.rouse();
     }
@@ -114,7 +114,7 @@ impl Core {
         while let Some(delivery) = self.downlink.pop() {
             match delivery {
                 Delivery::Gather(gather) => self.add_rows(gather),
-                Delivery::Gathered(gather) => self.gathered(&gather),
+                Delivery::Gathered(gather) => self.gathered(gather),
                 Delivery::Stop => self.mode.enter(ServingMode::Stopping),
                 _ => {}
             }
@@ -125,10 +125,10 @@ impl Core {
     fn drop_clients(&mut self) {
         self.mode.stop_serving();
         let ids: Vec<ConnectionId> = self.connections.iter().map(|connection| connection.id).collect();
+        // At once, not when the socket is closed, and also of those that are about to be: the watches' interests are noted in
+        // a tree that may be replaced before that.
+        self.watches.clear(&self.reader, ids.iter().map(|id| id.slot));
         for id in ids {
-            // At once, not when the socket is closed, and also of those that are about to be: the watches' interests are noted in
-            // a tree that may be replaced before that.
-            self.watches.remove_connection(&self.reader, id);
             if let Some(connection) = self.connections.get(id)
                 && matches!(connection.phase, Phase::Opening { .. } | Phase::Serving)
             {
@@ -137,6 +137,8 @@ impl Core {
                 self.mark_dirty(id);
             }
         }
+        self.replies.forget_lists(&mut self.connections);
+        self.reader.hold_view(None);
         self.connections.unbind_all();
         self.liveness.forget_all(&mut self.connections);
     }
@@ -145,9 +147,7 @@ impl Core {
         for step in &batch.steps {
             self.reader.set_view(step.zxid);
             if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
-                for change in step.changes.iter() {
-                    self.fire_change(change, step.zxid);
-                }
+                self.fire_changes(step.changes.iter(), step.zxid);
             }
             if let Some((asker, answer)) = &step.answer
                 && asker.connection.core == self.index()
@@ -159,7 +159,7 @@ impl Core {
                 self.session_ended(session, asked_by);
             }
             if Mutation::EventsLast.is_on() {
-                step.changes.iter().for_each(|change| self.fire_change(change, step.zxid));
+                self.fire_changes(step.changes.iter(), step.zxid);
             }
         }
     }

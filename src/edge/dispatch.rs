@@ -5,10 +5,11 @@
 //! (C21, G16).
 
 use super::{
+    blocks::Pool,
     connection::{Connection, Phase},
     core::Core,
     mode::ServingMode,
-    outstanding::{Outcome, Waiting, What},
+    outstanding::{COST_MAX, Outcome, Waiting, What, cost},
 };
 use crate::{
     config::limits,
@@ -64,12 +65,15 @@ impl Core {
                         break;
                     }
                     match self.greet(connection, rest) {
-                        0 => break,
+                        0 => {
+                            self.await_rest(connection, rest);
+                            break;
+                        }
                         greeted => taken += greeted,
                     }
                 }
                 Phase::Serving => {
-                    if !self.may_take(connection) {
+                    if !self.may_take(connection, rest) {
                         self.hold(connection);
                         break;
                     }
@@ -79,7 +83,10 @@ impl Core {
                         break;
                     }
                     match frame::cut(rest, self.config.frame_bytes_limit) {
-                        Ok(None) => break,
+                        Ok(None) => {
+                            self.await_rest(connection, rest);
+                            break;
+                        }
                         Ok(Some(payload)) => {
                             let start = taken + frame::LENGTH_BYTES;
                             let is_last = start + payload.len() == bytes.len();
@@ -163,11 +170,11 @@ impl Core {
             }
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
             Some(op) if op.is_local() => {
-                if connection.outstanding.is_empty() {
+                if connection.outstanding.is_empty() && !self.must_wait(op, body) {
                     self.answer_local(connection, op, header.xid, body, self.clock.now_ns());
                 } else {
                     let body = chunk.share(body_range);
-                    self.wait(connection, header.xid, body.len(), What::Local(op, body));
+                    self.queue_read(connection, header.xid, op, body);
                 }
             }
             // C25, G37: type 0, a bare check, the server's own operations, and what nobody knows.
@@ -185,11 +192,33 @@ impl Core {
 
     /// Gives a request its place in the queue.
     fn wait(&mut self, connection: &mut Connection, xid: Xid, body_bytes: usize, what: What) {
+        self.wait_at_cost(connection, xid, body_bytes, cost(body_bytes), what);
+    }
+
+    fn wait_at_cost(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body_bytes: usize,
+        cost: u32,
+        what: What,
+    ) {
         self.take_large(body_bytes);
         self.backpressure.add_request(body_bytes);
         self.counters.outstanding.increment();
         let body_bytes = u32::try_from(body_bytes).expect("jute.maxbuffer is below 4 GiB");
-        connection.outstanding.push(Waiting { xid, read_at_ns: self.clock.now_ns(), body_bytes, what });
+        connection.outstanding.push(Waiting { xid, read_at_ns: self.clock.now_ns(), body_bytes, cost, what });
+    }
+
+    /// Queues a read that cannot be answered now. One that takes much must remain free to wait, so no write may follow it yet (S18).
+    fn queue_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
+        let is_plain = matches!(op, OpCode::GetData | OpCode::Exists) && !self.is_tight();
+        let takes_much = !is_plain && self.demand(op, &body).is_some();
+        let cost = cost(if takes_much { COST_MAX } else { body.len() });
+        self.wait_at_cost(connection, xid, body.len(), cost, What::Local(op, body));
+        if takes_much && connection.outstanding.len() == 1 {
+            self.hold(connection);
+        }
     }
 
     /// Takes the head of the queue out, to be answered now.
@@ -202,7 +231,8 @@ impl Core {
     }
 
     fn submit_write(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        self.wait(connection, xid, body.len(), What::Write(op));
+        let work = if op == OpCode::Multi { body.len() * limits::MULTI_BYTE_COST } else { body.len() };
+        self.wait_at_cost(connection, xid, body.len(), cost(work), What::Write(op));
         if let Some(audit) = self.request_log.audit() {
             audit.note(connection, xid, op, &body);
         }
@@ -239,7 +269,8 @@ impl Core {
             None | Some("" | "/") => Box::default(),
             Some(_) => prefix.map(Cow::into_owned).unwrap_or_default().into_boxed_str(),
         };
-        self.wait(connection, xid, body.len(), What::Ephemerals);
+        // The answer may be of any length, and cannot wait once the pipeline has made it.
+        self.wait_at_cost(connection, xid, body.len(), cost(COST_MAX), What::Ephemerals);
         self.uplink.send(Submission::GetEphemerals {
             asker: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
@@ -263,21 +294,29 @@ impl Core {
     pub(super) fn advance(&mut self, connection: &mut Connection) {
         let until_ns = self.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
         while let Some(head) = connection.outstanding.head() {
-            let is_ready = match &head.what {
-                What::Write(_) | What::Sync(_) | What::Ephemerals => false,
-                What::Local(..) | What::LocalAs(_) => {
-                    let unsent = connection.output.unsent().len();
-                    unsent < limits::OUT_BUFFER_BYTES_PAUSE
-                        || unsent < limits::OUT_BUFFER_BYTES_MAX && connection.outstanding.has_write()
-                }
-                What::Refusal | What::Throttled | What::Answered(_) => true,
-            };
-            if !is_ready || connection.is_ending() {
-                if !connection.is_ending() && matches!(head.what, What::Local(..) | What::LocalAs(_)) {
-                    // It goes on when the out-buffer has been taken.
-                    self.hold(connection);
-                }
+            if connection.is_ending() {
                 return;
+            }
+            let read = match &head.what {
+                What::Write(_) | What::Sync(_) | What::Ephemerals => return,
+                What::Local(op, body) => Some((*op, body)),
+                What::LocalAs(kept) => Some((kept.0, &kept.1)),
+                What::Refusal | What::Throttled | What::Answered(_) => None,
+            };
+            if let Some((op, body)) = read
+                && (connection.output.len() >= self.replies.blocks().pause_bytes()
+                    || self.must_wait(op, body))
+            {
+                if connection.output.len() >= limits::OUT_BUFFER_BYTES_MAX
+                    || !connection.outstanding.has_write()
+                {
+                    return self.hold(connection);
+                }
+                let takes_much =
+                    connection.output.len() >= limits::LARGE_MESSAGE_BYTES || self.demand(op, body).is_some();
+                if takes_much && self.replies.blocks().is_overfull(Pool::Replies) {
+                    return self.refuse_read(connection);
+                }
             }
             if self.clock.now_ns() > until_ns && !connection.outstanding.has_write() {
                 return self.preempt(connection);
@@ -309,6 +348,20 @@ impl Core {
                 What::Write(_) | What::Sync(_) | What::Ephemerals => unreachable!("excluded above"),
             }
         }
+    }
+
+    /// A read can neither be answered nor wait. Its client sees a lost connection, which is better than a wrong order.
+    #[cold]
+    fn refuse_read(&mut self, connection: &mut Connection) {
+        self.request_log.warn_refused(
+            self.clock.now_ms(),
+            format_args!(
+                "Closing {}: it sent large reads between two writes, and the memory for replies is used up. It can reconnect \
+                 with its session. Look for clients that read slowly, or give the server more memory.",
+                connection.name()
+            ),
+        );
+        self.end(connection);
     }
 
     /// Sends what is written, then closes; whatever is outstanding is forgotten.

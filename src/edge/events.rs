@@ -1,55 +1,94 @@
 //! Events of watches: each change is sent to the connections that watch for it and may read the node.
 
 use super::core::Core;
-use crate::config::limits;
-use bytes::BufMut;
 use zkfast_tree::{Change, ChangeKind};
 use zkfast_wire::{Acl, EventKind, Perms, Zxid};
 
+/// Which clients may get an event; `None` for all.
+type Readers<'a> = Option<&'a [Acl<'static>]>;
+
+/// What the events of the present run have in common.
+#[derive(Default)]
+struct RunScope<'a> {
+    acl: Readers<'a>,
+    /// Its watchers are exactly those that watch the children of this path recursively.
+    parent: Option<&'a str>,
+}
+
 impl Core {
-    /// The events of one change: those of its own path, then those of the parent's children (W15).
-    pub(super) fn fire_change(&mut self, change: &Change, zxid: Zxid) {
-        let (own, changes_children) = match change.kind {
-            ChangeKind::Created => (EventKind::NodeCreated, true),
-            ChangeKind::Deleted => (EventKind::NodeDeleted, true),
-            ChangeKind::DataChanged => (EventKind::NodeDataChanged, false),
-        };
-        self.fire(&change.path, own, zxid, change.acl.as_deref());
-        if changes_children && let Some(parent) = parent_of(&change.path) {
-            self.fire(parent, EventKind::NodeChildrenChanged, zxid, change.parent_acl.as_deref());
+    /// The events of one transaction. Of each change, first those of its own path, then those of the parent's children (W15).
+    pub(super) fn fire_changes<'a>(&mut self, changes: impl Iterator<Item = &'a Change>, zxid: Zxid) {
+        let mut scope = RunScope::default();
+        for change in changes {
+            let (own, changes_children) = match change.kind {
+                ChangeKind::Created => (EventKind::NodeCreated, true),
+                ChangeKind::Deleted => (EventKind::NodeDeleted, true),
+                ChangeKind::DataChanged => (EventKind::NodeDataChanged, false),
+            };
+            self.fire(&change.path, own, zxid, change.acl.as_deref(), &mut scope);
+            if changes_children && let Some(parent) = parent_of(&change.path) {
+                self.fire(
+                    parent,
+                    EventKind::NodeChildrenChanged,
+                    zxid,
+                    change.parent_acl.as_deref(),
+                    &mut scope,
+                );
+            }
         }
+        self.deliver_run(scope.acl);
     }
 
-    /// One event to each connection that watches for it and may read the node (W10). It is encoded once.
-    fn fire(&mut self, path: &str, kind: EventKind, zxid: Zxid, acl: Option<&[Acl<'static>]>) {
-        let Some((watchers, event)) = self.watches.fire(&self.reader, path, kind, zxid) else { return };
-        for slot in watchers {
-            let Some(connection) = self.connections.at(*slot) else { continue };
-            let may_read = |acl| self.config.access.allows(acl, Perms::READ, &connection.identities);
-            if connection.is_ending() || !acl.is_none_or(may_read) {
-                continue;
+    /// Adds one event to the present run, or to a new one. It is encoded once.
+    fn fire<'a>(
+        &mut self,
+        path: &'a str,
+        kind: EventKind,
+        zxid: Zxid,
+        acl: Readers<'a>,
+        scope: &mut RunScope<'a>,
+    ) {
+        // Equal lists are one allocation as a rule. Where they are not, the runs are shorter.
+        let may_join = self.watches.has_open_run() && acl.map(<[_]>::as_ptr) == scope.acl.map(<[_]>::as_ptr);
+        // Siblings without watches of their own have the same watchers, which need not be found again for each of a million.
+        let is_plain_child =
+            may_join && kind != EventKind::NodeChildrenChanged && !self.watches.is_watched(path);
+        let parent = is_plain_child.then(|| parent_of(path)).flatten();
+        if parent.is_none() || parent != scope.parent {
+            if !self.watches.fire(&self.reader, path, kind) {
+                return;
             }
-            if connection.output.unsent().len() + event.len() > limits::OUT_BUFFER_BYTES_MAX {
-                log::warn!(
-                    "Closing {}: it has not read {} bytes of answers and events.",
-                    connection.name(),
-                    connection.output.unsent().len()
-                );
-                connection.kill();
-                self.counters.connections_dropped.increment();
-            } else {
-                self.replies.write_event(connection, |out| out.put_slice(event));
-                self.counters.watch_bytes.add(event.len() as u64);
-                let fired = &self.counters.watches_fired;
-                match kind {
-                    EventKind::NodeCreated => fired.created.increment(),
-                    EventKind::NodeDeleted => fired.deleted.increment(),
-                    EventKind::NodeDataChanged => fired.changed.increment(),
-                    EventKind::NodeChildrenChanged => fired.children.increment(),
+            if !may_join || !self.watches.has_watchers_of_run() {
+                self.deliver_run(scope.acl);
+                self.watches.begin_run();
+            }
+            *scope = RunScope { acl, parent };
+        }
+        self.watches.add_to_run(path, kind, zxid);
+    }
+
+    /// Writes the run to each of its watchers that may read the nodes (W10).
+    fn deliver_run(&mut self, acl: Readers<'_>) {
+        self.watches.end_run(|run| {
+            let events = (&run.encoded[..], run.counts.iter().sum());
+            let key = run.watchers[0] as usize + run.watchers.len();
+            let (mut shared, mut receivers) = (None, 0);
+            for slot in &run.watchers {
+                let Some(connection) = self.connections.at(*slot) else { continue };
+                let may_read = |acl| self.config.access.allows(acl, Perms::READ, &connection.identities);
+                if !connection.is_ending() && acl.is_none_or(may_read) {
+                    self.replies.write_events(connection, events, key, &mut shared);
+                    receivers += 1;
                 }
             }
-            self.replies.mark_notified(connection);
-        }
+            self.counters.watch_bytes.add(receivers * run.encoded.len() as u64);
+            let fired = &self.counters.watches_fired;
+            for (counter, count) in
+                [&fired.created, &fired.deleted, &fired.changed, &fired.children].into_iter().zip(run.counts)
+            {
+                counter.add(receivers * count);
+            }
+        });
     }
 }
 

@@ -1,13 +1,15 @@
 //! Four-letter commands on the client port (rows C14, O43, O72-O84, O124): read here, rendered by `status`.
 
 use super::{
+    blocks::Pool,
     connection::{Connection, Phase},
     core::Core,
+    listings::Collection,
 };
 use crate::{
     cores::{
         gather::{Gather, Inquirer, Rows},
-        messages::Submission,
+        messages::{ConnectionId, Submission},
     },
     status::{
         four_letter::{self, Act, Needs, Word},
@@ -17,6 +19,9 @@ use crate::{
 use std::sync::Arc;
 use zkfast_tree::quota::NamespaceQuota;
 use zkfast_wire::{OpCode, SessionId};
+
+/// Rows from which on an answer is printed by a thread: a millisecond of work.
+const MANY_ROWS: usize = 2000;
 
 impl Core {
     /// Answers a four-letter command, or finds that it is none. `rest` is what came with it. Returns how many bytes of all were
@@ -62,7 +67,7 @@ impl Core {
             let inquirer = Inquirer::Connection(connection.id);
             let gather = Gather::new(word, inquirer, self.config.client_cores);
             connection.phase = Phase::Collecting;
-            return self.uplink.send(Submission::Gather(Arc::new(gather)));
+            return self.begin_gather(Arc::new(gather));
         }
         let mut status = self.shared.board.status(word);
         if is_allowed && word == Word::Mntr && status.serving && self.reader.is_awake() {
@@ -72,7 +77,7 @@ impl Core {
             self.shared.board.reset();
         }
         let text = four_letter::render(word, &status, &self.config.whitelist);
-        self.put_text(connection, &text);
+        self.put_text(connection, text);
     }
 
     fn quotas(&self) -> Vec<QuotaStatus> {
@@ -85,13 +90,48 @@ impl Core {
     /// Answers a thread that serves no clients, or passes on what it asks of all cores.
     pub(super) fn inquire(&mut self, gather: Arc<Gather>) {
         if needs_cores(gather.word()) {
-            return self.uplink.send(Submission::Gather(gather));
+            return self.begin_gather(gather);
         }
         if gather.word() == Word::Mntr && self.reader.is_awake() {
             gather.add_quotas(self.quotas());
         }
         if let Inquirer::Thread(wake) = gather.inquirer() {
             wake();
+        }
+    }
+
+    /// Sends a collector round the cores. One that may get millions of rows waits for its turn.
+    fn begin_gather(&mut self, gather: Arc<Gather>) {
+        match gather.word().needs() {
+            Needs::Watches | Needs::Sessions => self.workers.listings_mut().enqueue(gather),
+            Needs::Numbers | Needs::Digests | Needs::Connections => {
+                self.uplink.send(Submission::Gather(gather))
+            }
+        }
+    }
+
+    /// Once a turn while there are listings: takes each stage one step further.
+    #[cold]
+    pub(super) fn continue_listings(&mut self) {
+        self.clock.refresh();
+        while let Some(printed) = self.workers.listings_mut().take_printed() {
+            self.finish_command(printed.connection, printed.text);
+        }
+        let listings = self.workers.listings_mut();
+        let may_begin = |gather: &Arc<Gather>| {
+            !self.replies.blocks().is_full(Pool::Lists)
+                && self.shared.begin_listing(gather, self.clock.now_ms())
+        };
+        if let Some(gather) = listings.begin_next(may_begin) {
+            self.uplink.send(Submission::Gather(gather));
+        }
+        let complete = listings.collect_piece(|collection| {
+            let session = |slot| Some(self.connections.at(slot)?.session);
+            collection.watches.push(self.watches.list_piece(&mut collection.left, session));
+        });
+        if let Some(Collection { gather, watches, .. }) = complete {
+            gather.add_watches(watches);
+            self.complete_rows(gather, Rows::default());
         }
     }
 
@@ -107,29 +147,42 @@ impl Core {
                 rows.connections = self.connections.iter().map(|connection| status(connection)).collect();
             }
             Needs::Watches => {
-                for connection in self.connections.iter() {
-                    let paths: Vec<String> =
-                        self.watches.data_paths(connection.id).map(str::to_owned).collect();
-                    if !paths.is_empty() {
-                        rows.watches.push((connection.session, paths));
-                    }
-                }
+                return self.workers.listings_mut().collect(gather, self.watches.path_indices());
             }
         }
+        self.complete_rows(gather, rows);
+    }
+
+    fn complete_rows(&mut self, gather: Arc<Gather>, rows: Rows) {
         if gather.add(rows) {
             self.uplink.send(Submission::Gathered(gather));
         }
     }
 
     /// A collector has come back: its command can be answered.
-    pub(super) fn gathered(&mut self, gather: &Gather) {
-        let Inquirer::Connection(origin) = gather.inquirer() else { return };
-        let Some(mut connection) = self.connections.borrow(*origin) else { return };
-        if connection.phase == Phase::Collecting {
-            let mut status = self.shared.board.status(gather.word());
+    pub(super) fn gathered(&mut self, gather: Arc<Gather>) {
+        let Inquirer::Connection(id) = *gather.inquirer() else { return };
+        let (mut status, whitelist) =
+            (self.shared.board.status(gather.word()), self.config.whitelist.clone());
+        let mut print = move |gather: &Gather| {
+            let watches = gather.take_watches();
             gather.fill(&mut status);
-            let text = four_letter::render(gather.word(), &status, &self.config.whitelist);
-            self.put_text(&mut connection, &text);
+            four_letter::render_with(gather.word(), &status, watches.rows(), &whitelist)
+        };
+        let text = if gather.row_count() < MANY_ROWS {
+            Some(print(&gather))
+        } else {
+            self.workers.listings_mut().print(id, gather, print)
+        };
+        if let Some(text) = text {
+            self.finish_command(id, text);
+        }
+    }
+
+    fn finish_command(&mut self, id: ConnectionId, text: String) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        if connection.phase == Phase::Collecting {
+            self.put_text(&mut connection, text);
         }
         self.put_back(connection);
     }
@@ -145,7 +198,7 @@ fn status(connection: &Connection) -> ConnectionStatus {
     let ms = |ns: u64| ns / 1_000_000;
     ConnectionStatus {
         peer: connection.peer,
-        interest: match (connection.phase, connection.output.unsent().is_empty()) {
+        interest: match (connection.phase, connection.output.is_empty()) {
             (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
             (_, true) => 1,
             (_, false) => 5,

@@ -7,7 +7,6 @@ use super::{
     mode::ServingMode,
 };
 use crate::cores::messages::{ConnectionId, Submission};
-use bytes::BufMut;
 use zkfast_tree::session;
 use zkfast_wire::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, SessionId, Xid, frame, handshake::PASSWORD_BYTES,
@@ -216,9 +215,8 @@ impl Core {
     }
 
     /// Writes the text of a four-letter command and closes after it.
-    pub(super) fn put_text(&mut self, connection: &mut Connection, text: &str) {
-        connection.output.tail().put_slice(text.as_bytes());
-        self.counters.packets_sent.increment();
+    pub(super) fn put_text(&mut self, connection: &mut Connection, text: String) {
+        self.replies.write_text(connection, text);
         connection.finish(self.clock.now_ms());
     }
 }

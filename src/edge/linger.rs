@@ -31,7 +31,7 @@ impl Core {
                     && requests - connection.outstanding.len() >= CROWD_REQUESTS
                     && !connection.output.has_event()
                     && !connection.hold.is_held()
-                    && (1..WORTH_BYTES).contains(&connection.output.unsent().len())
+                    && (1..WORTH_BYTES).contains(&connection.output.len())
             })
     }
 }

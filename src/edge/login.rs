@@ -29,7 +29,7 @@ impl Core {
             LoginStage::Begun(login) => login,
             LoginStage::Verifying => unreachable!("nothing is taken in meanwhile"),
         };
-        let Some(kerberos) = &self.kerberos else {
+        let Some(kerberos) = self.workers.kerberos() else {
             let step = login.step(token);
             return self
                 .answer_token(connection, VerifiedToken { connection: connection.id, xid, login, step });
@@ -44,7 +44,7 @@ impl Core {
 
     /// Answers the tokens of Kerberos that have come back.
     pub(super) fn take_verified_tokens(&mut self) {
-        while let Some(verified) = self.kerberos.as_ref().and_then(|kerberos| kerberos.take()) {
+        while let Some(verified) = self.workers.kerberos().and_then(|kerberos| kerberos.take()) {
             let Some(mut connection) = self.connections.borrow(verified.connection) else { continue };
             self.clock.refresh();
             if !connection.is_ending() {

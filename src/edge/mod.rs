@@ -14,6 +14,7 @@ mod answers;
 mod audit;
 mod auth;
 mod backpressure;
+mod blocks;
 mod busy_poll;
 mod cached_clock;
 mod chunks;
@@ -21,6 +22,7 @@ mod config;
 mod connection;
 pub mod core;
 mod deliver;
+mod demand;
 mod dispatch;
 mod downlink;
 mod events;
@@ -29,6 +31,7 @@ mod handshake;
 mod kerberos;
 mod linger;
 mod listener;
+mod listings;
 mod lists;
 mod liveness;
 mod log_throttle;
@@ -37,6 +40,7 @@ mod mode;
 mod out_buffer;
 mod outstanding;
 mod prefetch;
+mod progress;
 mod reads;
 mod replies;
 mod reply_writer;
@@ -44,6 +48,7 @@ mod request_log;
 mod shared;
 mod slow;
 mod socket;
+mod stalls;
 mod sweep;
 mod throttle;
 mod traffic;
@@ -51,6 +56,7 @@ mod turn;
 mod uplink;
 mod watch_registry;
 pub mod watches;
+mod workers;
 
 #[cfg(test)]
 mod order_tests;
@@ -59,7 +65,9 @@ mod order_tests;
 pub use crate::deprecated::edge::*;
 pub use accept::{AcceptThread, ClientInbox, ClientPort};
 pub use auth::digest_identity;
-pub use config::{AccessRules, ClientTimeouts, ConnectionLimits, EdgeConfig, Logins, RequestReporting};
+pub use config::{
+    AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, Logins, RequestReporting,
+};
 pub use connection::Phase;
 pub use listener::ClientAcceptor;
 #[doc(hidden)]

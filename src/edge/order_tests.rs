@@ -23,6 +23,7 @@ use zkfast_wire::{
     },
 };
 
+mod budgets;
 mod lingering;
 mod story;
 mod strain;
@@ -324,6 +325,8 @@ fn the_number_of_all_nodes_is_of_its_place_among_the_writes() {
     story.ask(id, 2, &Request::GetAllChildrenNumber("/".into()));
     story.ask(id, 3, &Request::Delete(PathVersion { path: "/a".into(), version: -1 }));
     story.ask(id, 4, &Request::GetAllChildrenNumber("/".into()));
+    // What follows a count is taken in when that is answered.
+    story.commit();
     story.commit();
     let got = story.got(id);
     let numbers = [1, 3].map(|at| match &got[at] {

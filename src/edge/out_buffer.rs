@@ -1,25 +1,56 @@
-//! What one connection has to be sent, and the buffers that connections lend one another.
+//! What waits to be sent on one connection: segments of the core's [`Blocks`], then a small buffer of its own.
+//!
+//! Most connections only ever use the small buffer, which they borrow for a turn. What outgrows it, or is left after a send,
+//! moves into a block. So all output that stays is counted.
+
+use super::{
+    blocks::{BlockId, BlockSegment, Blocks, Pool},
+    progress::TransferProgress,
+};
+use crate::config::limits;
+use std::collections::VecDeque;
+
+/// Spare buffers of one core: one for each connection that a turn may answer.
+const SPARES_MAX: usize = 256;
+
+/// Segments shorter than this are copied together for one send.
+pub(super) const GATHER_BYTES: usize = limits::SEND_BYTES_PER_TURN / 2;
 
 /// What waits to be sent.
 #[derive(Debug, Default)]
 pub struct OutBuffer {
-    bytes: Vec<u8>,
-    sent: usize,
+    backlog: Option<Box<Backlog>>,
+    /// Bytes of its segments.
+    backlog_bytes: usize,
+    /// Follows the backlog.
+    tail: Vec<u8>,
     /// It is in the core's list of connections to flush.
     is_dirty: bool,
     /// A watch event is among the unsent bytes.
     has_event: bool,
 }
 
+#[derive(Debug, Default)]
+struct Backlog {
+    /// Never empty; each is retained.
+    segments: VecDeque<BlockSegment>,
+    progress: TransferProgress,
+}
+
 impl OutBuffer {
     /// Where replies and events are appended.
     pub fn tail(&mut self) -> &mut Vec<u8> {
-        &mut self.bytes
+        &mut self.tail
     }
 
     /// Bytes that have not been sent.
-    pub fn unsent(&self) -> &[u8] {
-        &self.bytes[self.sent..]
+    pub fn len(&self) -> usize {
+        self.backlog_bytes + self.tail.len()
+    }
+
+    /// Whether everything has been sent.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// Marks it as listed for a flush. Returns false if it was.
@@ -42,49 +73,174 @@ impl OutBuffer {
         self.has_event
     }
 
-    /// Notes that the socket took `count` bytes.
-    pub fn advance(&mut self, count: usize) {
-        self.sent += count;
-        assert!(self.sent <= self.bytes.len(), "more was sent than there was");
-        if self.sent == self.bytes.len() {
-            self.bytes.clear();
-            self.has_event = false;
-            self.sent = 0;
-        } else if self.sent > self.bytes.len() / 2 {
-            self.bytes.drain(..self.sent);
-            self.sent = 0;
-        }
-    }
-
-    /// Puts in a buffer that was used before, if this one has none of its own.
+    /// Takes a spare buffer, if it has none.
     pub fn lend(&mut self, spare: &mut Vec<Vec<u8>>) {
-        if self.bytes.capacity() == 0
+        if self.tail.capacity() == 0
             && let Some(buffer) = spare.pop()
         {
-            self.bytes = buffer;
+            self.tail = buffer;
         }
     }
 
-    /// Bytes of memory that it holds.
-    pub fn capacity(&self) -> usize {
-        self.bytes.capacity()
+    /// Moves a buffer that has outgrown its size into a block.
+    pub(super) fn settle(&mut self, blocks: &mut Blocks) {
+        if self.tail.capacity() > limits::LARGE_MESSAGE_BYTES {
+            self.seal(blocks);
+        }
     }
 
-    /// Gives the buffer back when everything has been sent, so that an idle connection has none. How many bytes of memory
-    /// were freed.
-    pub fn give_back(&mut self, spare: &mut Vec<Vec<u8>>) -> usize {
-        /// Spare buffers of one core: one for each connection that a turn may answer.
-        const SPARES_MAX: usize = 256;
-        /// Larger buffers are freed.
-        const SPARE_BYTES_MAX: usize = 16 << 10;
-        if self.bytes.is_empty() && self.bytes.capacity() > 0 {
-            let buffer = std::mem::take(&mut self.bytes);
-            if spare.len() < SPARES_MAX && buffer.capacity() <= SPARE_BYTES_MAX {
-                spare.push(buffer);
-            } else {
-                return buffer.capacity();
+    /// Appends bytes that other connections may get too.
+    pub(super) fn push_shared(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
+        if !self.tail.is_empty() {
+            self.seal(blocks);
+        }
+        self.push(segment, blocks);
+    }
+
+    /// A list is made: it replaces the placeholder that follows the pending block `header`.
+    pub(super) fn complete_list(&mut self, header: BlockId, names: BlockSegment, blocks: &mut Blocks) {
+        let segments = self.backlog.iter_mut().flat_map(|backlog| &mut backlog.segments);
+        if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {
+            self.backlog_bytes = self.backlog_bytes - placeholder.len() + names.len();
+            *placeholder = names;
+            blocks.complete_pending(header, names.len());
+        }
+    }
+
+    /// Whether nothing can be sent before a list is made.
+    pub(super) fn awaits_list(&self, blocks: &Blocks) -> bool {
+        self.backlog.as_ref().is_some_and(|backlog| blocks.is_pending(backlog.segments[0].block()))
+    }
+
+    #[cold]
+    fn seal(&mut self, blocks: &mut Blocks) {
+        let mut bytes = std::mem::take(&mut self.tail);
+        if bytes.len() < bytes.capacity() / 4 {
+            bytes.shrink_to_fit();
+        }
+        if !bytes.is_empty() {
+            self.push(blocks.insert(Pool::Replies, bytes), blocks);
+        }
+    }
+
+    fn push(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
+        self.backlog_bytes += segment.len();
+        let segments = &mut self.backlog.get_or_insert_default().segments;
+        if !segments.back_mut().is_some_and(|last| last.extend(segment)) {
+            blocks.retain(segment.block());
+            segments.push_back(segment);
+        }
+    }
+
+    /// The bytes for the next send: all that are ready, or [`GATHER_BYTES`] at least. They may be copied into `scratch`.
+    pub(super) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        let Some(backlog) = &self.backlog else { return &self.tail };
+        let first = blocks.bytes(backlog.segments[0]);
+        if first.len() >= GATHER_BYTES.min(self.len()) {
+            return &first[..first.len().min(limits::SEND_BYTES_PER_TURN)];
+        }
+        scratch.clear();
+        let ready = backlog
+            .segments
+            .iter()
+            .map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
+        for bytes in ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes) {
+            let free = limits::SEND_BYTES_PER_TURN - scratch.len();
+            scratch.extend_from_slice(&bytes[..bytes.len().min(free)]);
+            if bytes.len() >= free {
+                break;
             }
         }
-        0
+        scratch
+    }
+
+    /// The socket took `count` bytes. A buffer that is empty then goes back to `spare`, so that an idle connection has none.
+    pub(super) fn advance(&mut self, count: usize, blocks: &mut Blocks, spare: &mut Vec<Vec<u8>>) {
+        if self.backlog.is_some() || count != self.tail.len() {
+            return self.advance_backlog(count, blocks);
+        }
+        self.has_event = false;
+        let mut buffer = std::mem::take(&mut self.tail);
+        if spare.len() < SPARES_MAX && (1..=limits::LARGE_MESSAGE_BYTES).contains(&buffer.capacity()) {
+            buffer.clear();
+            spare.push(buffer);
+        }
+    }
+
+    #[cold]
+    fn advance_backlog(&mut self, mut count: usize, blocks: &mut Blocks) {
+        self.seal(blocks);
+        assert!(count <= self.backlog_bytes, "more was sent than there was");
+        self.backlog_bytes -= count;
+        let Some(backlog) = &mut self.backlog else { return };
+        backlog.progress.add(count);
+        while let Some(segment) = backlog.segments.pop_front_if(|segment| segment.len() <= count) {
+            count -= segment.len();
+            blocks.release(segment.block());
+        }
+        match backlog.segments.front_mut() {
+            Some(segment) => segment.advance(count),
+            None => (self.backlog, self.has_event) = (None, false),
+        }
+    }
+
+    /// Drops all that is unsent.
+    pub(super) fn discard(&mut self, blocks: &mut Blocks) {
+        self.advance_backlog(self.len(), blocks);
+    }
+
+    /// The progress of its backlog, if it has one.
+    pub(super) fn progress(&mut self) -> Option<&mut TransferProgress> {
+        self.backlog.as_mut().map(|backlog| &mut backlog.progress)
+    }
+
+    /// Whether it holds memory of a pool that is full.
+    pub(super) fn uses_full_pool(&self, blocks: &Blocks) -> bool {
+        let mut segments = self.backlog.iter().flat_map(|backlog| &backlog.segments);
+        segments.any(|segment| blocks.is_full(blocks.pool(segment.block())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: bytes are lost, repeated or reordered between a connection's own and shared ones, or a block is never freed.
+    #[test]
+    fn buffers_send_what_plain_queues_would() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut blocks, mut spare, mut scratch) = (Blocks::new(3 << 20), Vec::new(), Vec::new());
+        let mut buffers: [(OutBuffer, Vec<u8>); 3] = Default::default();
+        let noise: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(1 << 20).collect();
+        for _ in 0..3000 {
+            let most = [20, 5000, 400_000][random.usize(..3)];
+            let bytes = &noise[random.usize(..1000)..][..random.usize(1..most)];
+            let (buffer, expected) = &mut buffers[random.usize(..3)];
+            match random.u8(..8) {
+                0 => {
+                    buffer.lend(&mut spare);
+                    buffer.tail().extend_from_slice(bytes);
+                    buffer.settle(&mut blocks);
+                    expected.extend_from_slice(bytes);
+                }
+                1 => {
+                    let segment = blocks.insert_events(random.usize(..2), bytes);
+                    for (buffer, expected) in &mut buffers[random.usize(..3)..] {
+                        buffer.push_shared(segment, &mut blocks);
+                        expected.extend_from_slice(bytes);
+                    }
+                }
+                _ => {
+                    let front = buffer.front(&blocks, &mut scratch);
+                    assert!(front.len() >= GATHER_BYTES.min(expected.len()) && expected.starts_with(front));
+                    let count = front.len().min(bytes.len());
+                    buffer.advance(count, &mut blocks, &mut spare);
+                    expected.drain(..count);
+                    assert_eq!(buffer.len(), expected.len());
+                }
+            }
+        }
+        buffers.iter_mut().for_each(|(buffer, _)| buffer.discard(&mut blocks));
+        assert_eq!(blocks.used_bytes(), 0);
     }
 }

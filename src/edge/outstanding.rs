@@ -4,6 +4,7 @@
 //! what the write before it did. An answer that comes for a request after the head (a write after a `sync` that the
 //! pipeline still holds back) is kept here until its turn.
 
+use crate::config::limits;
 use bytes::Bytes;
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_tree::Answer;
@@ -18,6 +19,8 @@ pub struct Waiting {
     pub read_at_ns: u64,
     /// Bytes of its body, for the bound on what one core holds.
     pub body_bytes: u32,
+    /// What it counts against the bound of its connection: see [`cost`].
+    pub cost: u32,
     /// For what it waits.
     pub what: What,
 }
@@ -76,20 +79,20 @@ impl What {
     }
 }
 
-fn kept_bytes_of(what: &What) -> usize {
-    match what {
-        What::Answered(Outcome::Ephemerals(paths)) => {
-            paths.iter().map(|path| path.len() + size_of::<Box<str>>()).sum()
-        }
-        _ => 0,
-    }
+/// The cost of a request after which nothing more is taken from its connection until it is answered.
+pub const COST_MAX: usize = limits::OUTSTANDING_BYTES_PER_CONNECTION;
+
+/// The cost of a request that stands for so many bytes of work. The least cost bounds the number of requests.
+pub fn cost(bytes: usize) -> u32 {
+    bytes.clamp(COST_MAX / limits::OUTSTANDING_PER_CONNECTION, COST_MAX) as u32
 }
 
 /// The queue.
 #[derive(Debug, Default)]
 pub struct Outstanding {
     queue: VecDeque<Waiting>,
-    kept_bytes: usize,
+    /// The sum of their costs.
+    cost: usize,
     /// So many at the head were shown by [`Self::peek_ahead`].
     shown: usize,
 }
@@ -100,6 +103,7 @@ impl Outstanding {
 
     /// Adds the newest request.
     pub fn push(&mut self, waiting: Waiting) {
+        self.cost += waiting.cost as usize;
         self.queue.push_back(waiting);
     }
 
@@ -136,7 +140,7 @@ impl Outstanding {
     pub fn pop(&mut self) -> Option<Waiting> {
         let waiting = self.queue.pop_front()?;
         self.shown = self.shown.saturating_sub(1);
-        self.kept_bytes -= kept_bytes_of(&waiting.what);
+        self.cost -= waiting.cost as usize;
         Some(waiting)
     }
 
@@ -168,12 +172,11 @@ impl Outstanding {
         let waiting = &mut self.queue[position];
         let what = std::mem::replace(&mut waiting.what, What::Refusal);
         waiting.what = What::Answered(outcome(what));
-        self.kept_bytes += kept_bytes_of(&waiting.what);
     }
 
-    /// Bytes of kept answers that may be longer than what was asked.
-    pub fn kept_bytes(&self) -> usize {
-        self.kept_bytes
+    /// The sum of the costs of all that wait.
+    pub fn cost(&self) -> usize {
+        self.cost
     }
 
     /// All that wait, oldest first.

@@ -48,7 +48,7 @@ impl Core {
         body: &[u8],
         read_at_ns: u64,
     ) {
-        let before = connection.output.unsent().len();
+        let before = connection.output.len();
         if op != OpCode::GetData || !self.serve_plain_get(connection, xid, body) {
             match Request::decode(op, &mut Decoder::new(body)) {
                 Ok(request) => self.serve(connection, xid, request),
@@ -59,11 +59,15 @@ impl Core {
                 }
             }
         }
-        let reply_bytes = connection.output.unsent().len() - before;
+        let reply_bytes = connection.output.len() - before;
         assert!(reply_bytes > 0, "{op:?} was not answered");
         traffic::count_read(&self.counters, op, body, reply_bytes);
         let is_short = matches!(op, OpCode::GetData | OpCode::Exists) && reply_bytes <= SHORT_REPLY_BYTES;
+        let begun_ns = self.clock.now_ns();
         self.clock.refresh_after_read(is_short);
+        if !is_short {
+            self.backpressure.add_read_time(self.clock.now_ns() - begun_ns);
+        }
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);
         self.counters.latencies.record(op, latency_ns);
         if latency_ns >= self.config.reporting.slow_request_ns {
@@ -202,6 +206,7 @@ impl Core {
         };
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         self.replies.write_children(connection, header, &node, with_stat.then(|| node.stat()));
+        self.reader.hold_view(self.replies.list_view());
         if request.watch {
             self.add_watch(connection, &request.path, Modes::CHILD);
         }

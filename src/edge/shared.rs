@@ -1,15 +1,22 @@
 //! Connection counts across all client cores (rows R3, R4): the only state that they share.
 
 use super::{ConnectionLimits, admission::Admission};
-use crate::{config::protection::ConnectionThrottle, cores::lease::Lease, status::MetricsRegistry};
+use crate::{
+    config::protection::ConnectionThrottle,
+    cores::{gather::Gather, lease::Lease},
+    status::MetricsRegistry,
+};
 use std::{
     collections::HashMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicUsize, Ordering},
     },
 };
+
+/// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
+const LISTING_MS_MAX: u64 = 10_000;
 
 /// What the client cores share, and no request touches: connection counts and the metrics registry.
 #[derive(Debug)]
@@ -23,6 +30,8 @@ pub struct EdgeShared {
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
     counts: Mutex<ConnectionCounts>,
+    /// The last listing of watches or sessions, and when it began.
+    listing: Mutex<(Weak<Gather>, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +68,18 @@ impl EdgeShared {
             pulse: lease,
             large_bytes: AtomicUsize::new(0),
             counts: Mutex::default(),
+            listing: Mutex::default(),
         }
+    }
+
+    /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.
+    pub(super) fn begin_listing(&self, gather: &Arc<Gather>, now_ms: u64) -> bool {
+        let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        let may_begin = last.0.strong_count() == 0 || now_ms >= last.1 + LISTING_MS_MAX;
+        if may_begin {
+            *last = (Arc::downgrade(gather), now_ms);
+        }
+        may_begin
     }
 
     /// Counts a large request in, unless it would be too much (R2).

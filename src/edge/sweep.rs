@@ -2,7 +2,7 @@
 //! idle for too long, or whose lease is over.
 
 use super::{connection::Phase, core::Core};
-use crate::{config::limits, cores::lease::Lease};
+use crate::cores::lease::Lease;
 use zkfast_mutation::Mutation;
 
 /// Why a client is disconnected when the lease is over.
@@ -19,9 +19,10 @@ impl Core {
         self.shared.pulse.sweep_interval_ms(self.config.tick_ms)
     }
 
-    /// Whether much memory was freed since this was last asked.
+    /// Whether much memory was freed since this last returned true.
     pub fn has_freed_much(&mut self) -> bool {
-        self.replies.take_freed_bytes() > limits::FREED_BYTES_KEPT
+        self.replies.note_freed(self.workers.listings_mut().take_freed_bytes());
+        self.replies.has_freed_much()
     }
 
     /// What happens a few times a tick: sessions are touched, and connections that are idle for too long are closed.
@@ -33,8 +34,11 @@ impl Core {
     /// The same at the moment when the clock was last read.
     pub(super) fn sweep_at_this_moment(&mut self) {
         self.liveness.send_touches(&mut self.connections);
-        self.close_idle();
         let now_ms = self.clock.now_ms();
+        let idle_from_ms = self.liveness.begin_sweep(now_ms);
+        self.close_idle(idle_from_ms);
+        self.close_stalled(idle_from_ms == now_ms);
+        self.replies.trim_lists();
         if let Some(audit) = self.request_log.audit() {
             audit.sweep(now_ms);
         }
@@ -43,9 +47,8 @@ impl Core {
 
     /// S13, S14, R9: closes the connections whose `idle_until_ms` has passed, and those whose [`Lease`] is over.
     /// A sweep over all connections, a few times a tick: cheaper than a timer for each.
-    fn close_idle(&mut self) {
+    fn close_idle(&mut self, idle_from_ms: u64) {
         let now_ms = self.clock.now_ms();
-        let idle_from_ms = self.liveness.begin_sweep(now_ms);
         let (sessionless_ms, lease) = (self.config.timeouts.sessionless_ms, &self.shared.pulse);
         let mut idle = Vec::new();
         for connection in self.connections.iter() {

@@ -17,14 +17,15 @@ use super::{
     busy_poll::BusyPoller,
     connection::Phase,
     core::Core,
-    kerberos::KerberosWorker,
     linger::Lingering,
     listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
     socket::Socket,
+    workers::Workers,
 };
 use crate::{
     config::limits,
     cores::{
+        background::BackgroundTasks,
         inquiry::{Inquiry, LocalConnection},
         lanes::{BellEnd, LaneReceiver, LaneSender},
         memory,
@@ -113,9 +114,10 @@ impl ClientCore {
         bell.watch_in(&epoll, BELL)?;
         let next_sweep_ms = config.clock.now_ms() + shared.pulse.sweep_interval_ms(config.tick_ms);
         let mut core = Core::new(index, config, shared, counters, reader, submissions, touches, deliveries);
-        if core.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos()) {
-            core.kerberos = Some(KerberosWorker::start(index, bell.doorbell())?);
-        }
+        let has_kerberos =
+            core.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
+        core.workers =
+            Workers::start(index, has_kerberos, BackgroundTasks::new(core.config.clock), bell.doorbell())?;
         Ok(Self {
             core,
             bell,
@@ -203,7 +205,7 @@ impl ClientCore {
             if !socket.stream.has_input() || !self.core.wants_input(id) {
                 return;
             }
-            let received = socket.stream.receive(&mut self.buffer);
+            let received = socket.stream.receive(&mut self.buffer[..self.core.read_bytes(id)]);
             self.core.drain();
             match received {
                 Received::Bytes(count) => self.core.received(id, &self.buffer[..count]),
@@ -303,7 +305,6 @@ impl ClientCore {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
         self.has_unflushed_events = self.core.take_dirty(&mut ids);
-        self.must_go_on |= self.has_unflushed_events;
         for id in ids.drain(..) {
             if self.core.may_linger(id) {
                 self.lingering.keep(id, self.core.clock.now_ns());
@@ -324,21 +325,24 @@ impl ClientCore {
             }
         }
         self.ids = ids;
-        self.must_go_on |= !self.queued.is_empty();
+        self.must_go_on |= !self.queued.is_empty() || self.core.has_work_left();
         self.core.publish();
     }
 
     /// Sends what a connection has to send, and closes it if that was all.
     fn flush(&mut self, id: ConnectionId) {
         let Some(socket) = socket(&mut self.sockets, id) else { return };
-        let Some((unsent, phase)) = self.core.output(id) else { return };
         self.lingering.forget(id);
+        // Epoll reports when it is writable, and the connection is flushed again.
+        if socket.stream.is_full() && self.core.has_unsent(id) {
+            return;
+        }
+        let Some((unsent, phase)) = self.core.output(id) else { return };
         let is_ending = matches!(phase, Phase::Finishing | Phase::Dead);
         let stream = &mut socket.stream;
         let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !stream.holds_back()) {
             true
         } else if stream.is_full() {
-            // Epoll reports when it is writable, and the connection is flushed again.
             return;
         } else {
             let wanted = unsent.len();
@@ -367,6 +371,8 @@ impl ClientCore {
         self.core.shared.remove_connection(socket.host);
         self.core.shared.release_core(usize::from(id.core));
         self.core.closed(id);
+        // Its memory may be what a held connection waits for.
+        self.must_go_on |= self.core.has_held();
     }
 
     /// The server stops: what is written is sent as far as the sockets take it, then all are closed.

@@ -16,6 +16,7 @@ use super::chunks::Chunks;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 pub use modes::Modes;
 use std::hash::BuildHasher;
+use zkfast_tree::PrefixHasher;
 use zkfast_wire::EventKind;
 
 /// Index that stands for "none" in chains.
@@ -109,7 +110,7 @@ pub struct WatchTable {
     by_pair: HashTable<u32>,
     /// See [`WatchTable::total`].
     total: usize,
-    hasher: DefaultHashBuilder,
+    hasher: PrefixHasher<DefaultHashBuilder>,
     /// Number of the event being fired, so that a connection is notified of it once.
     event: u32,
 }
@@ -156,11 +157,16 @@ impl WatchTable {
 
     /// Forgets all watches of a connection (W1).
     pub fn remove_connection(&mut self, slot: u32, interests: &mut impl Interests) {
-        while let Some(watcher) = self.watchers.get(slot as usize)
-            && watcher.first != NONE
-        {
-            self.reduce(watcher.first, Modes::ALL, interests);
+        self.remove_some(slot, usize::MAX, interests);
+    }
+
+    /// Forgets up to `count` watches of a connection. Returns how many.
+    pub(super) fn remove_some(&mut self, slot: u32, count: usize, interests: &mut impl Interests) -> usize {
+        let count = count.min(self.count_of(slot));
+        for _ in 0..count {
+            self.reduce(self.watchers[slot as usize].first, Modes::ALL, interests);
         }
+        count
     }
 
     /// Appends to `notified` every connection that watches for `kind` on `path`, each once, and uses up the one-shot
@@ -187,10 +193,12 @@ impl WatchTable {
             self.fire_path(index, concerned, consumed, interests, notified);
         }
         if self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged {
-            for ancestor in ancestors(path) {
-                if let Some(index) = self.find_path(ancestor)
-                    && self.below[index] != RecursiveCount::None
-                {
+            let hasher = self.hasher.clone();
+            for (ancestor, hash) in hasher.ancestors(path) {
+                let is_recursive_on_it = |index: &u32| {
+                    self.below[*index] != RecursiveCount::None && *self.paths[*index] == *ancestor
+                };
+                if let Some(index) = self.by_path.find(hash, is_recursive_on_it).copied() {
                     self.fire_path(index, Modes::RECURSIVE, Modes(0), interests, notified);
                 }
             }
@@ -264,15 +272,32 @@ impl WatchTable {
         })
     }
 
+    /// The indices of all paths. A path keeps its index for as long as it is watched.
+    pub(super) fn path_indices(&self) -> std::ops::Range<u32> {
+        0..self.paths.len() as u32
+    }
+
+    /// The path with this index, and the slots that watch it, with their modes. The index may be out of use by now.
+    pub(super) fn watchers_at(&self, path: u32) -> (&str, impl Iterator<Item = (u32, Modes)>) {
+        let mut index = self.firsts.get(path).copied().unwrap_or(NONE);
+        let watchers = std::iter::from_fn(move || {
+            let watch = self.watches.get(index)?;
+            let modes = self.states[index].modes();
+            index = watch.next_of_path;
+            Some((watch.slot, modes))
+        });
+        (self.paths.get(path).map_or("", |path| path), watchers)
+    }
+
     fn path_hash(&self, path: &str) -> u64 {
-        self.hasher.hash_one(path)
+        self.hasher.hash(path)
     }
 
     fn pair_hash(&self, slot: u32, path: u32) -> u64 {
-        self.hasher.hash_one(u64::from(slot) << 32 | u64::from(path))
+        self.hasher.inner().hash_one(u64::from(slot) << 32 | u64::from(path))
     }
 
-    fn find_path(&self, path: &str) -> Option<u32> {
+    pub(super) fn find_path(&self, path: &str) -> Option<u32> {
         self.by_path.find(self.path_hash(path), |index| *self.paths[*index] == *path).copied()
     }
 
@@ -304,7 +329,7 @@ impl WatchTable {
         };
         let hash = self.path_hash(path);
         let Self { by_path, paths, hasher, .. } = self;
-        by_path.insert_unique(hash, index, |index| hasher.hash_one(&*paths[*index]));
+        by_path.insert_unique(hash, index, |index| hasher.hash(&paths[*index]));
         index
     }
 
@@ -354,7 +379,7 @@ impl WatchTable {
             let Self { by_pair, watches, hasher, .. } = self;
             by_pair.insert_unique(hash, index, |index| {
                 let watch = &watches[*index];
-                hasher.hash_one(u64::from(watch.slot) << 32 | u64::from(watch.path))
+                hasher.inner().hash_one(u64::from(watch.slot) << 32 | u64::from(watch.path))
             });
         }
     }
@@ -459,19 +484,6 @@ impl WatchTable {
         self.by_path.find_entry(hash, |found| *found == index).expect("each path is indexed").remove();
         self.free_paths.push(index);
     }
-}
-
-/// The ancestors of `path`, nearest first, itself not among them.
-fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    let mut rest = path;
-    std::iter::from_fn(move || {
-        if rest.len() <= 1 {
-            return None;
-        }
-        let end = rest.rfind('/')?;
-        rest = if end == 0 { "/" } else { &rest[..end] };
-        Some(rest)
-    })
 }
 
 /// The index of the entry that was just appended.

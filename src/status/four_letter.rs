@@ -4,7 +4,7 @@
 //! [`Word::needs`] and does what [`Word::act`] says, calls [`render`], writes the text and closes. It must also answer
 //! a client that has already closed its sending side (`nc`, row O124).
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use zkfast_wire::{OpCode, SessionId, acl::address_text};
 
@@ -13,6 +13,7 @@ use super::environment;
 use super::metrics::{self, decimal, fractional_ms, whole_ms};
 use super::snapshot::{ConnectionStatus, StatusSnapshot};
 use super::version;
+use super::watch_list::{WatchRow, WatchRows, WatchSummary};
 use crate::config::{Whitelist, limits};
 
 macro_rules! words {
@@ -144,6 +145,16 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 
 /// The whole answer, the refusal included.
 pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {
+    render_with(word, status, WatchRows::of(&status.watches), whitelist)
+}
+
+/// The same with watches that are not in the snapshot.
+pub(crate) fn render_with(
+    word: Word,
+    status: &StatusSnapshot,
+    watches: WatchRows<'_>,
+    whitelist: &Whitelist,
+) -> String {
     if let Some(refusal) = refusal(word, whitelist) {
         return refusal;
     }
@@ -167,9 +178,9 @@ pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> Str
         Word::Cons => cons(status),
         Word::Crst => "Connection stats reset.\n".to_owned(),
         Word::Srst => "Server stats reset.\n".to_owned(),
-        Word::Wchs => wchs(status),
-        Word::Wchc => wchc(status),
-        Word::Wchp => wchp(status),
+        Word::Wchs => wchs(watches),
+        Word::Wchc => wchc(watches),
+        Word::Wchp => wchp(watches),
         Word::Dump => dump(status),
         Word::Hash => hash(status),
     };
@@ -330,16 +341,13 @@ fn java_address(peer: std::net::SocketAddr) -> String {
     }
 }
 
-fn wchs(status: &StatusSnapshot) -> String {
-    let total: usize = status.watches.iter().map(|(_, paths)| paths.len()).sum();
-    let paths: std::collections::BTreeSet<&str> =
-        status.watches.iter().flat_map(|(_, paths)| paths).map(String::as_str).collect();
-    let watching = status.watches.iter().filter(|(_, paths)| !paths.is_empty()).count();
-    format!("{watching} connections watching {} paths\nTotal watches:{total}\n", paths.len())
+fn wchs(rows: WatchRows<'_>) -> String {
+    let WatchSummary { connections, paths, watches } = rows.summary();
+    format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
 }
 
 /// A client's text with its control characters escaped. A watch can be set on any text, not only on a valid path.
-fn one_line(text: &str) -> impl std::fmt::Display {
+fn one_line(text: &str) -> impl Display {
     std::fmt::from_fn(move |f| {
         text.chars().try_for_each(|char| {
             match char.is_control() || ['\u{2028}', '\u{2029}'].contains(&char) {
@@ -350,30 +358,31 @@ fn one_line(text: &str) -> impl std::fmt::Display {
     })
 }
 
-fn wchc(status: &StatusSnapshot) -> String {
-    let mut out = String::new();
-    for (session, paths) in status.watches.iter().filter(|(_, paths)| !paths.is_empty()) {
-        let _ = writeln!(out, "{session}");
-        for path in paths {
-            let _ = writeln!(out, "\t{}", one_line(path));
-        }
-    }
-    out.push('\n');
-    out
+fn wchc(mut rows: WatchRows<'_>) -> String {
+    let bytes = rows.text_bytes(2);
+    watch_groups(rows.by_session(), bytes, |row| row.1, |row| one_line(row.0))
 }
 
-fn wchp(status: &StatusSnapshot) -> String {
-    let mut by_path: std::collections::BTreeMap<&str, Vec<SessionId>> = std::collections::BTreeMap::new();
-    for (session, paths) in &status.watches {
-        for path in paths {
-            by_path.entry(path).or_default().push(*session);
+fn wchp(mut rows: WatchRows<'_>) -> String {
+    let bytes = rows.text_bytes(21);
+    watch_groups(rows.by_path(), bytes, |row| one_line(row.0), |row| row.1)
+}
+
+/// A heading for each group, and a line for each of its rows. It stops where [`bounded`] cuts.
+fn watch_groups<'r, 'a: 'r, H: Display, L: Display>(
+    groups: impl Iterator<Item = &'r [WatchRow<'a>]>,
+    expected_bytes: usize,
+    heading: impl Fn(WatchRow<'a>) -> H,
+    line: impl Fn(WatchRow<'a>) -> L,
+) -> String {
+    let mut out = String::with_capacity(expected_bytes.min(limits::FOUR_LETTER_BYTES_MAX) + 4096);
+    for (index, row) in groups.flat_map(|rows| rows.iter().enumerate()) {
+        if index == 0 {
+            let _ = writeln!(out, "{}", heading(*row));
         }
-    }
-    let mut out = String::new();
-    for (path, sessions) in by_path {
-        let _ = writeln!(out, "{}", one_line(path));
-        for session in sessions {
-            let _ = writeln!(out, "\t{session}");
+        let _ = writeln!(out, "\t{}", line(*row));
+        if out.len() > limits::FOUR_LETTER_BYTES_MAX {
+            break;
         }
     }
     out.push('\n');

@@ -24,6 +24,7 @@ pub mod registry;
 pub mod sampling;
 pub mod snapshot;
 pub mod version;
+pub(crate) mod watch_list;
 
 #[doc(hidden)]
 pub use crate::deprecated::{board, gather, picture, status::*};

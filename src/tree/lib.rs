@@ -51,6 +51,8 @@ pub use read::Reader;
 pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
+#[doc(hidden)]
+pub use watch::PrefixHasher;
 pub use znodes::NodeRef;
 
 use acl::{AclRules, AclTable};
@@ -310,10 +312,7 @@ impl Tree {
             if any_recursive & !cores == 0 {
                 continue;
             }
-            cores |= self.interest.recursive_cores(hash);
-            for ancestor in path::ancestors(&change.path) {
-                cores |= self.interest.recursive_cores(self.znodes.key(ancestor).hash);
-            }
+            cores |= self.interest.recursive_cores(&change.path);
         }
         cores & !known
     }

@@ -6,7 +6,7 @@
 use crate::{
     draft::{Draft, Drafter},
     path,
-    watch::{InterestBooks, Reach},
+    watch::{InterestBooks, Reach, recursive_hash},
     znodes::{NodeRef, ZnodeReader},
 };
 use bytes::Bytes;
@@ -93,6 +93,29 @@ impl Reader {
         self.node(path).map(|node| node.descendant_count())
     }
 
+    /// Keeps the tree readable at `view` through [`held_children`](Self::held_children) while this reader's view moves on. Old
+    /// versions are not freed meanwhile. `None` ends that.
+    ///
+    /// # Panics
+    /// Unless `view` lies between the view that was held so far, or else this reader's view, and this reader's view.
+    #[doc(hidden)]
+    pub fn hold_view(&mut self, view: Option<Zxid>) {
+        self.reading.hold(view);
+    }
+
+    /// The children of `parent` at the held view. With `after`, the path of one of them, only those that follow it.
+    ///
+    /// # Panics
+    /// If no view is held.
+    #[doc(hidden)]
+    pub fn held_children(
+        &self,
+        parent: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = NodeRef<'_>> + use<'_> {
+        self.reading.held_children(parent, after)
+    }
+
     /// From now on the pipeline wakes `core` (below 64) when `path`, existing or absent, or its list of children
     /// changes. To be called before the read that leaves the watch. Counted: clear it as often.
     pub fn set_interest(&self, path: &str, core: u32) {
@@ -106,12 +129,12 @@ impl Reader {
 
     /// The same for `path` and everything below it (W7).
     pub fn set_recursive_interest(&self, path: &str, core: u32) {
-        self.books.set(Reach::Recursive, self.reading.key(path).hash, core);
+        self.books.set(Reach::Recursive, recursive_hash(path), core);
     }
 
     /// Takes back one [`set_recursive_interest`](Self::set_recursive_interest).
     pub fn clear_recursive_interest(&self, path: &str, core: u32) {
-        self.books.clear(Reach::Recursive, self.reading.key(path).hash, core);
+        self.books.clear(Reach::Recursive, recursive_hash(path), core);
     }
 }
 

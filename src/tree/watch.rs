@@ -9,6 +9,7 @@
 
 use std::{
     cell::RefCell,
+    hash::{BuildHasher, Hasher},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering, fence},
@@ -22,6 +23,59 @@ const BUCKETS: usize = 1 << 16;
 const RECURSIVE_BUCKETS: usize = 1 << 12;
 /// Cores that a mask can name.
 pub const CORES_MAX: u32 = 64;
+
+/// Hashes paths so that the hashes of all ancestors of a path cost time linear in its length, not the square of its depth.
+///
+/// A path is hashed in blocks, each seeded with the hash of those before it. Most paths are one block.
+#[derive(Clone, Debug, Default)]
+pub struct PrefixHasher<S>(S);
+
+impl<S: BuildHasher> PrefixHasher<S> {
+    const BLOCK_BYTES: usize = 256;
+
+    /// The hasher of the blocks.
+    pub fn inner(&self) -> &S {
+        &self.0
+    }
+
+    /// The hash of any text.
+    #[inline]
+    pub fn hash(&self, path: &str) -> u64 {
+        self.resume(path.as_bytes(), &mut (0, 0))
+    }
+
+    /// The ancestors of a valid path with their hashes, the root first. The path itself is not among them.
+    pub fn ancestors<'a>(&self, path: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+        let mut done = (0, 0);
+        let slashes = path.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
+        let ends = slashes.map(|(at, _)| at.max(1)).filter(move |end| *end < path.len());
+        ends.map(move |end| (&path[..end], self.resume(&path.as_bytes()[..end], &mut done)))
+    }
+
+    /// `done` is how many of the bytes are hashed already, in whole blocks, and their hash.
+    #[inline]
+    fn resume(&self, bytes: &[u8], done: &mut (usize, u64)) -> u64 {
+        let block = |seed: u64, bytes: &[u8]| {
+            let mut hasher = self.0.build_hasher();
+            hasher.write(bytes);
+            hasher.write_u64(seed);
+            hasher.finish()
+        };
+        while bytes.len() - done.0 > Self::BLOCK_BYTES {
+            *done = (done.0 + Self::BLOCK_BYTES, block(done.1, &bytes[done.0..][..Self::BLOCK_BYTES]));
+        }
+        block(done.1, &bytes[done.0..])
+    }
+}
+
+fn recursive_hasher() -> PrefixHasher<foldhash::fast::FixedState> {
+    PrefixHasher::default()
+}
+
+/// The hash under which a recursive watch on `path` is noted.
+pub(crate) fn recursive_hash(path: &str) -> u64 {
+    recursive_hasher().hash(path)
+}
 
 /// Masks of cores by hash of the path. Shared by the writer and all readers.
 #[derive(Debug)]
@@ -88,9 +142,11 @@ impl Interest {
         self.any_recursive.load(Ordering::Relaxed)
     }
 
-    /// Cores that watch this path recursively.
-    pub(crate) fn recursive_cores(&self, hash: u64) -> u64 {
-        self.bucket(Reach::Recursive, hash).1.load(Ordering::Relaxed)
+    /// Cores that watch this path or one of its ancestors recursively.
+    pub(crate) fn recursive_cores(&self, path: &str) -> u64 {
+        let hasher = recursive_hasher();
+        let hashes = hasher.ancestors(path).map(|(_, hash)| hash).chain([hasher.hash(path)]);
+        hashes.fold(0, |cores, hash| cores | self.bucket(Reach::Recursive, hash).1.load(Ordering::Relaxed))
     }
 }
 
@@ -194,5 +250,57 @@ impl Drop for InterestBooks {
             }
             forget(&self.interest.any);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: an ancestor that ends near the end of a block has another hash than its watch, which then never fires.
+    #[test]
+    fn ancestors_have_the_hashes_of_their_paths() {
+        let hasher = recursive_hasher();
+        for path in [
+            "/".to_owned(),
+            "/a".to_owned(),
+            "/é".repeat(400),
+            "/a".repeat(400),
+            "/a".to_owned() + &"/bc".repeat(400),
+        ] {
+            let mut expected: Vec<_> =
+                crate::path::ancestors(&path).map(|one| (one, hasher.hash(one))).collect();
+            expected.reverse();
+            assert_eq!(hasher.ancestors(&path).collect::<Vec<_>>(), expected);
+        }
+        let long = "/a".repeat(400);
+        assert_ne!(hasher.hash(&format!("/x{long}")), hasher.hash(&format!("/y{long}")), "each block counts");
+    }
+
+    /// Danger: the ancestors of a path cost the square of its depth.
+    #[test]
+    fn the_hashed_bytes_grow_linearly_with_the_depth() {
+        #[derive(Clone, Copy)]
+        struct Counting<'a>(&'a std::cell::Cell<usize>);
+        impl Hasher for Counting<'_> {
+            fn write(&mut self, bytes: &[u8]) {
+                self.0.set(self.0.get() + bytes.len());
+            }
+            fn finish(&self) -> u64 {
+                0
+            }
+        }
+        impl BuildHasher for Counting<'_> {
+            type Hasher = Self;
+            fn build_hasher(&self) -> Self {
+                *self
+            }
+        }
+        let [tenth, whole] = [1000, 10_000].map(|depth| {
+            let bytes = std::cell::Cell::new(0);
+            assert_eq!(PrefixHasher(Counting(&bytes)).ancestors(&"/a".repeat(depth)).count(), depth);
+            bytes.get()
+        });
+        assert!(whole < 11 * tenth, "{tenth} and {whole} bytes");
     }
 }

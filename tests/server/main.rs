@@ -8,6 +8,7 @@ mod load;
 mod order;
 mod protection;
 mod protocol;
+mod scenes;
 #[path = "../simulators/simulated/mod.rs"]
 #[allow(dead_code, reason = "the simulators use more of it")]
 mod simulated;

@@ -178,9 +178,23 @@ impl Story {
     }
 
     pub(super) fn take_bytes(&mut self, id: ConnectionId) -> Vec<u8> {
-        let bytes = self.core.output(id).unwrap().0.to_vec();
-        self.core.sent(id, bytes.len());
+        let mut bytes = Vec::new();
+        while self.take_piece(id, usize::MAX, &mut bytes) > 0 {}
         bytes
+    }
+
+    /// The client's socket takes one piece of its output, of at most `most` bytes. Returns how many.
+    pub(super) fn take_piece(&mut self, id: ConnectionId, most: usize, bytes: &mut Vec<u8>) -> usize {
+        let piece = self.core.output(id).unwrap().0;
+        let count = piece.len().min(most);
+        bytes.extend_from_slice(&piece[..count]);
+        self.core.sent(id, count);
+        count
+    }
+
+    /// Bytes that wait for the client.
+    pub(super) fn unsent(&mut self, id: ConnectionId) -> usize {
+        self.core.connections.get(id).unwrap().output.len()
     }
 
     /// What the client got since the last time.

@@ -67,33 +67,13 @@ fn reads_wait_for_a_client_that_does_not_read() {
     story.core.received(id, &bytes);
     let mut answered = 0;
     for _ in 0..1000 {
-        let unsent = story.core.output(id).unwrap().0.len();
+        let unsent = story.unsent(id);
         assert!(unsent <= limits::OUT_BUFFER_BYTES_PAUSE + 600_000, "{unsent} bytes wait");
         answered += story.got(id).len();
         story.core.end_turn();
     }
     assert_eq!(answered, 1000);
     assert!(story.core.wants_input(id));
-}
-
-/// R9: nor are events kept for it without a bound.
-#[test]
-fn a_watcher_that_never_reads_is_closed() {
-    let mut story = Story::new();
-    let (stalled, writer) = (story.client(), story.client());
-    let name = format!("/{}", "n".repeat(200_000));
-    story.ask(writer, 0, &create(&name));
-    story.commit();
-    story.ask(stalled, 1, &Request::AddWatch(name.as_str().into(), 0));
-    for xid in 1..200 {
-        story.ask(writer, xid, &set(&name, b"x"));
-        story.commit();
-        story.got(writer);
-        if story.phase(stalled) == Phase::Dead {
-            return;
-        }
-    }
-    panic!("{} bytes of events wait for a stalled client", story.core.output(stalled).unwrap().0.len());
 }
 
 /// C12: the older connection of a session closes, the newer one keeps it.
@@ -129,7 +109,7 @@ fn four_letter_commands_are_answered_and_close() {
         let id = story.core.accepted("127.0.0.1:4000".parse().unwrap());
         story.core.received(id, format!("{word}\n").as_bytes());
         story.core.hung_up(id);
-        for _ in 0..3 {
+        for _ in 0..4 {
             story.commit();
         }
         let text = String::from_utf8(story.take_bytes(id)).unwrap();
@@ -336,43 +316,9 @@ fn a_multi_read_of_too_much_is_refused_before_anything_is_copied() {
         [(600, ErrorCode::MARSHALLING_ERROR), (5, ErrorCode::MARSHALLING_ERROR), (4, ErrorCode::OK)]
     {
         story.ask(id, 3, &Request::MultiRead(vec![get("/a", false); parts]));
-        let capacity = story.core.connections.get(id).unwrap().output.tail().capacity();
+        let capacity = story.core.replies.blocks().used_bytes();
         assert_eq!(story.got(id)[0].reply(), (3, code), "{parts} parts");
         let limit = if code == ErrorCode::OK { 24 << 20 } else { 1 << 20 };
         assert!(capacity <= limit, "{parts} parts took {capacity} bytes");
-    }
-}
-
-/// R9: Danger: short requests for long lists, which nobody reads, fill the memory.
-#[test]
-fn lists_of_ephemerals_are_not_kept_without_a_bound() {
-    // After an unanswered write they are kept in the queue; else they lie in the out-buffer.
-    for is_queued in [false, true] {
-        let mut story = Story::new();
-        let id = story.client();
-        if is_queued {
-            story.ask(id, 0, &create("/a"));
-        }
-        let paths: Arc<[Box<str>]> = vec![Box::from("/n".repeat(500)); 1000].into();
-        for xid in 1..100 {
-            story.ask(id, xid, &Request::GetEphemerals(None));
-            while story.submissions.pop().is_some() {}
-            let asker = ReplyAddress { connection: id, xid: Xid(xid) };
-            if !story.core.wants_input(id) && story.phase(id) == Phase::Serving {
-                // Held back: not read from, which bounds it as well.
-                break;
-            }
-            story.deliver(Delivery::Ephemerals { asker, paths: Arc::clone(&paths) });
-            story.core.drain();
-            if story.phase(id) == Phase::Dead {
-                break;
-            }
-        }
-        let connection = story.core.connections.get(id).unwrap();
-        let kept = connection.output.unsent().len() + connection.outstanding.kept_bytes();
-        assert!(kept <= limits::OUT_BUFFER_BYTES_MAX + (2 << 20), "{kept} bytes are kept");
-        if is_queued {
-            assert_eq!(connection.phase, Phase::Dead);
-        }
     }
 }

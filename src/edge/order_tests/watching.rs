@@ -194,3 +194,26 @@ fn watches_end_with_the_role_also_on_closing_connections() {
     assert_eq!(story.core.counters.watches.get(), 0);
     assert_eq!([leaving, closing, staying].map(|id| story.phase(id)), [Phase::Dead; 3]);
 }
+
+/// W7, W10, W15. Danger: the events of one transaction are delivered in runs, and one goes to the watchers of its neighbour.
+#[test]
+fn each_event_of_a_transaction_has_its_own_watchers() {
+    let mut story = Story::new();
+    let [writer, below_a, on_one, on_parent] = [(); 4].map(|()| story.client());
+    story.ask(writer, 1, &Request::Multi(vec![create("/a"), create("/b")]));
+    story.commit();
+    story.ask(below_a, 1, &Request::AddWatch("/a".into(), 1));
+    story.ask(on_one, 1, &exists("/a/4", true));
+    story.ask(on_parent, 1, &children("/b", true));
+    let mut parts =
+        ["/a/1", "/a/2", "/a/3", "/a/4", "/a/5", "/a/6", "/b/1", "/b/2", "/a/7", "/a/8"].map(create).to_vec();
+    parts.push(create_with("/a/secret", vec![Acl { perms: Perms::WRITE, ..Acl::OPEN }]));
+    parts.push(create("/a/9"));
+    story.ask(writer, 2, &Request::Multi(parts));
+    story.commit();
+    let paths = [below_a, on_one, on_parent].map(|id| {
+        let path = |got| if let Got::Event(_, path, _) = got { Some(path) } else { None };
+        story.got(id).into_iter().filter_map(path).collect::<Vec<_>>().join(" ")
+    });
+    assert_eq!(paths, ["/a/1 /a/2 /a/3 /a/4 /a/5 /a/6 /a/7 /a/8 /a/9", "/a/4", "/b"]);
+}

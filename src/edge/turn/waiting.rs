@@ -21,6 +21,9 @@ use std::{mem::MaybeUninit, num::NonZero, time::Duration};
 /// By so many nanoseconds the kernel may prolong a nap. Its default is 50,000, half of what a quick disk takes.
 const NAP_SLACK_NS: u64 = 1000;
 
+/// How often a listing that waits for the server's last one is tried again.
+const LISTING_RETRY: Duration = Duration::from_millis(5);
+
 impl ClientCore {
     /// On the core's thread, before the first turn.
     pub(super) fn prepare_naps(&self) {
@@ -121,6 +124,7 @@ impl ClientCore {
         let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
         let left_ms = self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
+        let limit = if self.core.workers.listings().has_waiting() { limit.min(LISTING_RETRY) } else { limit };
         self.core.rest();
         self.core.counters.activity.go_on(Doing::Asleep);
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];

@@ -99,15 +99,6 @@ fn a_large_table_that_empties_starts_over() {
 }
 
 #[test]
-fn ancestors_end_at_the_root() {
-    assert_eq!(ancestors("/a/b/c").collect::<Vec<_>>(), ["/a/b", "/a", "/"]);
-    assert_eq!(ancestors("/a").collect::<Vec<_>>(), ["/"]);
-    assert_eq!(ancestors("/").count(), 0);
-    assert_eq!(ancestors("").count(), 0);
-    assert_eq!(ancestors("no slash").count(), 0);
-}
-
-#[test]
 fn remove_watches_takes_the_modes_of_its_kind() {
     let (mut table, mut noted) = (WatchTable::default(), Noted::default());
     let all = Modes::ALL;

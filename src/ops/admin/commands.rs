@@ -2,13 +2,12 @@
 
 use crate::status::{
     environment,
-    four_letter::{Act, Word},
+    four_letter::{Act, Needs, Word},
     metrics::{self, Value as Number, decimal, fractional_ms, whole_ms},
     snapshot::{ConnectionStatus, Mode, QuorumStatus, StatusSnapshot},
     version,
 };
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
 use zkfast_wire::{
     Ensemble, SessionId, Zxid,
     acl::address_text,
@@ -84,9 +83,9 @@ pub const COMMANDS: &[Command] = commands! {
     ["stats", "stat"], Stat, false, true, stats;
     ["system_properties", "sysp"], Ruok, true, false, system_properties;
     ["voting_view"], Ruok, false, false, voting_view;
-    ["watch_summary", "wchs"], Wchs, false, false, watch_summary;
-    ["watches", "wchc"], Wchc, false, false, watches;
-    ["watches_by_path", "wchp"], Wchp, false, false, watches_by_path;
+    ["watch_summary", "wchs"], Wchs, false, false, nothing;
+    ["watches", "wchc"], Wchc, false, false, nothing;
+    ["watches_by_path", "wchp"], Wchp, false, false, nothing;
     ["zabstate"], Ruok, false, false, zab_state;
 };
 
@@ -105,6 +104,11 @@ impl Command {
     /// What it does beside telling.
     pub fn act(&self) -> Act {
         self.word.act()
+    }
+
+    /// Whether its answer has a row for each connection, session or watch. `listings` prints those; watches are printed only there.
+    pub fn is_listing(&self) -> bool {
+        matches!(self.word.needs(), Needs::Connections | Needs::Sessions | Needs::Watches)
     }
 
     /// Whether a server without a role can answer it.
@@ -419,38 +423,6 @@ fn voting_view(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
         (member.id.to_string(), told)
     });
     fields.insert("current_config".to_owned(), view.collect::<Fields>().into());
-    Ok(())
-}
-
-fn watch_summary(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    let watches = &facts.picture.watches;
-    let connections = watches.iter().filter(|(_, paths)| !paths.is_empty()).count();
-    let total: usize = watches.iter().map(|(_, paths)| paths.len()).sum();
-    put(
-        fields,
-        json!({ "num_connections": connections, "num_paths": watchers(facts).len(), "num_total_watches": total }),
-    );
-    Ok(())
-}
-
-/// Who watches each path.
-fn watchers<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Vec<i64>> {
-    let mut by_path: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
-    for (session, paths) in &facts.picture.watches {
-        for path in paths {
-            by_path.entry(path).or_default().push(session.0);
-        }
-    }
-    by_path
-}
-
-fn watches(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    fields.insert("session_id_to_watched_paths".to_owned(), by_session(&facts.picture.watches));
-    Ok(())
-}
-
-fn watches_by_path(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    fields.insert("path_to_session_ids".to_owned(), json!(watchers(facts)));
     Ok(())
 }
 

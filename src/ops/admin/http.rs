@@ -280,7 +280,10 @@ async fn answer(
             let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
             service.snapshot(request.headers(), caller, streaming).await
         }
-        Some(name) => json(StatusCode::OK, &service.command(name, &query).await),
+        Some(name) => match Command::find(name).filter(|command| command.is_listing()) {
+            Some(command) => service.listing(command).await,
+            None => json(StatusCode::OK, &service.command(name, &query).await),
+        },
         None => {
             let words = format!(
                 "there is nothing here; the console is at /, the commands are at {}\n",

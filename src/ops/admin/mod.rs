@@ -13,6 +13,7 @@ pub(crate) mod feed;
 mod guard;
 pub(crate) mod handover;
 mod http;
+mod listings;
 mod origin;
 mod page;
 mod query;
@@ -303,6 +304,16 @@ impl Service {
 
     /// The server as `word` shows it.
     async fn status(&self, word: Word) -> Result<StatusSnapshot, String> {
+        let gathered = self.gather(word).await?;
+        let mut status = self.sources.board.status(word);
+        if let Some(gather) = gathered {
+            gather.fill(&mut status);
+        }
+        Ok(status)
+    }
+
+    /// The rows of the cores, if `word` needs any and this server has a role.
+    async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
         let asks =
             word.needs() != Needs::Numbers || word.act() == Act::ResetConnections || word == Word::Mntr;
         let mut gathered = None;
@@ -319,11 +330,7 @@ impl Service {
             }
             gathered = Some(gather);
         }
-        let mut status = self.sources.board.status(word);
-        if let Some(gather) = gathered {
-            gather.fill(&mut status);
-        }
-        Ok(status)
+        Ok(gathered)
     }
 
     /// Eyes on the tree, for this thread or one that it starts.

@@ -13,6 +13,7 @@
 //! immutable maps and 2-3 us in a general lock-free map with a chain per key; the goal here is well below 1.5 us.
 
 mod ahead;
+mod held;
 mod lookup;
 mod retired;
 mod table;
@@ -158,6 +159,7 @@ impl Znodes {
             view,
             complete,
             is_awake: true,
+            held: held::NOT_HELD,
             not_sync: PhantomData,
         }
     }
@@ -461,6 +463,8 @@ pub(crate) struct ZnodeReader {
     shared: Arc<Shared>,
     cell: Arc<ReaderCell>,
     view: Zxid,
+    /// An older view that stays readable: see [`held`].
+    held: Zxid,
     /// The store is known to be complete up to here.
     complete: Zxid,
     /// It may look at nodes.
@@ -496,7 +500,7 @@ impl ZnodeReader {
     pub(crate) fn rest(&mut self) {
         assert!(self.is_awake, "who rests does not fall asleep");
         self.is_awake = false;
-        self.cell.rest(self.view.0);
+        self.cell.rest(self.lowest_view().0);
     }
 
     /// Ends the rest. False if the writer keeps nothing for this reader any more: it will never read again.
@@ -510,7 +514,7 @@ impl ZnodeReader {
     /// Lets the writer free what is older than the view and what was unlinked.
     pub(crate) fn publish(&mut self) {
         assert!(self.is_awake, "who rests has said so");
-        self.cell.publish(self.view.0, self.shared.epoch.load(Ordering::Acquire));
+        self.cell.publish(self.lowest_view().0, self.shared.epoch.load(Ordering::Acquire));
     }
 
     pub(crate) fn key<'a>(&self, path: &'a str) -> Key<'a> {

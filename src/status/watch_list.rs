@@ -1,0 +1,124 @@
+//! The rows of `wchs`, `wchc` and `wchp` (row W25), stored compactly: there may be millions.
+
+use zkfast_wire::SessionId;
+
+/// A path, and a session that watches it.
+pub(crate) type WatchRow<'a> = (&'a str, SessionId);
+
+/// Watches, in pieces that are copied one at a time.
+#[derive(Debug, Default)]
+pub(crate) struct WatchListing {
+    pieces: Vec<WatchPiece>,
+}
+
+/// Some paths with their watchers.
+#[derive(Debug, Default)]
+pub(crate) struct WatchPiece {
+    paths: String,
+    /// Each with the start and the end of its path in `paths`.
+    rows: Vec<(SessionId, u32, u32)>,
+}
+
+impl WatchPiece {
+    /// Adds a path, unless it has no watchers.
+    pub(crate) fn push(&mut self, path: &str, sessions: impl Iterator<Item = SessionId>) {
+        let offset = |bytes| u32::try_from(bytes).expect("a piece is a few megabytes");
+        let (start, end, before) =
+            (offset(self.paths.len()), offset(self.paths.len() + path.len()), self.rows.len());
+        self.rows.extend(sessions.map(|session| (session, start, end)));
+        if self.rows.len() > before {
+            self.paths.push_str(path);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.paths.len() + size_of_val(&self.rows[..])
+    }
+}
+
+impl WatchListing {
+    pub(crate) fn push(&mut self, mut piece: WatchPiece) {
+        piece.paths.shrink_to_fit();
+        piece.rows.shrink_to_fit();
+        self.pieces.push(piece);
+    }
+
+    pub(crate) fn append(&mut self, mut other: Self) {
+        self.pieces.append(&mut other.pieces);
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.pieces.iter().map(WatchPiece::bytes).sum()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.pieces.iter().map(|piece| piece.rows.len()).sum()
+    }
+
+    /// In no order. A watch that was set again while the list was made may be there twice.
+    pub(crate) fn rows(&self) -> WatchRows<'_> {
+        let mut rows = Vec::with_capacity(self.len());
+        for piece in &self.pieces {
+            let path = |start: u32, end: u32| &piece.paths[start as usize..end as usize];
+            rows.extend(piece.rows.iter().map(|(session, start, end)| (path(*start, *end), *session)));
+        }
+        WatchRows(rows)
+    }
+}
+
+/// Watches that are about to be printed.
+pub(crate) struct WatchRows<'a>(Vec<WatchRow<'a>>);
+
+/// What `wchs` counts.
+pub(crate) struct WatchSummary {
+    pub(crate) connections: usize,
+    pub(crate) paths: usize,
+    pub(crate) watches: usize,
+}
+
+impl<'a> WatchRows<'a> {
+    /// Of paths by session.
+    pub(crate) fn of(watches: &'a [(SessionId, Vec<String>)]) -> Self {
+        Self(
+            watches
+                .iter()
+                .flat_map(|(session, paths)| paths.iter().map(|path| (&**path, *session)))
+                .collect(),
+        )
+    }
+
+    /// Bytes of the paths of all rows, with `row_bytes` more for each.
+    pub(crate) fn text_bytes(&self, row_bytes: usize) -> usize {
+        self.0.iter().map(|(path, _)| path.len() + row_bytes).sum()
+    }
+
+    /// The rows of each path, sorted.
+    pub(crate) fn by_path(&mut self) -> impl Iterator<Item = &[WatchRow<'a>]> {
+        self.0.sort_unstable();
+        self.0.dedup();
+        self.0.chunk_by(|one, other| one.0 == other.0)
+    }
+
+    /// The rows of each session, sorted.
+    pub(crate) fn by_session(&mut self) -> impl Iterator<Item = &[WatchRow<'a>]> {
+        self.0.sort_unstable_by_key(|(path, session)| (*session, *path));
+        self.0.dedup();
+        self.0.chunk_by(|one, other| one.1 == other.1)
+    }
+
+    pub(crate) fn summary(mut self) -> WatchSummary {
+        let paths = self.by_path().count();
+        let mut sessions = hashbrown::HashSet::new();
+        for (_, session) in &self.0 {
+            sessions.insert(*session);
+        }
+        WatchSummary { connections: sessions.len(), paths, watches: self.0.len() }
+    }
+
+    /// As paths by session.
+    pub(crate) fn into_lists(mut self) -> Vec<(SessionId, Vec<String>)> {
+        let list =
+            |rows: &[WatchRow<'_>]| (rows[0].1, rows.iter().map(|(path, _)| (*path).to_owned()).collect());
+        self.by_session().map(list).collect()
+    }
+}
