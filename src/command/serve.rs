@@ -115,8 +115,13 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     if let Some(audit) = &mut audit {
         audit.started();
     }
-    daemon::announce(options.detached, cores.listening.take());
-    let readiness = Readiness::report(&cores.registry);
+    let readiness = match cores.listening.take() {
+        Some(listening) if !options.detached => Readiness::report(&cores.registry, listening),
+        listening => {
+            daemon::announce(options.detached, listening);
+            Readiness::default()
+        }
+    };
 
     let cause = signals.await_stop();
     readiness.end(matches!(cause, StopCause::Restored(_)));

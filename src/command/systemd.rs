@@ -5,7 +5,7 @@
 
 use crate::status::MetricsRegistry;
 use std::{
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     io,
     os::{
         linux::net::SocketAddrExt,
@@ -28,17 +28,27 @@ const PERIOD: Duration = Duration::from_millis(500);
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server that has reported itself ready. Does nothing without a service manager.
+#[derive(Default)]
 pub(super) struct Readiness(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl Readiness {
-    /// Reports that the server is ready, and from then on each change of its role.
-    pub(super) fn report(registry: &Arc<MetricsRegistry>) -> Self {
-        let mut shown = status(registry);
-        if !notify(&format!("READY=1\nSTATUS={shown}")) {
+    /// Reports that the server is ready once `listening` has a message, and from then on each change of its role.
+    pub(super) fn report(registry: &Arc<MetricsRegistry>, listening: mpsc::Receiver<()>) -> Self {
+        if manager_socket().is_none() {
             return Self(None);
         }
         let (registry, (stop, stopped)) = (Arc::clone(registry), mpsc::channel());
         let updates = thread::Builder::new().name("systemd".to_owned()).spawn(move || {
+            while listening.recv_timeout(PERIOD).is_err() {
+                notify("STATUS=Waiting for the quorum and election ports: see the log");
+                if stopped.recv_timeout(PERIOD) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+            let mut shown = status(&registry);
+            if !notify(&format!("READY=1\nSTATUS={shown}")) {
+                return;
+            }
             while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 let now = status(&registry);
                 if now != shown {
@@ -49,7 +59,7 @@ impl Readiness {
         });
         if let Err(error) = &updates {
             log::warn!(
-                "Cannot spawn a thread ({error}): 'systemctl status' keeps showing the first role. Use 'zkfast status'."
+                "Cannot spawn a thread ({error}): systemd does not learn that this server is ready, and will restart it."
             );
         }
         Self(updates.ok().map(|thread| (stop, thread)))
@@ -76,11 +86,13 @@ fn status(registry: &MetricsRegistry) -> String {
     }
 }
 
+fn manager_socket() -> Option<OsString> {
+    std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
+}
+
 /// Whether there is a service manager, and it got the message.
 fn notify(message: &str) -> bool {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else {
-        return false;
-    };
+    let Some(socket) = manager_socket() else { return false };
     let sent = send(&socket, message).inspect_err(|error| {
         log::warn!(
             "Cannot notify the service manager at {}: {error}. It may stop this server as one that did not start. Check \

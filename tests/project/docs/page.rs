@@ -134,7 +134,8 @@ impl Page {
     }
 }
 
-const UNITS: &[&str] = &["ns", "us", "ms", "s", "kB", "KB", "MB", "GB", "KiB", "MiB", "GiB", "%"];
+/// Units of measurements. KiB, MiB and GiB are those of limits, and several limits may have one value.
+const UNITS: &[&str] = &["ns", "us", "ms", "s", "kB", "KB", "MB", "GB", "%"];
 
 /// What stands between backticks in a line.
 pub fn spans(line: &str) -> impl Iterator<Item = &str> {
