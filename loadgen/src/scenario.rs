@@ -60,7 +60,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "lock",
         about: "Locks as Curator's InterProcessMutex takes them: 4 contenders a lock, ephemeral sequential nodes, each \
-                watches the one in front; the holder gives up at once",
+                watches the one in front; the holder releases it at once",
         sessions: 48,
         kind: Kind::Recipe(4),
     },
@@ -78,7 +78,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "fan-out",
-        about: "Events alone: a node that every session watches is set; when all have been told, they watch again",
+        about: "Events alone: a node that every session watches is set; when all have the event, they watch again",
         sessions: 1000,
         kind: Kind::FanOut(Watched::Data, Rereads::BehindLastEvent),
     },

@@ -410,7 +410,14 @@ fn to_server_paths(request: &mut Request<'_>, chroot: &str) -> Result<(), Client
         | Request::CheckWatches(path, _)
         | Request::RemoveWatches(path, _)
         | Request::AddWatch(path, _) => (path, false),
-        _ => return Ok(()),
+        Request::Sync(None)
+        | Request::GetEphemerals(None)
+        | Request::Ping
+        | Request::Auth(_)
+        | Request::SetWatches(_)
+        | Request::Sasl(_)
+        | Request::WhoAmI
+        | zkfast_wire::system_write!() => return Ok(()),
     };
     // The server appends a number to a sequential name, which may therefore be empty.
     if is_sequential { path::validate(&format!("{path}1")) } else { path::validate(path) }?;

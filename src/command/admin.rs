@@ -79,7 +79,7 @@ pub(super) fn serve_http(
         is_restored: std::env::var_os(RESTORED).is_some(),
     };
     start_in(ports, &cfg.admin, sources, context)
-        .inspect_err(|error| log::error!("cannot answer over HTTP: {error}"))
+        .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
 }
 

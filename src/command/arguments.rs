@@ -53,7 +53,7 @@ pub enum Verb {
         /// JSON in place of text.
         json: bool,
     },
-    /// Show the settings in force, and examine this host for the server. Each finding comes with its cure.
+    /// Show the settings in force, and examine this host for the server. Each finding comes with a fix.
     Check(CheckArguments),
     /// Set up, start, stop or restart all servers of an ensemble, on this machine or over ssh.
     Ensemble(super::ensemble::arguments::EnsembleArguments),

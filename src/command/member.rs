@@ -82,7 +82,10 @@ fn members(tree: &Tree, dirs: &DataDirs, own: &Ensemble) -> Option<Bytes> {
     if !is_same {
         let lines = Ensemble { version: replaced, ..own.clone() };
         if let Err(error) = member_lines::write(&dirs.snapshots, &lines) {
-            log::warn!("cannot store this server's membership in {}: {error}", dirs.snapshots.display());
+            log::warn!(
+                "cannot store this server's membership in {}: {error}. No znode is affected. Check the directory's free space and permissions",
+                dirs.snapshots.display()
+            );
         }
     }
     text.filter(|_| seen > replaced)

@@ -303,7 +303,7 @@ impl AcceptThread {
                     self.acceptor.counters.unsuccessful_handshakes.increment();
                     if let Some(suppressed) = self.failures.allow(now_ms) {
                         log::warn!(
-                            "Unsuccessful handshake with {peer} ({suppressed} more since the last line): {error}."
+                            "Unsuccessful handshake with {peer} ({suppressed} more since the last line): {error}. The connection is closed; check that client's TLS settings."
                         );
                     }
                 }

@@ -147,11 +147,7 @@ impl PeerAuthenticator {
         let (_, Reverse(oldest)) = by_address.into_values().max().expect("there are callers");
         let (port, caller) = self.callers.remove(&oldest).expect("found above");
         caller.stream.close();
-        self.complain(
-            port,
-            caller.address,
-            &io::Error::other("too many callers have not proved themselves yet"),
-        );
+        self.complain(port, caller.address, &io::Error::other("too many peer handshakes are pending"));
     }
 
     /// Begins the proofs on a connection that this server has opened.
@@ -216,7 +212,7 @@ impl PeerAuthenticator {
                 }
                 Ok((None, heard)) => return Some(Proved::Learner(Opened { heard, ..caller })),
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => {
-                    log::debug!("{} called and left", caller.address)
+                    log::debug!("{} disconnected before authenticating", caller.address)
                 }
                 Err(error) => self.complain(port, caller.address, &error),
             }
@@ -231,7 +227,7 @@ impl PeerAuthenticator {
             let reason: String =
                 error.to_string().chars().filter(|char| !char.is_control()).take(500).collect();
             log::warn!(
-                "refused {address} on the port for {}: {reason} ({} refused so far)",
+                "refused {address} on the port for {}: {reason} ({} refused so far). If it is a member, compare ssl.quorum.* and quorum.auth.* on both servers",
                 port.purpose(),
                 self.refused
             );

@@ -118,7 +118,10 @@ impl ElectionPort {
                 let deadline = context.now + context.options.greeting_limit;
                 self.callers.insert(token, Caller { opened, deadline });
             }
-            Err(error) => log::warn!("a caller at {} cannot be served: {error}", opened.address),
+            Err(error) => log::warn!(
+                "dropping a peer connection from {}: {error}. A member reconnects; if this repeats, check ulimit -n and free memory",
+                opened.address
+            ),
         }
     }
 

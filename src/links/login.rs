@@ -121,7 +121,7 @@ fn prove(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> i
             (LoginStatus::InProgress | LoginStatus::Failure, _) => {}
         }
     }
-    Err(io::Error::other("that server does not prove itself"))
+    Err(io::Error::other("that server did not authenticate"))
 }
 
 fn say(exchange: &Exchange<'_>, status: LoginStatus, token: &[u8]) -> io::Result<()> {

@@ -195,7 +195,7 @@ impl Links {
         let port = listener.port;
         listener.accept(context, |socket, address, context| {
             if let Err(error) = socket.set_nonblocking(true) {
-                return log::warn!("a caller at {address} cannot be served: {error}");
+                return log::warn!("dropping a peer connection from {address}: {error}. A member reconnects; if this repeats, check ulimit -n and free memory");
             }
             let opened = Opened::new(socket, address);
             match port {

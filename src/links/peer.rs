@@ -112,10 +112,14 @@ impl Peer {
                 log::info!("the election connection with server {id} at {address} is up")
             }
             PeerState::Lost(reason) => {
-                log::warn!("the election connection with server {id} is lost: {reason}")
+                log::warn!(
+                    "the election connection with server {id} is lost: {reason}. This is expected if that server was stopped; otherwise check it and the network"
+                )
             }
             PeerState::Unreachable(reason) => {
-                log::warn!("server {id} cannot be reached on its election port: {reason}; retrying");
+                log::warn!(
+                    "server {id} cannot be reached on its election port: {reason}; retrying. Check that it runs, its server.{id} line, and the firewall"
+                );
             }
         }
         self.standing = standing;

@@ -544,7 +544,7 @@ impl QuorumPort {
             LinkTrouble::Garbage(_) | LinkTrouble::Crowded(_) => {
                 self.troubles.garbage += 1;
                 log::error!(
-                    "closing the learner connection with {who} at {address}: {trouble} ({kept} bytes kept)"
+                    "closing the learner connection with {who} at {address}: {trouble} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
                 );
             }
             LinkTrouble::Overflow(_) => {

@@ -160,7 +160,7 @@ impl AuditWriter {
                         let why =
                             outcome.map_or_else(|error| error.to_string(), |_| "it takes nothing".to_owned());
                         log::error!(
-                            "cannot write the audit log {}: {why}. It is tried again",
+                            "cannot write the audit log {}: {why}. Retrying; audit lines may be dropped meanwhile. Check that disk",
                             self.path.display()
                         );
                     }

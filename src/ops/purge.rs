@@ -69,7 +69,7 @@ fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
         Ok(purged) => {
             for invalid in &purged.invalid {
                 log::warn!(
-                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain",
+                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain. Check it with 'zkfast verify', and remove it if it is damaged",
                     invalid.display()
                 );
             }

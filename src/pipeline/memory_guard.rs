@@ -11,8 +11,9 @@ use bytes::BytesMut;
 use std::{collections::BTreeMap, sync::Arc};
 use zkfast_tree::Tree;
 use zkfast_wire::{
-    ErrorCode, Request, ServerId, SessionId,
+    ErrorCode, Request, ServerId, SessionId, not_a_write,
     quorum::{put_touch, touches},
+    system_write,
 };
 
 /// What a refused write is answered with.
@@ -256,7 +257,8 @@ const fn is_over(bytes: u64, mark: u64, was_over: bool) -> bool {
 fn stores_something(request: &Request<'_>) -> bool {
     match request {
         Request::Multi(parts) => parts.iter().any(stores_something),
-        request => matches!(request, Request::Create(..) | Request::SetData(_) | Request::SetAcl(_)),
+        Request::Create(..) | Request::SetData(_) | Request::SetAcl(_) => true,
+        Request::Delete(_) | Request::Check(_) | system_write!() | not_a_write!() => false,
     }
 }
 

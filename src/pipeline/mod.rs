@@ -5,19 +5,18 @@
 //!
 //! | layer | modules | may call |
 //! |---|---|---|
-//! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop; [`handover`] | all below |
+//! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop | all below |
 //! | by role | [`roles`]: what becomes of clients' requests; [`peers`]: the other servers | the [`owners`], which they borrow for one call |
 //! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`], [`admission`], [`memory_guard`] | no other owner |
 //!
-//! Always asserted: applied <= committed, durable <= appended, and a follower acknowledges only what is durable or committed.
-//! An error of the log ends the process: nothing is acknowledged after it, and nothing is retried.
+//! Only committed transactions are applied, and a follower acknowledges only what is durable or committed. A write to the log that
+//! finds no free space is retried. Any other error of the log ends the process, and nothing is acknowledged after it.
 
 mod admission;
 mod context;
 mod effects;
 mod fanout;
 mod fatal;
-mod handover;
 mod local_sessions;
 mod log_writer;
 mod member;
@@ -48,9 +47,9 @@ use crate::{
 use admission::WriteAdmission;
 use context::TurnContext;
 use fanout::Fanout;
-use handover::Handover;
 use local_sessions::LocalSessions;
 use log_writer::LogWriter;
+use member::Handover;
 use memory_guard::MemoryGuard;
 pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
 use owners::Owners;

@@ -265,7 +265,7 @@ fn purge(purger: &Mutex<Purger>) {
         Ok(purged) => {
             for invalid in &purged.invalid {
                 log::warn!(
-                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain",
+                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain. Check it with 'zkfast verify', and remove it if it is damaged",
                     invalid.display()
                 );
             }

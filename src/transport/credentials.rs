@@ -209,7 +209,9 @@ impl Credentials {
             Err(error) => {
                 let complaint = error.to_string();
                 if complaint != files.complaint {
-                    log::error!("New certificates are not used, those before stay: {complaint}");
+                    log::error!(
+                        "Cannot reload the certificates: {complaint}. The previous ones stay in use; a corrected file is read again"
+                    );
                     files.complaint = complaint;
                 }
             }

@@ -16,7 +16,9 @@ use std::{
     borrow::Cow,
     sync::atomic::{AtomicBool, Ordering},
 };
-use zkfast_wire::{Acl, Decoder, ErrorCode, Id, OpCode, Request, request::CreateRequest};
+use zkfast_wire::{
+    Acl, Decoder, ErrorCode, Id, OpCode, Request, not_a_write, request::CreateRequest, system_write,
+};
 
 /// Paths are copied out of a longer body. They outlive the write, and would keep all of it in memory.
 const SHARED_BODY_BYTES_MAX: usize = 16 << 10;
@@ -90,7 +92,12 @@ impl<'a> PartData<'a> {
         let data = match request {
             Request::Create(_, create) => create.data,
             Request::SetData(set) => set.data,
-            _ => None,
+            Request::Delete(_)
+            | Request::Check(_)
+            | Request::SetAcl(_)
+            | Request::Multi(_)
+            | system_write!()
+            | not_a_write!() => None,
         };
         Self { data, encoded: None }
     }
@@ -281,7 +288,7 @@ impl Drafter {
         let shared = Some(body).filter(|body| body.len() <= SHARED_BODY_BYTES_MAX);
         let mut bytes_left = 2 * body.len() + EXTRA_BYTES_MAX;
         let mut draft = |op: OpCode, request: &Request<'_>| {
-            if has_replaced_path(request) {
+            if differs_from_body(request) {
                 return None;
             }
             let part = self.part(op, request, identities, shared);
@@ -334,7 +341,9 @@ impl Drafter {
                 },
             ),
             Request::Check(check) => (&check.path, PartKind::Check { version: check.version }),
-            _ => ("", refused(NeededSession::None, ErrorCode::UNIMPLEMENTED)),
+            Request::SetAcl(_) | Request::Multi(_) | system_write!() | not_a_write!() => {
+                ("", refused(NeededSession::None, ErrorCode::UNIMPLEMENTED))
+            }
         };
         let hash = self.hasher.hash(path.as_bytes());
         Part { path: body.map_or_else(|| path.into(), |body| path::share(body, path)), hash, kind }
@@ -400,12 +409,18 @@ impl Drafter {
     }
 }
 
-/// Whether a path was no UTF-8, and so is not what its request has.
-fn has_replaced_path(request: &Request<'_>) -> bool {
+/// Whether the path of a request with data is not what its body has, because it was no UTF-8. Such a request gets no draft: a draft
+/// takes path and data from the body, where one follows the other. A request whose data is not in its body must answer `true`, too.
+fn differs_from_body(request: &Request<'_>) -> bool {
     let path = match request {
         Request::Create(_, create) => &create.path,
         Request::SetData(set) => &set.path,
-        _ => return false,
+        Request::Delete(_)
+        | Request::Check(_)
+        | Request::SetAcl(_)
+        | Request::Multi(_)
+        | system_write!()
+        | not_a_write!() => return false,
     };
     matches!(path, Cow::Owned(_))
 }

@@ -4,7 +4,7 @@
 //! and falls with each delete, whatever the allocator does with the freed memory.
 
 use crate::{Change, Tree};
-use zkfast_wire::{Acl, Request};
+use zkfast_wire::{Acl, Request, not_a_write, system_write};
 
 /// A znode besides its path and data: its slot, its version, its entry in the path table, and what the allocator rounds up.
 const ZNODE_BYTES: u64 = 132;
@@ -67,7 +67,7 @@ impl Tree {
             Request::SetAcl(set) => self.node(&set.path).map_or(0, |node| {
                 acl_bytes(set.acl.as_deref().unwrap_or_default()) as i64 - acl_bytes(node.acl()) as i64
             }),
-            _ => 0,
+            Request::Check(_) | Request::Multi(_) | system_write!() | not_a_write!() => 0,
         }
     }
 }

@@ -226,6 +226,41 @@ impl MultiHeader {
     }
 }
 
+/// A pattern for every [`Request`] that does not change the tree. Match it in place of `_`, so that the compiler asks about a new write.
+#[macro_export]
+macro_rules! not_a_write {
+    () => {
+        $crate::Request::Exists(_)
+            | $crate::Request::GetData(_)
+            | $crate::Request::GetAcl(_)
+            | $crate::Request::GetChildren(_)
+            | $crate::Request::GetChildren2(_)
+            | $crate::Request::Sync(_)
+            | $crate::Request::Ping
+            | $crate::Request::MultiRead(_)
+            | $crate::Request::CheckWatches(..)
+            | $crate::Request::RemoveWatches(..)
+            | $crate::Request::Auth(_)
+            | $crate::Request::SetWatches(_)
+            | $crate::Request::Sasl(_)
+            | $crate::Request::GetEphemerals(_)
+            | $crate::Request::GetAllChildrenNumber(_)
+            | $crate::Request::AddWatch(..)
+            | $crate::Request::WhoAmI
+    };
+}
+
+/// The same for the writes that no client addresses to a znode: sessions, the membership, and the reaping of containers.
+#[macro_export]
+macro_rules! system_write {
+    () => {
+        $crate::Request::CreateSession(_)
+            | $crate::Request::CloseSession
+            | $crate::Request::Reconfig(_)
+            | $crate::Request::DeleteContainer(_)
+    };
+}
+
 impl<'a> Request<'a> {
     /// Reads the body of an `op` request. Bytes behind it are ignored, as in Java (J5).
     pub fn decode(op: OpCode, decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {

@@ -246,7 +246,7 @@ impl Load for FanOut {
         if now > self.deadline && self.stage != Stage::Leaving {
             self.failure.get_or_insert_with(|| {
                 format!(
-                    "gave up: {} of {all} connected, {} reads not answered, {} events awaited",
+                    "timed out: {} of {all} connected, {} reads not answered, {} events awaited",
                     self.startup.ready(),
                     self.reads_pending,
                     self.events_awaited

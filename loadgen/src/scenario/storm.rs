@@ -156,8 +156,9 @@ impl Load for Storm {
             }
         }
         if now > TIMEOUT {
-            self.failure
-                .get_or_insert_with(|| format!("gave up: {} of {all} sessions are up", self.startup.ready()));
+            self.failure.get_or_insert_with(|| {
+                format!("timed out: {} of {all} sessions are up", self.startup.ready())
+            });
         }
         match self.failure {
             Some(_) => Turn::Done,

@@ -57,7 +57,7 @@ pub(in crate::command) struct AdminAccess {
     /// The AdminServers of the ensemble, separated by commas.
     #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:8080")]
     pub(super) server: Vec<AdminUrl>,
-    /// A file with USER:PASSWORD of somebody who has all permissions on /. [default: $ZKFAST_DIGEST; else the certificate or the
+    /// A file with USER:PASSWORD of a user with all permissions on /. [default: $ZKFAST_DIGEST; else the certificate or the
     /// address is the identity]
     #[arg(long, value_name = "FILE")]
     pub(super) digest_file: Option<PathBuf>,

@@ -193,7 +193,7 @@ impl Service {
                     return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
                 }
             };
-            let (bytes, sending) = (export.bytes, if streaming { ", who downloads it" } else { "" });
+            let (bytes, sending) = (export.bytes, if streaming { ", as a download" } else { "" });
             log::info!("Wrote snapshot {zxid} ({bytes} bytes) for {}{sending}.", job.caller());
             job.audit(AuditResult::Success);
             let mut answer = if streaming {

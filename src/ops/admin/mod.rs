@@ -182,7 +182,7 @@ pub(crate) fn start_in(
                         let (service, room) = (Arc::clone(&service), Arc::clone(&room));
                         drop(tokio::spawn(http::listen(listener, offer, service, idle, room)))
                     }
-                    Err(error) => log::error!("cannot answer over HTTP: {error}"),
+                    Err(error) => log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"),
                 }
             }
             drop(tokio::spawn(record(service)));

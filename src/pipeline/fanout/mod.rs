@@ -370,7 +370,9 @@ impl Fanout {
     pub(super) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
         let was_evicted = self.cores[core].readmit(applied_bytes);
         if was_evicted {
-            log::warn!("client core {core} runs again");
+            log::warn!(
+                "client core {core} runs again after a stall; its clients are disconnected and can reconnect. If this repeats, check CPU throttling and swap"
+            );
             self.awaits_core = false;
         }
         was_evicted

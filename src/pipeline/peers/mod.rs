@@ -160,7 +160,9 @@ impl<L: PeerLinks> Peers<L> {
             Ok((header, ..)) => format!("is transaction {}", header.zxid),
             Err(error) => format!("cannot be decoded: {error}"),
         };
-        log::error!("closing the link to the leader: what it sent as transaction {zxid} {trouble}");
+        log::error!(
+            "closing the link to the leader: what it sent as transaction {zxid} {trouble}. It was not logged; if this repeats, run 'zkfast verify' on the leader"
+        );
         self.links.close(*link);
         *event = Event::Down { link: *link };
     }

@@ -10,7 +10,7 @@ use crate::{
         questions::{LaterAnswer, Question},
     },
 };
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, not_a_write, system_write};
 
 /// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes are none.
 fn makes_ephemerals(op: OpCode, body: &[u8]) -> bool {
@@ -18,31 +18,18 @@ fn makes_ephemerals(op: OpCode, body: &[u8]) -> bool {
 }
 
 fn is_ephemeral(request: &Request<'_>) -> bool {
-    use Request::*;
     match request {
         // EPHEMERAL and EPHEMERAL_SEQUENTIAL (OP34).
-        Create(op, create) => matches!(op, OpCode::Create | OpCode::Create2) && matches!(create.flags, 1 | 3),
-        Multi(parts) => parts.iter().any(is_ephemeral),
-        Delete(_) | Check(_) | DeleteContainer(_) | SetData(_) | SetAcl(_) | Reconfig(_)
-        | CreateSession(_) | CloseSession => false,
-        // These are no writes.
-        Exists(_)
-        | GetData(_)
-        | GetAcl(_)
-        | GetChildren(_)
-        | GetChildren2(_)
-        | Sync(_)
-        | Ping
-        | MultiRead(_)
-        | CheckWatches(..)
-        | RemoveWatches(..)
-        | Auth(_)
-        | SetWatches(_)
-        | Sasl(_)
-        | GetEphemerals(_)
-        | GetAllChildrenNumber(_)
-        | AddWatch(..)
-        | WhoAmI => false,
+        Request::Create(op, create) => {
+            matches!(op, OpCode::Create | OpCode::Create2) && matches!(create.flags, 1 | 3)
+        }
+        Request::Multi(parts) => parts.iter().any(is_ephemeral),
+        Request::Delete(_)
+        | Request::Check(_)
+        | Request::SetData(_)
+        | Request::SetAcl(_)
+        | system_write!()
+        | not_a_write!() => false,
     }
 }
 

@@ -262,7 +262,7 @@ impl ServingRole {
             *self = Self::Idle;
             owners.disconnect_all();
             owners.publish_local_count();
-            log::info!("there is a leader: leaving read-only mode");
+            log::info!("a leader was elected: leaving read-only mode");
         }
     }
 }

@@ -59,7 +59,7 @@ fn a_new_certificate_counts_at_once_and_disconnects_nobody() {
     fs::write(secured.authority.path("server.pem"), &good[..good.len() / 2]).expect("half of it");
     secured.authority.issue("spare", "/CN=localhost", SERVER);
     let until = Instant::now() + Duration::from_secs(20);
-    while !secured.server.log_text().contains("New certificates are not used") {
+    while !secured.server.log_text().contains("Cannot reload the certificates") {
         assert_eq!(shown(&secured, "client"), first, "the good one stays");
         assert!(Instant::now() < until, "nobody looks at the file");
     }

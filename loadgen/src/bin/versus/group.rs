@@ -125,7 +125,7 @@ impl Group {
     /// If none says so.
     pub fn leader(&self) -> anyhow::Result<usize> {
         let leads = |host| four_letter_word(host, "srvr").is_ok_and(|text| text.contains("Mode: leader"));
-        self.hosts.list.iter().position(leads).context("no member says that it leads")
+        self.hosts.list.iter().position(leads).context("no member reports Mode: leader")
     }
 
     /// `kill -9` of a member.

@@ -280,7 +280,7 @@ fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyho
     let mut reached = true;
     type Picked = fn(&scale::Sessions) -> scale::LastEvent;
     let kinds: [(&str, Picked, f64); 2] = [
-        ("set to last event, sessions watch again behind it", |s| s.events_alone, 60.0),
+        ("set to last event, sessions watch again after it", |s| s.events_alone, 60.0),
         ("set to last event, sessions read and watch again at once", |s| s.with_rereads, 0.0),
     ];
     for (what, of, goal) in kinds {

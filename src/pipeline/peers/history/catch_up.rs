@@ -97,13 +97,13 @@ fn save_above<F: LogDisk>(owners: &Owners<F>, kept: Zxid) {
     let folder = dirs.logs.join(cut_off::folder(last));
     match cut_off::save(dirs, kept, last) {
         Ok(()) => log::warn!(
-            "the leader lacks this server's last transactions, which were not known to be committed. A copy is kept in {}; \
+            "the leader lacks this server's transactions after {kept}, which were not known to be committed. A copy is kept in {}; \
              remove it unless other servers lost their disks",
             folder.display()
         ),
         Err(error) => log::warn!(
-            "the leader lacks this server's last transactions, which were not known to be committed. They are dropped without a \
-             copy, since {} cannot be written: {error}",
+            "the leader lacks this server's transactions after {kept}, which were not known to be committed. They are dropped without a \
+             copy, since {} cannot be written: {error}. This is harmless unless other servers lost their disks. Check this disk",
             folder.display()
         ),
     }
@@ -184,7 +184,10 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let Some(reader) = self.links.take_image(link) else {
             // Its event Down is on the way.
-            return log::info!("the link to the leader went down before its snapshot began");
+            return log::info!(
+                "the link to the leader, {}, went down before its snapshot began",
+                self.name_of(link)
+            );
         };
         log::info!("receiving a snapshot at {zxid} from {}", self.name_of(link));
         self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
@@ -227,7 +230,7 @@ impl<L: PeerLinks> Peers<L> {
         // The links close what could not be read, and Down follows.
         Some(installed.unwrap_or_else(|reason| {
             log::warn!(
-                "the leader's snapshot at {zxid} cannot be used: {reason}. This server keeps its data and tries again"
+                "the leader's snapshot at {zxid} cannot be used: {reason}. It came from {}. This server keeps its data and tries again", self.name_of(link)
             );
             ReceivedSnapshot::Dropped
         }))

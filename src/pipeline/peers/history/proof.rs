@@ -43,7 +43,10 @@ impl<L> Peers<L> {
         match self.tasks.start("proof", move || store_committed(&directory, committed)) {
             Ok(writer) => (proof.writer, proof.stored) = (Some(writer), Some(committed)),
             Err(error) => {
-                log::warn!("cannot spawn a thread to write {}: {error}. It is tried again", proven::NAME)
+                log::warn!(
+                    "cannot spawn a thread to write {}: {error}. Retrying; no data is affected. If this repeats, raise ulimit -u or TasksMax",
+                    proven::NAME
+                )
             }
         }
     }
