@@ -96,9 +96,15 @@ fn as_text(cluster: &Cluster) -> String {
     for member in &cluster.members {
         let waits =
             (member.state == State::NotServing).then_some("it runs, but has no quorum or is still starting");
-        if let Some(problem) = member.problem().or(waits) {
+        let is_apart = member.role() == "standalone" && !is_standalone(cluster);
+        let apart = is_apart.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
+        if let Some(problem) = apart.or(member.problem()).or(waits) {
             text += &format!("Server {}: {problem}\n", member.target.id);
         }
+    }
+    let is_asked = |id| cluster.members.iter().any(|member| member.target.id == id);
+    for member in cluster.ensemble.members.iter().filter(|member| !is_asked(member.id)) {
+        text += &format!("Server {}: it was not asked, and does not count below\n", member.id);
     }
     text + &summary(cluster) + "\n"
 }

@@ -320,7 +320,7 @@ fn terminate(shown: i32) -> io::Result<()> {
     let mut wanted = [PollFd::new(&process, PollFlags::IN)];
     let limit = Timespec { tv_sec: STOP_WAIT.as_secs() as i64, tv_nsec: 0 };
     if poll(&mut wanted, Some(&limit)) == Ok(0) {
-        eprintln!("zkfast: process {shown} is still busy with its end after {} s", STOP_WAIT.as_secs());
+        eprintln!("zkfast: process {shown} has not ended {} s after SIGTERM", STOP_WAIT.as_secs());
     }
     Ok(())
 }

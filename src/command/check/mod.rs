@@ -5,6 +5,7 @@
 
 mod certificates;
 mod cgroup;
+mod data;
 mod diagnosis;
 mod disk;
 mod network;
@@ -91,6 +92,8 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(hosts.peers(&cfg));
     findings.extend(disk::access(&cfg));
     findings.extend(disk::examine(&cfg, true));
+    findings.extend(data::former_member(&cfg));
+    findings.extend(data::mixed_directories(&cfg));
     findings.extend(certificates::examine(&cfg));
     (with_options(effective::of(&cfg, &flags, data_dir), server), findings)
 }
@@ -124,6 +127,7 @@ pub(super) fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
     let disk = disk::examine(cfg, disk::is_worth_measuring(first_sync));
     log_warnings(hosts.identity(cfg).into_iter().chain(hosts.loopback(cfg)).chain(disk));
     log_warnings(resources::examine(cfg, options.cores));
+    log_warnings(data::former_member(cfg));
 }
 
 /// The same for the certificate that this server shows to the others, once it is loaded.

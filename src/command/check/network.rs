@@ -1,6 +1,7 @@
 //! Checks of the `server` lines against this host: which line is its own, what the names resolve to, its ports, and the peers.
 
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket},
@@ -71,7 +72,11 @@ impl Hosts {
     /// The command that writes the right `myid`.
     fn myid_cure(&self, cfg: &ZooCfg) -> Option<String> {
         let id = self.only_line_here(cfg)?.id;
-        let dir = shell_word(&cfg.data_dir.display().to_string());
+        let path = cfg.data_dir.display().to_string();
+        if !cfg.data_dir.is_dir() && (path.contains(" #") || path.starts_with(['"', '\''])) {
+            return Some("Remove the comment or the quotes from the dataDir line.".to_owned());
+        }
+        let dir = shell_word(&path);
         let make = if cfg.data_dir.is_dir() { String::new() } else { format!("mkdir -p {dir} && ") };
         Some(format!("This host is server.{id}. Run: {make}echo {id} > {dir}/myid"))
     }
@@ -175,10 +180,10 @@ impl Hosts {
             return vec![Diagnosis::ok("ports", format!("not tried: the server runs as process {pid}"))];
         }
         let cfg = &options.cfg;
-        let (mut findings, mut held) = (Vec::new(), Vec::new());
+        let (mut findings, held) = (Vec::new(), RefCell::new(Vec::new()));
         // They stay bound to the end, so that one port in two settings is noticed.
-        let mut bind = |address: SocketAddr| {
-            address::listen(address, 1).map(|listener| held.push((address.port(), listener)))
+        let bind = |address: SocketAddr| {
+            address::listen(address, 1).map(|listener| held.borrow_mut().push((address.port(), listener)))
         };
         for (address, is_secure) in [(options.client_address, false), (options.secure_address, true)] {
             let Some(address) = address else { continue };
@@ -187,6 +192,12 @@ impl Hosts {
         }
         let taken = |what: &str, address: SocketAddr, error, setting: &str| {
             let port = address.port();
+            if held.borrow().iter().any(|(own, _)| *own == port) {
+                return (
+                    format!("port {port}, the {what}, is also another port of this server"),
+                    format!("Choose another port in {setting}."),
+                );
+            }
             (
                 format!("cannot listen on {address}, the {what}: {}", cluster::reason(&error)),
                 format!(
@@ -227,7 +238,7 @@ impl Hosts {
             ));
         }
         if findings.is_empty() {
-            let ports: Vec<_> = held.iter().map(|(port, _)| port.to_string()).collect();
+            let ports: Vec<_> = held.borrow().iter().map(|(port, _)| port.to_string()).collect();
             findings.push(Diagnosis::ok("ports", format!("free: {}", ports.join(", "))));
         }
         findings

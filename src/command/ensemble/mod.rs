@@ -185,6 +185,7 @@ fn carry_out(
     }
     if arguments.dry_run {
         show_configs(&changes);
+        print("The real run first runs zkfast check on each host, and stops at an error.\n");
         print("Dry run: nothing was changed.\n");
         return Ok(ExitCode::SUCCESS);
     }

@@ -139,6 +139,13 @@ impl<'a> Planner<'a> {
         let sibling = self.hosts.iter().map(|host| &host.found).find(|found| found.config.is_some());
         let mut config = base_config(self.arguments, server, found, sibling);
         let file = format!("{}/conf/zoo.cfg", found.dir);
+        if data.is_passed_over && found.config.is_some() {
+            return Err(format!(
+                "{file} has dataDir={}, but there is also {}/data. If this directory was moved or copied, correct dataDir. \
+                 Otherwise move the unused directory away",
+                data.dir, found.dir
+            ));
+        }
         let is_in_use = data.exists || host.is_running();
         if !self.is_listed(&data.members) && !self.is_listed(&config.members()) {
             if found.config.is_some() && is_in_use {

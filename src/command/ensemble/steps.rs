@@ -57,7 +57,12 @@ place zoo.cfg "$config"
 
 /// The output is collected on the host: a connection that drops must not end `restart` between its stop and its start.
 const RUN_VERB: &str = r#"
-output=$("$program" "$verb" $options "$config" 2>&1) || { printf '%s\n' "$output" >&2; exit 1; }
+output=$("$program" "$verb" $options "$config" 2>&1) && exit
+case $output in
+    *"has not ended"*) fail "its server hangs. It was asked to stop, and will when it runs again. End it with kill -9, then run zkfast ensemble start" ;;
+esac
+printf '%s\n' "$output" >&2
+exit 1
 "#;
 
 const FINISH: &str = r#"
@@ -98,7 +103,10 @@ pub(super) fn stage(transport: &Transport, change: &HostPlan<'_>) -> Result<Vec<
     let of = |severity: &str| -> Vec<String> {
         let text = |finding: &Value| {
             let [message, cure] = ["message", "cure"].map(|name| finding[name].as_str().unwrap_or_default());
-            printable(format!("{}. {cure}", message.trim_end_matches('.')).trim_end())
+            let stop = if message.ends_with(['.', '?']) { "" } else { "." };
+            // The cure is written for one server; this command has another option.
+            let cure = cure.replace("--client-port or clientPort", "--ports");
+            printable(format!("{message}{stop} {cure}").trim_end())
         };
         findings
             .iter()

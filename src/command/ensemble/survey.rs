@@ -21,7 +21,7 @@ if [ -f "$dir/bin/zkfast" ]; then cksum < "$dir/bin/zkfast"; else echo none; fi
 if [ -e "$config" ]; then echo yes; cat "$config"; else echo no; fi
 "#;
 
-/// Two lines, then the dynamic configuration file. A server that has never been part of a quorum has no log and epoch 0.
+/// Three lines, then the dynamic configuration file. A server that has never been part of a quorum has no log and epoch 0.
 const DATA: &str = r#"
 if [ -e "$data/myid" ]; then
     [ -r "$data/myid" ] || fail "cannot read $data/myid: log in as the user that runs the server"
@@ -39,6 +39,7 @@ for file in "$logs"/version-2/log.* "$data"/version-2/snapshot.[1-9a-f]*; do
 done
 if grep -q '[1-9]' "$data/version-2/currentEpoch" 2> /dev/null; then has_data=yes; fi
 echo $has_data
+if [ -e "$dir/data/myid" ] && ! [ "$dir/data" -ef "$data" ]; then echo yes; else echo no; fi
 if [ -n "$dynamic" ]; then cat "$dynamic"; fi
 "#;
 
@@ -69,6 +70,8 @@ pub(super) struct Data {
     pub(super) my_id: Option<String>,
     /// Whether it has taken part in an ensemble, or served alone.
     pub(super) exists: bool,
+    /// Whether the server's directory has a `data` of its own that `dataDir` does not name, as after a move or a copy.
+    pub(super) is_passed_over: bool,
     /// The members in its zoo.cfg or its dynamic configuration file.
     pub(super) members: Ensemble,
 }
@@ -111,13 +114,14 @@ pub(super) fn data(
         .with("logs", path("dataLogDir").unwrap_or_else(|| dir.clone()))
         .with("dynamic", dynamic.as_deref().unwrap_or_default());
     let reply = transport.run(server, job)?;
-    let ([my_id, has_data], lines) = split(&reply)?;
+    let ([my_id, has_data, is_passed_over], lines) = split(&reply)?;
     let members =
         if dynamic.is_some() { ConfigText(lines.to_vec()) } else { found.config.clone().unwrap_or_default() };
     Ok(Data {
         dir,
         my_id: (my_id != "none").then_some(my_id),
         exists: has_data == "yes",
+        is_passed_over: is_passed_over == "yes",
         members: members.members(),
     })
 }

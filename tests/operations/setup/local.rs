@@ -33,6 +33,18 @@ fn one_command_gives_three_servers_with_their_consoles() {
     run("zkfast ensemble stop; ! ss -ltn | grep 127.0.0.1").expect(0, &["Stopped."]);
     assert_eq!(run("zkfast ensemble status").expect(1, &["No quorum"]).roles(), ["down"; 3]);
 
+    // A copy must not run on the original's data.
+    run("cp -a zkfast-ensemble copy; zkfast ensemble --dir copy")
+        .expect(1, &["moved or copied", "Nothing was changed."]);
+    // Its first server's configuration, with mistakes.
+    let check = |edit: &str| {
+        run(&format!("sed '{edit}' zkfast-ensemble/1/conf/zoo.cfg > bad.cfg; zkfast check bad.cfg"))
+    };
+    check("/^server/d; 1i clientPort=2191").expect(0, &["its data is that of a member of an ensemble of 3"]);
+    check("s/^admin.serverPort=.*/admin.serverPort=2191/")
+        .expect(0, &["is also another port of this server"]);
+    check("/^dataDir/{p; s,dataDir=.*,dataLogDir=copy/2/data,}").expect(1, &["are not swapped"]);
+
     // Two servers that have lost their data must not outvote the third; one gets it back.
     run("cd zkfast-ensemble; mv 2 two; rm -r 3").expect(0, &[]);
     run("zkfast ensemble").expect(1, &["server 2, server 3: no data", "Nothing was changed."]);

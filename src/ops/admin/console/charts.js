@@ -49,7 +49,7 @@ function create({ title, format, tick, topMin, lines }) {
   const plot = new uPlot({
     width: frame.clientWidth,
     height: HEIGHT,
-    padding: [8, 20, 0, 0],
+    padding: [8, 32, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "overview" } },
     scales: {
