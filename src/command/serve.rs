@@ -115,6 +115,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     if let Some(audit) = &mut audit {
         audit.started();
     }
+    crate::cores::memory::offer_recovered();
     let readiness = match cores.listening.take() {
         Some(listening) if !options.detached => Readiness::report(&cores.registry, listening),
         listening => {

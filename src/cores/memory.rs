@@ -9,7 +9,7 @@
 //! What is freed is needed again soon: the allocator keeps it for [`KEPT_MS`] before the kernel gets it back. Else the same
 //! pages are cleared again and again, and no huge page stays whole.
 //!
-//! Named room for `unsafe`: calls of madvise, with addresses that may belong to anybody, and two of the allocator.
+//! `unsafe` here: calls of madvise, with addresses that may belong to anybody, and of the allocator.
 
 use super::placement::Everywhere;
 use rustix::mm::{Advice, madvise};
@@ -22,7 +22,7 @@ use std::{
     os::unix::fs::FileExt,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -159,12 +159,58 @@ pub(crate) fn give_back_if_asked() {
     }
 }
 
-/// Runs `work` on a thread that ends with it, so that the threads which free its memory later can use that memory again.
+/// Runs `work` on a thread that ends with it. Its memory then belongs to no thread until [`adopt_recovered`].
+///
+/// The allocator would hand it out in segments of 32 MiB to the threads that start next. Most of them then sleep, and what the
+/// pipeline frees in their segments would be neither used again nor given back.
 pub(crate) fn on_passing_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    set_adoption_percent(0);
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work)?;
         Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
+}
+
+/// Whether the memory of recovery waits for the pipeline. Like the allocator, it belongs to the process.
+static IS_RECOVERED_OFFERED: AtomicBool = AtomicBool::new(false);
+
+/// All threads that live long have started, so the pipeline may adopt the memory of recovery.
+pub(crate) fn offer_recovered() {
+    IS_RECOVERED_OFFERED.store(true, Ordering::Relaxed);
+}
+
+/// Once a turn of the pipeline: makes the recovered tree's memory this thread's, the first time after it was offered.
+#[inline]
+pub(crate) fn adopt_recovered() {
+    #[cold]
+    fn adopt() {
+        // mimalloc has no call for this. A thread that needs a new segment looks at those without an owner, and takes each that it
+        // has passed over three times. These blocks need a dozen segments, and are never touched.
+        const BLOCK_BYTES: usize = 15 << 20;
+        const BLOCKS: usize = 24;
+        /// mimalloc's default.
+        const USUAL_PERCENT: std::ffi::c_long = 10;
+        IS_RECOVERED_OFFERED.store(false, Ordering::Relaxed);
+        set_adoption_percent(100);
+        let reserve = |_| {
+            let mut block = Vec::<u8>::new();
+            // Where address space is limited, fewer segments are adopted now.
+            let _ = block.try_reserve_exact(BLOCK_BYTES);
+            block
+        };
+        drop(std::hint::black_box(std::array::from_fn::<_, BLOCKS, _>(reserve)));
+        set_adoption_percent(USUAL_PERCENT);
+        give_back();
+    }
+    if IS_RECOVERED_OFFERED.load(Ordering::Relaxed) {
+        adopt();
+    }
+}
+
+/// Sets how many of the segments without an owner a thread may take when it needs a new one.
+fn set_adoption_percent(percent: std::ffi::c_long) {
+    // SAFETY: as in `keep_freed`.
+    unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, percent) }
 }
 
 /// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.

@@ -217,7 +217,7 @@ impl MemoryGuard {
             if pressure == Pressure::Full { "writes that grow the tree" } else { "creates and sets" };
         log::warn!(
             "{cause}: {writes} are refused with QUOTAEXCEEDED. No data is lost; reads, deletes and sessions go on. Delete znodes, \
-             or raise the limit (memoryLimit, or that of the container)"
+             or raise the limit (memoryLimit, or that of the container). If the tree is small already, a restart compacts its memory"
         );
     }
 

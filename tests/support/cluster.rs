@@ -371,10 +371,13 @@ impl Cluster {
 
     /// The one leader, once there is one.
     pub fn leader(&self) -> usize {
+        // From the same answers: a busy server may be late with the next one.
+        let found = std::cell::Cell::new(0);
         self.await_modes("one leader", |modes| {
-            modes.iter().filter(|mode| mode.as_deref() == Some("leader")).count() == 1
+            let mut leaders = (0..modes.len()).filter(|index| modes[*index].as_deref() == Some("leader"));
+            leaders.next().inspect(|index| found.set(*index)).is_some() && leaders.next().is_none()
         });
-        self.leaders()[0]
+        found.get()
     }
 
     /// Some server that runs and does not lead.

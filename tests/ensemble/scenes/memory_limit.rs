@@ -101,6 +101,30 @@ fn a_server_refuses_growth_and_recovers() {
     }
 }
 
+/// Danger: after a restart the tree lies in memory of threads that sleep. What sets free there is not used again, until all are refused.
+#[test]
+fn the_memory_of_a_recovered_tree_is_used_again() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let paths = || (0..26_000).map(|number| format!("/{number}"));
+    let lines = [TIMEOUT_LINE, "memoryLimit=128m", "forceSync=no"].map(String::from).to_vec();
+    let (home, settings) = (support::directory(), Settings { cores: 3, lines, ..Settings::default() });
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let creates =
+        paths().map(|path| (OpCode::Create, client::create(&path, Some(&[7; 2000]), &[Acl::OPEN], 0)));
+    assert_eq!(pipeline(&mut server.client(TIMEOUT_MS), 20, creates), Ok(()));
+    assert!(server.stop().success());
+
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let mut client = server.client(TIMEOUT_MS);
+    let sets = paths().map(|path| (OpCode::SetData, client::set(&path, Some(&[8; 2000]), -1)));
+    assert_eq!(pipeline(&mut client, 20, sets), Ok(()));
+    let deletes = paths().map(|path| (OpCode::Delete, client::path_version(&path, -1)));
+    assert_eq!(pipeline(&mut client, 100, deletes), Ok(()));
+    await_that("the memory is given back", || anonymous_bytes(server.pid()) < 40 * MIB);
+}
+
 /// Danger: a follower or observer with a smaller limit than its leader is killed by what it must apply, or by a snapshot beside its
 /// own tree.
 #[test]
