@@ -277,6 +277,7 @@ fn what_the_leader_passes_over_costs_its_own_client_alone() {
     let (stage, _) = Stage::set(shape("none"), false);
     let mut leader = stage.lead();
     stage.cluster.await_modes("a follower", |modes| modes[0].as_deref() == Some("follower"));
+    leader.grant_lease();
     let address = stage.cluster.address(0);
     let mut open = || {
         let stream = std::thread::spawn(move || Client::connect(address, 20_000));

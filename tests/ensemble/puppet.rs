@@ -314,6 +314,15 @@ impl Leader {
         Self { link, epoch, tree: Tree::new(TreeConfig::default()), last: Zxid::new(epoch, 0) }
     }
 
+    /// Answers the learner's next heartbeat, which gives it a lease.
+    pub fn grant_lease(&mut self) {
+        let session = self.link.expect("REVALIDATE", |packet| match packet {
+            Packet::RevalidateAsk { session, .. } => Some(session),
+            _ => None,
+        });
+        self.link.say(&Packet::RevalidateAnswer { session, valid: false });
+    }
+
     /// The next request of a client of the learner.
     pub fn request(&mut self) -> ForwardedRequest {
         self.link.expect("REQUEST", |packet| match packet {
