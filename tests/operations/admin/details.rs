@@ -51,7 +51,7 @@ fn traffic_is_counted_by_namespace_and_stages_have_apache_s_names() {
     let told = command(address, "monitor");
     assert_eq!(
         ["hits", "misses"].map(|end| &told[format!("response_packet_get_children_cache_{end}")]),
-        [3, 2]
+        [4, 1]
     );
 }
 

@@ -32,7 +32,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
-    ("LaneOvertaken", 156),
+    ("LaneOvertaken", 196),
 ];
 
 /// Turns an ordinary plan into one about something that ordinary plans seldom come to.
@@ -43,17 +43,17 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
     ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 31),
     ("LeaseWithoutReceipt", Plan::with_slow_links, 45),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 18),
+    ("PulseUnheard", |plan| plan.with_resets(5), 25),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
-    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 97),
-    ("EndToldEarly", Plan::with_lasting_resets, 127),
-    ("UnknownToldEnded", Plan::with_lasting_resets, 53),
-    ("OwnerAloneHeard", Plan::with_stalls, 1405),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 110),
+    ("EndToldEarly", Plan::with_lasting_resets, 226),
+    ("UnknownToldEnded", Plan::with_lasting_resets, 156),
+    ("OwnerAloneHeard", Plan::with_stalls, 1703),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 74),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 259),
     ("SyncUnconfirmed", Plan::with_deposed_leaders, 6),
-    ("TouchesUnawaited", Plan::with_stalls, 357),
+    ("TouchesUnawaited", Plan::with_stalls, 972),
 ];
 
 /// The same for those that keep the last copy of the data.
