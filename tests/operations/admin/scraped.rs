@@ -120,8 +120,8 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     freeze(false);
 
     let queries = dashboard();
-    // The first is always 1 and speaks by its labels; the second moves when a server stops.
-    let moves = |name: &&str| !["server_info", "synced_followers"].contains(name);
+    // The first is always 1 and speaks by its labels; the others move when a server stops.
+    let moves = |name: &&str| !["server_info", "synced_followers", "leader_changes"].contains(name);
     let changes = queries
         .iter()
         .flat_map(|query| names(query))
@@ -157,4 +157,9 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     // It sleeps, for this is how long the rule waits.
     std::thread::sleep(Duration::from_secs(seconds.map_or(0, |_| 60)));
     prometheus.await_one(&alert);
+
+    cluster.launch(follower);
+    cluster.await_all();
+    cluster.stop(leader);
+    prometheus.await_one("changes(leader_changes[10m]) > 0");
 }
