@@ -283,7 +283,9 @@ fn partly_sent_requests_are_bounded_together() {
             drop(stalled);
             whole.call(OpCode::SetData, &request).expect("a whole request");
         });
-        assert!(cost.peak_bytes < 80 * MIB, "the requests are not bounded together");
+        // The bound of a client core, and what each connection holds beside it (docs/operations.md).
+        let bytes_max = 75 * MIB + count as u64 * (50 << 10);
+        assert!(cost.peak_bytes < bytes_max, "the requests take {} MiB together", cost.peak_bytes / MIB);
         cost
     });
 }
