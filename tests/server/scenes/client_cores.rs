@@ -284,7 +284,7 @@ fn partly_sent_requests_are_bounded_together() {
             whole.call(OpCode::SetData, &request).expect("a whole request");
         });
         // The bound of a client core, and what each connection holds beside it (docs/operations.md).
-        let bytes_max = 75 * MIB + count as u64 * (50 << 10);
+        let bytes_max = 75 * MIB + count * (50 << 10);
         assert!(cost.peak_bytes < bytes_max, "the requests take {} MiB together", cost.peak_bytes / MIB);
         cost
     });
