@@ -85,6 +85,11 @@ fn work(cluster: &Cluster, round: usize) {
     client.get(&path, true).expect("the node");
     client.delete(&path, -1).expect("its end");
     client.create(&path, b"stays", 0).expect("a node");
+    // Each round has a namespace of its own. This one's counters go on moving.
+    client
+        .get("/round-0", false)
+        .and_then(|_| client.set("/round-0", b"", -1))
+        .expect("the first round's node");
 }
 
 /// O105. Danger: a panel stays empty or flat, a rule does not load, or none fires when a server is gone.
