@@ -1,5 +1,5 @@
 //! What the tree costs on 1,000,000 znodes (24-byte path, 100 bytes of data): set, create, delete, get, create under a
-//! parent with 100,000 children, snapshot and load, and bytes of memory per znode. Figures: tuning.md, "The tree".
+//! parent with 100,000 children, snapshot and load, and bytes of memory per znode.
 //!
 //! Writes go through prepare and apply in batches of 64, as the pipeline runs them; a reader follows and publishes after
 //! each batch, so that superseded versions are freed on the way. Times are the thread's CPU time: other processes on
