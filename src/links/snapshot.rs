@@ -23,7 +23,7 @@ const READ_BYTES: usize = 256 << 10;
 /// Bytes of the signature: a string with its length.
 const SIGNATURE_BYTES: usize = 4 + SNAPSHOT_SIGNATURE.len();
 
-/// Links whose snapshot was given up, with the reason.
+/// Links whose snapshot transfer was aborted, with the reason.
 pub type GivenUp = Arc<Mutex<Vec<(LinkId, String)>>>;
 
 /// The hold on a link whose snapshot is being read. Dropped before its time, it closes the link.

@@ -117,7 +117,7 @@ impl StatHasher {
 }
 
 /// What `prepare` has computed for a change of a node. It holds if the node counts `before`, as `prepare` expected. Otherwise the
-/// CRC is computed anew, so that the difference shows as a mismatch.
+/// CRC is recomputed, so that the difference shows as a mismatch.
 #[derive(Clone, Copy)]
 pub(crate) struct PlannedCrc {
     pub(crate) before: u32,

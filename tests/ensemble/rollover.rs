@@ -123,7 +123,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
 }
 
 /// Danger (S25, ZOOKEEPER-1277): the counter of an epoch is used up, and runs into the epoch, or nobody takes writes any
-/// more. Every epoch here has room for 100 transactions.
+/// more. Every epoch here holds 100 transactions.
 #[test]
 fn the_last_counter_of_an_epoch_is_followed_by_the_next_epoch() {
     let lines = vec![HUNDRED_LEFT.to_owned()];

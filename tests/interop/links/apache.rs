@@ -194,7 +194,7 @@ fn as_follower_and_observer_of_apache() {
     client.create("/c", b"3", 0).expect("created with our vote");
     await_that("the write that we committed", &[&follower, &observer], || seen(&["a", "b", "c"]));
 
-    // Who comes anew finds the leader that is there, and is sent its history or a snapshot.
+    // A server that restarts finds the leader that is there, and is sent its history or a snapshot.
     drop(observer);
     let observer = cluster.member(4, false);
     await_that("an observer that came late", &[&follower, &observer], || {

@@ -1,4 +1,4 @@
-//! The snapshot behind SNAP: found, read beside the pipeline, and given up without harm.
+//! The snapshot after SNAP: found, read beside the pipeline, and aborted without harm.
 
 use super::{
     fixture::{Host, ensemble, options, run, run_for},

@@ -1,4 +1,4 @@
-//! `zoo.cfg` as distributions, snapshots and operators write it: each starts and serves as it is. Written anew from their
+//! `zoo.cfg` as distributions, container images and operators write it: each starts and serves as it is. Rewritten from their
 //! keys; only directories, ports and hosts are those of the test.
 
 use super::{Site, await_mode, last_line, server};

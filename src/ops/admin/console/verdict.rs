@@ -14,7 +14,7 @@ const BEHIND_MIN: u64 = 1000;
 /// A flush that takes longer is felt by clients.
 const FLUSH_US_MAX: u64 = 100_000;
 
-/// Sentences for whoever looks at the console, none if all is well; and `ok`, `warning`, or `critical` if this server refuses
+/// Problems to show on the console, none if all is well; and `ok`, `warning`, or `critical` if this server refuses
 /// writes or its data are in doubt.
 pub(super) fn judged(
     status: &StatusSnapshot,
