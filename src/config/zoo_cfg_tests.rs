@@ -143,7 +143,7 @@ fn with_my_id(text: &str, my_id: Option<&str>) -> Result<ZooCfg, ConfigError> {
 
 #[test]
 fn one_server_line_is_a_standalone_server_with_that_line_s_client_port() {
-    // The official Docker snapshot relies on it (row Q3, G29).
+    // The official Docker image relies on it (row Q3, G29).
     for my_id in [Some("1\n"), None] {
         let cfg = with_my_id("server.1=localhost:2888:3888;2181\n", my_id).expect("good");
         assert_eq!((cfg.client_port, cfg.client_host.as_deref()), (Some(2181), Some("0.0.0.0")));
