@@ -3,7 +3,10 @@
 
 use super::start_error::StartError;
 use crate::{
-    config::{ConfigError, ZooCfg},
+    config::{
+        ConfigError, ZooCfg,
+        ensemble::{EnsembleSettings, files::MemberFiles},
+    },
     links::{LinkError, LinkSecurity},
     storage::{
         DataDirs,
@@ -12,11 +15,10 @@ use crate::{
         recovery::Recovered,
     },
 };
-use bytes::Bytes;
 use std::{fs, io, sync::Arc};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Epoch, Zxid};
-use zkfast_zab::{RecoveredHistory, Tail, counts_alike};
+use zkfast_zab::{Config, MembersOnDisk, RecoveredHistory, Tail};
 
 /// What protects the ports between servers, of which the log is told. A server alone has no such ports.
 pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
@@ -32,7 +34,7 @@ pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
 pub(super) fn history(
     recovered: &Recovered,
     dirs: &DataDirs,
-    own: &Ensemble,
+    logged_members: Option<&Ensemble>,
     has_local_sessions: bool,
 ) -> Result<RecoveredHistory, epochs::EpochError> {
     let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
@@ -49,7 +51,7 @@ pub(super) fn history(
         accepted_epoch: epochs::read(&dirs.snapshots, EpochFile::Accepted)?,
         current_epoch: epochs::read(&dirs.snapshots, EpochFile::Current)?,
         committed,
-        members: members(&recovered.tree, dirs, own),
+        members: logged_members.map(|members| members.to_string().into()),
     })
 }
 
@@ -70,30 +72,33 @@ fn committed(last: Zxid, dirs: &DataDirs) -> Zxid {
     committed
 }
 
-/// What the disk says of the ensemble's members, unless this server's lines are newer: an operator who gives it others than it was started
-/// with last knows of all that is there. Otherwise a whole ensemble would abstain for ever after such a change.
-fn members(tree: &Tree, dirs: &DataDirs, own: &Ensemble) -> Option<Bytes> {
-    let text = tree.node("/zookeeper/config").and_then(|node| node.data()).map(Bytes::copy_from_slice);
-    let parsed = text.as_deref().and_then(|text| Ensemble::parse(std::str::from_utf8(text).ok()?).ok());
-    let seen = parsed.map_or(0, |ensemble| ensemble.version);
-    let before = member_lines::read(&dirs.snapshots);
-    let is_same = before.as_ref().is_some_and(|before| counts_alike(before, own));
-    let replaced = if is_same { before.map_or(0, |before| before.version) } else { seen };
-    if !is_same {
-        let lines = Ensemble { version: replaced, ..own.clone() };
-        if let Err(error) = member_lines::write(&dirs.snapshots, &lines) {
-            log::warn!(
-                "cannot store this server's membership in {}: {error}. No znode is affected. Check the directory's free space and permissions",
-                dirs.snapshots.display()
-            );
-        }
+/// The protocol's settings, with the members that the files and the disk lead to; and the newest configuration in the history, if that
+/// is newer still.
+pub(super) fn config(
+    cfg: &ZooCfg,
+    settings: &EnsembleSettings,
+    tree: &Tree,
+    dirs: &DataDirs,
+) -> (Config, Option<Ensemble>) {
+    let mut config = Config {
+        keys: settings.keys.protocol.clone(),
+        is_reconfig_enabled: settings.keys.reconfig_enabled,
+        ..Config::new(settings.me, settings.ensemble.clone())
+    };
+    let logged = config.settle_members(MembersOnDisk {
+        stored: member_lines::read(&dirs.snapshots),
+        announced: member_lines::read_announced(&dirs.snapshots),
+        next_file: cfg.file.as_deref().and_then(|file| MemberFiles::new(file, settings.me).read_pending()),
+        logged: tree.members(),
+    });
+    if config.ensemble.members != settings.ensemble.members {
+        log::warn!(
+            "the server lines in this server's configuration are older than the members in its data directory (version {:x}), and are \
+             ignored. No data is affected. Change members with 'zkfast members'; if the quorum is lost for good, run 'zkfast members recover'",
+            config.ensemble.version
+        );
     }
-    text.filter(|_| seen > replaced)
-}
-
-/// The version of the configuration that this server's lines took the place of; behind [`history`].
-pub(super) fn replaced_members(dirs: &DataDirs) -> i64 {
-    member_lines::read(&dirs.snapshots).map_or(0, |lines| lines.version)
+    (config, logged)
 }
 
 /// The log files as far as they are there: the zxid before the first record of each, and its bytes. Oldest first.
@@ -113,12 +118,6 @@ pub(super) fn refused(error: &LinkError) -> StartError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkfast_tree::TreeConfig;
-
-    fn lines(voters: usize, version: i64) -> Ensemble {
-        let lines: String = (1..=voters).map(|id| format!("server.{id}=h:1:2\n")).collect();
-        Ensemble::parse(&format!("{lines}version={version:x}")).unwrap()
-    }
 
     /// Danger: a server that ran alone and was killed becomes the member of an ensemble, whose others are behind it and elect one
     /// another first: they cut its data away. Or all that it logs as a member counts as committed.
@@ -133,25 +132,5 @@ mod tests {
         for more in 0..2 {
             assert_eq!(committed(Zxid(last.0 + more), &dirs), last);
         }
-    }
-
-    /// Danger: an ensemble of which a leader of Apache's once knew the members (version 7) gets other lines while it is stopped, as
-    /// docs/ensemble.md says, and nobody votes ever again. Or a server that was started again beside a later change votes by the
-    /// old lines.
-    #[test]
-    fn lines_that_were_changed_are_newer_than_the_disk() {
-        let home = tempfile::tempdir().unwrap();
-        let dirs = DataDirs { snapshots: home.path().into(), logs: home.path().into() };
-        let mut tree = Tree::new(TreeConfig::default());
-        assert_eq!(members(&tree, &dirs, &lines(3, 0)), None, "an empty disk");
-        let mut binds = |disk: &Ensemble, own: &Ensemble| {
-            tree.set_config(&disk.to_string(), Zxid(disk.version), 1);
-            members(&tree, &dirs, own).is_some()
-        };
-        assert!(binds(&lines(5, 7), &lines(3, 0)), "changed since, and not by this server's file");
-        for _ in 0..2 {
-            assert!(!binds(&lines(5, 7), &lines(4, 0)), "the file was changed after that");
-        }
-        assert!(binds(&lines(5, 9), &lines(4, 0)));
     }
 }

@@ -5,6 +5,7 @@
 //! the AdminServer and the purge.
 
 mod data;
+mod members;
 mod threads;
 mod wiring;
 

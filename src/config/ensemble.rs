@@ -6,6 +6,8 @@ use std::fmt;
 
 pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
 
+pub mod files;
+pub mod reconfig;
 mod security;
 
 pub use security::{QuorumSasl, QuorumTls, SaslStage};
@@ -74,6 +76,8 @@ pub struct MemberKeys {
     pub protocol: ProtocolKeys,
     /// What zkfast adds to Apache's protocol: `keepClientConnections`, `linearizableSync`.
     pub extensions: Extensions,
+    /// `reconfigEnabled` (Q61).
+    pub reconfig_enabled: bool,
     /// `multiAddress.enabled`: a server line may name several addresses; the election handshake is then Q11's V2.
     pub multi_address: bool,
     /// `quorumListenOnAllIPs`: bind the quorum and the election port on all addresses, not on those of the own line.
@@ -112,6 +116,7 @@ impl MemberKeys {
         extensions.confirms_syncs = set.switch("linearizableSync", true)?;
         Ok(Self {
             extensions,
+            reconfig_enabled: set.switch("reconfigEnabled", false)?,
             multi_address: set.switch("multiAddress.enabled", false)?,
             listens_on_all: set.switch("quorumListenOnAllIPs", false)?,
             bind_tries: set.property_number("electionPortBindRetry", 3, 0, most) as u32,

@@ -42,7 +42,6 @@ const fn absent(harmless: &'static str, feature: &'static str) -> Treatment {
 }
 
 const REVOCATION: &str = "OCSP";
-const RECONFIG: &str = "dynamic reconfiguration";
 
 /// Keys that Apache's parser reads and a flag does not set. Names are as written in `zoo.cfg`; one that ends in `*`
 /// stands for all that begin so, and the first match counts. So in all three tables.
@@ -69,7 +68,7 @@ const FILE_KEYS: &[(&str, Treatment)] = &[
     ("quorumListenOnAllIPs", Obeyed),
     ("dynamicConfigFile", Obeyed),
     ("standaloneEnabled", Obeyed),
-    ("reconfigEnabled", absent("false", RECONFIG)),
+    ("reconfigEnabled", Obeyed),
     ("syncEnabled", absent("true", "observer without a log; observers here always write log and snapshots")),
     ("observerMasterPort", absent("0", "observer master")),
     ("localSessionsEnabled", Obeyed),

@@ -52,6 +52,37 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
     Ok(properties)
 }
 
+/// The file without the properties whose keys are unwanted, in ISO 8859-1. It ends so that another line can follow.
+pub(super) fn without(bytes: &[u8], mut is_unwanted: impl FnMut(&str) -> bool) -> Vec<u8> {
+    let bytes = &*encoding::latin_1(bytes);
+    let mut kept = Vec::new();
+    let mut lines = natural_lines(bytes).peekable();
+    while let Some(mut line) = lines.next().filter(|line| !line.is_empty() || lines.peek().is_some()) {
+        let mut whole = [line, b"\n"].concat();
+        let is_comment = matches!(skip_white(line).first(), Some(b'#' | b'!'));
+        while !is_comment && ends_in_continuation(line) {
+            line = lines.next().unwrap_or_default();
+            whole.extend([line, b"\n"].concat());
+        }
+        // The blank keeps a line from being taken for UTF-16.
+        let property = parse(&[b"  ", &whole[..]].concat()).ok().and_then(|mut found| found.pop());
+        if !property.is_some_and(|property| is_unwanted(&property.key)) {
+            kept.extend(whole);
+        }
+    }
+    kept
+}
+
+/// A value as it must be written.
+pub(super) fn escaped(value: &str) -> String {
+    let unit = |unit: u16| match u8::try_from(unit) {
+        Ok(b'\\') => "\\\\".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    value.encode_utf16().map(unit).collect()
+}
+
 /// How a warning says what becomes of [`not_a_value`].
 pub(super) const NOT_MEANT: &str = "is taken for a part of the value, as with Apache";
 

@@ -363,12 +363,19 @@ impl ZooCfg {
             if distributed {
                 let ids: Vec<String> =
                     self.ensemble.members.iter().map(|member| member.id.to_string()).collect();
+                let removed = match self.ensemble.version {
+                    0 => "",
+                    _ => {
+                        " If a reconfig has removed this server and it is to come back, start it with the lines of the members and its own in \
+                          zoo.cfg, then add it with 'zkfast members add'."
+                    }
+                };
                 return Err(ConfigError::new(
                     format!(
                         "myid says {id}, but there is no server.{id} line (there are: {})",
                         ids.join(", ")
                     ),
-                    format!("Correct {} or add the line.", self.data_dir.join("myid").display()),
+                    format!("Correct {} or add the line.{removed}", self.data_dir.join("myid").display()),
                 ));
             }
             return Ok(());

@@ -100,10 +100,10 @@ fn what_will_have_no_effect_is_named_and_what_is_known_is_not() {
         }
     };
     check("nio.numWorkerThreads=8", &[]);
-    check("reconfigEnabled=false", &[]);
+    check("syncEnabled=true", &[]);
     check("admin.serverPort=8081", &[]);
     check("metricsProvider.httpPort=7000", &[]);
-    check("reconfigEnabled=true", &["line 3", "dynamic reconfiguration"]);
+    check("syncEnabled=false", &["line 3", "observer without a log"]);
     check("snapcounts=5", &["line 3", "unknown key", "snapCount"]);
     check("zookeeper.snapCount=5", &["unknown key", "Did you mean snapCount?"]);
     check("readonlymode.enabled=true", &["JVMFLAGS"]);

@@ -93,7 +93,11 @@ impl Core {
             Answer::Error(code) => *code,
             _ => ErrorCode::OK,
         };
-        self.reply(connection, xid, code, |out| put_answer(out, op, answer));
+        if op == OpCode::Reconfig && code == ErrorCode::OK {
+            self.answer_reconfig(connection, xid);
+        } else {
+            self.reply(connection, xid, code, |out| put_answer(out, op, answer));
+        }
         let latency_ns = self.note_answer(connection, op.to_i32(), xid, read_at_ns);
         self.counters.latencies.record(op, latency_ns);
         if self.counters.write_picker.picks() {
@@ -109,6 +113,17 @@ impl Core {
             connection.outstanding = Default::default();
             connection.finish(self.clock.now_ms());
         }
+    }
+
+    /// The reply is that of a getData of the configuration (Q65).
+    #[cold]
+    fn answer_reconfig(&mut self, connection: &mut Connection, xid: Xid) {
+        let node = self.reader.node(zkfast_tree::path::CONFIG).expect("it cannot be deleted");
+        let (text, stat) = (node.data().map(<[u8]>::to_vec), node.stat());
+        self.reply(connection, xid, ErrorCode::OK, |out| {
+            jute::put_buffer(out, text.as_deref());
+            stat.encode(out);
+        });
     }
 
     /// The session has moved to another server (C28, E26): a client that got that error would go on asking here

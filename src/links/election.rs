@@ -73,6 +73,7 @@ impl ElectionPort {
                 self.peers.entry(id).or_insert_with(|| Peer::new(id)).configured = addresses;
             }
         }
+        self.peers.retain(|_, peer| !peer.configured.is_empty() || peer.is_up() || peer.dial.is_some());
     }
 
     // What the order asks for
@@ -100,6 +101,14 @@ impl ElectionPort {
         } else {
             peer.hurry(context.now);
             self.tend_peer(to, context);
+        }
+    }
+
+    /// Connects to a peer, unless there is a connection.
+    pub(super) fn call(&mut self, id: ServerId, context: &mut LinkContext) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.hurry(context.now);
+            self.tend_peer(id, context);
         }
     }
 

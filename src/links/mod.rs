@@ -54,7 +54,7 @@ pub use snapshot::{GivenUp, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
 use crate::{
-    config::ensemble::{HostPort, PeerAddress},
+    config::ensemble::{HostPort, Member, PeerAddress},
     status::{LinkMetrics, links::LinksMetrics, snapshot::LearnerStatus},
 };
 use authentication::{Opened, Proved};
@@ -311,6 +311,20 @@ impl PeerLinks for Links {
         self.context.now = Instant::now();
         self.quorum.dial(leader, &mut self.context);
         self.quorum.tend(&mut self.context, &mut self.pending);
+    }
+
+    fn set_members(&mut self, members: &[Member]) -> Result<(), LinkError> {
+        self.context.now = Instant::now();
+        let me = self.context.options.me;
+        let mut addresses = PeerAddresses::from([(me, self.context.options.addresses[&me].clone())]);
+        addresses.extend(members.iter().map(|member| (member.id, member.addresses.clone())));
+        self.set_config(addresses)?;
+        // A member that was down during the change may know none of the present voters. It learns of them from their votes.
+        let votes = members.iter().any(|member| member.id == me && !member.observer);
+        for member in members.iter().filter(|member| votes && member.id != me) {
+            self.election.call(member.id, &mut self.context);
+        }
+        Ok(())
     }
 
     fn close(&mut self, link: LinkId) {

@@ -108,6 +108,9 @@ impl Peer {
         let id = self.id;
         match &standing {
             PeerState::Unknown => {}
+            PeerState::Lost(_) | PeerState::Unreachable(_) if self.configured.is_empty() => {
+                log::info!("there is no election connection with server {id}, which is no member")
+            }
             PeerState::Up(address) => {
                 log::info!("the election connection with server {id} at {address} is up")
             }

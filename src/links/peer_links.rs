@@ -7,7 +7,7 @@ use super::{LinkError, SnapshotEnd, SnapshotReader, Source, Waker};
 use crate::status::{LinkMetrics, snapshot::LearnerStatus};
 use bytes::Bytes;
 use std::{io, time::Duration};
-use zkfast_wire::{Notification, Packet, ServerId, Zxid};
+use zkfast_wire::{Notification, Packet, ServerId, Zxid, ensemble::Member};
 use zkfast_zab::{Event, LinkId};
 
 /// Every connection between this server and the others.
@@ -29,6 +29,14 @@ pub trait PeerLinks {
     /// Connects to a server's quorum port, resolving its names anew. Up or DialFailed follows, unless another dial is
     /// asked for before.
     fn dial(&mut self, leader: ServerId);
+
+    /// From now on these are the servers and their addresses. This one listens where its line says, or goes on where it does.
+    ///
+    /// # Errors
+    /// If its new ports cannot be bound.
+    fn set_members(&mut self, _members: &[Member]) -> Result<(), LinkError> {
+        Ok(())
+    }
 
     /// Closes a link, what is queued for it included. No Down follows.
     fn close(&mut self, link: LinkId);

@@ -89,6 +89,28 @@ mutations! {
         SyncUnconfirmed,
         /// The answer to a PING that was sent before a sync confirms it.
         SyncConfirmedByOldPing,
+        /// During a reconfig a quorum of the old voters is enough.
+        NewQuorumIgnored,
+        /// During a reconfig a quorum of the new voters is enough.
+        OldQuorumIgnored,
+        /// A server starts with the members that it stored, whatever its log holds.
+        LoggedMembersForgotten,
+        /// A newer configuration in a notification is not adopted (Q27).
+        NewerMembersIgnored,
+        /// Votes for a server that is a voter only in another server's pending configuration are dropped.
+        RumoursIgnored,
+        /// A second reconfig in the log replaces the first as the pending one, and does not commit it.
+        EarlierChangeSkipped,
+        /// A reconfig stays pending when it is truncated.
+        TruncatedChangeKept,
+        /// A leader goes on after a reconfig has removed it.
+        RemovedLeaderStays,
+        /// A server with a pending configuration joins a leader only if both quorums follow that one, as Apache's does.
+        JoinNeedsBothQuorums,
+        /// A server whose pending configuration has no quorum stands for election all the same, for ever.
+        AbandonedChangeStands,
+        /// Lines that were changed by hand are used at once, as Apache's server does.
+        HandEditTrusted,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).

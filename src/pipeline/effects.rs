@@ -4,7 +4,7 @@
 use super::{Pipeline, fatal::end_process, options::LogDisk, roles::ServingRole};
 use bytes::Bytes;
 use zkfast_wire::Zxid;
-use zkfast_zab::{Effect, Event, LinkId, Trouble};
+use zkfast_zab::{Effect, Event, LinkId, Membership, Trouble};
 
 impl<F: LogDisk> Pipeline<F> {
     /// Delivers an event, carries out what it led to, then delivers the events that this led to.
@@ -151,10 +151,22 @@ impl<F: LogDisk> Pipeline<F> {
                 }
             }
 
+            (Effect::StoreMembers(stored), _) => {
+                let is_dynamic = owners.replication.node().membership().is_some_and(Membership::is_dynamic);
+                owners.reconfig.store(&owners.context.options.dirs.snapshots, &stored, is_dynamic);
+                self.members_changed();
+            }
+
             (effect, Some(peers)) => peers.carry_out(owners, effect),
             (effect, None) => {
                 end_process("zab asks a standalone server for a member's effect", format_args!("{effect:?}"))
             }
+        }
+    }
+
+    fn members_changed(&mut self) {
+        if let Some(peers) = &mut self.peers {
+            peers.publish_status(&self.owners, &self.role);
         }
     }
 

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | [`Pipeline`] | [`turn`]: what a turn and a tick consist of; [`member`]: a member's part of that; [`effects`]: the effect loop | all below |
 //! | by role | [`roles`]: what becomes of clients' requests; [`peers`]: the other servers | the [`owners`], which they borrow for one call |
-//! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`], [`admission`], [`memory_guard`] | no other owner |
+//! | owners | [`log_writer`], [`state`], [`replication`], [`fanout`], [`sessions`], [`local_sessions`], [`reaper`], [`admission`], [`memory_guard`], [`reconfig`] | no other owner |
 //!
 //! Only committed transactions are applied, and a follower acknowledges only what is durable or committed. A write to the log that
 //! finds no free space is retried. Any other error of the log ends the process, and nothing is acknowledged after it.
@@ -28,6 +28,7 @@ mod questions;
 mod readers;
 mod reaper;
 mod reclaim;
+mod reconfig;
 mod replication;
 mod roles;
 mod sessions;
@@ -39,7 +40,7 @@ mod tests;
 mod turn;
 
 use crate::{
-    config::MemoryBudget,
+    config::{MemoryBudget, ensemble::reconfig::ReconfigRules},
     cores::{clock::Clock, lanes::Doorbell},
     status::PipelineCounters,
     storage::{LogDevice, TxnLog},
@@ -56,6 +57,8 @@ use owners::Owners;
 use peers::Peers;
 pub use reaper::ReapPolicy;
 use reaper::Reaper;
+pub use reconfig::MembersListener;
+use reconfig::Reconfiguration;
 use replication::Replication;
 use roles::ServingRole;
 use sessions::SessionTable;
@@ -143,6 +146,13 @@ impl<F: LogDisk> Pipeline<F> {
         self
     }
 
+    /// A member that checks reconfigs by these rules, and tells `listener` of its members; before its first turn.
+    #[must_use]
+    pub fn with_reconfig(mut self, rules: ReconfigRules, listener: MembersListener) -> Self {
+        self.owners.reconfig = Reconfiguration::new(rules, listener);
+        self
+    }
+
     fn idle(
         context: TurnContext,
         tree: Tree,
@@ -170,6 +180,7 @@ impl<F: LogDisk> Pipeline<F> {
                 sessions: SessionTable::new(options, context.clock.start_ms()),
                 admission: WriteAdmission::new(context.budget),
                 memory: MemoryGuard::new(context.budget, Arc::clone(&context.counters)),
+                reconfig: Reconfiguration::default(),
                 local: None,
                 held: VecDeque::new(),
                 context,

@@ -11,6 +11,7 @@ use super::{
     memory_guard::{self, MemoryGuard},
     options::LogDisk,
     questions::{LaterAnswer, Question},
+    reconfig::Reconfiguration,
     replication::Replication,
     sessions::SessionTable,
     state::{Proposal, StateMachine},
@@ -23,7 +24,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Applied, Changes, Draft};
-use zkfast_wire::{Id, OpCode, Request, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{Ensemble, Id, OpCode, Request, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
 /// All state that outlives a role.
@@ -36,6 +37,7 @@ pub(super) struct Owners<F: LogDisk> {
     pub(super) sessions: SessionTable,
     pub(super) admission: WriteAdmission,
     pub(super) memory: MemoryGuard,
+    pub(super) reconfig: Reconfiguration,
     /// `None` unless `localSessionsEnabled`.
     pub(super) local: Option<LocalSessions>,
     /// Requests that were taken from the lanes in an earlier epoch and not ordered. They go before all in the lanes.
@@ -63,6 +65,22 @@ impl<F: LogDisk> Owners<F> {
                 self.admission.admit(0);
                 self.admission.drain();
                 return self.state.prepare_large_close(proposal, zxid, time_ms);
+            }
+            Ok(Request::Reconfig(change))
+                if let Some(members) =
+                    self.replication.node().membership().filter(|members| members.is_dynamic()) =>
+            {
+                let decided =
+                    self.reconfig.decide(self.replication.node(), members, (proposal.session, change), zxid);
+                (
+                    self.state.prepare_reconfig(
+                        proposal,
+                        decided.as_deref().map_err(|code| *code),
+                        zxid,
+                        time_ms,
+                    ),
+                    0,
+                )
             }
             request => {
                 let overhead =
@@ -128,9 +146,18 @@ impl<F: LogDisk> Owners<F> {
         self.state.take_snapshot();
     }
 
-    /// Shows the ensemble's configuration to clients; it may be newer than this server's own. Only while no client is served.
-    pub(super) fn show_config(&mut self) {
-        self.state.show_config(&self.replication.node().members_text(), self.context.clock.wall_ms());
+    /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has made it.
+    pub(super) fn unshown_members(&self) -> Option<Ensemble> {
+        let members = Ensemble::parse(str::from_utf8(&self.replication.node().members_text()).ok()?).ok()?;
+        (self.replication.node().membership().is_some() && !self.state.tree().shows_members(&members))
+            .then_some(members)
+    }
+
+    /// Puts that configuration there. Only while no client is served.
+    pub(super) fn show_members(&mut self) {
+        if let Some(members) = self.unshown_members() {
+            self.state.show_members(&members, self.context.clock.wall_ms());
+        }
     }
 
     /// Sends each client core a new reader at the last applied transaction.

@@ -137,6 +137,25 @@ impl StateMachine {
         self.propose(zxid, asker)
     }
 
+    /// The same for a reconfig: see [`Tree::prepare_reconfig`].
+    #[cold]
+    pub(super) fn prepare_reconfig(
+        &mut self,
+        proposal: &Proposal<'_>,
+        decided: Result<&str, ErrorCode>,
+        zxid: Zxid,
+        time_ms: i64,
+    ) -> Bytes {
+        let Proposal { asker, session, cxid: Xid(cxid), op, request, identities } = *proposal;
+        let request = request.expect("it was decoded as a reconfig");
+        self.tree.prepare_reconfig(
+            &Ask { session, cxid, zxid, time_ms, op, request, identities },
+            decided,
+            &mut self.arena,
+        );
+        self.propose(zxid, asker)
+    }
+
     /// The same for a write that its client core has drafted.
     #[inline]
     pub(super) fn prepare_draft(
@@ -310,11 +329,9 @@ impl StateMachine {
         std::mem::replace(&mut self.tree, tree)
     }
 
-    /// Shows the ensemble's configuration to clients (T44). Only while no client is served.
-    pub(super) fn show_config(&mut self, text: &[u8], wall_ms: i64) {
-        let text = String::from_utf8_lossy(text);
-        let version = Ensemble::parse(&text).map_or(0, |ensemble| ensemble.version);
-        self.tree.set_config(&text, Zxid(version), wall_ms);
+    /// See [`Tree::set_config`].
+    pub(super) fn show_members(&mut self, members: &Ensemble, wall_ms: i64) {
+        self.tree.set_config(&members.to_string(), Zxid(members.version), wall_ms);
     }
 
     // Snapshots

@@ -108,9 +108,10 @@ fn draft_of(submission: &Submission) -> Option<&Draft> {
 }
 
 /// A group is submitted whole, so it must fit into what is left of the log's reserve: a half of its window, which is one request of
-/// the default `jute.maxbuffer` behind short ones. And nothing may be admitted after the end of a large session.
+/// the default `jute.maxbuffer` behind short ones. And nothing may be admitted after the end of a large session, or
+/// after a reconfig that deposes the leader.
 fn ends_group(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() > 4096 || write.op == OpCode::CloseSession)
+    matches!(submission, Submission::Write(write) if write.body.len() > 4096 || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig))
 }
 
 fn work_of_submission(tree: &Tree, submission: &Submission) -> usize {

@@ -63,7 +63,7 @@ use owned::{Owned, Owner};
 use quota::Quotas;
 use std::sync::Arc;
 use watch::{Interest, InterestBooks};
-use zkfast_wire::{SessionId, StatPersisted, Zxid};
+use zkfast_wire::{Ensemble, SessionId, StatPersisted, Zxid};
 use znodes::Znodes;
 
 /// What an operator decides about the tree. Every server of an ensemble should have the same.
@@ -132,8 +132,8 @@ impl Tree {
         self.digests.forget_prepared();
     }
 
-    /// Shows the ensemble's configuration to clients, in `/zookeeper/config` (T44). It is what this server goes by, no
-    /// transaction: nothing else of the tree changes. To be called while nobody reads.
+    /// Puts a configuration into `/zookeeper/config` (T44) that no transaction in this history has made, such as an ensemble's
+    /// first one. Nothing else of the tree changes. To be called while nobody reads.
     pub fn set_config(&mut self, text: &str, version: Zxid, time_ms: i64) {
         let key = self.znodes.key(path::CONFIG);
         let last = self.last_applied;
@@ -141,6 +141,22 @@ impl Tree {
         let before = node.node().data_bytes() as u64;
         node.set_system_data(last, version, time_ms, text.as_bytes());
         self.data_bytes = self.data_bytes - before + text.len() as u64;
+    }
+
+    /// The configuration in `/zookeeper/config`, unless there is none or a client has overwritten it.
+    pub fn members(&self) -> Option<Ensemble> {
+        let node = self.node(path::CONFIG).filter(|node| node.persisted().version == -1)?;
+        Ensemble::parse(str::from_utf8(node.data()?).ok()?)
+            .ok()
+            .filter(|ensemble| !ensemble.members.is_empty())
+    }
+
+    /// Whether `/zookeeper/config` has this configuration, or what a client has written over it since.
+    pub fn shows_members(&self, ensemble: &Ensemble) -> bool {
+        let stat = self.node(path::CONFIG).map(|node| node.persisted());
+        let is_overwritten =
+            stat.is_some_and(|stat| stat.version != -1 && stat.mzxid.0 > ensemble.version.max(0));
+        is_overwritten || self.members().is_some_and(|shown| shown.to_string() == ensemble.to_string())
     }
 
     /// A tree with a bare root.

@@ -149,6 +149,35 @@ impl Tree {
         })
     }
 
+    /// The same for a reconfig (Q64), of which the caller has `decided` the new configuration's text, or the code of a refusal. As
+    /// with Apache's server, a dead session is found before that refusal, and a missing permission after it.
+    ///
+    /// # Panics
+    /// If zxids do not rise.
+    #[cold]
+    pub fn prepare_reconfig(
+        &mut self,
+        ask: &Ask<'_>,
+        decided: Result<&str, ErrorCode>,
+        out: &mut BytesMut,
+    ) -> Prepared {
+        self.write_record(&header(ask, OpCode::Reconfig), ask.identities, out, |tree, _, out| {
+            tree.require_session(ask.session)?;
+            let text = decided?;
+            let key = tree.znodes.key(path::CONFIG);
+            let node = look(&tree.znodes, &tree.overlay, key).ok_or(ErrorCode::NO_NODE)?;
+            tree.require_permission(node.acl(), Perms::WRITE, ask.identities)?;
+            // It does not count for the digest.
+            let mut pending = PendingZnode { data_bytes: text.len(), ..node.pending() };
+            (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) = (-1, ask.zxid, ask.time_ms);
+            tree.overlay.put(key, ask.zxid, pending);
+            jute::put_text(out, path::CONFIG);
+            jute::put_text(out, text);
+            out.put_i32(-1);
+            Ok(())
+        })
+    }
+
     /// Whether the draft was made by a reader of this tree, or of one that hashes paths alike.
     pub fn accepts(&self, draft: &Draft) -> bool {
         draft.hash_seed == self.config.hash_seed
@@ -285,7 +314,7 @@ impl Tree {
                 self.prepare_close_session(ask, out);
                 Ok(())
             }
-            // A change of membership is decided above this crate; alone there is none (OP19).
+            // A member with `reconfigEnabled` calls `prepare_reconfig`; a standalone server has no members (OP19).
             Request::Reconfig(_) if !self.config.reconfig_enabled => Err(ErrorCode::RECONFIG_DISABLED),
             Request::Reconfig(_) => Err(ErrorCode::UNIMPLEMENTED),
             // A check outside a multi is refused (C25): ZOOKEEPER-2623.

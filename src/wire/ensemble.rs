@@ -13,6 +13,9 @@
 use crate::ids::ServerId;
 use std::{collections::BTreeMap, fmt};
 
+/// Begins each line of a configuration in a comment.
+const NEXT: &str = "#next ";
+
 /// Where one server listens for its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PeerAddress {
@@ -126,6 +129,17 @@ impl Ensemble {
             _ => return Err(format!("unknown key {key}")),
         }
         Ok(())
+    }
+
+    /// Its text as comment lines. Servers of every kind pass over them, so a second configuration can travel with the first.
+    pub fn to_comment(&self) -> String {
+        self.to_string().lines().map(|line| format!("{NEXT}{line}")).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The configuration that [`to_comment`](Self::to_comment) has put into `text`, if there is a good one.
+    pub fn from_comment(text: &str) -> Option<Self> {
+        let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(NEXT)).collect();
+        Self::parse(&lines.join("\n")).ok().filter(|ensemble| !ensemble.members.is_empty())
     }
 
     /// The member with this id.
@@ -315,7 +329,11 @@ mod tests {
             "server.1=10.0.0.1:1:2|[::1]:1:2:participant\nversion=0",
             "server.1=a:1:2:participant\nserver.2=b:1:2:participant\ngroup.1=1:2\nweight.1=1\nweight.2=0\nversion=0",
         ] {
-            assert_eq!(Ensemble::parse(text).unwrap().to_string(), text);
+            let ensemble = Ensemble::parse(text).unwrap();
+            assert_eq!(ensemble.to_string(), text);
+            let both = format!("version=7\n{}", ensemble.to_comment());
+            assert_eq!(Ensemble::parse(&both).unwrap(), Ensemble { version: 7, ..Ensemble::default() });
+            assert_eq!((Ensemble::from_comment(&both), Ensemble::from_comment(text)), (Some(ensemble), None));
         }
     }
 

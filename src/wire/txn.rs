@@ -170,6 +170,17 @@ pub enum Txn<'a> {
     Error(ErrorCode),
 }
 
+/// The configuration that a record makes (Q60), if it is that of a reconfig. For any other it costs one comparison.
+#[inline]
+pub fn new_members(record: &[u8]) -> Option<&[u8]> {
+    const RECONFIG: [u8; 4] = OpCode::Reconfig.to_i32().to_be_bytes();
+    if record.get(TxnHeader::ENCODED_BYTES - RECONFIG.len()..TxnHeader::ENCODED_BYTES)? != RECONFIG {
+        return None;
+    }
+    let Ok((_, Txn::Reconfig(change), _)) = Txn::decode_record(record) else { return None };
+    change.data
+}
+
 /// Body of setData and reconfig.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetDataTxn<'a> {

@@ -11,10 +11,16 @@ use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
 pub struct Config {
     /// This server's `myid`.
     pub server: ServerId,
-    /// Everybody, and how votes count.
+    /// Everybody, and how votes count, at the start. See [`Config::settle_members`].
     pub ensemble: Ensemble,
     /// The version of the configuration in whose place an operator has put `ensemble`, or 0.
     pub replaced_members: i64,
+    /// `reconfigEnabled`: the members change with the log.
+    pub is_reconfig_enabled: bool,
+    /// The lines by which this server counted before an operator gave it `ensemble`; no lines at its first start.
+    pub previous_members: Option<Ensemble>,
+    /// A pending configuration that the log need not have.
+    pub announced_members: Option<Ensemble>,
     /// What an operator can set.
     pub keys: ProtocolKeys,
     /// `fastleader`'s wait for a better vote once a quorum agrees, milliseconds (Q22).
@@ -40,6 +46,9 @@ impl Config {
             server,
             ensemble,
             replaced_members: 0,
+            is_reconfig_enabled: false,
+            previous_members: None,
+            announced_members: None,
             keys: ProtocolKeys::default(),
             finalize_wait_ms: 200,
             dial_tries_max: 5,

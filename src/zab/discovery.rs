@@ -2,18 +2,19 @@
 //! all, and a quorum promises to follow nobody older. After that promise no older leader can commit anything, and the
 //! histories of a quorum are known not to be ahead of the leader's.
 
-use crate::quorum::{Quorum, Voters};
-use zkfast_wire::{Epoch, Zxid};
+use crate::membership::Membership;
+use std::collections::BTreeSet;
+use zkfast_wire::{Epoch, ServerId, Zxid};
 
 /// What is still to be found out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Discovery {
     /// Voters introduce themselves (CEPOCH in the paper on Zab, FOLLOWERINFO on the wire).
-    Connecting { voters: Voters, highest: Epoch },
+    Connecting { voters: BTreeSet<ServerId>, highest: Epoch },
     /// acceptedEpoch is on its way to the leader's own disk.
     Saving { epoch: Epoch },
     /// The epoch is proposed (LEADERINFO); voters promise (ACKEPOCH).
-    Proposed { epoch: Epoch, promised: Voters },
+    Proposed { epoch: Epoch, promised: BTreeSet<ServerId> },
 }
 
 /// Currency of a history: the epoch it began in, then its length (`StateSummary`).
@@ -24,25 +25,23 @@ pub(crate) struct StateSummary {
 }
 
 impl Discovery {
-    pub(crate) const fn new() -> Self {
-        Self::Connecting { voters: Voters::NONE, highest: Epoch(0) }
+    /// The new epoch will be above `highest`.
+    pub(crate) const fn new(highest: Epoch) -> Self {
+        Self::Connecting { voters: BTreeSet::new(), highest }
     }
 
-    /// A server introduced itself; `place` is `None` for an observer, whose epoch counts and whose vote does not.
-    /// Returns the epoch to propose once a quorum with the leader in it has come.
+    /// A server introduced itself, the leader first; `follower` is `None` for an observer, whose epoch counts and whose vote does
+    /// not. Returns the epoch to propose once a quorum has come.
     pub(crate) fn introduced(
         &mut self,
-        place: Option<usize>,
+        follower: Option<ServerId>,
         accepted: Epoch,
-        leader_place: usize,
-        quorum: &Quorum,
+        members: &Membership,
     ) -> Option<Epoch> {
         let Self::Connecting { voters, highest } = self else { return None };
         *highest = accepted.max(*highest);
-        if let Some(place) = place {
-            *voters = voters.with(place);
-        }
-        if !voters.has(leader_place) || !quorum.decides(*voters) {
+        voters.extend(follower.filter(|server| members.votes(*server)));
+        if !members.decides(|voter| voters.contains(&voter)) {
             return None;
         }
         let epoch = Epoch(highest.0 + 1);
@@ -52,58 +51,58 @@ impl Discovery {
 
     /// The leader's own promise is on disk; it may be proposed to others, and counts. Returns whether it was waited
     /// for.
-    pub(crate) fn saved(&mut self, saved: Epoch, leader_place: usize) -> bool {
+    pub(crate) fn saved(&mut self, saved: Epoch, leader: ServerId) -> bool {
         let Self::Saving { epoch } = *self else { return false };
         if epoch != saved {
             return false;
         }
-        *self = Self::Proposed { epoch, promised: Voters::NONE.with(leader_place) };
+        *self = Self::Proposed { epoch, promised: BTreeSet::from([leader]) };
         true
     }
 
     /// A voter promised. A promise outlives its link: the voter's disk holds it.
-    pub(crate) fn promised(&mut self, place: usize) {
+    pub(crate) fn promised(&mut self, voter: ServerId) {
         if let Self::Proposed { promised, .. } = self {
-            *promised = promised.with(place);
+            promised.insert(voter);
         }
     }
 
     /// Whether a quorum promised.
-    pub(crate) fn complete(&self, quorum: &Quorum) -> bool {
-        matches!(self, Self::Proposed { promised, .. } if quorum.decides(*promised))
+    pub(crate) fn complete(&self, members: &Membership) -> bool {
+        matches!(self, Self::Proposed { promised, .. } if members.decides(|voter| promised.contains(&voter)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Config;
     use zkfast_wire::Ensemble;
-
-    fn quorum() -> Quorum {
-        let text: String = (1..=5).map(|id| format!("server.{id}=h:1:2\n")).collect();
-        Quorum::new(&Ensemble::parse(&text).unwrap()).unwrap()
-    }
 
     /// Q47. Danger: two leaders in one epoch. The new one is above everything that a quorum accepted, and no voter
     /// promises it twice.
     #[test]
     fn the_epoch_is_above_all_that_a_quorum_accepted() {
-        let quorum = quorum();
-        let mut discovery = Discovery::new();
-        assert_eq!(discovery.introduced(Some(4), Epoch(7), 0, &quorum), None);
-        assert_eq!(discovery.introduced(None, Epoch(8), 0, &quorum), None);
-        assert_eq!(discovery.introduced(Some(3), Epoch(2), 0, &quorum), None);
-        assert_eq!(discovery.introduced(Some(2), Epoch(2), 0, &quorum), None, "without the leader itself");
-        assert_eq!(discovery.introduced(Some(0), Epoch(3), 0, &quorum), Some(Epoch(9)));
-        assert_eq!(discovery.introduced(Some(1), Epoch(30), 0, &quorum), None, "decided already");
-        assert!(!discovery.saved(Epoch(8), 0));
-        discovery.promised(3);
-        assert!(discovery.saved(Epoch(9), 0), "its own disk first");
-        discovery.promised(3);
-        discovery.promised(3);
-        assert!(!discovery.complete(&quorum));
-        discovery.promised(4);
-        assert!(discovery.complete(&quorum));
+        let text: String = (1..=5).map(|id| format!("server.{id}=h:1:2\n")).collect();
+        let config = Config::new(ServerId(1), Ensemble::parse(&text).unwrap());
+        let members = Membership::new(&config, None, Zxid::ZERO, &mut Vec::new()).unwrap();
+        let mut discovery = Discovery::new(Epoch(0));
+        let mut introduced =
+            |id: Option<i64>, epoch| discovery.introduced(id.map(ServerId), Epoch(epoch), &members);
+        assert_eq!(introduced(Some(1), 3), None);
+        assert_eq!(introduced(Some(5), 7), None);
+        assert_eq!(introduced(None, 8), None);
+        assert_eq!(introduced(Some(6), 2), None, "no voter");
+        assert_eq!(introduced(Some(4), 2), Some(Epoch(9)));
+        assert_eq!(introduced(Some(2), 30), None, "decided already");
+        assert!(!discovery.saved(Epoch(8), ServerId(1)));
+        discovery.promised(ServerId(4));
+        assert!(discovery.saved(Epoch(9), ServerId(1)), "its own disk first");
+        discovery.promised(ServerId(4));
+        discovery.promised(ServerId(4));
+        assert!(!discovery.complete(&members));
+        discovery.promised(ServerId(5));
+        assert!(discovery.complete(&members));
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! What the order asks of its driver. The driver carries effects out in the order of the list, and decides nothing.
 
 use bytes::Bytes;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, SessionId, Zxid, quorum::ForwardedRequest};
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, Packet, ServerId, SessionId, Zxid, ensemble::Member,
+    quorum::ForwardedRequest,
+};
 
 /// A connection of the quorum port, numbered by the driver; a number is never used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -120,11 +123,27 @@ pub enum Trouble {
     /// The leader was asked to hand over, and all that it ordered is committed.
     #[error("this leader hands over to another server")]
     HandedOver,
+    /// A reconfig is committed that changes the leader, or this server's role.
+    #[error("a reconfig has changed the leader or this server's role")]
+    Reconfigured,
+    /// The server has logged a reconfig whose new voters are missing, and the others can go on without it.
+    #[error("a reconfig that only some servers have logged finds no quorum of its new voters")]
+    ChangeWithoutQuorum,
 }
 
-/// Something that must be done now.
+/// What a driver stores of the membership: see [`Effect::StoreMembers`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+pub struct StoredMembers {
+    /// The committed configuration.
+    pub committed: Ensemble,
+    /// The pending one.
+    pub pending: Option<Ensemble>,
+    /// Whether the log or a snapshot has the pending one. If not, it must be stored too, and given back at the next start.
+    pub is_logged: bool,
+}
+
+/// Something that must be done now. A driver matches them all, so that one which it forgets is a compile error.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     // The disk and the tree.
     /// Append this record to the log; answer with [`Event::Durable`](crate::Event::Durable) once a flush covered it.
@@ -328,10 +347,28 @@ pub enum Effect {
     },
     /// On a learner: its oldest pending sync is complete.
     SyncDone,
+
+    // Members.
+    /// Store this durably before the next effect, and give it back at the next start ([`MembersOnDisk`](crate::MembersOnDisk)). With
+    /// `reconfigEnabled`, write the configuration files too (Q66).
+    StoreMembers(Box<StoredMembers>),
+    /// From now on these are the servers to dial and to notify. If this server is among them, it listens where its line says.
+    Connect {
+        /// By rising id.
+        members: Vec<Member>,
+    },
+    /// These lines, and this server's present ones, can each have a majority of their own. If they are its own former ones, it
+    /// waits until most of their voters have changed too. Otherwise it does not follow that server. An operator must be alerted.
+    MembersConflict {
+        /// The server that has the lines, or had them.
+        server: ServerId,
+        /// The lines.
+        lines: Box<Ensemble>,
+    },
     /// This server's file has other members than the ensemble, so that it would count votes wrongly: it takes no part in
     /// elections until it is started with the same lines as the others. An operator must be alerted.
     Uncounted,
-    /// The leader's configuration text, as last seen (Q39, Q55).
+    /// Without `reconfigEnabled`: the leader's configuration text, as last seen (Q39, Q55).
     ConfigSeen {
         /// The text (Q60).
         text: Bytes,

@@ -7,14 +7,9 @@
 //! An election decides nothing that matters for safety: the winner must still win a quorum's promise in discovery
 //! and a quorum's disks in synchronisation. It decides how soon.
 
-use crate::{
-    config::Config,
-    effect::Effect,
-    quorum::{Quorum, Voters},
-    refused::RefusedLeaders,
-};
-use bytes::Bytes;
+use crate::{config::Config, effect::Effect, membership::Membership, refused::RefusedLeaders};
 use std::collections::{BTreeMap, BTreeSet};
+use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 
 /// A candidate and its credentials.
@@ -35,9 +30,9 @@ impl Vote {
 
     /// Whether this candidate is preferred to that one: later epoch, then more history, then larger id; never one
     /// that may not be elected (Q20, `totalOrderPredicate`).
-    fn beats(&self, other: &Self, quorum: &Quorum) -> bool {
+    fn beats(&self, other: &Self, members: &Membership) -> bool {
         let key = |vote: &Self| (vote.peer_epoch, vote.zxid, vote.leader);
-        quorum.electable(self.leader) && key(self) > key(other)
+        members.is_electable(self.leader) && key(self) > key(other)
     }
 }
 
@@ -99,12 +94,14 @@ pub(crate) struct Pauses {
 /// The first interval between the notifications of such an observer, milliseconds: about what an election takes.
 const URGENT_INTERVAL_MS: u64 = 10;
 
+/// A server that takes no part in the election is not answered twice within so many milliseconds. Two servers that each take the
+/// other for such a one would answer one another without a pause.
+const ANSWER_INTERVAL_MS: u64 = 5;
+
 /// What a round rests on, whatever its state.
 pub(crate) struct ElectionContext<'a> {
     pub(crate) config: &'a Config,
-    pub(crate) quorum: &'a Quorum,
-    /// The text that travels with each notification.
-    pub(crate) config_text: &'a Bytes,
+    pub(crate) members: &'a Membership,
     /// Peers with a live election link.
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
     /// Leaders that this server would not follow: it does not vote for them.
@@ -128,6 +125,8 @@ pub(crate) struct Election {
     silent_until_ms: u64,
     resend_at_ms: u64,
     resend_interval_ms: u64,
+    /// When servers that take no part were answered last.
+    answered_ms: BTreeMap<ServerId, u64>,
 }
 
 impl Election {
@@ -154,6 +153,7 @@ impl Election {
             silent_until_ms: if now_ms < pauses.silent_until_ms { pauses.silent_until_ms } else { 0 },
             resend_at_ms: now_ms + resend_interval_ms,
             resend_interval_ms,
+            answered_ms: BTreeMap::new(),
         };
         if !election.is_silent(now_ms) {
             election.propose(own, context, effects);
@@ -187,7 +187,7 @@ impl Election {
             election_epoch: self.clock,
             peer_epoch: self.proposal.peer_epoch,
             version: Notification::VERSION,
-            config: Some(context.config_text.clone()),
+            config: Some(context.members.vote_text().clone()),
         }
     }
 
@@ -201,14 +201,12 @@ impl Election {
             state: ServerState::Looking,
             version: Notification::VERSION,
         };
-        if context.quorum.place(context.config.server).is_some() {
-            self.received.insert(context.config.server, own_vote);
-        }
+        self.received.insert(context.config.server, own_vote);
         self.broadcast(context, effects);
     }
 
     fn broadcast(&self, context: &ElectionContext<'_>, effects: &mut Vec<Effect>) {
-        for &to in context.quorum.voters().iter().filter(|voter| **voter != context.config.server) {
+        for to in context.members.participants().into_iter().filter(|voter| *voter != context.config.server) {
             effects.push(Effect::Notify { to, notification: self.notification(context) });
         }
     }
@@ -245,14 +243,16 @@ impl Election {
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
         if self.is_silent(now_ms) {
-            if context.quorum.place(from).is_some() && notification.state == ServerState::Looking {
+            if context.members.takes_part(from) && notification.state == ServerState::Looking {
                 self.clock = self.clock.max(notification.election_epoch);
             }
             return None;
         }
-        if context.quorum.place(from).is_none() {
+        if !context.members.takes_part(from) {
             // A non-voter only asks for the leader (Q25), and needs no reply once it has found one.
-            if notification.state == ServerState::Looking {
+            self.answered_ms.retain(|_, at_ms| now_ms < *at_ms + ANSWER_INTERVAL_MS);
+            if notification.state == ServerState::Looking && !self.answered_ms.contains_key(&from) {
+                self.answered_ms.insert(from, now_ms);
                 effects.push(Effect::Notify { to: from, notification: self.notification(context) });
             }
             return None;
@@ -262,18 +262,20 @@ impl Election {
             ServerState::Looking => {
                 if received.election_epoch < self.clock {
                     // It catches up with the round; an observer's vote would only be answered in turn.
-                    if context.quorum.place(context.config.server).is_some() {
+                    if context.members.takes_part(context.config.server) {
                         effects.push(Effect::Notify { to: from, notification: self.notification(context) });
                     }
                     return None;
                 }
-                context.quorum.place(received.vote.leader)?;
-                self.receive_looking(from, received, now_ms, context, effects)
+                context
+                    .members
+                    .takes_part(received.vote.leader)
+                    .then(|| self.receive_looking(from, received, now_ms, context, effects))?
             }
-            ServerState::Following | ServerState::Leading => {
-                context.quorum.place(received.vote.leader)?;
-                self.receive_settled(from, received, now_ms, context)
-            }
+            ServerState::Following | ServerState::Leading => context
+                .members
+                .takes_part(received.vote.leader)
+                .then(|| self.receive_settled(from, received, now_ms, context))?,
             ServerState::Observing => None,
         }
     }
@@ -295,9 +297,9 @@ impl Election {
         if received.election_epoch > self.clock {
             self.clock = received.election_epoch;
             self.received.clear();
-            let is_better = is_followed && received.vote.beats(&self.own, context.quorum);
+            let is_better = is_followed && received.vote.beats(&self.own, context.members);
             self.propose(if is_better { received.vote } else { self.own }, context, effects);
-        } else if is_followed && received.vote.beats(&self.proposal, context.quorum) {
+        } else if is_followed && received.vote.beats(&self.proposal, context.members) {
             self.propose(received.vote, context, effects);
         } else if is_first_vote && received.vote != self.proposal && self.own != Vote::NONE {
             // It may still have followed the old leader when the first notification arrived, and dropped it.
@@ -313,32 +315,23 @@ impl Election {
         if self.own.zxid == Zxid(-1) {
             return None;
         }
-        let agreeing = self.supporters(context);
-        if !context.quorum.decides(agreeing) {
+        let agrees = |voter| {
+            self.received
+                .get(&voter)
+                .is_some_and(|theirs| theirs.vote == self.proposal && theirs.election_epoch == self.clock)
+        };
+        if !is_elected(self.proposal.leader, agrees, context) {
             self.finalize_at_ms = None;
             return None;
         }
-        let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
-        let unanimous = context.quorum.voters().iter().enumerate().all(|(place, voter)| {
-            agreeing.has(place) || (*voter != context.config.server && !context.peers_up.contains(voter))
+        let unanimous = context.members.voters().into_iter().all(|voter| {
+            agrees(voter) || (voter != context.config.server && !context.peers_up.contains(&voter))
         });
+        let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
         if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
             return Some(Elected { vote: self.proposal, election_epoch: self.clock });
         }
         None
-    }
-
-    fn supporters(&self, context: &ElectionContext<'_>) -> Voters {
-        let mut set = Voters::NONE;
-        for (voter, received) in &self.received {
-            if received.vote == self.proposal
-                && received.election_epoch == self.clock
-                && let Some(place) = context.quorum.place(*voter)
-            {
-                set = set.with(place);
-            }
-        }
-        set
     }
 
     /// A voter that is not looking names its leader. Join if a quorum does, and the leader itself confirms that it leads:
@@ -385,20 +378,29 @@ impl Election {
         received: ReceivedVote,
         context: &ElectionContext<'_>,
     ) -> bool {
-        let mut set = Voters::NONE;
-        for (voter, vote) in votes {
-            if received.agrees(vote)
-                && let Some(place) = context.quorum.place(*voter)
-            {
-                set = set.with(place);
-            }
-        }
+        let agrees = |voter| votes.get(&voter).is_some_and(|vote| received.agrees(vote));
         let leader_confirms = if received.vote.leader == context.config.server {
             self.clock == received.election_epoch
         } else {
             votes.get(&received.vote.leader).is_some_and(|vote| vote.state == ServerState::Leading)
         };
-        context.quorum.decides(set) && leader_confirms
+        leader_confirms && is_elected(received.vote.leader, agrees, context)
+    }
+}
+
+/// Whether the voters for which `agrees` holds are enough. To lead, a server needs the quorum of its pending configuration too, in
+/// which an observer cannot promise yet. To follow it does not:
+///
+/// 1. The leader of {1, 2, 3} logs a change to five, and dies. 2 and 3 never saw it, and elect 2.
+/// 2. 1 comes back. With itself there are not three of five that follow 2, so it would look for ever, as Apache's does.
+fn is_elected(leader: ServerId, agrees: impl Fn(ServerId) -> bool, context: &ElectionContext<'_>) -> bool {
+    let members = context.members;
+    if leader == context.config.server {
+        members.is_electable(leader) && members.decides(|voter| agrees(voter) && !members.observes(voter))
+    } else if Mutation::JoinNeedsBothQuorums.is_on() {
+        members.decides(agrees)
+    } else {
+        !members.conflicts_with(leader) && members.is_committed_quorum(agrees)
     }
 }
 
@@ -409,8 +411,7 @@ mod tests {
 
     struct Fixture {
         config: Config,
-        quorum: Quorum,
-        text: Bytes,
+        members: Membership,
         peers_up: BTreeSet<ServerId>,
         refused: RefusedLeaders,
         effects: Vec<Effect>,
@@ -419,11 +420,9 @@ mod tests {
     impl Fixture {
         fn new(server: i64, voters: usize) -> Self {
             let lines: String = (1..=voters).map(|id| format!("server.{id}=h:1:2\n")).collect();
-            let ensemble = Ensemble::parse(&lines).unwrap();
             Self {
-                quorum: Quorum::new(&ensemble).unwrap(),
-                config: Config::new(ServerId(server), ensemble),
-                text: Bytes::from_static(b"version=0"),
+                members: members(server, &lines),
+                config: Config::new(ServerId(server), Ensemble::parse(&lines).unwrap()),
                 peers_up: (1..=voters as i64).map(ServerId).filter(|id| id.0 != server).collect(),
                 refused: RefusedLeaders::default(),
                 effects: Vec::new(),
@@ -433,8 +432,7 @@ mod tests {
         fn with<R>(&mut self, act: impl FnOnce(&ElectionContext<'_>, &mut Vec<Effect>) -> R) -> R {
             let context = ElectionContext {
                 config: &self.config,
-                quorum: &self.quorum,
-                config_text: &self.text,
+                members: &self.members,
                 peers_up: &self.peers_up,
                 refused: &self.refused,
             };
@@ -467,6 +465,11 @@ mod tests {
         }
     }
 
+    fn members(server: i64, lines: &str) -> Membership {
+        let config = Config::new(ServerId(server), Ensemble::parse(lines).unwrap());
+        Membership::new(&config, None, Zxid::ZERO, &mut Vec::new()).unwrap()
+    }
+
     fn vote(leader: i64, zxid: i64, epoch: i64) -> Vote {
         Vote { leader: ServerId(leader), zxid: Zxid(zxid), peer_epoch: Epoch(epoch) }
     }
@@ -492,13 +495,13 @@ mod tests {
         let order = [vote(3, 9, 1), vote(1, 2, 2), vote(2, 2, 2), vote(1, 3, 2)];
         for (low, one) in order.iter().enumerate() {
             for (high, other) in order.iter().enumerate() {
-                assert_eq!(other.beats(one, &fixture.quorum), high > low);
+                assert_eq!(other.beats(one, &fixture.members), high > low);
             }
         }
-        assert!(order[0].beats(&Vote::NONE, &fixture.quorum));
-        assert!(!vote(9, 99, 99).beats(&order[0], &fixture.quorum), "not a member");
+        assert!(order[0].beats(&Vote::NONE, &fixture.members));
+        assert!(!vote(9, 99, 99).beats(&order[0], &fixture.members), "not a member");
         let text = "server.1=h:1:2\nserver.2=h:1:2\nserver.3=h:1:2\ngroup.1=1:2:3\nweight.3=0";
-        let weighed = Quorum::new(&Ensemble::parse(text).unwrap()).unwrap();
+        let weighed = members(1, text);
         assert!(!vote(3, 9, 9).beats(&order[0], &weighed), "of no weight");
         assert!(vote(2, 9, 9).beats(&order[0], &weighed));
     }

@@ -61,9 +61,9 @@ pub enum Event {
         /// Its zxid.
         zxid: Zxid,
     },
-    /// A transaction that changes the ensemble's members was appended to the log, or is there already.
+    /// Right after [`Event::Installed`]: the snapshot has this configuration in `/zookeeper/config`.
     Members {
-        /// The configuration that it makes (Q60).
+        /// The text (Q60).
         text: Bytes,
     },
     /// To send the records above `floor` is cheaper than to send a snapshot (`snapshotSizeFactor`, Q49). Before the first

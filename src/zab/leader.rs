@@ -9,10 +9,9 @@ use crate::{
     event::LinkId,
     member::{Outcome, Replica},
     progress::{Progress, Stage},
-    quorum::Voters,
-    tally::Tally,
+    tally::Acknowledgements,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
@@ -24,16 +23,18 @@ mod broadcast;
 mod establish;
 mod learners;
 mod lease;
+mod reconfig;
 mod syncs;
 mod timeouts;
 
+use reconfig::ProposedChange;
 use syncs::PendingSync;
 pub use syncs::PingRound;
 
 /// Links that a leader holds at once: every voter twice over (one link dying, one coming) and hundreds of observers.
 pub(crate) const LINKS_MAX: usize = 1024;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
     Discovery(Discovery),
     /// A quorum promised. The own history must be durable before currentEpoch vouches for it.
@@ -65,11 +66,12 @@ pub(crate) struct Leading {
     phase_since_ms: u64,
     /// The epoch; 0 until discovery has found it.
     epoch: Epoch,
-    own_place: usize,
+    me: ServerId,
     /// Voters whose last vote was for another leader or a later round, and that have not connected since.
-    elsewhere: Voters,
+    elsewhere: BTreeSet<ServerId>,
     links: BTreeMap<LinkId, Progress>,
-    tally: Tally,
+    acks: Acknowledgements,
+    change: Option<ProposedChange>,
     /// The syncs of learners, oldest first.
     pending_syncs: VecDeque<PendingSync>,
     /// The stamp of the last PING (`lease.rs`), and that of the last one that a quorum has answered. 0 before the first.
@@ -92,15 +94,16 @@ impl Leading {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> (Self, Outcome) {
-        let own_place = member.place.expect("only voters are elected");
+        let me = member.config.server;
         let mut leading = Self {
-            phase: Phase::Discovery(Discovery::new()),
+            phase: Phase::Discovery(Discovery::new(member.members.last_epoch())),
             phase_since_ms: now_ms,
             epoch: Epoch(0),
-            own_place,
-            elsewhere: Voters::NONE,
+            me,
+            elsewhere: BTreeSet::new(),
             links: BTreeMap::new(),
-            tally: Tally::new(&member.quorum),
+            acks: Acknowledgements::default(),
+            change: None,
             pending_syncs: VecDeque::new(),
             ping_stamp: 0,
             confirmed_stamp: 0,
@@ -109,7 +112,7 @@ impl Leading {
             looked_ms: now_ms,
             pinged_ms: None,
         };
-        let outcome = leading.introduced(member, Some(own_place), member.accepted_epoch, now_ms, effects);
+        let outcome = leading.introduced(member, Some(me), member.accepted_epoch, now_ms, effects);
         if outcome.is_err() {
             return (leading, outcome);
         }
@@ -140,12 +143,14 @@ impl Leading {
             .count()
     }
 
-    pub(crate) fn learners(&self) -> Learners {
+    pub(crate) fn learners(&self, member: &Replica) -> Learners {
         let synced = || self.links.values().filter(|progress| progress.stage == Stage::Active);
         Learners {
             connected: self.links.len(),
             synced_non_voting_followers: synced()
-                .filter(|progress| progress.is_follower() && progress.place.is_none())
+                .filter(|progress| {
+                    progress.is_follower() && !progress.server.is_some_and(|id| member.members.votes(id))
+                })
                 .count(),
             synced_observers: synced().filter(|progress| !progress.is_follower()).count(),
             pending_syncs: self.pending_syncs.len(),
@@ -172,31 +177,32 @@ impl Leading {
         from: ServerId,
         notification: &Notification,
     ) -> bool {
-        let Some(place) = member.quorum.place(from) else { return false };
-        if place == self.own_place {
+        if from == self.me || !member.members.votes(from) {
             return false;
         }
         // A server that looks in a later round does not count this server's vote.
         let has_gone_on =
             notification.state == ServerState::Looking && notification.election_epoch > member.election_epoch;
         let is_elsewhere = notification.leader != member.config.server || has_gone_on;
-        self.elsewhere =
-            if is_elsewhere { self.elsewhere.with(place) } else { self.elsewhere.without(place) };
-        let voters = member.quorum.voters();
+        if is_elsewhere {
+            self.elsewhere.insert(from);
+        } else {
+            self.elsewhere.remove(&from);
+        }
         // Then one without a link is taken for dead. Not before: within a round Apache's servers replace their links.
-        let is_alive = |place: usize| {
+        let is_alive = |voter| {
             !has_gone_on
-                || place == self.own_place
-                || member.peers_up.contains(&voters[place])
-                || self.is_connected(place)
+                || voter == self.me
+                || member.peers_up.contains(&voter)
+                || self.follower(voter).is_some()
         };
-        let places = (0..voters.len()).filter(|place| !self.elsewhere.has(*place) && is_alive(*place));
-        let left = places.fold(Voters::NONE, Voters::with);
-        is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.quorum.decides(left)
+        let is_left = |voter| !self.elsewhere.contains(&voter) && is_alive(voter);
+        is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.members.decides(is_left)
     }
 
-    fn is_connected(&self, place: usize) -> bool {
-        self.links.values().any(|progress| progress.place == Some(place))
+    /// The link of a server that has connected as a follower.
+    fn follower(&self, server: ServerId) -> Option<&Progress> {
+        self.links.values().find(|progress| progress.follower() == Some(server))
     }
 
     // Links
@@ -222,10 +228,10 @@ impl Leading {
     /// Drops everything that rests on a link, its acknowledgements above all: see `tally.rs`.
     fn forget(&mut self, link: LinkId) -> bool {
         let Some(progress) = self.links.remove(&link) else { return false };
-        if let Some(place) = progress.place
+        if let Some(server) = progress.follower()
             && !Mutation::AcksOutliveLink.is_on()
         {
-            self.tally.forget(place);
+            self.acks.forget(server);
         }
         self.pending_syncs.retain(|sync| sync.link != link);
         true
@@ -235,6 +241,11 @@ impl Leading {
         for (link, _) in std::mem::take(&mut self.links) {
             effects.push(Effect::Close { link, because });
         }
+    }
+
+    /// Gives up the links on which a packet that names the successor may still be queued. Their learners close them.
+    pub(crate) fn take_live_links(&mut self) -> Vec<LinkId> {
+        self.links.extract_if(.., |_, progress| progress.is_live()).map(|(link, _)| link).collect()
     }
 
     pub(crate) fn packet(
@@ -270,6 +281,8 @@ impl Leading {
             }
             // The learner's answer to UPTODATE carries nothing new.
             (Stage::Active, Packet::Ack { zxid }) if zxid.counter() == 0 => {}
+            // It was sent before a reconfig made an observer of this follower.
+            (Stage::Active, Packet::Ack { .. }) if progress.observer => {}
             (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, now_ms, effects),
             (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
                 if let Some(data) = touched {
@@ -299,7 +312,7 @@ impl Leading {
         match self.phase {
             Phase::Flushing => self.try_save_current(member, effects),
             Phase::Established => {
-                self.tally.raise(self.own_place, member.tail.durable());
+                self.acks.raise(self.me, member.tail.durable());
                 return self.try_commit(member, effects);
             }
             Phase::Discovery(_) | Phase::SavingCurrent | Phase::Synchronising => {}
@@ -315,9 +328,10 @@ impl Leading {
 
     pub(crate) fn check(&self, member: &Replica) {
         if self.is_established() {
+            // Too dear for each event of a server.
+            let is_checked = cfg!(any(debug_assertions, feature = "mutations")) && !Mutation::is_any_on();
             assert!(
-                member.committed >= self.tally.agreed(&member.quorum).unwrap_or_default()
-                    || Mutation::is_any_on()
+                !is_checked || Some(member.committed) >= member.members.reached(|voter| self.acks.of(voter))
             );
             assert!(member.current_epoch == self.epoch);
         }

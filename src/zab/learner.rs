@@ -9,6 +9,7 @@ use crate::{
     extensions::{RECORDS_MOVES_VERSION, SUSPENSION_MS_MAX},
     member::{Outcome, Replica},
 };
+use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
@@ -16,6 +17,8 @@ use zkfast_wire::{
     quorum::{ForwardedRequest, LEASE_SESSION, LearnerInfo, ZKFAST_PROTOCOL_VERSION},
     vote::ServerState,
 };
+
+mod reconfig;
 
 /// Unanswered lease requests at most. With more the lease is over for all but very long sessions anyway.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -50,12 +53,16 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct Learner {
     leader: ServerId,
+    /// Whether it is an observer on this link.
+    observes: bool,
     link: Option<LinkId>,
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
     epoch: Epoch,
     /// Whether the leader records session moves in its log.
     records_moves: bool,
+    /// The version of the configuration in NEWLEADER, until the epoch is known to be established.
+    announced: Option<i64>,
     started_ms: u64,
     received_ms: u64,
     /// From when each unanswered lease request would count, oldest first.
@@ -63,14 +70,16 @@ pub(crate) struct Learner {
 }
 
 impl Learner {
-    pub(crate) fn start(leader: ServerId, now_ms: u64, effects: &mut Vec<Effect>) -> Self {
+    pub(crate) fn start(leader: ServerId, observes: bool, now_ms: u64, effects: &mut Vec<Effect>) -> Self {
         effects.push(Effect::Dial { leader });
         Self {
             leader,
+            observes,
             link: None,
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),
             records_moves: false,
+            announced: None,
             started_ms: now_ms,
             received_ms: now_ms,
             lease_requests: VecDeque::new(),
@@ -79,6 +88,10 @@ impl Learner {
 
     pub(crate) const fn leader(&self) -> ServerId {
         self.leader
+    }
+
+    pub(crate) const fn observes(&self) -> bool {
+        self.observes
     }
 
     pub(crate) const fn epoch(&self) -> Epoch {
@@ -97,7 +110,8 @@ impl Learner {
     /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
     pub(crate) fn keeps_connections(&self, member: &Replica, because: Trouble) -> bool {
         let is_enabled = self.records_moves && member.extensions.keeps_connections;
-        is_enabled && matches!(because, Trouble::LinkDown | Trouble::Silent)
+        let has_successor = because == Trouble::Reconfigured && member.successor != Some(self.leader);
+        is_enabled && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent))
     }
 
     // Connecting
@@ -121,10 +135,10 @@ impl Learner {
         let packet = Packet::LearnerInfo(LearnerInfo {
             server: Some(member.config.server),
             protocol_version: ZKFAST_PROTOCOL_VERSION,
-            // Of the own file: a leader of Apache's refuses a version above its own. What else this server has
+            // The committed one: a leader of Apache's refuses a version above its own. What else this server has
             // seen may be a change, or an epoch, that was never committed.
-            config_version: member.config.ensemble.version,
-            observer: member.place.is_none(),
+            config_version: member.members.committed().version,
+            observer: self.observes,
             accepted_epoch: member.accepted_epoch,
         });
         effects.push(Effect::Send { link, packet });
@@ -192,7 +206,7 @@ impl Learner {
             return Ok(());
         }
         self.received_ms = now_ms;
-        match &mut self.stage {
+        match self.stage {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, protocol_version } => {
                     self.records_moves = protocol_version == RECORDS_MOVES_VERSION;
@@ -203,25 +217,21 @@ impl Learner {
             Stage::AwaitPlan => self.plan(member, packet, now_ms, effects),
             Stage::CatchingUp(catch_up) => match packet {
                 Packet::NewLeader { epoch, config } if epoch == self.epoch => {
-                    let catch_up = *catch_up;
                     if let Some(text) = config {
-                        member.see_members(&text, effects);
-                        effects.push(Effect::ConfigSeen { text });
+                        self.announced = member.members.announce(&text, effects);
+                        if !member.members.is_dynamic() {
+                            effects.push(Effect::ConfigSeen { text });
+                        }
                     }
                     self.new_leader(member, catch_up, effects)
                 }
-                packet => Self::history(self.epoch, catch_up, member, packet, effects),
+                packet => self.history(member, packet, effects),
             },
             Stage::AwaitUpToDate(catch_up) => match packet {
-                Packet::UpToDate => {
-                    let catch_up = *catch_up;
-                    self.up_to_date(member, catch_up, effects)
-                }
-                packet => Self::history(self.epoch, catch_up, member, packet, effects),
+                Packet::UpToDate => self.up_to_date(member, catch_up, effects),
+                packet => self.history(member, packet, effects),
             },
-            Stage::Flushing { catch_up, .. } | Stage::SavingCurrent(catch_up) => {
-                Self::history(self.epoch, catch_up, member, packet, effects)
-            }
+            Stage::Flushing { .. } | Stage::SavingCurrent(_) => self.history(member, packet, effects),
             Stage::Active { .. } => self.live(member, packet, effects),
             Stage::Dialling { .. }
             | Stage::SavingAccepted { .. }
@@ -247,8 +257,14 @@ impl Learner {
             return Err(member.refuse((self.leader, epoch), Zxid::new(epoch, 0), now_ms, effects));
         }
         if epoch < member.accepted_epoch {
-            if member.place.is_some() || epoch < member.current_epoch {
+            if epoch < member.current_epoch || !self.observes && member.members.votes(member.config.server) {
                 return Err(Trouble::OldEpoch);
+            }
+            if !self.observes {
+                // A reconfig could make its acknowledgements count.
+                self.observes = true;
+                self.reconnect(Trouble::OldEpoch, now_ms, effects);
+                return Ok(());
             }
             // Nobody counts on an observer's promise (deviation: Apache's stays outside until an epoch overtakes it). The
             // leader of the epoch that it accepted may never have been established, and this one leads for years.
@@ -336,6 +352,7 @@ impl Learner {
                     self.stage = Stage::CatchingUp(CatchUp::from(zxid));
                     return Ok(());
                 }
+                member.members.truncate(zxid, effects);
                 effects.push(Effect::Truncate { zxid });
             }
             // No history of this epoch's leader ends in a later one.
@@ -355,9 +372,13 @@ impl Learner {
         if std::mem::replace(&mut member.needs_snapshot, true) {
             return Err(Trouble::NeedsSnapshot);
         }
-        effects.push(Effect::Close { link: self.expect_link(), because: Trouble::NeedsSnapshot });
-        *self = Self::start(self.leader, now_ms, effects);
+        self.reconnect(Trouble::NeedsSnapshot, now_ms, effects);
         Ok(())
+    }
+
+    fn reconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
+        effects.push(Effect::Close { link: self.expect_link(), because });
+        *self = Self::start(self.leader, self.observes, now_ms, effects);
     }
 
     pub(crate) fn truncated(&mut self, member: &mut Replica, done: Zxid, now_ms: u64) {
@@ -370,12 +391,18 @@ impl Learner {
         }
     }
 
-    pub(crate) fn installed(&mut self, member: &mut Replica, done: Zxid, now_ms: u64) {
+    pub(crate) fn installed(
+        &mut self,
+        member: &mut Replica,
+        done: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Stage::Installing { zxid } = self.stage
             && zxid == done
         {
             self.received_ms = now_ms;
-            member.install(zxid);
+            member.install(zxid, effects);
             self.stage = Stage::CatchingUp(CatchUp::from(zxid));
         }
     }
@@ -396,23 +423,33 @@ impl Learner {
         }
     }
 
-    fn history(
-        epoch: Epoch,
-        catch_up: &mut CatchUp,
-        member: &mut Replica,
-        packet: Packet,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    fn history(&mut self, member: &mut Replica, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
+        if let Packet::Proposal { zxid, .. }
+        | Packet::Inform { zxid, .. }
+        | Packet::InformAndActivate { zxid, .. } = packet
+            && zxid.epoch() == self.epoch
+        {
+            // Only an established leader orders anything.
+            self.activate_announced(member, effects)?;
+        }
+        let designated = reconfig::designated(&packet);
+        let (Stage::CatchingUp(catch_up)
+        | Stage::Flushing { catch_up, .. }
+        | Stage::SavingCurrent(catch_up)
+        | Stage::AwaitUpToDate(catch_up)) = &mut self.stage
+        else {
+            unreachable!("history comes between the plan and UPTODATE")
+        };
         match packet {
             Packet::Proposal { zxid, .. }
             | Packet::Inform { zxid, .. }
             | Packet::InformAndActivate { zxid, .. }
-                if zxid.epoch() > epoch =>
+                if zxid.epoch() > self.epoch =>
             {
                 Err(Trouble::OutOfPhase)
             }
             // INFORM commits without a quorum's acknowledgement: a voter must not accept it.
-            Packet::Inform { .. } | Packet::InformAndActivate { .. } if member.place.is_some() => {
+            Packet::Inform { .. } | Packet::InformAndActivate { .. } if !self.observes => {
                 Err(Trouble::OutOfPhase)
             }
             Packet::Proposal { zxid, record } => catch_up.proposal(member, zxid, record, effects),
@@ -425,6 +462,12 @@ impl Learner {
             // An Apache leader pings from NEWLEADER on; its own learners do not answer before UPTODATE.
             Packet::Ping { .. } => Ok(()),
             _ => Err(Trouble::OutOfPhase),
+        }?;
+        match designated {
+            Some((zxid, designated)) if member.members.logged_zxid() == Some(zxid) => {
+                self.activate(member, designated, effects)
+            }
+            _ => Ok(()),
         }
     }
 
@@ -498,12 +541,14 @@ impl Learner {
             // History that was not called committed is none.
             return Err(Trouble::Gap);
         }
+        self.activate_announced(member, effects)?;
+        self.check_role(member)?;
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
         member.commit(committed, effects);
         // Notifications carry this epoch from now on, not the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
         member.followed = Some((self.leader, self.epoch));
-        let service = if member.place.is_some() { Service::Following } else { Service::Observing };
+        let service = if self.observes { Service::Observing } else { Service::Following };
         // The link broke and the epoch goes on: its leader may have ordered, or may yet order, what it was asked over the
         // old link, so nothing of it may be asked again.
         let is_same_epoch = member.suspended.take().is_some_and(|(epoch, _)| epoch == self.epoch);
@@ -520,7 +565,7 @@ impl Learner {
     fn acknowledge(&mut self, member: &Replica, durable: Zxid, effects: &mut Vec<Effect>) {
         let link = self.link;
         let Stage::Active { acked } = &mut self.stage else { return };
-        if member.place.is_none() || durable <= *acked {
+        if self.observes || durable <= *acked {
             return;
         }
         let link = link.expect("every stage after Dialling has a link");
@@ -537,7 +582,7 @@ impl Learner {
     // Broadcast
 
     fn live(&mut self, member: &mut Replica, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
-        let observer = member.place.is_none();
+        let observer = self.observes;
         match packet {
             Packet::Proposal { zxid, .. }
             | Packet::Inform { zxid, .. }
@@ -553,14 +598,15 @@ impl Learner {
                 }
                 Ok(())
             }
-            Packet::Commit { zxid } | Packet::CommitAndActivate { zxid, .. } if !observer => {
-                self.commit(member, zxid, effects)
+            Packet::Commit { zxid } if !observer => self.commit(member, zxid, self.leader, effects),
+            Packet::CommitAndActivate { zxid, designated } if !observer => {
+                self.commit(member, zxid, designated, effects)
             }
-            Packet::Inform { zxid, record } | Packet::InformAndActivate { zxid, record, .. } if observer => {
-                if zxid > member.tail.appended() {
-                    take_in(member, zxid, record, effects)?;
-                }
-                self.commit(member, zxid, effects)
+            Packet::Inform { zxid, record } if observer => {
+                self.inform(member, (zxid, record), self.leader, effects)
+            }
+            Packet::InformAndActivate { zxid, designated, record } if observer => {
+                self.inform(member, (zxid, record), designated, effects)
             }
             // An Apache leader sends observers none; older ones may.
             Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
@@ -584,8 +630,29 @@ impl Learner {
         }
     }
 
-    /// `FollowerProcessCOMMIT`: the head of what is pending, and nothing else (Q33).
-    fn commit(&self, member: &mut Replica, zxid: Zxid, effects: &mut Vec<Effect>) -> Outcome {
+    /// An observer has the record already if it was a follower when that was proposed.
+    fn inform(
+        &mut self,
+        member: &mut Replica,
+        (zxid, record): (Zxid, Bytes),
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if zxid > member.tail.appended() {
+            take_in(member, zxid, record, effects)?;
+        }
+        self.commit(member, zxid, designated, effects)
+    }
+
+    /// `FollowerProcessCOMMIT`: the head of what is pending, and nothing else (Q33). `designated` leads on if that is a reconfig.
+    #[inline]
+    fn commit(
+        &mut self,
+        member: &mut Replica,
+        zxid: Zxid,
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
         if member.tail.after(member.committed) != Some(zxid) {
             return Err(Trouble::Gap);
         }
@@ -594,8 +661,10 @@ impl Learner {
             member.committed = zxid;
             return Ok(());
         }
+        let is_change = member.members.logged_zxid() == Some(zxid);
+        let outcome = if is_change { self.activate(member, designated, effects) } else { Ok(()) };
         member.commit(zxid, effects);
-        Ok(())
+        outcome
     }
 
     // Clients

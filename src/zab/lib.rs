@@ -1,7 +1,7 @@
 //! The order: Zab, ZooKeeper's atomic broadcast, as a pure state machine.
 //!
 //! [`Node::step`] takes what happened (an [`Event`]) and returns what must be done about it (a list of [`Effect`]s). This
-//! crate knows no socket, file, clock, thread or random number, and it never decodes a transaction: it orders bytes.
+//! crate knows no socket, file, clock, thread or random number, and it decodes no transaction but a reconfig: it orders bytes.
 //! Durability is an event, not an assumption: nothing is acknowledged before [`Event::Durable`] reports it. That is why
 //! the simulator can run this very code through years of crashes in minutes.
 #![forbid(unsafe_code)]
@@ -19,7 +19,7 @@ mod extensions;
 mod leader;
 mod learner;
 mod member;
-mod members;
+mod membership;
 pub mod node;
 mod progress;
 pub mod quorum;
@@ -31,11 +31,11 @@ pub mod tally;
 pub use config::{Config, ProtocolKeys, RecoveredHistory};
 #[doc(hidden)]
 pub use deprecated::{mutation, mutation::Mutation};
-pub use effect::{Effect, EpochFile, Service, Trouble};
+pub use effect::{Effect, EpochFile, Service, StoredMembers, Trouble};
 pub use event::{Event, LinkId};
 pub use extensions::{Extensions, SUSPENSION_MS_MAX};
 pub use leader::{Learners, PingRound};
-pub use members::counts_alike;
+pub use membership::{MembersOnDisk, Membership, counts_alike};
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
 pub use tail::Tail;

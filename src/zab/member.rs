@@ -3,18 +3,18 @@
 use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
-    effect::{Effect, EpochFile, Trouble},
+    effect::{Effect, EpochFile, LinkId, Trouble},
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
-    members::Members,
-    quorum::{Quorum, QuorumError, Voters},
+    membership::Membership,
+    quorum::QuorumError,
     refused::RefusedLeaders,
     tail::Tail,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{Epoch, Notification, ServerId, Zxid, txn::new_members, vote::ServerState};
 
 /// The result of an act of a role: an error ends the role.
 pub(crate) type Outcome = Result<(), Trouble>;
@@ -38,10 +38,8 @@ const EXCUSED_OF_OWN_LEADER: u32 = 6;
 pub(crate) struct Replica {
     pub(crate) config: Config,
     pub(crate) extensions: Extensions,
-    pub(crate) quorum: Quorum,
+    pub(crate) members: Membership,
     pub(crate) deadlines: Deadlines,
-    /// This server's place among the voters; `None` observes.
-    pub(crate) place: Option<usize>,
     pub(crate) tail: Tail,
     /// As handed to the disk; nothing is sent before the disk has it.
     pub(crate) accepted_epoch: Epoch,
@@ -87,22 +85,29 @@ pub(crate) struct Replica {
     pub(crate) has_handed_over: bool,
     /// Until then it keeps out of elections.
     silent_until_ms: u64,
-    members: Members,
+    /// It has a pending configuration that cannot be committed, and in this election supports any other candidate.
+    pub(crate) stands_back: bool,
+    /// The server that a reconfig has made the next leader. It takes over without an election (Q68).
+    pub(crate) successor: Option<ServerId>,
+    /// The links of this server's last epoch as a leader that stay open until their learners have read who succeeds it, and
+    /// until when at most.
+    pub(crate) lingering: (Vec<LinkId>, u64),
 }
 
 impl Replica {
-    pub(crate) fn new(config: Config, recovered: RecoveredHistory) -> Result<Self, QuorumError> {
-        let quorum = Quorum::new(&config.ensemble)?;
+    pub(crate) fn new(
+        config: Config,
+        recovered: RecoveredHistory,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Self, QuorumError> {
         let (accepted_epoch, current_epoch) = recovered.epochs();
         let replayed = recovered.tail.appended();
         let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
         let is_blank = !config.votes_empty && replayed == Zxid::ZERO;
         Ok(Self {
             is_blank,
-            place: quorum.place(config.server),
-            quorum,
             deadlines: Deadlines::new(&config),
-            members: Members::new(&config.ensemble, config.replaced_members, recovered.members.as_ref()),
+            members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
             config,
             tail: recovered.tail,
             accepted_epoch,
@@ -126,11 +131,15 @@ impl Replica {
             failed_roles: (0, 0),
             has_handed_over: false,
             silent_until_ms: 0,
+            stands_back: false,
+            successor: None,
+            lingering: (Vec::new(), 0),
         })
     }
 
     /// A role begins.
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
+        self.stands_back = false;
         self.failed_roles = (self.failed_roles.0.saturating_add(1), now_ms);
     }
 
@@ -185,7 +194,7 @@ impl Replica {
     /// A voter's own candidature shows which epoch's history it holds.
     pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
         let stands = notification.state == ServerState::Looking && notification.leader == from;
-        if stands && self.quorum.place(from).is_some() {
+        if stands && self.members.votes(from) {
             self.candidate_epochs.insert(from, notification.peer_epoch);
         }
     }
@@ -198,9 +207,7 @@ impl Replica {
 
     /// Whether the other voters that have an election link are a quorum without this server.
     pub(crate) fn are_others_a_quorum(&self) -> bool {
-        let places = self.peers_up.iter().filter_map(|peer| self.quorum.place(*peer));
-        self.quorum
-            .decides(places.filter(|place| Some(*place) != self.place).fold(Voters::NONE, Voters::with))
+        self.members.decides(|voter| voter != self.config.server && self.peers_up.contains(&voter))
     }
 
     /// When the next role may begin.
@@ -210,11 +217,12 @@ impl Replica {
     /// wait 200 ms before each search.) The first new attempt is free: a leader that has just died is replaced by one.
     pub(crate) fn pauses(&self) -> Pauses {
         let hold_until_ms = match self.failed_roles {
+            _ if self.members.is_waiting() => u64::MAX,
             (0 | 1, _) => 0,
             (count, began_ms) => began_ms + (ROLE_PAUSE_MS_MIN << (count - 2).min(16)).min(ROLE_PAUSE_MS_MAX),
         };
         let is_urgent = self.extensions.keeps_connections
-            && self.place.is_none()
+            && !self.members.votes(self.config.server)
             && self.suspended.is_some()
             && self.failed_roles.0 == 0;
         Pauses { hold_until_ms, silent_until_ms: self.silent_until_ms, is_urgent }
@@ -223,58 +231,20 @@ impl Replica {
     pub(crate) fn election_context(&self) -> ElectionContext<'_> {
         ElectionContext {
             config: &self.config,
-            quorum: &self.quorum,
-            config_text: self.members.text(),
+            members: &self.members,
             peers_up: &self.peers_up,
             refused: &self.refused,
         }
     }
 
-    pub(crate) const fn members(&self) -> &Members {
-        &self.members
-    }
-
-    /// A configuration that the leader leads with, or has ordered.
-    pub(crate) fn see_members(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
-        self.update_members(|members| members.take(text), effects);
-    }
-
-    /// Notes the configuration in a voter's notification. Whether this server begins or ceases to vote because of it.
-    pub(crate) fn receive_members(
-        &mut self,
-        from: ServerId,
-        notification: &Notification,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let place = self.quorum.place(from).filter(|place| Some(*place) != self.place);
-        let (Some(place), Some(text)) = (place, &notification.config) else { return false };
-        self.update_members(|members| members.receive(place, text), effects)
-    }
-
-    /// At the start: the disk may already show other members.
-    pub(crate) fn report_abstention(&self, effects: &mut Vec<Effect>) {
-        if self.members.are_uncertain(&self.quorum) {
-            effects.push(Effect::Uncounted);
-        }
-    }
-
-    fn update_members(&mut self, update: impl FnOnce(&mut Members), effects: &mut Vec<Effect>) -> bool {
-        let before = self.members.are_uncertain(&self.quorum);
-        update(&mut self.members);
-        let is_uncertain = self.members.are_uncertain(&self.quorum);
-        if is_uncertain && !before {
-            effects.push(Effect::Uncounted);
-        }
-        before != is_uncertain && self.place.is_some()
-    }
-
     /// The vote that this server stands for itself.
     pub(crate) fn own_vote(&self) -> Vote {
-        if self.place.is_none() {
+        if !self.members.votes(self.config.server) || self.members.observes(self.config.server) {
             return Vote::NONE;
         }
-        let abstains = self.is_blank || self.is_outsider || self.members.are_uncertain(&self.quorum);
-        if self.has_handed_over && !abstains && !Mutation::HandoverToItself.is_on() {
+        let abstains = self.is_blank || self.is_outsider || self.members.abstains();
+        let gives_way = self.stands_back || self.has_handed_over && !Mutation::HandoverToItself.is_on();
+        if gives_way && !abstains {
             // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
             return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Epoch(0) };
         }
@@ -299,7 +269,7 @@ impl Replica {
             election_epoch: self.election_epoch,
             peer_epoch: self.vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(self.members.text().clone()),
+            config: Some(self.members.vote_text().clone()),
         }
     }
 
@@ -319,9 +289,17 @@ impl Replica {
         effects.push(Effect::SaveEpoch { file: EpochFile::Current, epoch });
     }
 
-    pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) {
+    /// Returns the record if it is a reconfig. That counts from here on, committed or not.
+    #[inline]
+    pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) -> Option<Bytes> {
         self.tail.append(zxid);
+        let change = new_members(&record).map(|text| {
+            // First: the log has only the newest configuration, so the one before it must be stored by then.
+            self.members.append(&Bytes::copy_from_slice(text), effects);
+            record.clone()
+        });
         effects.push(Effect::Append { zxid, record });
+        change
     }
 
     pub(crate) fn commit(&mut self, through: Zxid, effects: &mut Vec<Effect>) {
@@ -352,7 +330,8 @@ impl Replica {
     }
 
     /// A snapshot took the place of the history.
-    pub(crate) fn install(&mut self, zxid: Zxid) {
+    pub(crate) fn install(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
+        self.members.truncate(Zxid::ZERO, effects);
         self.tail.replace(zxid);
         self.needs_snapshot = false;
         self.end_divergence();

@@ -10,16 +10,23 @@ use crate::{
     alone::Alone,
     config::{Config, RecoveredHistory},
     effect::{Effect, Trouble},
-    election::{Elected, Election},
+    election::Election,
     event::{Event, LinkId},
     extensions::Extensions,
     leader::{LINKS_MAX, Leading, PingRound},
     learner::Learner,
     member::{Outcome, Replica},
+    membership::Membership,
     quorum::QuorumError,
 };
 use bytes::Bytes;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
+};
+
+mod roles;
+
+use roles::{leave, look, reconsider, take_role};
 
 /// Transactions before the end of an epoch's counter from which on the end is near (S25): more than are under way at once.
 pub const ROLLOVER_MARGIN: u32 = 1 << 20;
@@ -78,6 +85,7 @@ enum MemberState {
 #[derive(Debug)]
 struct Looking {
     election: Election,
+    since_ms: u64,
     parked: Vec<(LinkId, Option<LearnerInfo>)>,
 }
 
@@ -101,8 +109,7 @@ impl Node {
         if config.mutation.is_some() {
             zkfast_mutation::Mutation::choose(config.mutation);
         }
-        let mut member = Box::new(Replica::new(config, recovered)?);
-        member.report_abstention(effects);
+        let mut member = Box::new(Replica::new(config, recovered, effects)?);
         let looking = look(&mut member, Trouble::Started, now_ms, effects);
         Ok(Self { state: State::Member(member, looking) })
     }
@@ -139,11 +146,11 @@ impl Node {
                 established: leading.is_established(),
                 synced_followers: leading.synced_followers(),
             },
-            State::Member(member, MemberState::Learning(learner)) => {
+            State::Member(_, MemberState::Learning(learner)) => {
                 let (leader, active) = (learner.leader(), learner.is_active());
-                match member.place {
-                    Some(_) => Role::Following { leader, active },
-                    None => Role::Observing { leader, active },
+                match learner.observes() {
+                    false => Role::Following { leader, active },
+                    true => Role::Observing { leader, active },
                 }
             }
         }
@@ -152,7 +159,7 @@ impl Node {
     /// The learners of a leader, in numbers; all zero in any other role.
     pub fn learners(&self) -> crate::Learners {
         match &self.state {
-            State::Member(_, MemberState::Leading(leading)) => leading.learners(),
+            State::Member(member, MemberState::Leading(leading)) => leading.learners(member),
             State::Alone(_) | State::Member(..) => crate::Learners::default(),
         }
     }
@@ -197,8 +204,22 @@ impl Node {
     pub fn members_text(&self) -> Bytes {
         match &self.state {
             State::Alone(_) => Bytes::new(),
-            State::Member(member, _) => member.members().text().clone(),
+            State::Member(member, _) => member.members.text(),
         }
+    }
+
+    /// Who votes; `None` on a server alone.
+    pub fn membership(&self) -> Option<&Membership> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => Some(&member.members),
+        }
+    }
+
+    /// Whether this server leads, and with its up-to-date followers is a quorum of `ensemble` (Q63). A driver submits a reconfig only
+    /// if this holds and no configuration is [pending](Membership::pending). The new version is the record's zxid.
+    pub fn has_synced_quorum(&self, ensemble: &Ensemble) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Leading(leading)) if leading.has_synced_quorum(ensemble))
     }
 
     /// The last transaction known to be committed, over restarts too. A driver stores it, when a role has come to stand and
@@ -332,95 +353,6 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
     }
 }
 
-// Roles come and go
-
-/// Opens an election.
-fn look(member: &mut Replica, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) -> MemberState {
-    effects.push(Effect::Look { because });
-    member.has_handed_over = because == Trouble::HandedOver;
-    let own = member.own_vote();
-    let election = Election::start(
-        member.election_epoch,
-        own,
-        member.pauses(),
-        now_ms,
-        &member.election_context(),
-        effects,
-    );
-    let mut looking = Looking { election, parked: Vec::new() };
-    // A single voter needs no other vote.
-    match looking.election.tick(now_ms, &member.election_context(), effects) {
-        Some(elected) => take_role(member, &mut looking, elected, now_ms, effects),
-        None => MemberState::Looking(looking),
-    }
-}
-
-/// Gives up a role.
-fn leave(
-    member: &mut Replica,
-    state: &mut MemberState,
-    because: Trouble,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
-    let (served, suspends, epoch) = match state {
-        MemberState::Looking(looking) => {
-            for (link, _) in std::mem::take(&mut looking.parked) {
-                effects.push(Effect::Close { link, because });
-            }
-            (false, false, member.accepted_epoch)
-        }
-        MemberState::Leading(leading) => {
-            leading.close_all(because, effects);
-            let suspends = because == Trouble::Rollover
-                || because == Trouble::HandedOver && member.extensions.keeps_connections;
-            (leading.is_established(), suspends, member.accepted_epoch)
-        }
-        MemberState::Learning(learner) => {
-            if let Some(link) = learner.link() {
-                effects.push(Effect::Close { link, because });
-            }
-            let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
-            let suspends = learner.keeps_connections(member, because)
-                || is_near_rollover && because == Trouble::LinkDown;
-            (learner.is_active(), suspends, learner.epoch())
-        }
-    };
-    if served {
-        member.note_served();
-        member.suspended = suspends.then_some((epoch, now_ms));
-        effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
-    }
-    *state = look(member, because, now_ms, effects);
-}
-
-/// The election is over.
-fn take_role(
-    member: &mut Replica,
-    looking: &mut Looking,
-    elected: Elected,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> MemberState {
-    member.vote = elected.vote;
-    member.election_epoch = elected.election_epoch;
-    member.begin_role(now_ms);
-    let parked = std::mem::take(&mut looking.parked);
-    if elected.vote.leader == member.config.server {
-        return match Leading::start(member, parked, now_ms, effects) {
-            (leading, Ok(())) => MemberState::Leading(leading),
-            (mut leading, Err(because)) => {
-                leading.close_all(because, effects);
-                look(member, because, now_ms, effects)
-            }
-        };
-    }
-    for (link, _) in parked {
-        effects.push(Effect::Close { link, because: Trouble::NotLeading });
-    }
-    MemberState::Learning(Learner::start(elected.vote.leader, now_ms, effects))
-}
-
 // Events
 
 fn step_member(
@@ -434,13 +366,13 @@ fn step_member(
         Event::Tick => tick(member, state, now_ms, effects),
         Event::Notification { from, notification } => {
             member.note_candidate(from, &notification);
-            let is_other = member.receive_members(from, &notification, effects);
             let may_vote = match state {
                 MemberState::Looking(_) => true,
                 MemberState::Leading(leading) => !leading.is_established(),
                 MemberState::Learning(_) => false,
             };
-            if is_other && may_vote {
+            let text = notification.config.as_ref();
+            if text.is_some_and(|text| member.members.receive(from, text, may_vote, effects)) && may_vote {
                 return Err(Trouble::OtherMembers);
             }
             receive(member, state, from, &notification, now_ms, effects)
@@ -465,7 +397,7 @@ fn step_member(
         }
         Event::Durable { zxid, .. } => durable(member, state, zxid, effects),
         Event::Members { text } => {
-            member.see_members(&text, effects);
+            member.members.append(&text, effects);
             Ok(())
         }
         Event::Diverged => {
@@ -499,16 +431,11 @@ fn step_member(
         }
         Event::Down { link } => down(member, state, link, now_ms),
         Event::Packet { link, packet } => take_packet(member, state, link, packet, now_ms, effects),
-        event => {
-            match state {
-                MemberState::Looking(_) => {}
-                MemberState::Leading(leading) => step_leading(member, leading, event, now_ms, effects),
-                MemberState::Learning(learner) => {
-                    return step_learning(member, learner, event, now_ms, effects);
-                }
-            }
-            Ok(())
-        }
+        event => match state {
+            MemberState::Looking(_) => Ok(()),
+            MemberState::Leading(leading) => step_leading(member, leading, event, now_ms, effects),
+            MemberState::Learning(learner) => step_learning(member, learner, event, now_ms, effects),
+        },
     }
 }
 
@@ -518,10 +445,12 @@ fn step_leading(
     event: Event,
     now_ms: u64,
     effects: &mut Vec<Effect>,
-) {
+) -> Outcome {
     match event {
         Event::Submit { zxid, record } => leading.submit(member, zxid, record, now_ms, effects),
-        Event::EpochSaved { file, epoch } => leading.epoch_saved(member, file, epoch, now_ms, effects),
+        Event::EpochSaved { file, epoch } => {
+            return leading.epoch_saved(member, file, epoch, now_ms, effects);
+        }
         Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
         Event::Sync { link } => leading.sync(member, link, now_ms, effects),
@@ -532,6 +461,7 @@ fn step_leading(
         // Asked for in a former role.
         _ => {}
     }
+    Ok(())
 }
 
 fn step_learning(
@@ -544,7 +474,7 @@ fn step_learning(
     match event {
         Event::EpochSaved { file, epoch } => learner.epoch_saved(member, file, epoch, now_ms, effects),
         Event::Truncated { zxid } => learner.truncated(member, zxid, now_ms),
-        Event::Installed { zxid } => learner.installed(member, zxid, now_ms),
+        Event::Installed { zxid } => learner.installed(member, zxid, now_ms, effects),
         Event::Foreign { zxid } => return learner.foreign(member, zxid, now_ms, effects),
         Event::DialFailed { leader } => return learner.unreachable(member, leader, now_ms),
         Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, effects),
@@ -557,8 +487,14 @@ fn step_learning(
 }
 
 fn tick(member: &mut Replica, state: &mut MemberState, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    if now_ms >= member.lingering.1 {
+        effects.extend(
+            member.lingering.0.drain(..).map(|link| Effect::Close { link, because: Trouble::NotLeading }),
+        );
+    }
     match state {
         MemberState::Looking(looking) => {
+            reconsider(member, looking, now_ms)?;
             if let Some(elected) = looking.election.tick(now_ms, &member.election_context(), effects) {
                 *state = take_role(member, looking, elected, now_ms, effects);
             }
@@ -575,7 +511,9 @@ fn current_vote(member: &Replica, state: &MemberState, now_ms: u64) -> Option<No
         MemberState::Looking(looking) => (!looking.election.is_silent(now_ms))
             .then(|| looking.election.notification(&member.election_context())),
         MemberState::Leading(_) => Some(member.settled_notification(ServerState::Leading)),
-        MemberState::Learning(_) => member.place.map(|_| member.settled_notification(ServerState::Following)),
+        MemberState::Learning(learner) => {
+            (!learner.observes()).then(|| member.settled_notification(ServerState::Following))
+        }
     }
 }
 
@@ -607,7 +545,7 @@ fn receive(
         MemberState::Learning(learner) if learner.has_leader_withdrawn(member, from, notification) => {
             return Err(Trouble::Withdrawn);
         }
-        MemberState::Learning(_) if member.place.is_some() => ServerState::Following,
+        MemberState::Learning(learner) if !learner.observes() => ServerState::Following,
         // Nobody counts an observer's vote. Apache's observers answer all the same, and its voters answer
         // every message of an observer: each answer is answered, as fast as the network allows.
         MemberState::Learning(_) => return Ok(()),
@@ -657,6 +595,7 @@ fn up(
 }
 
 fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, now_ms: u64) -> Outcome {
+    member.lingering.0.retain(|lingering| *lingering != link);
     match state {
         MemberState::Looking(looking) => {
             looking.parked.retain(|(parked, _)| *parked != link);

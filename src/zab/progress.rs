@@ -49,10 +49,8 @@ struct Watched {
 pub(crate) struct Progress {
     pub(crate) stage: Stage,
     pub(crate) server: Option<ServerId>,
-    /// Whether it introduced itself as an observer.
+    /// Whether it is sent INFORM, and acknowledges nothing.
     pub(crate) observer: bool,
-    /// Its place among the voters; `None` for observers and for followers that are not in the configuration.
-    pub(crate) place: Option<usize>,
     /// Whether it introduced itself as a zkfast server.
     pub(crate) is_zkfast: bool,
     /// Whether its clients wait for this epoch.
@@ -76,7 +74,6 @@ impl Progress {
             stage: Stage::Greeting,
             server: None,
             observer: false,
-            place: None,
             is_zkfast: false,
             is_suspended: false,
             acked: Zxid::ZERO,
@@ -101,6 +98,20 @@ impl Progress {
     /// Whether PROPOSAL and COMMIT go to it, not INFORM.
     pub(crate) const fn is_follower(&self) -> bool {
         !self.observer
+    }
+
+    /// The server, unless it observes. Its acknowledgements count if the membership has it for a voter.
+    pub(crate) fn follower(&self) -> Option<ServerId> {
+        self.server.filter(|_| !self.observer)
+    }
+
+    /// Makes an observer of a follower, or the reverse; whether that is a change. What it answered before proves nothing now.
+    pub(crate) fn change_role(&mut self, observes: bool) -> bool {
+        let is_change = std::mem::replace(&mut self.observer, observes) != observes;
+        if is_change {
+            (self.followed_ms, self.answered_stamp, self.watched) = (None, 0, None);
+        }
+        is_change
     }
 
     pub(crate) fn proposed(&mut self, zxid: Zxid, now_ms: u64) {

@@ -1,40 +1,13 @@
 //! Which sets of voters may decide: a majority (Q6, `QuorumMaj`), or most groups by most of their weight (Q7,
 //! `QuorumHierarchical`). Two deciding sets always share a voter; everything else in this crate rests on that.
 
+#[doc(hidden)]
+pub use crate::deprecated::quorum::*;
 use zkfast_wire::{Ensemble, ServerId};
 
-/// At most so many voters: a set of them is one word. Ensembles have three to nine; beyond that each write waits for
+/// At most so many voters. Ensembles have three to nine; beyond that each write waits for
 /// more disks and observers are the way to scale.
 pub const VOTERS_MAX: usize = 64;
-
-/// A set of voters, one bit for each place in [`Quorum`].
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Voters(u64);
-
-impl Voters {
-    /// Nobody.
-    pub const NONE: Self = Self(0);
-
-    /// This set and the voter at `place`.
-    pub const fn with(self, place: usize) -> Self {
-        Self(self.0 | 1 << place)
-    }
-
-    /// This set but the voter at `place`.
-    pub const fn without(self, place: usize) -> Self {
-        Self(self.0 & !(1 << place))
-    }
-
-    /// Whether the voter at `place` is in.
-    pub const fn has(self, place: usize) -> bool {
-        self.0 & 1 << place != 0
-    }
-
-    /// How many are in.
-    pub const fn count(self) -> usize {
-        self.0.count_ones() as usize
-    }
-}
 
 /// The voters of an ensemble and the rule by which they decide.
 #[derive(Clone, Debug)]
@@ -118,42 +91,45 @@ impl Quorum {
         &self.voters
     }
 
-    /// The place of a server among the voters; `None` for observers and strangers.
-    pub fn place(&self, server: ServerId) -> Option<usize> {
-        self.voters.binary_search(&server).ok()
+    /// Whether a server is one of them.
+    pub fn has(&self, server: ServerId) -> bool {
+        self.voters.contains(&server)
     }
 
     /// Whether a server may be elected: a voter whose weight is not zero.
     pub fn electable(&self, server: ServerId) -> bool {
-        self.place(server).is_some_and(|place| match &self.rule {
+        self.voters.binary_search(&server).is_ok_and(|index| match &self.rule {
             Rule::Majority => true,
-            Rule::Groups { weights, .. } => weights[place] > 0,
+            Rule::Groups { weights, .. } => weights[index] > 0,
         })
     }
 
-    /// The highest value that a deciding set has reached, given values with the places of their voters.
-    pub(crate) fn reached(&self, values: impl Iterator<Item = (u64, usize)>) -> Option<u64> {
-        let mut values: Vec<_> = values.collect();
-        values.sort_unstable();
-        let mut counted = Voters::NONE;
-        values.into_iter().rev().find_map(|(value, place)| {
-            counted = counted.with(place);
-            self.decides(counted).then_some(value)
-        })
+    /// The highest value that a quorum has reached.
+    #[inline]
+    pub(crate) fn reached<T: Copy + Ord>(&self, value_of: impl Fn(ServerId) -> Option<T>) -> Option<T> {
+        // Only some voter's value can be the answer. With n voters this takes n * n comparisons, n being 3 to 9.
+        let mut best = None;
+        for candidate in self.voters.iter().map(|voter| value_of(*voter)) {
+            if candidate > best && self.is_met_by(|voter| value_of(voter) >= candidate) {
+                best = candidate;
+            }
+        }
+        best
     }
 
-    /// Whether these voters may decide.
-    pub fn decides(&self, set: Voters) -> bool {
+    /// Whether the voters for which `has` holds are a quorum.
+    #[inline]
+    pub fn is_met_by(&self, has: impl Fn(ServerId) -> bool) -> bool {
         match &self.rule {
-            Rule::Majority => set.count() > self.voters.len() / 2,
+            Rule::Majority => self.voters.iter().filter(|voter| has(**voter)).count() > self.voters.len() / 2,
             Rule::Groups { groups, weights, group_weights } => {
                 let mut weighing = 0;
                 let mut won = 0;
                 for (group, total) in group_weights.iter().enumerate().filter(|(_, total)| **total > 0) {
                     weighing += 1;
                     let weight: u64 = (0..self.voters.len())
-                        .filter(|place| groups[*place] == group && set.has(*place))
-                        .map(|place| weights[place])
+                        .filter(|index| groups[*index] == group && has(self.voters[*index]))
+                        .map(|index| weights[index])
                         .fold(0, u64::saturating_add);
                     won += usize::from(weight > total / 2);
                 }
@@ -176,6 +152,11 @@ mod tests {
         (1..=count).map(|id| format!("server.{id}=h{id}:1:2\n")).collect()
     }
 
+    /// Whether the set with a bit for each id, from 1 on, is a quorum.
+    fn decides(quorum: &Quorum, bits: u64) -> bool {
+        quorum.is_met_by(|voter| bits >> (voter.0 - 1) & 1 == 1)
+    }
+
     /// Danger: two halves of a partition both decide.
     #[test]
     fn deciding_sets_share_a_voter() {
@@ -193,11 +174,11 @@ mod tests {
         for shape in shapes {
             let quorum = Quorum::new(&ensemble(&shape)).unwrap();
             let sets: Vec<_> =
-                (0..1u64 << quorum.voters().len()).map(Voters).filter(|set| quorum.decides(*set)).collect();
+                (0..1u64 << quorum.voters().len()).filter(|set| decides(&quorum, *set)).collect();
             assert!(!sets.is_empty(), "{shape}");
             for one in &sets {
                 for other in &sets {
-                    assert_ne!(one.0 & other.0, 0, "{shape}: {one:?} and {other:?}");
+                    assert_ne!(one & other, 0, "{shape}: {one:?} and {other:?}");
                 }
             }
         }
@@ -232,7 +213,7 @@ mod tests {
                 .filter(|(i, _)| bits & 1 << i != 0)
                 .map(|(_, id)| id)
                 .collect();
-            assert_eq!(quorum.decides(Voters(bits)), naive(&ensemble, &set), "{set:?}");
+            assert_eq!(decides(&quorum, bits), naive(&ensemble, &set), "{set:?}");
         }
         assert!(!quorum.electable(ServerId(7)) && quorum.electable(ServerId(6)));
         assert!(!quorum.electable(ServerId(8)));
@@ -252,8 +233,7 @@ mod tests {
     #[test]
     fn observers_do_not_count() {
         let quorum = Quorum::new(&ensemble(&(servers(3) + "server.4=a:1:2:observer"))).unwrap();
-        assert_eq!(quorum.place(ServerId(4)), None);
-        assert!(quorum.decides(Voters::NONE.with(0).with(2)));
-        assert!(!quorum.decides(Voters::NONE.with(1)));
+        assert!(!quorum.has(ServerId(4)));
+        assert!(decides(&quorum, 0b0101) && !decides(&quorum, 0b1010));
     }
 }

@@ -35,7 +35,7 @@ fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
     (0..cluster.size()).filter(|index| *index != than).collect()
 }
 
-fn await_that(what: &str, is_so: impl Fn() -> bool) {
+pub fn await_that(what: &str, is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !is_so() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
@@ -55,7 +55,7 @@ impl Drop for Raise<'_> {
 
 /// Runs `change` while clients of these servers pipeline verified writes, syncs and reads, each with a watch and an ephemeral.
 /// None may lose its connection. Returns the longest pause of a client.
-fn unnoticed(
+pub fn unnoticed(
     cluster: &mut Cluster,
     servers: &[usize],
     name: &str,

@@ -33,6 +33,7 @@ mod oddities;
 mod partition;
 mod puppet;
 mod read_only;
+mod reconfig;
 mod rollover;
 mod scenes;
 mod secured;

@@ -52,8 +52,8 @@ fn lines_can_be_changed_server_by_server() {
     }
 }
 
-/// Danger: a leader of Apache's grows the ensemble from three to five; the two other servers, whose files name three, are cut
-/// off with one another, elect one of them, and serve beside a quorum of the five.
+/// Danger: a leader of Apache's grows the ensemble from three to five; the two other servers, which lack `reconfigEnabled`, are
+/// cut off with one another, elect one of them, and serve beside a quorum of the five.
 #[test]
 fn two_of_three_are_no_quorum_of_five() {
     let kinds = [Kind::under_test(), Kind::under_test(), Kind::Apache, Kind::Apache, Kind::Apache];
@@ -62,6 +62,9 @@ fn two_of_three_are_no_quorum_of_five() {
     let mut cluster = Cluster::new(&kinds, Shape { lines, java_flags, unnamed: 2, ..Shape::default() });
     // Two elect the one with the higher id, where nobody has any history.
     cluster.launch(2);
+    if Kind::under_test() == Kind::Zkfast {
+        cluster.set_lines(Vec::new());
+    }
     cluster.launch(0);
     assert_eq!(cluster.leader(), 2);
     cluster.launch(1);

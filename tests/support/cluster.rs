@@ -179,31 +179,39 @@ impl Cluster {
         cluster
     }
 
-    /// Server lines as this server sees them: its own with the ports that it binds, the others behind their proxies.
-    fn server_lines(&self, me: usize) -> Vec<String> {
-        let line = |index: usize| {
-            let member = &self.members[index];
-            let pair = self.pairs.iter().find(|pair| (pair.from, pair.to) == (me, index));
-            let (quorum, election) = pair.map_or((member.quorum_port, member.election_port), |pair| {
-                (pair.quorum.port, pair.election.port)
-            });
-            let is_stranger = index + 1 == self.members.len();
-            let own = self.shape.hosts.get(index).map(Ipv4Addr::to_string);
-            let host = self.shape.host.map(str::to_owned).or(own).unwrap_or("127.0.0.1".to_owned());
-            let host = self.shape.stranger.filter(|_| is_stranger).map_or(host, str::to_owned);
-            let mut line = format!("server.{}={host}:{quorum}:{election}", index + 1);
-            if let (Some(host), Some((quorum, election))) = (self.shape.second_host, member.second_ports) {
-                line.push_str(&format!("|{host}:{quorum}:{election}"));
-            }
-            if self.observes(index) {
-                line.push_str(":observer");
-            }
-            if self.shape.lists_client_ports {
-                line.push_str(&format!(";{}", self.address(index)));
-            }
-            line
-        };
-        (0..self.members.len() - usize::from(self.shape.unnamed)).map(line).collect()
+    /// A server's line as `me` sees it: its own with the ports that it binds, the others behind their proxies.
+    pub fn server_line(&self, me: usize, index: usize) -> String {
+        let member = &self.members[index];
+        let pair = self.pairs.iter().find(|pair| (pair.from, pair.to) == (me, index));
+        let (quorum, election) = pair.map_or((member.quorum_port, member.election_port), |pair| {
+            (pair.quorum.port, pair.election.port)
+        });
+        let is_stranger = index + 1 == self.members.len();
+        let own = self.shape.hosts.get(index).map(Ipv4Addr::to_string);
+        let host = self.shape.host.map(str::to_owned).or(own).unwrap_or("127.0.0.1".to_owned());
+        let host = self.shape.stranger.filter(|_| is_stranger).map_or(host, str::to_owned);
+        let mut line = format!("server.{}={host}:{quorum}:{election}", index + 1);
+        if let (Some(host), Some((quorum, election))) = (self.shape.second_host, member.second_ports) {
+            line.push_str(&format!("|{host}:{quorum}:{election}"));
+        }
+        if self.observes(index) {
+            line.push_str(":observer");
+        }
+        if self.shape.lists_client_ports {
+            line.push_str(&format!(";{}", self.address(index)));
+        }
+        line
+    }
+
+    /// From now on a server's line has other ports for its peers.
+    pub fn move_ports(&mut self, index: usize) {
+        let member = &mut self.members[index];
+        (member.quorum_port, member.election_port) = (server::free_port(), server::free_port());
+    }
+
+    /// A server's zoo.cfg.
+    pub fn zoo_cfg(&self, index: usize) -> PathBuf {
+        server::config_path(&self.members[index].home, self.members[index].client_port)
     }
 
     /// From its next start on each server's configuration has all servers.
@@ -218,7 +226,12 @@ impl Cluster {
 
     /// Starts a server that does not run, and does not wait for it.
     pub fn launch(&mut self, index: usize) {
-        let mut lines = self.server_lines(index);
+        self.launch_knowing(index, &Vec::from_iter(0..self.members.len() - usize::from(self.shape.unnamed)));
+    }
+
+    /// The same with the lines of these servers alone.
+    pub fn launch_knowing(&mut self, index: usize, known: &[usize]) {
+        let mut lines: Vec<String> = known.iter().map(|other| self.server_line(index, *other)).collect();
         if index < self.shape.versioned.into() {
             let path = self.members[index].home.join("zoo.cfg.dynamic.100000000");
             std::fs::create_dir_all(&self.members[index].home).expect("a directory");
@@ -234,13 +247,22 @@ impl Cluster {
         if let Some(host) = self.shape.hosts.get(index) {
             lines.push(format!("clientPortAddress={host}"));
         }
+        self.spawn(index, Settings { lines, ..Settings::default() });
+    }
+
+    /// The same with the configuration files as the server has left them.
+    pub fn relaunch(&mut self, index: usize) {
+        self.spawn(index, Settings { keeps_config: true, ..Settings::default() });
+    }
+
+    fn spawn(&mut self, index: usize, settings: Settings) {
         let address = self.address(index);
         let member = &mut self.members[index];
         assert!(member.server.is_none(), "server {} runs already", index + 1);
         let java_flags = self.shape.java_flags.clone();
         let own = self.shape.launchers.get(index).into_iter().flatten();
         let launcher = self.launcher.iter().chain(own).cloned().collect();
-        let settings = Settings { tick_ms: TICK_MS, lines, java_flags, launcher, ..Settings::default() };
+        let settings = Settings { tick_ms: TICK_MS, java_flags, launcher, ..settings };
         std::fs::create_dir_all(member.home.join("data")).expect("a data directory");
         std::fs::write(member.home.join("data/myid"), format!("{}\n", index + 1)).expect("myid");
         let mut server = Server::launch(member.kind, &member.home, member.client_port, &settings);
@@ -356,6 +378,11 @@ impl Cluster {
     /// SIGTERM, and the end of the process.
     pub fn stop(&mut self, index: usize) {
         self.members[index].server.take().unwrap_or_else(|| panic!("server {} runs", index + 1)).stop();
+    }
+
+    /// Waits for a server to end by itself.
+    pub fn await_end(&mut self, index: usize) -> std::process::ExitStatus {
+        self.members[index].server.take().unwrap_or_else(|| panic!("server {} runs", index + 1)).ended()
     }
 
     /// What every server says that it is; `None` for one that serves nobody.

@@ -60,6 +60,8 @@ pub struct Settings {
     pub open_files_limit: Option<u32>,
     /// Words in front of the server's command: a program that makes an environment and becomes the server (exec).
     pub launcher: Vec<String>,
+    /// The zoo.cfg of the last start is used as the server has left it.
+    pub keeps_config: bool,
 }
 
 impl Default for Settings {
@@ -73,6 +75,7 @@ impl Default for Settings {
             java_flags: Vec::new(),
             open_files_limit: None,
             launcher: Vec::new(),
+            keeps_config: false,
         }
     }
 }
@@ -182,9 +185,14 @@ pub fn write_config(home: &Path, port: u16, settings: &Settings) -> PathBuf {
     for line in lines.iter().chain(files).chain(&settings.lines) {
         writeln!(text, "{line}").expect("a String takes everything");
     }
-    let path = home.join(format!("zoo-{port}.cfg"));
+    let path = config_path(home, port);
     fs::write(&path, text).expect("zoo.cfg");
     path
+}
+
+/// Where the zoo.cfg of a server in `home` is that listens on `port`.
+pub fn config_path(home: &Path, port: u16) -> PathBuf {
+    home.join(format!("zoo-{port}.cfg"))
 }
 
 /// Where the words of a server in `home` are that listens on `port`, of whatever kind it was.
@@ -262,7 +270,8 @@ impl Server {
     }
 
     fn spawn(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
-        let config = write_config(home, port, settings);
+        let config =
+            if settings.keeps_config { config_path(home, port) } else { write_config(home, port, settings) };
         let log = log_path(home, port);
         let output = fs::OpenOptions::new().create(true).append(true).open(&log).expect("the server's log");
         let log_begin = output.metadata().expect("the length of the log").len() as usize;

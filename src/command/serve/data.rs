@@ -23,7 +23,7 @@ use std::{
 };
 use zkfast_tree::{GrowthListener, Tree, TreeConfig, acl::AclRules};
 use zkfast_wire::Zxid;
-use zkfast_zab::RecoveredHistory;
+use zkfast_zab::{Config, RecoveredHistory};
 
 /// What the disk held, and the log that continues it.
 pub(super) struct OpenedData {
@@ -38,11 +38,10 @@ pub(super) struct OpenedData {
 
 /// What only a member needs of its disk: to vote, and to recover again after a truncation.
 pub(super) struct MemberData {
+    pub(super) config: Config,
     pub(super) history: RecoveredHistory,
     pub(super) tree: TreeConfig,
     pub(super) recovery: RecoveryOptions,
-    /// The disk is empty, and nothing says that this is a new ensemble.
-    pub(super) is_blank: bool,
 }
 
 /// Creates the directories if allowed, and takes them for this process.
@@ -98,13 +97,16 @@ pub(super) fn open(
     let log_config = log_config(options, dirs);
     let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let member = match &options.ensemble {
-        Some(settings) => Some(MemberData {
-            history: member::history(&recovered, dirs, &settings.ensemble, settings.keys.local_sessions)
-                .map_err(refused)?,
-            tree: tree_config(options, &growth),
-            is_blank: recovery.doubts_empty && recovered.is_empty(),
-            recovery,
-        }),
+        Some(settings) => {
+            let (config, logged) = member::config(cfg, settings, &recovered.tree, dirs);
+            Some(MemberData {
+                config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
+                history: member::history(&recovered, dirs, logged.as_ref(), settings.keys.local_sessions)
+                    .map_err(refused)?,
+                tree: tree_config(options, &growth),
+                recovery,
+            })
+        }
         None => None,
     };
     let loaded = recovered.snapshot.as_ref();
@@ -121,11 +123,11 @@ pub(super) fn open(
         ..when_to_snapshot(cfg, dirs)
     };
     let mut tree = recovered.tree;
-    if let (Some(settings), Some(member)) = (&options.ensemble, &member)
-        && member.history.members.is_none()
+    if let Some(MemberData { config: Config { ensemble: own, .. }, history, .. }) = &member
+        && history.members.is_none()
+        && !tree.shows_members(own)
     {
         // The tree's membership is older than the server lines, and a snapshot would spread it.
-        let own = &settings.ensemble;
         tree.set_config(&own.to_string(), Zxid(own.version), clock::wall_ms());
     }
     Ok(OpenedData { tree, log, log_config, snapshots, start, member })
@@ -290,6 +292,7 @@ pub(super) fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener
             ^ u64::from(std::process::id()),
         extended_types: options.cfg.extended_types,
         skip_acl: options.cfg.skip_acl,
+        reconfig_enabled: options.cfg.member.reconfig_enabled,
         has_digests: options.cfg.digest_enabled,
         record_bytes_max: 2 * options.cfg.frame_bytes_limit as usize,
         acl_rules: AclRules {
@@ -304,6 +307,5 @@ pub(super) fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener
         local_sessions: options.ensemble.as_ref().is_some_and(|settings| settings.keys.local_sessions),
         enforces_quotas: options.cfg.enforce_quota,
         growth: growth.clone(),
-        ..TreeConfig::default()
     }
 }

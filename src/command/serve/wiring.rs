@@ -1,9 +1,9 @@
 //! Builds the client cores and the pipeline, and the lanes between them. No thread starts here.
 
-use super::{data::OpenedData, refused};
+use super::{data::OpenedData, members, refused};
 use crate::{
     command::{member, options::ServeOptions, start_error::StartError, state_page::LaneLength},
-    config::limits,
+    config::{ensemble::reconfig::ReconfigRules, limits},
     cores::audit::AuditSender,
     cores::{
         clock::Clock,
@@ -20,7 +20,6 @@ use crate::{
 use std::sync::Arc;
 use zkfast_tree::Tree;
 use zkfast_wire::ServerId;
-use zkfast_zab::Config;
 
 /// What the cores of a server share.
 pub(super) struct Wiring<'a> {
@@ -122,12 +121,7 @@ impl Wiring<'_> {
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.tell_when_listening(listening);
         let member = MemberOptions {
-            config: Config {
-                keys: settings.keys.protocol.clone(),
-                votes_empty: !data.is_blank,
-                replaced_members: member::replaced_members(self.dirs),
-                ..Config::new(settings.me, settings.ensemble.clone())
-            },
+            config: data.config,
             recovered: data.history,
             log: log_config,
             tree: data.tree,
@@ -140,8 +134,13 @@ impl Wiring<'_> {
             purged: Arc::clone(&self.purged),
             board: Arc::clone(&self.registry),
         };
+        let rules = ReconfigRules {
+            standalone_enabled: self.options.cfg.standalone_enabled,
+            multi_address: settings.keys.multi_address,
+        };
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map(|pipeline| pipeline.with_memory_budget(budget))
+            .map(|pipeline| pipeline.with_reconfig(rules, members::listener(&self.options.cfg, settings.me)))
             .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
             .map_err(refused)
     }

@@ -8,6 +8,7 @@
 //! | [`history`] | what learners are sent, and how this server takes over a leader's history |
 //! | [`heartbeats`] | the lease |
 //! | [`candidacy`], [`disk`], [`batching`] | what the log's disk means for elections, for a leader, and for a learner that catches up |
+//! | [`members`] | who the other servers are |
 //! | [`queues`] | long queues for learners pause writes |
 //! | [`status`], [`latency`] | metrics |
 
@@ -17,6 +18,7 @@ mod disk;
 mod heartbeats;
 mod history;
 mod latency;
+mod members;
 mod queues;
 mod status;
 #[cfg(test)]
@@ -24,7 +26,7 @@ mod tests;
 
 use super::{
     context::TurnContext,
-    fatal::{end_process, or_end},
+    fatal::or_end,
     options::{LogDisk, MemberOptions},
     owners::Owners,
     roles::ServingRole,
@@ -43,7 +45,7 @@ pub(super) use history::{catch_up::ReceivedSnapshot, proof::store_committed};
 use latency::{Latency, SyncKind};
 use status::RoleMetrics;
 use std::time::Duration;
-use zkfast_wire::{OpCode, Packet, Txn, TxnHeader, Zxid};
+use zkfast_wire::{Packet, Txn, TxnHeader, Zxid};
 use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
 
 /// How long a member that reads no link waits before its next turn.
@@ -51,9 +53,6 @@ const READ_PAUSE: Duration = Duration::from_millis(5);
 
 /// The least time without a leader before reads are served (`QuorumPeer.run`), milliseconds.
 const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
-
-/// The type in the header of a transaction that changes the members.
-const RECONFIG: [u8; 4] = OpCode::Reconfig.to_i32().to_be_bytes();
 
 /// How the links are read.
 #[derive(Default)]
@@ -279,9 +278,6 @@ impl<L: PeerLinks> Peers<L> {
         record: &Bytes,
     ) {
         let time_ms = TxnHeader::time_of(record).unwrap_or_default();
-        if let Some(text) = new_members(record) {
-            owners.replication.queue(Event::Members { text });
-        }
         self.latency.append(zxid, time_ms);
         self.history.append(zxid, record.clone());
         if owners.state.receive(zxid, record) {
@@ -337,44 +333,26 @@ impl<L: PeerLinks> Peers<L> {
             }
             Effect::ConfigSeen { text } => self.compare_config(&text),
             Effect::Uncounted => self.explain_abstention(&owners.replication.node().members_text()),
-            other => end_process(
-                "zab asks for an effect that this driver does not know",
-                format_args!("{other:?}"),
-            ),
+            Effect::Connect { members } => self.connect(&members),
+            Effect::MembersConflict { server, lines } => self.explain_conflict(server, &lines),
+            Effect::Append { .. }
+            | Effect::Commit { .. }
+            | Effect::Replay { .. }
+            | Effect::Truncate { .. }
+            | Effect::Install { .. }
+            | Effect::Serve { .. }
+            | Effect::StopServing
+            | Effect::Suspend
+            | Effect::Look { .. }
+            | Effect::AnswerPing { .. }
+            | Effect::Touched { .. }
+            | Effect::Request { .. }
+            | Effect::RevalidateAsked { .. }
+            | Effect::Revalidated { .. }
+            | Effect::SyncDone
+            | Effect::StoreMembers(_) => unreachable!("the effect loop carries out {effect:?}"),
         }
     }
-
-    fn compare_config(&self, text: &[u8]) {
-        let own = self.options.config.ensemble.to_string();
-        if text != own.as_bytes() {
-            log::warn!(
-                "the leader's configuration is not this server's own; every server of an ensemble should be started \
-                 with the same server lines. The leader's:\n{}\nThis server's:\n{own}",
-                String::from_utf8_lossy(text)
-            );
-        }
-    }
-
-    /// Logs why this server does not vote, and what to do.
-    fn explain_abstention(&self, known: &[u8]) {
-        log::error!(
-            "the members of the ensemble are not those of this server's configuration, so it would count votes wrongly: it takes \
-             no part in elections, and follows the leader that the others elect. Give it the server lines of the others (they are in \
-             /zookeeper/config there) and restart it. This server knows of:\n{}\nIts own configuration has:\n{}",
-            String::from_utf8_lossy(known),
-            self.options.config.ensemble
-        );
-    }
-}
-
-/// The configuration that this record makes, if it changes the members, as Apache's leader can. It counts from here on, committed or
-/// not: the new members may have committed it without this server.
-fn new_members(record: &Bytes) -> Option<Bytes> {
-    if record.get(TxnHeader::ENCODED_BYTES - 4..TxnHeader::ENCODED_BYTES) != Some(&RECONFIG) {
-        return None;
-    }
-    let Ok((_, Txn::Reconfig(change), _)) = Txn::decode_record(record) else { return None };
-    change.data.map(Bytes::copy_from_slice)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::{
     status::snapshot::{LeaderStatus, Mode, QuorumStatus, Spans},
 };
 use zkfast_wire::ensemble::PeerAddress;
-use zkfast_zab::Role;
+use zkfast_zab::{Membership, Role};
 
 /// When things began, milliseconds of the server's clock.
 #[derive(Debug)]
@@ -83,13 +83,14 @@ impl<L: PeerLinks> Peers<L> {
             Role::Observing { .. } => "observing - synchronization",
             _ => "leader election",
         };
-        let ensemble = &self.options.config.ensemble;
-        let me = ensemble.members.iter().find(|other| other.id == self.options.config.server);
+        let at_start = &self.options.config.ensemble;
+        let ensemble = node.membership().map_or(at_start, Membership::committed);
+        let me = [ensemble, at_start].into_iter().find_map(|lines| lines.member(self.options.config.server));
         let ports = |port: fn(&PeerAddress) -> u16| {
             let all = me.into_iter().flat_map(|me| &me.addresses).map(|address| port(address).to_string());
             all.collect::<Vec<_>>().join("|")
         };
-        let observes = me.is_some_and(|me| me.observer);
+        let observes = ensemble.member(self.options.config.server).is_some_and(|me| me.observer);
         let leader = match role {
             Role::Leading { synced_followers, .. } => {
                 let learners = node.learners();

@@ -126,9 +126,8 @@ impl ServingRole {
         if !serves_clients {
             self.end_suspension(owners, "this server leads now, with leaderServes=no");
         }
-        if matches!(self, Self::Suspended(suspension) if suspension.members != owners.replication.node().members_text())
-        {
-            self.end_suspension(owners, "the ensemble's configuration has changed");
+        if owners.unshown_members().is_some() {
+            self.end_suspension(owners, "the ensemble's configuration has changed without a transaction");
         }
         // Ahead of all that clients ask, so that the lease is fresh before any of them is answered.
         owners.replication.queue(Event::Heartbeat { at_ms: owners.context.now_ms });
@@ -143,7 +142,7 @@ impl ServingRole {
         let learner = if let Self::Suspended(suspension) = std::mem::replace(self, Self::Idle) {
             suspension.resume(owners, leads)
         } else {
-            owners.show_config();
+            owners.show_members();
             if serves_clients {
                 owners.send_readers(Delivery::Serve);
             }
@@ -210,11 +209,7 @@ impl ServingRole {
                 unreachable!("only a role that served is suspended")
             }
         };
-        *self = Self::Suspended(Suspension::new(
-            learner,
-            owners.replication.node().members_text(),
-            owners.context.clock.now_ms(),
-        ));
+        *self = Self::Suspended(Suspension::new(learner, owners.context.clock.now_ms()));
         owners.state.discard_prepared();
         owners.sessions.forget_deadlines();
         owners.fanout.note_view(owners.state.last_applied());
@@ -246,7 +241,7 @@ impl ServingRole {
         self.end_suspension(owners, "no leader was elected in time");
         *self = Self::ReadOnly;
         owners.context.options.pulse.stand_alone();
-        owners.show_config();
+        owners.show_members();
         owners.send_readers(Delivery::ServeReadOnly);
         owners.context.set_serving(true);
         log::info!(

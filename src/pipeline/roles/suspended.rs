@@ -20,7 +20,6 @@ use crate::{
     cores::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
     pipeline::{options::LogDisk, owners::Owners, questions::LaterAnswer},
 };
-use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Applied;
 use zkfast_wire::OpCode;
@@ -30,8 +29,6 @@ use zkfast_zab::{Event, SUSPENSION_MS_MAX};
 #[derive(Debug)]
 pub(in crate::pipeline) struct Suspension {
     since_ms: u64,
-    /// The ensemble's configuration as clients see it.
-    pub(super) members: Bytes,
     /// What was forwarded to the last leader; nothing if this server was that leader.
     pub(super) learner: LearnerRole,
     /// To be delivered in this order when the next role is established.
@@ -47,8 +44,8 @@ enum Undelivered {
 }
 
 impl Suspension {
-    pub(super) const fn new(learner: LearnerRole, members: Bytes, since_ms: u64) -> Self {
-        Self { since_ms, members, learner, undelivered: Vec::new() }
+    pub(super) const fn new(learner: LearnerRole, since_ms: u64) -> Self {
+        Self { since_ms, learner, undelivered: Vec::new() }
     }
 
     /// Why clients should not wait any longer, if so.

@@ -47,9 +47,13 @@ impl Leading {
                 effects.push(Effect::Send { link: *link, packet });
             }
         }
-        member.append(zxid, record, effects);
+        if let Some(record) = member.append(zxid, record, effects)
+            && member.members.logged_zxid() == Some(zxid)
+        {
+            self.propose_change(&member.members, zxid, record);
+        }
         if Mutation::LeaderCountsItselfEarly.is_on() {
-            self.tally.raise(self.own_place, zxid);
+            self.acks.raise(self.me, zxid);
         }
     }
 
@@ -69,21 +73,29 @@ impl Leading {
             return Ok(());
         }
         progress.acknowledged(zxid, last, now_ms);
-        let Some(place) = progress.place else { return Ok(()) };
-        self.tally.raise(place, zxid);
+        let Some(server) = progress.follower() else { return Ok(()) };
+        self.acks.raise(server, zxid);
         self.try_commit(member, effects)
     }
 
-    /// `LeaderTryToCommit`. An acknowledgement covers all before it, so commits are a range and in order by nature. A
-    /// SYNC stands in it where it was asked: an Apache learner takes the answers to its clients' requests in the order
-    /// of the requests, and answers no more if the commit of a later one comes before a SYNC.
+    /// `LeaderTryToCommit`. An acknowledgement covers all before it, so commits are a range and in order by nature.
     pub(super) fn try_commit(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
         let agreed = if Mutation::CommitWithoutQuorum.is_on() {
-            self.tally.highest()
+            self.acks.highest()
         } else {
-            self.tally.agreed(&member.quorum)
+            member.members.reached(|voter| self.acks.of(voter))
         };
         let Some(last) = agreed.filter(|agreed| *agreed > member.committed) else { return Ok(()) };
+        if let Some(change) = self.change.take_if(|change| change.zxid <= last) {
+            return self.activate(member, &change, effects);
+        }
+        self.commit_through(member, last, effects);
+        self.end_if_drained(member)
+    }
+
+    /// A SYNC stands among the commits where it was asked: an Apache learner takes the answers to its clients' requests in the order
+    /// of the requests, and answers no more if the commit of a later one comes before a SYNC.
+    pub(super) fn commit_through(&mut self, member: &mut Replica, last: Zxid, effects: &mut Vec<Effect>) {
         let first = member.tail.after(member.committed).expect("what is acknowledged was appended");
         assert!(first.epoch() == self.epoch, "history was committed when the epoch was established");
         let mut next = first;
@@ -98,7 +110,6 @@ impl Leading {
             self.send_commits(next, last, effects);
         }
         member.commit(last, effects);
-        self.end_if_drained(member)
     }
 
     /// Begins a handover, if the others can do without this server.
@@ -112,7 +123,7 @@ impl Leading {
 
     /// A leader that orders nothing more steps down when everything is committed. None of its own clients' requests is in doubt
     /// then, and some other voter has its whole history. Without a quorum that never happens, and `hold_quorum` ends the role.
-    fn end_if_drained(&self, member: &Replica) -> Outcome {
+    pub(super) fn end_if_drained(&self, member: &Replica) -> Outcome {
         if member.committed < member.tail.appended() || self.next_zxid(member).is_some() {
             return Ok(());
         }

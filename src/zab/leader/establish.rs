@@ -7,8 +7,8 @@ use crate::{
     event::LinkId,
     extensions::RECORDS_MOVES_VERSION,
     member::{Outcome, Replica},
+    membership::Membership,
     progress::Stage,
-    quorum::Voters,
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
@@ -29,7 +29,7 @@ impl Leading {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Outcome {
-        if info.config_version > member.members().version() {
+        if info.config_version > member.members.newest_version() {
             self.close(link, Trouble::ConfigAhead, effects);
             return Ok(());
         }
@@ -54,18 +54,17 @@ impl Leading {
         }
         let decided =
             !matches!(self.phase, Phase::Discovery(Discovery::Connecting { .. } | Discovery::Saving { .. }));
-        let place = info.server.filter(|_| !info.observer).and_then(|server| member.quorum.place(server));
+        let voter = info.server.filter(|server| !info.observer && member.members.votes(*server));
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
         progress.server = info.server;
         progress.observer = info.observer;
         progress.is_zkfast = info.protocol_version == ZKFAST_PROTOCOL_VERSION;
-        progress.place = place;
         progress.stage = Stage::AwaitEpoch;
-        if let Some(place) = place {
-            self.elsewhere = self.elsewhere.without(place);
+        if let Some(voter) = voter {
+            self.elsewhere.remove(&voter);
         }
         if decided || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
-            if place.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)
+            if voter.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)
             {
                 // It promised a later epoch to a leader that was never established and may not follow this one: without a
                 // new election it would stay outside for as long as this epoch lasts.
@@ -76,7 +75,7 @@ impl Leading {
             }
             return Ok(());
         }
-        self.introduced(member, place, info.accepted_epoch, now_ms, effects)
+        self.introduced(member, voter, info.accepted_epoch, now_ms, effects)
     }
 
     /// Whether a voter holds the history of a later epoch than this one.
@@ -100,13 +99,13 @@ impl Leading {
     pub(super) fn introduced(
         &mut self,
         member: &mut Replica,
-        place: Option<usize>,
+        voter: Option<ServerId>,
         accepted: Epoch,
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         let Phase::Discovery(discovery) = &mut self.phase else { return Ok(()) };
-        if let Some(epoch) = discovery.introduced(place, accepted, self.own_place, &member.quorum) {
+        if let Some(epoch) = discovery.introduced(voter, accepted, &member.members) {
             if epoch > Epoch::LAST {
                 return Err(Trouble::EpochsUsedUp);
             }
@@ -133,18 +132,19 @@ impl Leading {
         epoch: Epoch,
         now_ms: u64,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> Outcome {
         match file {
             EpochFile::Accepted => self.accepted_saved(member, epoch, now_ms, effects),
             EpochFile::Current if self.phase == Phase::SavingCurrent && epoch == self.epoch => {
                 self.phase = Phase::Synchronising;
                 self.phase_since_ms = now_ms;
-                self.tally.raise(self.own_place, member.tail.durable());
-                self.try_establish(member, now_ms, effects);
+                self.acks.raise(self.me, member.tail.durable());
+                return self.try_establish(member, now_ms, effects);
             }
             // A completion that a former epoch asked for.
             EpochFile::Current => {}
         }
+        Ok(())
     }
 
     pub(super) fn accepted_saved(
@@ -155,7 +155,7 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) {
         let Phase::Discovery(discovery) = &mut self.phase else { return };
-        if !discovery.saved(epoch, self.own_place) {
+        if !discovery.saved(epoch, self.me) {
             return;
         }
         self.phase_since_ms = now_ms;
@@ -176,7 +176,7 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) {
         let progress = self.links.get_mut(&link).expect("looked up by the caller");
-        let place = progress.place;
+        let voter = progress.follower().filter(|server| member.members.votes(*server));
         progress.stage = Stage::AwaitElection { last };
         if !matches!(self.phase, Phase::Discovery(_)) {
             self.synchronise(member, link, last, now_ms, effects);
@@ -188,8 +188,8 @@ impl Leading {
                 self.close(link, Trouble::FollowerAhead, effects);
                 return;
             }
-            if let (Phase::Discovery(discovery), Some(place)) = (&mut self.phase, place) {
-                discovery.promised(place);
+            if let (Phase::Discovery(discovery), Some(voter)) = (&mut self.phase, voter) {
+                discovery.promised(voter);
             }
         }
         self.try_finish_discovery(member, now_ms, effects);
@@ -202,7 +202,7 @@ impl Leading {
         effects: &mut Vec<Effect>,
     ) {
         let Phase::Discovery(discovery) = &self.phase else { return };
-        if !discovery.complete(&member.quorum) {
+        if !discovery.complete(&member.members) {
             return;
         }
         self.phase = Phase::Flushing;
@@ -212,6 +212,7 @@ impl Leading {
         if !Mutation::HistoryNotReplayed.is_on() {
             member.replay(member.tail.appended(), effects);
         }
+        member.members.give_first_version(self.epoch, effects);
         self.try_save_current(member, effects);
         let waiting: Vec<_> = self
             .links
@@ -236,18 +237,24 @@ impl Leading {
     }
 
     /// A quorum, this server in it, holds the history of the epoch: all of it is committed.
-    pub(super) fn try_establish(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        if self.phase != Phase::Synchronising {
-            return;
+    pub(super) fn try_establish(
+        &mut self,
+        member: &mut Replica,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let holds =
+            |voter| voter == self.me || self.follower(voter).is_some_and(|link| link.stage == Stage::Synced);
+        if self.phase != Phase::Synchronising
+            || !member.members.decides(holds) && !Mutation::ServeBeforeQuorum.is_on()
+        {
+            return Ok(());
         }
-        let mut holders = Voters::NONE.with(self.own_place);
-        for progress in self.links.values().filter(|progress| progress.stage == Stage::Synced) {
-            if let Some(place) = progress.place {
-                holders = holders.with(place);
-            }
-        }
-        if !member.quorum.decides(holders) && !Mutation::ServeBeforeQuorum.is_on() {
-            return;
+        // So is a reconfig that an earlier leader left pending. If that deposes this server, the others learn of it from its votes.
+        if let Some(before) = member.members.activate(effects)
+            && !Membership::keeps_leader(self.me, &before, member.members.committed())
+        {
+            return Err(Trouble::Reconfigured);
         }
         self.phase = Phase::Established;
         self.phase_since_ms = now_ms;
@@ -262,6 +269,7 @@ impl Leading {
         for link in self.links_at(Stage::Synced) {
             self.up_to_date(link, effects);
         }
+        Ok(())
     }
 }
 

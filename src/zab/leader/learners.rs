@@ -140,11 +140,18 @@ impl Leading {
         let progress = self.links.get_mut(&link).expect("a link of ours");
         let gets_outstanding = progress.is_follower() && !Mutation::OutstandingForgotten.is_on();
         let through = if gets_outstanding { member.tail.appended() } else { committed };
-        if member.tail.after(after).is_some_and(|first| first <= through) {
-            effects.push(Effect::SendHistory { link, after, through, committed });
+        // At UPTODATE Apache's learners activate what NEWLEADER has announced. So a reconfig that is not committed comes after it.
+        let before = if self.change.is_some() { committed } else { through };
+        if member.tail.after(after).is_some_and(|first| first <= before) {
+            effects.push(Effect::SendHistory { link, after, through: before, committed });
         }
-        let config = Some(member.members().text().clone());
+        let inherited = member.members.pending().filter(|_| self.change.is_none());
+        let config =
+            Some(inherited.map_or_else(|| member.members.text(), |pending| pending.to_string().into()));
         effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
+        if before < through {
+            effects.push(Effect::SendHistory { link, after: before, through, committed });
+        }
         progress.stage = Stage::AwaitAck { committed };
         progress.new_leader_ms = now_ms;
         progress.note_received(now_ms);
@@ -163,12 +170,11 @@ impl Leading {
         progress.stage = Stage::Synced;
         progress.followed_ms = Some(progress.new_leader_ms);
         progress.acked = progress.acked.max(committed);
-        if let Some(place) = progress.place {
-            self.tally.raise(place, progress.acked);
+        if let Some(server) = progress.follower() {
+            self.acks.raise(server, progress.acked);
         }
         if !self.is_established() {
-            self.try_establish(member, now_ms, effects);
-            return Ok(());
+            return self.try_establish(member, now_ms, effects);
         }
         self.up_to_date(link, effects);
         self.try_commit(member, effects)

@@ -8,9 +8,9 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::Replica,
-    progress::Stage,
+    progress::{Progress, Stage},
 };
-use zkfast_wire::{Packet, Zxid, quorum::LEASE_SESSION};
+use zkfast_wire::{Packet, ServerId, Zxid, quorum::LEASE_SESSION};
 
 /// Lease requests of one learner that wait for a quorum. A learner has far fewer outstanding.
 const LEASE_REQUESTS_MAX: usize = 1024;
@@ -31,14 +31,14 @@ impl Leading {
     }
 
     pub(super) fn ping_voters(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.ping(|place| place.is_some(), now_ms, effects);
+        self.ping(Progress::is_follower, now_ms, effects);
     }
 
-    fn ping(&mut self, is_asked: fn(Option<usize>) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn ping(&mut self, is_asked: fn(&Progress) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
         self.pinged_ms = Some(now_ms);
         self.ping_stamp = (self.ping_stamp + 1).max(now_ms << SEQUENCE_BITS);
         for (link, progress) in &self.links {
-            if progress.stage == Stage::Active && is_asked(progress.place) {
+            if progress.stage == Stage::Active && is_asked(progress) {
                 effects.push(Effect::Send {
                     link: *link,
                     packet: Packet::Ping { zxid: token(self.ping_stamp), touched: None },
@@ -103,7 +103,7 @@ impl Leading {
 
     fn grant_leases(&mut self, member: &Replica, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
         // A voter's lease counts from when it asked, and it followed this leader then.
-        let followed_ms = self.followed_by_quorum_ms(member, self.links[&link].place, now_ms);
+        let followed_ms = self.followed_by_quorum_ms(member, self.links[&link].follower(), now_ms);
         let requests = &mut self.links.get_mut(&link).expect("looked up above").lease_requests;
         while requests.pop_front_if(|asked_ms| Some(*asked_ms) <= followed_ms).is_some() {
             effects.push(Effect::Send {
@@ -114,11 +114,10 @@ impl Leading {
     }
 
     /// The latest time at which a quorum is known to have followed this leader, counting this server and `also`.
-    fn followed_by_quorum_ms(&self, member: &Replica, also: Option<usize>, now_ms: u64) -> Option<u64> {
-        let voters =
-            self.links.values().filter_map(|progress| Some((progress.followed_ms?, progress.place?)));
-        member
-            .quorum
-            .reached(voters.chain([self.own_place].into_iter().chain(also).map(|place| (now_ms, place))))
+    fn followed_by_quorum_ms(&self, member: &Replica, also: Option<ServerId>, now_ms: u64) -> Option<u64> {
+        member.members.reached(|voter| match voter == self.me || Some(voter) == also {
+            true => Some(now_ms),
+            false => self.follower(voter)?.followed_ms,
+        })
     }
 }

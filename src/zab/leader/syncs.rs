@@ -12,10 +12,9 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::Replica,
-    quorum::Voters,
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Packet, Zxid};
+use zkfast_wire::{Packet, ServerId, Zxid};
 
 /// Syncs that wait at once. Each belongs to a request of a learner's client, whose number in flight the
 /// edge bounds; beyond this the learner's link is closed.
@@ -45,7 +44,7 @@ impl Leading {
         if self.pending_syncs.len() >= PENDING_SYNCS_MAX {
             return self.close(link, Trouble::TooMany, effects);
         }
-        let round = self.round_for(member, progress.place);
+        let round = self.round_for(member, progress.follower());
         self.pending_syncs.push_back(PendingSync { link, after: member.tail.appended(), round });
         if round.is_some() {
             self.confirm(now_ms, effects);
@@ -53,13 +52,13 @@ impl Leading {
         self.answer_syncs(member, effects);
     }
 
-    /// The round of a sync that arrives now from the voter at `place`; `None` if it needs no confirmation. Of three servers the
+    /// The round of a sync that arrives now from the follower `asker`; `None` if it needs no confirmation. Of three servers the
     /// leader and that voter are a quorum.
-    pub(crate) fn round_for(&self, member: &Replica, place: Option<usize>) -> Option<PingRound> {
+    pub(crate) fn round_for(&self, member: &Replica, asker: Option<ServerId>) -> Option<PingRound> {
         let is_needed = member.extensions.confirms_syncs && !Mutation::SyncUnconfirmed.is_on();
-        let known = place.into_iter().fold(Voters::NONE.with(self.own_place), Voters::with);
+        let is_known = |voter| voter == self.me || Some(voter) == asker;
         let stamp = if Mutation::SyncConfirmedByOldPing.is_on() { 0 } else { self.ping_stamp };
-        (is_needed && !member.quorum.decides(known)).then_some(PingRound(stamp))
+        (is_needed && !member.members.decides(is_known)).then_some(PingRound(stamp))
     }
 
     /// Whether a quorum has answered a PING that was sent after `round`.
@@ -78,10 +77,10 @@ impl Leading {
 
     /// After an answer to a PING: counts the answers, and starts the next round if a sync waits for one.
     pub(super) fn note_confirmations(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        let answers =
-            self.links.values().filter_map(|progress| Some((progress.answered_stamp, progress.place?)));
-        let own = (self.ping_stamp, self.own_place);
-        let stamp = member.quorum.reached(answers.chain([own])).unwrap_or(0);
+        let answered = |voter| {
+            if voter == self.me { Some(self.ping_stamp) } else { Some(self.follower(voter)?.answered_stamp) }
+        };
+        let stamp = member.members.reached(answered).unwrap_or(0);
         self.confirmed_stamp = self.confirmed_stamp.max(stamp);
         self.unconfirmed = self.unconfirmed.filter(|round| !self.is_confirmed(*round));
         if self.unconfirmed.is_some() && self.confirmed_stamp == self.ping_stamp {
@@ -92,6 +91,13 @@ impl Leading {
     /// Answers the syncs that wait for nothing more, in their order.
     pub(super) fn answer_syncs(&mut self, member: &Replica, effects: &mut Vec<Effect>) {
         while let Some(sync) = self.take_sync(member.committed) {
+            effects.push(Effect::Send { link: sync.link, packet: Packet::Sync });
+        }
+    }
+
+    /// Answers the syncs that were made before `zxid` was proposed. It is about to be committed, which confirms them.
+    pub(super) fn answer_syncs_before(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
+        while let Some(sync) = self.pending_syncs.pop_front_if(|sync| sync.after < zxid) {
             effects.push(Effect::Send { link: sync.link, packet: Packet::Sync });
         }
     }

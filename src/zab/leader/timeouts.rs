@@ -5,7 +5,6 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
-    quorum::Voters,
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, Zxid, vote::ServerState};
@@ -48,23 +47,21 @@ impl Leading {
         if !matches!(self.phase, Phase::Discovery(_)) {
             return;
         }
-        for (place, voter) in member.quorum.voters().iter().enumerate() {
-            if place != self.own_place && !self.is_connected(place) {
+        for voter in member.members.voters() {
+            if voter != self.me && self.follower(voter).is_none() {
                 let notification = member.settled_notification(ServerState::Looking);
-                effects.push(Effect::Notify { to: *voter, notification });
+                effects.push(Effect::Notify { to: voter, notification });
             }
         }
     }
 
     /// Without a quorum of voters that have replied in time, another leader may lead already: stop (Q58, Q59).
     fn hold_quorum(&self, member: &Replica, now_ms: u64) -> Outcome {
-        let mut present = Voters::NONE.with(self.own_place);
-        for progress in self.links.values().filter(|link| link.is_present(now_ms, &member.deadlines)) {
-            if let Some(place) = progress.place {
-                present = present.with(place);
-            }
-        }
-        if member.quorum.decides(present) || Mutation::NeverStepsDown.is_on() {
+        let is_present = |voter| {
+            voter == self.me
+                || self.follower(voter).is_some_and(|link| link.is_present(now_ms, &member.deadlines))
+        };
+        if member.members.decides(is_present) || Mutation::NeverStepsDown.is_on() {
             Ok(())
         } else {
             Err(Trouble::QuorumLost)
@@ -73,8 +70,7 @@ impl Leading {
 
     /// Whether the others are a quorum without this server, and up to date.
     pub(crate) fn is_dispensable(&self, member: &Replica) -> bool {
-        let active = self.links.values().filter(|progress| progress.stage == Stage::Active);
-        let others = active.filter_map(|progress| progress.place).fold(Voters::NONE, Voters::with);
-        self.is_established() && member.quorum.decides(others)
+        let is_active = |voter| self.follower(voter).is_some_and(|link| link.stage == Stage::Active);
+        self.is_established() && member.members.decides(is_active)
     }
 }

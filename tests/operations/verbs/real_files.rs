@@ -60,7 +60,7 @@ const FILES: &[File] = &[
                client.portUnification=false\n",
         beside: &[("myid", "0\n")],
         mode: "leader",
-        warned: &["reconfigEnabled"],
+        warned: &[],
     },
     File {
         name: "MapR",
@@ -108,7 +108,7 @@ const FILES: &[File] = &[
             ("zoo.cfg.dynamic", "server.1=localhost:QUORUM:ELECTION:participant;PORT\n"),
         ],
         mode: "leader",
-        warned: &["reconfigEnabled"],
+        warned: &[],
     },
 ];
 

@@ -224,6 +224,9 @@ impl<L: PeerLinks> Peers<L> {
             };
             assert!(!role.is_established(), "clients must not see their state replaced");
             self.install(owners, &transfer, stored, contents, kept);
+            if let Some(members) = owners.state.tree().members() {
+                owners.replication.queue_first(Event::Members { text: members.to_string().into() });
+            }
             owners.replication.queue_first(Event::Installed { zxid });
             Ok(ReceivedSnapshot::Installed(end))
         });

@@ -142,7 +142,10 @@ impl<L: PeerLinks> Peers<L> {
         committed: Zxid,
     ) {
         let hold = self.options.purged.hold(after);
-        self.history.holds.insert(link, hold.clone());
+        if through == committed {
+            // More may follow. Proposals that are not committed are the last stretch.
+            self.history.holds.insert(link, hold.clone());
+        }
         let window = &self.history.window;
         let is_at_hand = after >= window.base();
         let few = is_at_hand && {

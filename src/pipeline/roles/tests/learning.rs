@@ -22,9 +22,6 @@ fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Appli
 fn resume(fixture: &mut Fixture, service: Service) -> Vec<Event> {
     let pipeline = &mut fixture.pipeline;
     pipeline.owners.replication = Replication::new(Node::alone(pipeline.state().last_applied()), Vec::new());
-    if let ServingRole::Suspended(suspension) = &mut pipeline.role {
-        suspension.members = pipeline.owners.replication.node().members_text();
-    }
     pipeline.carry_out(Effect::Serve { service, epoch: Epoch(2) });
     queued(pipeline).into_iter().filter(|event| !matches!(event, Event::Heartbeat { .. })).collect()
 }

@@ -1,6 +1,6 @@
-//! The ensemble's members, where this server's own file may be older than the others'.
+//! The members of a server without `reconfigEnabled`, whose own file may be older than the others'.
 //!
-//! 1. Server 1, of Apache's, leads 2 and 3, and an administrator has it grow the ensemble to five. Most of the old members
+//! 1. Server 1, which has that key, leads 2 and 3, and an administrator has it grow the ensemble to five. Most of the old members
 //!    and most of the new ones have the change in their logs when it is committed.
 //! 2. 2 and 3 are cut off from the rest. Their files name three servers, of which they are two.
 //! 3. If they elected one of them, there would be two leaders: 1, 4 and 5 are a quorum of five.
@@ -12,13 +12,14 @@
 //! Lines that an operator changes by hand, server by server, are no such change: nobody is bound by the ones before, as long as
 //! there cannot be two quorums. That is so with one voter more or fewer.
 
-use crate::quorum::{Quorum, Voters};
+use crate::quorum::Quorum;
 use bytes::Bytes;
-use zkfast_wire::{Ensemble, Zxid};
+use std::collections::BTreeSet;
+use zkfast_wire::{Ensemble, ServerId};
 
 /// What this server knows of the ensemble's configuration.
 #[derive(Clone, Debug)]
-pub(crate) struct Members {
+pub(super) struct FixedMembers {
     /// By which this server counts.
     own: Ensemble,
     /// The version of what `own` took the place of.
@@ -29,73 +30,64 @@ pub(crate) struct Members {
     /// It counts votes otherwise than `own`.
     differs: bool,
     /// Voters that go by a newer one which counts otherwise, according to their notifications.
-    ahead: Voters,
+    ahead: BTreeSet<ServerId>,
 }
 
-impl Members {
-    /// `own` is the server's file, `seen` what its disk holds of a change.
-    pub(crate) fn new(own: &Ensemble, replaced: i64, seen: Option<&Bytes>) -> Self {
-        let mut members = Self {
-            own: own.clone(),
-            replaced,
-            text: own.to_string().into(),
-            version: own.version,
-            differs: false,
-            ahead: Voters::NONE,
-        };
-        if let Some(seen) = seen {
-            members.take(seen);
-        }
-        members
+impl FixedMembers {
+    /// `own` is the server's file.
+    pub(super) fn new(own: &Ensemble, replaced: i64) -> Self {
+        let (text, version) = (own.to_string().into(), own.version);
+        Self { own: own.clone(), replaced, text, version, differs: false, ahead: BTreeSet::new() }
     }
 
-    pub(crate) const fn text(&self) -> &Bytes {
+    pub(super) const fn replaced(&self) -> i64 {
+        self.replaced
+    }
+
+    pub(super) const fn text(&self) -> &Bytes {
         &self.text
     }
 
-    pub(crate) const fn version(&self) -> i64 {
+    pub(super) const fn version(&self) -> i64 {
         self.version
     }
 
     /// A configuration that a leader leads with, or has ordered.
-    pub(crate) fn take(&mut self, text: &Bytes) {
+    pub(super) fn take(&mut self, text: &Bytes) {
         let Some(newer) = self.newer(text) else { return };
         let differs = !counts_alike(&newer, &self.own);
-        // A change has the zxid of its transaction. With the beginning of its epoch a leader marks lines that had no version.
-        let is_change = Zxid(newer.version).counter() != 0 && newer.version > self.replaced;
+        let is_change = super::is_change(&newer) && newer.version > self.replaced;
         if is_change || !differs || !quorums_meet(&newer, &self.own) {
             (self.differs, self.version, self.text) = (differs, newer.version, text.clone());
         }
     }
 
-    /// The configuration that the voter at `place` goes by. It may have been written by hand, so that alone binds nobody.
-    pub(crate) fn receive(&mut self, place: usize, text: &Bytes) {
-        self.ahead = self.ahead.without(place);
+    /// The configuration that a voter goes by. It may have been written by hand, so that alone binds nobody.
+    pub(super) fn receive(&mut self, voter: ServerId, text: &Bytes) {
+        self.ahead.remove(&voter);
         match self.newer(text) {
             Some(newer) if counts_alike(&newer, &self.own) => self.take(text),
-            Some(_) => self.ahead = self.ahead.with(place),
+            Some(_) => _ = self.ahead.insert(voter),
             None => {}
         }
     }
 
     /// Whether votes must not be counted here: the members have changed, or too few voters are left that go by the same.
-    pub(crate) fn are_uncertain(&self, quorum: &Quorum) -> bool {
-        let places = 0..quorum.voters().len();
-        let agreeing = places.filter(|place| !self.ahead.has(*place)).fold(Voters::NONE, Voters::with);
-        self.differs || self.ahead != Voters::NONE && !quorum.decides(agreeing)
+    pub(super) fn are_uncertain(&self, quorum: &Quorum) -> bool {
+        self.differs || !quorum.is_met_by(|voter| !self.ahead.contains(&voter))
     }
 
     fn newer(&self, text: &Bytes) -> Option<Ensemble> {
         if *text == self.text {
             return None;
         }
-        let newer = std::str::from_utf8(text).ok().and_then(|text| Ensemble::parse(text).ok())?;
+        let newer = super::parse(text)?;
         (newer.version > self.version && !newer.members.is_empty()).then_some(newer)
     }
 }
 
 /// Whether each majority of the one shares a voter with each of the other; of groups that is not worked out.
-fn quorums_meet(one: &Ensemble, other: &Ensemble) -> bool {
+pub(super) fn quorums_meet(one: &Ensemble, other: &Ensemble) -> bool {
     let shared = one.voters().filter(|voter| other.voters().any(|theirs| theirs.id == voter.id)).count();
     let needed_of_shared = |ensemble: &Ensemble| {
         let voters = ensemble.voters().count();
@@ -140,17 +132,22 @@ mod tests {
     fn only_a_server_with_the_current_members_counts_votes() {
         let own = ensemble(&text(3, 0));
         let quorum = Quorum::new(&own).unwrap();
-        let check = |members: &Members, version, is_uncertain| {
+        let check = |members: &FixedMembers, version, is_uncertain| {
             assert_eq!((members.version(), members.are_uncertain(&quorum)), (version, is_uncertain));
         };
-        let mut members = Members::new(&own, 0, None);
-        members.receive(1, &text(3, 7));
+        let started = |own: &Ensemble, replaced, seen: &Bytes| {
+            let mut members = FixedMembers::new(own, replaced);
+            members.take(seen);
+            members
+        };
+        let mut members = FixedMembers::new(&own, 0);
+        members.receive(ServerId(2), &text(3, 7));
         check(&members, 7, false);
-        members.receive(1, &text(5, 8));
+        members.receive(ServerId(2), &text(5, 8));
         check(&members, 7, false);
-        members.receive(2, &text(5, 8));
+        members.receive(ServerId(3), &text(5, 8));
         check(&members, 7, true);
-        members.receive(2, &text(3, 7));
+        members.receive(ServerId(3), &text(3, 7));
         check(&members, 7, false);
         members.take(&text(5, 8));
         check(&members, 8, true);
@@ -159,15 +156,15 @@ mod tests {
         members.take(&text(3, 9));
         check(&members, 9, false);
         // After a restart the disk decides, unless the file has the new members.
-        check(&Members::new(&own, 0, Some(&text(5, 8))), 8, true);
-        check(&Members::new(&ensemble(&text(5, 0)), 0, Some(&text(5, 8))), 8, false);
+        check(&started(&own, 0, &text(5, 8)), 8, true);
+        check(&started(&ensemble(&text(5, 0)), 0, &text(5, 8)), 8, false);
         // Changed by hand, while the leader has its old lines still.
         for (replaced, version) in [(8, 8), (0, 1 << 32)] {
             for (voters, binds) in [(1, true), (2, false), (4, false), (5, true)] {
-                let members = Members::new(&own, replaced, Some(&text(voters, version)));
+                let members = started(&own, replaced, &text(voters, version));
                 check(&members, if binds { version } else { 0 }, binds);
             }
         }
-        check(&Members::new(&own, 0, Some(&Bytes::from_static(b"x"))), 0, false);
+        check(&started(&own, 0, &Bytes::from_static(b"x")), 0, false);
     }
 }

@@ -1,0 +1,49 @@
+//! What follows the ensemble's members outside the pipeline: the configuration files.
+
+use crate::{
+    config::{ZooCfg, ensemble::files::MemberFiles},
+    pipeline::MembersListener,
+};
+use zkfast_wire::{Ensemble, ServerId};
+use zkfast_zab::StoredMembers;
+
+/// For the pipeline of a member with `reconfigEnabled`.
+pub(super) fn listener(cfg: &ZooCfg, me: ServerId) -> MembersListener {
+    let mut files =
+        cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
+    Box::new(move |stored| files.iter_mut().for_each(|files| files.follow(stored)))
+}
+
+/// Keeps the files up to date (Q66).
+struct FileKeeper {
+    files: MemberFiles,
+    me: ServerId,
+    /// The version that the files have.
+    version: i64,
+    /// The last write failed.
+    is_failing: bool,
+}
+
+impl FileKeeper {
+    const fn new(files: MemberFiles, at_start: &Ensemble, me: ServerId) -> Self {
+        Self { files, me, version: at_start.version, is_failing: false }
+    }
+
+    fn follow(&mut self, StoredMembers { committed, pending, .. }: &StoredMembers) {
+        // A server that is about to join keeps its own lines, without which it could not start again.
+        let is_joining = self.version == 0 && committed.member(self.me).is_none();
+        let is_due = committed.version > self.version && !is_joining;
+        let written = if is_due { self.files.write_committed(committed) } else { Ok(()) };
+        if is_due && written.is_ok() {
+            self.version = committed.version;
+        }
+        let outcome = written.and_then(|()| self.files.write_pending(pending.as_ref()));
+        if let Some(error) = outcome.as_ref().err().filter(|_| !self.is_failing) {
+            log::warn!(
+                "cannot write the ensemble's members to {error}. No data is affected: this server goes by the members in its data \
+                 directory. But Apache's server and scripts that read the files would see old ones. Let this server write to that directory"
+            );
+        }
+        self.is_failing = outcome.is_err();
+    }
+}

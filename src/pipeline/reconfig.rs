@@ -1,0 +1,101 @@
+//! Changes of the members, as far as they are not `zab`'s: a leader's checks of a request (Q61-Q64), and the files.
+
+use super::fatal::end_process;
+use crate::{
+    config::ensemble::reconfig::{ReconfigRefusal, ReconfigRules},
+    storage::member_lines,
+};
+use std::path::Path;
+use zkfast_wire::{Ensemble, ErrorCode, SessionId, Zxid, request::ReconfigRequest};
+use zkfast_zab::{Membership, Node, StoredMembers};
+
+/// Is told, on the pipeline's thread, what has just been stored of the members. That may be the same as last time.
+pub type MembersListener = Box<dyn FnMut(&StoredMembers) + Send>;
+
+/// What a server needs in order to change its members.
+#[derive(Default)]
+pub(super) struct Reconfiguration {
+    rules: ReconfigRules,
+    listener: Option<MembersListener>,
+    /// The version of the last committed configuration that was logged.
+    reported: Option<i64>,
+}
+
+impl Reconfiguration {
+    pub(super) fn new(rules: ReconfigRules, listener: MembersListener) -> Self {
+        Self { rules, listener: Some(listener), reported: None }
+    }
+
+    /// The text of the configuration that a request makes under `zxid`, or the code of its refusal. The checks are in Apache's order.
+    #[cold]
+    pub(super) fn decide(
+        &self,
+        node: &Node,
+        members: &Membership,
+        (session, request): (SessionId, &ReconfigRequest<'_>),
+        zxid: Zxid,
+    ) -> Result<String, ErrorCode> {
+        let refused = |code, reason: &str| Err(ReconfigRefusal { code, reason: reason.to_owned() });
+        let current = members.committed();
+        let decided = if members.pending().is_some() {
+            refused(ErrorCode::RECONFIG_IN_PROGRESS, "the one before it is not committed yet")
+        } else if request.config_id != -1 && request.config_id != current.version {
+            refused(
+                ErrorCode::BAD_VERSION,
+                &format!("the version is {:x}, not {:x}", current.version, request.config_id),
+            )
+        } else if zxid.0 <= current.version {
+            refused(
+                ErrorCode::BAD_VERSION,
+                &format!("the version in the dynamic file's name, {:x}, is above all zxids", current.version),
+            )
+        } else {
+            self.rules.apply(current, request).and_then(|next| match node.has_synced_quorum(&next) {
+                true => Ok(Ensemble { version: zxid.0, ..next }),
+                false => refused(
+                    ErrorCode::NEW_CONFIG_NO_QUORUM,
+                    "too few of the new voters follow this leader and are up to date",
+                ),
+            })
+        };
+        decided.map(|next| next.to_string()).map_err(|ReconfigRefusal { code, reason }| {
+            log::info!(
+                "refusing a reconfig of session {session}: {:.300}",
+                reason.replace(char::is_control, " ")
+            );
+            code
+        })
+    }
+
+    /// Stores the members in the data directory, and tells the listener.
+    pub(super) fn store(&mut self, directory: &Path, stored: &StoredMembers, is_dynamic: bool) {
+        let announced = stored.pending.as_ref().filter(|_| !stored.is_logged);
+        match member_lines::update(directory, &stored.committed, announced) {
+            Ok(()) => {}
+            Err(error) if is_dynamic => {
+                end_process("the ensemble's members cannot be stored in the data directory", error)
+            }
+            Err(error) => log::warn!(
+                "cannot store this server's membership in {}: {error}. No znode is affected. Check the directory's free space and permissions",
+                directory.display()
+            ),
+        }
+        if !is_dynamic {
+            return;
+        }
+        if self.reported.replace(stored.committed.version) != Some(stored.committed.version) {
+            log::info!("the members of the ensemble are: {}", in_one_line(&stored.committed));
+        }
+        if let Some(pending) = stored.pending.as_ref().filter(|_| stored.is_logged) {
+            log::info!("these members are proposed, and not known to be committed: {}", in_one_line(pending));
+        }
+        if let Some(listener) = &mut self.listener {
+            listener(stored);
+        }
+    }
+}
+
+/// For a log line.
+pub(super) fn in_one_line(ensemble: &Ensemble) -> String {
+    ensemble.to_string().replace('\n', ", ")
+}

@@ -1,0 +1,462 @@
+//! Who votes (Q9, Q27, Q60-Q70): the committed configuration, and the pending one while a reconfig is not known to be committed.
+//!
+//! A configuration is pending from the moment its record is appended to the log. Until it is committed every decision of a leader needs a
+//! quorum of both, each counted alone. Otherwise:
+//!
+//! 1. {1, 2, 3} grows to five. The leader, 1, commits that with 4 and 5, a quorum of the five.
+//! 2. 2 and 3 are cut off before they have logged it. They are a quorum of the three, and elect a second leader.
+//!
+//! With both quorums, 2 or 3 has the record. So every later leader has it, and needs a quorum of the five.
+//!
+//! Without `reconfigEnabled` the members are those of the server's file ([`fixed`]). Lines that were changed by hand are checked
+//! in both cases ([`edits`]). [`start`] decides which of the files and the log a server begins with.
+
+mod edits;
+mod fixed;
+mod start;
+
+pub use fixed::counts_alike;
+pub use start::MembersOnDisk;
+
+use crate::{
+    config::Config,
+    effect::{Effect, StoredMembers},
+    quorum::{Quorum, QuorumError},
+};
+use bytes::Bytes;
+use edits::HandEdits;
+use fixed::FixedMembers;
+use std::collections::{BTreeMap, BTreeSet};
+use zkfast_mutation::Mutation;
+use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid, ensemble::Member};
+
+/// Voters of other servers' pending configurations that are remembered at most.
+const RUMOURED_MAX: usize = 256;
+
+/// One version of the ensemble's configuration.
+#[derive(Clone, Debug)]
+struct Configuration {
+    ensemble: Ensemble,
+    quorum: Quorum,
+}
+
+impl Configuration {
+    /// `None` for a text by which nothing could be decided. No leader orders such a one.
+    fn parse(text: &[u8]) -> Option<Self> {
+        Self::of(parse(text)?)
+    }
+
+    fn of(ensemble: Ensemble) -> Option<Self> {
+        Some(Self { quorum: Quorum::new(&ensemble).ok()?, ensemble })
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Pending {
+    configuration: Configuration,
+    /// False for one that only a NEWLEADER has announced: the first version of an ensemble (Q70), or a change that an Apache leader
+    /// had in its `.next` file and not in its log.
+    is_logged: bool,
+}
+
+/// The members of the ensemble, as one server knows them.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    me: ServerId,
+    committed: Configuration,
+    pending: Option<Pending>,
+    /// `None` with `reconfigEnabled`.
+    fixed: Option<FixedMembers>,
+    edits: HandEdits,
+    /// The voters of pending configurations that other servers have. They may stand for election, and do not count here.
+    rumoured: BTreeMap<ServerId, Member>,
+    /// The voters whose last notification showed no pending configuration.
+    unaware: BTreeSet<ServerId>,
+    /// What travels with votes: the committed configuration, and the pending one as a comment.
+    vote_text: Bytes,
+}
+
+fn parse(text: &[u8]) -> Option<Ensemble> {
+    Ensemble::parse(str::from_utf8(text).ok()?).ok()
+}
+
+/// Whether a reconfig made this configuration. Other versions are 0, or the start of an epoch (Q70).
+fn is_change(ensemble: &Ensemble) -> bool {
+    Zxid(ensemble.version).counter() != 0
+}
+
+fn observes(ensemble: &Ensemble, server: ServerId) -> bool {
+    ensemble.member(server).is_some_and(|member| member.observer)
+}
+
+impl Membership {
+    /// `logged` is the newest configuration in the history, of which all through `proven` is committed.
+    pub(crate) fn new(
+        config: &Config,
+        logged: Option<&Bytes>,
+        proven: Zxid,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Self, QuorumError> {
+        let ensemble = config.ensemble.clone();
+        let fixed =
+            (!config.is_reconfig_enabled).then(|| FixedMembers::new(&ensemble, config.replaced_members));
+        let announced = config.announced_members.clone().and_then(Configuration::of);
+        let mut this = Self {
+            me: config.server,
+            edits: HandEdits::new(config, effects),
+            committed: Configuration { quorum: Quorum::new(&ensemble)?, ensemble },
+            pending: announced.map(|configuration| Pending { configuration, is_logged: false }),
+            fixed,
+            rumoured: BTreeMap::new(),
+            unaware: BTreeSet::new(),
+            vote_text: Bytes::new(),
+        };
+        let mut interim = Vec::new();
+        if let Some(text) = logged.filter(|_| !Mutation::LoggedMembersForgotten.is_on()) {
+            this.append(text, &mut interim);
+            if this.logged_zxid().is_some_and(|zxid| zxid <= proven) {
+                this.activate(&mut interim);
+            }
+        }
+        effects.extend(interim.drain(..).filter(|effect| *effect == Effect::Uncounted));
+        let is_stored = !config.is_reconfig_enabled && config.previous_members.is_none();
+        this.publish(if is_stored { &mut interim } else { effects });
+        Ok(this)
+    }
+
+    // What is in force
+
+    /// The committed configuration. Without `reconfigEnabled` it is that of this server's file.
+    pub const fn committed(&self) -> &Ensemble {
+        &self.committed.ensemble
+    }
+
+    /// The configuration that is proposed, and not known to be committed.
+    pub fn pending(&self) -> Option<&Ensemble> {
+        self.pending.as_ref().map(|pending| &pending.configuration.ensemble)
+    }
+
+    /// `reconfigEnabled`.
+    pub const fn is_dynamic(&self) -> bool {
+        self.fixed.is_none()
+    }
+
+    /// The newest configuration that is known to be in force (Q60). Without `reconfigEnabled` this server may not count by it.
+    pub fn text(&self) -> Bytes {
+        self.fixed.as_ref().map_or_else(|| self.committed().to_string().into(), |fixed| fixed.text().clone())
+    }
+
+    /// The highest version that this server knows.
+    pub(crate) fn newest_version(&self) -> i64 {
+        let own = self.pending().unwrap_or(self.committed()).version;
+        self.fixed.as_ref().map_or(own, FixedMembers::version)
+    }
+
+    pub(crate) const fn vote_text(&self) -> &Bytes {
+        &self.vote_text
+    }
+
+    /// The zxid of the pending configuration's record, if the history has one.
+    #[inline]
+    pub(crate) fn logged_zxid(&self) -> Option<Zxid> {
+        let pending = self.pending.as_ref().filter(|pending| pending.is_logged)?;
+        Some(Zxid(pending.configuration.ensemble.version))
+    }
+
+    /// A new epoch must be above this one, or the versions that it gives out would be older than the present one.
+    pub(crate) fn last_epoch(&self) -> Epoch {
+        let before = Zxid(self.newest_version().saturating_sub(1)).epoch();
+        if self.is_dynamic() && before < Epoch(Epoch::LAST.0 / 2) { before.max(Epoch(0)) } else { Epoch(0) }
+    }
+
+    // Counting
+
+    fn quorums(&self) -> impl Iterator<Item = &Quorum> {
+        std::iter::once(&self.committed.quorum)
+            .chain(self.pending.iter().map(|pending| &pending.configuration.quorum))
+    }
+
+    /// The quorums that a leader needs.
+    #[inline]
+    fn needed(&self) -> (&Quorum, Option<&Quorum>) {
+        match self.pending.as_ref().map(|pending| &pending.configuration.quorum) {
+            Some(_) if Mutation::NewQuorumIgnored.is_on() => (&self.committed.quorum, None),
+            Some(new) if Mutation::OldQuorumIgnored.is_on() => (new, None),
+            new => (&self.committed.quorum, new),
+        }
+    }
+
+    /// Whether the servers for which `has` holds are a quorum of the committed configuration, and of the pending one.
+    pub(crate) fn decides(&self, has: impl Fn(ServerId) -> bool) -> bool {
+        let (old, new) = self.needed();
+        old.is_met_by(&has) && new.is_none_or(|new| new.is_met_by(&has))
+    }
+
+    /// The same for the committed one alone. That is enough to follow a leader, which does the counting that safety rests on.
+    pub(crate) fn is_committed_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
+        self.committed.quorum.is_met_by(has)
+    }
+
+    /// The highest value that servers which [decide](Self::decides) have all reached.
+    #[inline]
+    pub(crate) fn reached<T: Copy + Ord>(&self, value_of: impl Fn(ServerId) -> Option<T>) -> Option<T> {
+        let (old, new) = self.needed();
+        let reached = old.reached(&value_of);
+        new.map_or(reached, |new| reached.min(new.reached(&value_of)))
+    }
+
+    /// Whether a server counts in the committed or the pending configuration.
+    pub(crate) fn votes(&self, server: ServerId) -> bool {
+        self.quorums().any(|quorum| quorum.has(server))
+    }
+
+    /// Those servers.
+    pub(crate) fn voters(&self) -> BTreeSet<ServerId> {
+        self.quorums().flat_map(Quorum::voters).copied().collect()
+    }
+
+    /// Whether a server is an observer. One that is in no configuration follows, so that it can be made a voter.
+    pub(crate) fn observes(&self, server: ServerId) -> bool {
+        observes(self.committed(), server)
+    }
+
+    // Elections
+
+    /// Whether a server takes part in elections: it votes, here or by what another server has logged.
+    pub(crate) fn takes_part(&self, server: ServerId) -> bool {
+        self.votes(server) || self.rumoured.contains_key(&server)
+    }
+
+    /// Those servers.
+    pub(crate) fn participants(&self) -> BTreeSet<ServerId> {
+        self.voters().into_iter().chain(self.rumoured.keys().copied()).collect()
+    }
+
+    /// Whether a server may lead. A voter of the pending configuration may: it can have the longest history, and be needed.
+    pub(crate) fn is_electable(&self, server: ServerId) -> bool {
+        let is_rumoured = server != self.me && !self.votes(server) && self.rumoured.contains_key(&server);
+        (is_rumoured || self.quorums().any(|quorum| quorum.electable(server)))
+            && !self.edits.conflicts_with(server)
+    }
+
+    /// Whether this server may neither vote nor follow for now: see [`edits`].
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.edits.is_waiting()
+    }
+
+    /// Whether a server's lines allow a second majority beside this server's: see [`edits`].
+    pub(crate) fn conflicts_with(&self, server: ServerId) -> bool {
+        self.edits.conflicts_with(server)
+    }
+
+    /// Whether this server must not count votes: see [`fixed`] and [`edits`].
+    pub(crate) fn abstains(&self) -> bool {
+        self.is_waiting()
+            || self.fixed.as_ref().is_some_and(|fixed| fixed.are_uncertain(&self.committed.quorum))
+    }
+
+    /// Whether those of the connected voters that lack the pending configuration are a quorum, so that it was never committed.
+    pub(crate) fn is_pending_abandoned(&self, is_up: impl Fn(ServerId) -> bool) -> bool {
+        self.pending.is_some()
+            && self.is_committed_quorum(|voter| is_up(voter) && self.unaware.contains(&voter))
+    }
+
+    /// Takes note of the configuration in another server's notification. `may_adopt` is false while this server has a role: a
+    /// stray file must not change a working ensemble. Returns whether the election must begin again.
+    pub(crate) fn receive(
+        &mut self,
+        from: ServerId,
+        text: &Bytes,
+        may_adopt: bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let Some(theirs) = Configuration::parse(text).filter(|_| from != self.me) else { return false };
+        let (abstained, was_waiting) = (self.abstains(), self.is_waiting());
+        self.edits.receive(from, &theirs.ensemble, &self.committed.ensemble, effects);
+        let mut has_changed = false;
+        if self.is_dynamic() {
+            if may_adopt
+                && theirs.ensemble.version > self.committed().version
+                && !Mutation::NewerMembersIgnored.is_on()
+            {
+                has_changed =
+                    self.pending.is_some() || !start::are_same_lines(&theirs.ensemble, self.committed());
+                self.commit(theirs);
+                self.publish(effects);
+            }
+            self.note_rumours(from, text, effects);
+        } else if self.votes(from) {
+            self.update_fixed(|fixed| fixed.receive(from, text), effects);
+        }
+        if was_waiting && !self.is_waiting() {
+            self.publish(effects);
+        }
+        has_changed || abstained != self.abstains() && self.votes(self.me)
+    }
+
+    /// Learns who else may stand for election, from the pending configuration in a notification.
+    ///
+    /// 1. {1, 2, 3} becomes {1, 4, 5}. 2, 4 and 5 log that, and 4 has the longest history. 1 dies.
+    /// 2. Only 4 can lead, and it needs 3. But 3 has never heard of 4, and would vote for itself for ever.
+    fn note_rumours(&mut self, from: ServerId, text: &[u8], effects: &mut Vec<Effect>) {
+        let next = str::from_utf8(text).ok().and_then(Ensemble::from_comment);
+        let Some(next) = next.filter(|next| next.version > self.committed().version) else {
+            if self.votes(from) {
+                self.unaware.insert(from);
+            }
+            return;
+        };
+        self.unaware.remove(&from);
+        let known = self.rumoured.len();
+        for voter in next.voters().filter(|_| !Mutation::RumoursIgnored.is_on()) {
+            if !self.votes(voter.id) && self.rumoured.len() < RUMOURED_MAX {
+                self.rumoured.entry(voter.id).or_insert_with(|| voter.clone());
+            }
+        }
+        if self.rumoured.len() > known {
+            effects.push(self.connect());
+        }
+    }
+
+    // Changes
+
+    /// The history now holds a reconfig with this text.
+    pub(crate) fn append(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
+        if !self.is_dynamic() {
+            return self.update_fixed(|fixed| fixed.take(text), effects);
+        }
+        let next = Configuration::parse(text).filter(|next| is_change(&next.ensemble));
+        if let Some(next) = next.filter(|next| next.ensemble.version > self.committed().version) {
+            self.propose(next, true, effects);
+        }
+    }
+
+    fn propose(&mut self, configuration: Configuration, is_logged: bool, effects: &mut Vec<Effect>) {
+        let follows_logged = self.logged_zxid().is_some_and(|zxid| zxid.0 < configuration.ensemble.version);
+        if let Some(before) = self.pending.take()
+            && follows_logged
+            && is_change(&configuration.ensemble)
+            && !Mutation::EarlierChangeSkipped.is_on()
+        {
+            // A leader orders a change only when the one before it is committed.
+            self.commit(before.configuration);
+        }
+        self.pending = Some(Pending { configuration, is_logged });
+        self.publish(effects);
+    }
+
+    /// The history is the leader's now, and this is the newest configuration of that leader (Q39). Returns its version.
+    pub(crate) fn announce(&mut self, text: &Bytes, effects: &mut Vec<Effect>) -> Option<i64> {
+        if !self.is_dynamic() {
+            self.update_fixed(|fixed| fixed.take(text), effects);
+            return None;
+        }
+        let announced = Configuration::parse(text)?;
+        let version = announced.ensemble.version;
+        if self.logged_zxid().is_some_and(|zxid| zxid.0 >= version) {
+            return Some(version);
+        }
+        if version > self.committed().version {
+            self.propose(announced, false, effects);
+        } else if self.pending.take().is_some() {
+            self.publish(effects);
+        }
+        Some(version)
+    }
+
+    /// A new leader gives lines without a version the start of its epoch as one (Q70), so that they win over the partial lists of
+    /// servers that join. Not so where its own line has a wildcard for a host, which is right for this server alone.
+    pub(crate) fn give_first_version(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
+        let own = self.committed().member(self.me).into_iter().flat_map(|member| &member.addresses);
+        let has_wildcard = own
+            .into_iter()
+            .any(|address| address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()));
+        if self.is_dynamic()
+            && self.committed().version == 0
+            && !self.pending().is_some_and(is_change)
+            && !has_wildcard
+        {
+            let mut first = self.committed.clone();
+            first.ensemble.version = Zxid::new(epoch, 0).0;
+            self.propose(first, false, effects);
+        }
+    }
+
+    /// The pending configuration is committed. Returns the one before it, if there was a pending one.
+    pub(crate) fn activate(&mut self, effects: &mut Vec<Effect>) -> Option<Ensemble> {
+        let pending = self.pending.take()?;
+        let before = self.commit(pending.configuration);
+        self.publish(effects);
+        Some(before)
+    }
+
+    /// The history after `zxid` is discarded.
+    pub(crate) fn truncate(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
+        if self.logged_zxid().is_some_and(|logged| logged > zxid) && !Mutation::TruncatedChangeKept.is_on() {
+            self.pending = None;
+            self.publish(effects);
+        }
+    }
+
+    /// Whether `leader` goes on when `before` gives way to `after`: it may be elected, and is where it was (Q68).
+    pub(crate) fn keeps_leader(leader: ServerId, before: &Ensemble, after: &Ensemble) -> bool {
+        let addresses = |ensemble: &Ensemble| {
+            let all = ensemble.member(leader).into_iter().flat_map(|member| &member.addresses);
+            all.map(|address| (address.host.clone(), address.quorum_port)).collect::<BTreeSet<_>>()
+        };
+        Quorum::new(after).is_ok_and(|quorum| quorum.electable(leader))
+            && (before.member(leader).is_none() || addresses(before) == addresses(after))
+    }
+
+    /// Whether the last activation, of which `before` is the result, has made an observer of this server or the reverse.
+    pub(crate) fn has_changed_role(&self, server: ServerId, before: &Ensemble) -> bool {
+        observes(before, server) != self.observes(server)
+    }
+
+    fn commit(&mut self, configuration: Configuration) -> Ensemble {
+        self.pending
+            .take_if(|pending| pending.configuration.ensemble.version <= configuration.ensemble.version);
+        self.edits.forget();
+        self.rumoured.clear();
+        self.unaware.clear();
+        std::mem::replace(&mut self.committed, configuration).ensemble
+    }
+
+    fn update_fixed(&mut self, update: impl FnOnce(&mut FixedMembers), effects: &mut Vec<Effect>) {
+        let Some(fixed) = &mut self.fixed else { return };
+        let was_uncertain = fixed.are_uncertain(&self.committed.quorum);
+        update(fixed);
+        if !was_uncertain && fixed.are_uncertain(&self.committed.quorum) {
+            effects.push(Effect::Uncounted);
+        }
+        self.vote_text = fixed.text().clone();
+    }
+
+    /// Tells the driver, and from now on the other servers.
+    fn publish(&mut self, effects: &mut Vec<Effect>) {
+        self.vote_text = match self.pending() {
+            Some(pending) => format!("{}\n{}", self.committed(), pending.to_comment()).into(),
+            None => self.text(),
+        };
+        // The lines from before an edit stay on disk for as long as they matter.
+        if !self.is_waiting() {
+            let version = self.fixed.as_ref().map_or(self.committed().version, FixedMembers::replaced);
+            effects.push(Effect::StoreMembers(Box::new(StoredMembers {
+                committed: Ensemble { version, ..self.committed().clone() },
+                pending: self.pending().cloned(),
+                is_logged: self.logged_zxid().is_some(),
+            })));
+        }
+        if self.is_dynamic() {
+            effects.push(self.connect());
+        }
+    }
+
+    fn connect(&self) -> Effect {
+        // A server is where the committed configuration has it until the change is committed.
+        let pending = self.pending().into_iter().flat_map(|pending| &pending.members);
+        let all = self.rumoured.values().chain(pending).chain(&self.committed().members);
+        let by_id: BTreeMap<_, _> = all.map(|member| (member.id, member.clone())).collect();
+        Effect::Connect { members: by_id.into_values().collect() }
+    }
+}

@@ -1,0 +1,163 @@
+//! How a member goes from one role to the next: by an election, or straight to the leader that a reconfig has named.
+
+use super::{Looking, MemberState, ROLLOVER_MARGIN};
+use crate::{
+    deadlines::overdue,
+    effect::{Effect, Trouble},
+    election::{Elected, Election, Vote},
+    event::LinkId,
+    leader::Leading,
+    learner::Learner,
+    member::{Outcome, Replica},
+};
+use zkfast_mutation::Mutation;
+use zkfast_wire::{ServerId, quorum::LearnerInfo};
+
+/// For how many ticks a server stands back: long enough for all that have the same change to do so at once.
+const STAND_BACK_TICKS: u64 = 4;
+
+/// Opens an election.
+pub(super) fn look(
+    member: &mut Replica,
+    because: Trouble,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> MemberState {
+    effects.push(Effect::Look { because });
+    member.has_handed_over = because == Trouble::HandedOver;
+    let own = member.own_vote();
+    let election = Election::start(
+        member.election_epoch,
+        own,
+        member.pauses(),
+        now_ms,
+        &member.election_context(),
+        effects,
+    );
+    let mut looking = Looking { election, since_ms: now_ms, parked: Vec::new() };
+    // A single voter needs no other vote.
+    match looking.election.tick(now_ms, &member.election_context(), effects) {
+        Some(elected) => take_role(member, &mut looking, elected, now_ms, effects),
+        None => MemberState::Looking(looking),
+    }
+}
+
+/// Begins the election again if this server must stand back, or has done so for long enough.
+///
+/// 1. The leader of {1, 2, 3} logs a change to {1, 4, 5}, and no other server does. 4 and 5 die, and 1 steps down.
+/// 2. 2 and 3 vote for 1, which has the longest history and cannot lead without 4 or 5.
+///
+/// So after a tick 1 lets the others elect one of themselves, which truncates the change. It tries again later, since Apache's servers
+/// do not show whether they have it.
+pub(super) fn reconsider(member: &mut Replica, looking: &Looking, now_ms: u64) -> Outcome {
+    let is_abandoned = member.members.is_pending_abandoned(|voter| member.peers_up.contains(&voter))
+        && !Mutation::AbandonedChangeStands.is_on();
+    let has_lasted = |ticks| overdue(now_ms, looking.since_ms, ticks * member.config.keys.tick_ms);
+    let stands_back =
+        is_abandoned && if member.stands_back { !has_lasted(STAND_BACK_TICKS) } else { has_lasted(1) };
+    if std::mem::replace(&mut member.stands_back, stands_back) == stands_back {
+        Ok(())
+    } else {
+        Err(Trouble::ChangeWithoutQuorum)
+    }
+}
+
+/// Gives up a role.
+pub(super) fn leave(
+    member: &mut Replica,
+    state: &mut MemberState,
+    because: Trouble,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) {
+    let (served, suspends, epoch) = match state {
+        MemberState::Looking(looking) => {
+            for (link, _) in std::mem::take(&mut looking.parked) {
+                effects.push(Effect::Close { link, because });
+            }
+            (false, false, member.accepted_epoch)
+        }
+        MemberState::Leading(leading) => {
+            if member.successor.is_some() {
+                member.lingering.0.extend(leading.take_live_links());
+                member.lingering.1 = now_ms + member.deadlines.sync;
+            }
+            leading.close_all(because, effects);
+            let suspends = because == Trouble::Rollover
+                || matches!(because, Trouble::HandedOver | Trouble::Reconfigured)
+                    && member.extensions.keeps_connections;
+            (leading.is_established(), suspends, member.accepted_epoch)
+        }
+        MemberState::Learning(learner) => {
+            if let Some(link) = learner.link() {
+                effects.push(Effect::Close { link, because });
+            }
+            let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
+            let suspends = learner.keeps_connections(member, because)
+                || is_near_rollover && because == Trouble::LinkDown;
+            (learner.is_active(), suspends, learner.epoch())
+        }
+    };
+    if served {
+        member.note_served();
+        member.suspended = suspends.then_some((epoch, now_ms));
+        effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
+    }
+    *state = match member.successor.take() {
+        Some(leader) => succeed(member, leader, because, now_ms, effects),
+        None => look(member, because, now_ms, effects),
+    };
+}
+
+/// Takes the role that a reconfig gives this server. Apache's servers hold no election then, so neither can this one (Q68).
+fn succeed(
+    member: &mut Replica,
+    leader: ServerId,
+    because: Trouble,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> MemberState {
+    if !member.members.is_electable(leader) {
+        return look(member, because, now_ms, effects);
+    }
+    effects.push(Effect::Look { because });
+    member.vote = Vote { leader, ..member.vote };
+    begin(member, Vec::new(), now_ms, effects)
+}
+
+/// The election is over.
+pub(super) fn take_role(
+    member: &mut Replica,
+    looking: &mut Looking,
+    elected: Elected,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> MemberState {
+    member.vote = elected.vote;
+    member.election_epoch = elected.election_epoch;
+    begin(member, std::mem::take(&mut looking.parked), now_ms, effects)
+}
+
+/// Leads or follows, as `member.vote` says.
+fn begin(
+    member: &mut Replica,
+    parked: Vec<(LinkId, Option<LearnerInfo>)>,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> MemberState {
+    let (me, leader) = (member.config.server, member.vote.leader);
+    member.begin_role(now_ms);
+    if leader == me {
+        return match Leading::start(member, parked, now_ms, effects) {
+            (leading, Ok(())) => MemberState::Leading(leading),
+            (mut leading, Err(because)) => {
+                leading.close_all(because, effects);
+                look(member, because, now_ms, effects)
+            }
+        };
+    }
+    for (link, _) in parked {
+        effects.push(Effect::Close { link, because: Trouble::NotLeading });
+    }
+    MemberState::Learning(Learner::start(leader, member.members.observes(me), now_ms, effects))
+}
