@@ -119,9 +119,13 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     socket.bind(&address.into())?;
-    // Java's default of 50 loses connections in a reconnect storm; the kernel caps this at net.core.somaxconn.
-    socket.listen(if backlog > 0 { backlog } else { limits::LISTEN_BACKLOG })?;
+    socket.listen(self::backlog(backlog))?;
     Ok(socket.into())
+}
+
+/// Java's default of 50 loses connections in a reconnect storm; the kernel caps this at net.core.somaxconn.
+pub(super) fn backlog(configured: i32) -> i32 {
+    if configured > 0 { configured } else { limits::LISTEN_BACKLOG }
 }
 
 #[cfg(test)]

@@ -74,6 +74,8 @@ pub enum Verb {
     Cleanup(CleanupArguments),
     /// Have the leader hand over to the most up-to-date follower. Clients keep their connections.
     Handover(super::handover::HandoverArguments),
+    /// List, add, promote or remove members of a running ensemble, or recover one that has lost its quorum.
+    Members(super::members::arguments::MembersArguments),
     /// Print the script with which a shell completes verbs and options.
     Completions {
         /// The shell.

@@ -1,11 +1,12 @@
 //! `zkfast status --cluster`: every member's role, version, zxid, lag and clients, and how many more may fail.
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 use zkfast_wire::{Ensemble, ServerId};
 
-use super::{arguments::Arguments, scripts, start_error::StartError, table};
+use super::{arguments::Arguments, known_members, scripts, start_error::StartError, table};
 use crate::{
     config::{JavaFlags, Member, PeerAddress, ZooCfg, sasl::JAAS_KEY, tls::TlsKeys},
     status::cluster::{self, Cluster, MemberStatus, Serving, State},
@@ -28,14 +29,33 @@ pub(super) fn run(config: &Path, arguments: &Arguments, json: bool) -> Result<Ex
     if cfg.ensemble.members.is_empty() {
         cfg.ensemble = standalone(*cfg.server_id.get_or_insert(ServerId(1)));
     }
-    let targets = cluster::targets(&cfg, &cfg.ensemble);
+    let client = JavaFlags::of_client_variable(&environment);
+    let known = known_members::stored_if_newer(&cfg).unwrap_or_else(|| cfg.ensemble.clone());
+    let (mut found, tls) = probe(&cfg, &known, &client)?;
+    // This host's files may be older than the last reconfiguration.
+    let serving = found.leader().or_else(|| found.members.iter().find(|member| member.is_in_ensemble()));
+    if let Some(serving) = serving.filter(|_| cfg.member.reconfig_enabled)
+        && let Some(committed) = known_members::committed_at(&serving.target, tls.as_ref())
+        && committed.version > known.version
+    {
+        found = probe(&cfg, &committed, &client)?.0;
+    }
+    Ok(print(&found, json))
+}
+
+/// Asks the members of `ensemble`. Also returns the TLS configuration, if one was needed.
+pub(super) fn probe(
+    cfg: &ZooCfg,
+    ensemble: &Ensemble,
+    client: &JavaFlags,
+) -> Result<(Cluster, Option<Arc<ClientConfig>>), StartError> {
+    let targets = cluster::targets(cfg, ensemble);
     let mut tls = None;
     if targets.iter().any(|target| target.is_tls) {
-        let client =
-            ZooCfg::standalone(Path::new("/"), 0, &JavaFlags::of_client_variable(&environment))?.tls.keys;
+        let client = ZooCfg::standalone(Path::new("/"), 0, client)?.tls.keys;
         let keys = TlsKeys {
-            key_store: client.key_store.or(cfg.tls.keys.key_store),
-            trust_store: client.trust_store.or(cfg.tls.keys.trust_store),
+            key_store: client.key_store.or(cfg.tls.keys.key_store.clone()),
+            trust_store: client.trust_store.or(cfg.tls.keys.trust_store.clone()),
             speaks_1_2: true,
             ..client
         };
@@ -47,8 +67,8 @@ pub(super) fn run(config: &Path, arguments: &Arguments, json: bool) -> Result<Ex
         };
         tls = transport::client_config(&keys, false).inspect_err(complain).ok();
     }
-    let found = cluster::probe(&cfg.ensemble, targets, tls.as_ref(), TIMEOUT);
-    Ok(print(&if cfg.member.leader_serves { found } else { found.with_silent_leader() }, json))
+    let found = cluster::probe(ensemble, targets, tls.as_ref(), TIMEOUT);
+    Ok((if cfg.member.leader_serves { found } else { found.with_silent_leader() }, tls))
 }
 
 /// A server on this host as an ensemble of one.
@@ -133,11 +153,13 @@ fn as_json(cluster: &Cluster) -> Value {
         for (name, value) in state_json(&member.state).as_object().into_iter().flatten() {
             fields[name] = value.clone();
         }
+        fields["line"] = cluster.ensemble.member(member.target.id).map(ToString::to_string).into();
         fields["lag"] = cluster.lag(member).into();
         fields
     };
     let tolerance = if is_standalone(cluster) { Some(0) } else { cluster.failure_tolerance() };
     json!({
+        "configurationVersion": format!("{:x}", cluster.ensemble.version),
         "healthy": is_healthy(cluster),
         "quorum": tolerance.is_some(),
         "failureTolerance": tolerance,

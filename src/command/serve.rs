@@ -4,13 +4,14 @@
 //! the client ports, recover the tree and open the log ([`data`]), build the cores ([`wiring`]), start them ([`threads`]), then
 //! the AdminServer and the purge.
 
-mod data;
+mod client_ports;
+pub(super) mod data;
 mod members;
 mod threads;
 mod wiring;
 
 use super::{
-    access, address, admin, check, checks, daemon, disk_space, expiry, member,
+    access, admin, check, checks, daemon, disk_space, expiry, member,
     options::ServeOptions,
     signals::{SignalWatch, StopCause},
     start_error::StartError,
@@ -27,13 +28,15 @@ use crate::{
         lease::Lease,
         placement::Placement,
     },
-    edge::{AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, Logins},
+    edge::{
+        AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, Logins, MovablePorts,
+    },
     links::LinkSecurity,
     ops::{admin::BackupOptions, audit::AuditLog, purge},
     pipeline::StopFlag,
     status::MetricsRegistry,
     storage::{DataDirs, purge::PurgeMark},
-    transport::{Credentials, Opening},
+    transport::Credentials,
 };
 use signal_hook::consts::SIGXFSZ;
 use std::{
@@ -74,7 +77,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let audit_sender = audit.as_ref().map(AuditLog::sender);
     signals.reopen(audit_sender.clone());
     let purges_unasked = purge::is_unasked(cfg, &dirs);
-    let entrances = bind(options)?;
+    let entrances = client_ports::bind(options)?;
     access::tell(cfg, &entrances, authentication.logins.as_ref());
     let mut cores = Cores::start(
         options,
@@ -178,7 +181,7 @@ impl Authentication {
 struct Cores {
     threads: Vec<JoinHandle<()>>,
     acceptor: Option<JoinHandle<()>>,
-    entrances: Vec<ClientPort>,
+    ports: Arc<MovablePorts>,
     inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
     purged: Arc<PurgeMark>,
@@ -214,7 +217,9 @@ impl Cores {
         data.snapshots.purges = purges_unasked.then(|| Arc::clone(&purged));
 
         let count = wiring::client_core_count(options);
-        let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port(&entrances)));
+        let plain_port = client_ports::plain_address(&entrances).map_or(0, |address| address.port());
+        let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port));
+        let ports = Arc::new(MovablePorts::new(entrances));
         registry.set_start(data.start);
         authentication.report_expiry(&registry);
         disk_space::report(&registry, dirs);
@@ -227,14 +232,15 @@ impl Cores {
         edge_config.access.logins = authentication.logins;
         edge_config.reporting.audit = audit.clone();
         edge_config.reporting.stage_times = stage_times.clone();
-        let wiring = Wiring { options, dirs, registry, clock, lease, stage_times, audit, bell, purged };
+        let wiring =
+            Wiring { options, dirs, registry, ports, clock, lease, stage_times, audit, bell, purged };
         let mut clients = wiring.client_cores(&edge_config, &shared, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
         let handover = Arc::new(HandoverRequests::default());
         let pipeline = wiring
             .pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref(), on_listening)?
             .with_handover_requests(Arc::clone(&handover));
-        let Wiring { registry, bell, purged, .. } = wiring;
+        let Wiring { registry, ports, bell, purged, .. } = wiring;
         signals.show(StatePage {
             registry: Arc::clone(&registry),
             clock,
@@ -245,15 +251,18 @@ impl Cores {
 
         let inboxes = clients.inboxes;
         let client_acceptor = ClientAcceptor::new(edge_config, shared, registry.reception());
+        // Only the accept thread can follow a port that moves.
+        let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
         // Before any thread is pinned, so that the acceptor may run on any CPU.
         let acceptor = AcceptThread::open(
-            entrances.clone(),
+            ports.current(),
             authentication.credentials,
-            &mut clients.cores,
+            if may_move { &mut [] } else { &mut clients.cores },
             inboxes.clone(),
             client_acceptor,
         )
         .map_err(StartError::descriptors)?
+        .map(|acceptor| acceptor.following(Arc::clone(&ports)))
         .map(|acceptor| std::thread::Builder::new().name("accept".to_owned()).spawn(move || acceptor.run()))
         .transpose()
         .map_err(StartError::thread)?;
@@ -267,7 +276,7 @@ impl Cores {
         Ok(Self {
             threads,
             acceptor,
-            entrances,
+            ports,
             inboxes,
             registry,
             purged,
@@ -286,7 +295,7 @@ impl Cores {
         log::info!(
             "{} on {}: {} cores {placement}, data in {}, {recovered}, started in {} ms, log written by {log_device}",
             if options.ensemble.is_some() { "looking for a leader; clients" } else { "serving" },
-            self.entrances.iter().map(shown).collect::<Vec<_>>().join(" and "),
+            self.ports.current().iter().map(client_ports::shown).collect::<Vec<_>>().join(" and "),
             options.cores,
             dirs.snapshots.display(),
             started.elapsed().as_millis(),
@@ -296,20 +305,12 @@ impl Cores {
     /// Finishes the requests in flight, and waits for the threads.
     fn stop(&mut self) -> Result<(), StartError> {
         // New clients are refused, and find another server. This ends the acceptor, too.
-        for entrance in &self.entrances {
-            let _ = rustix::net::shutdown(&entrance.listener, rustix::net::Shutdown::Both);
-        }
+        self.ports.close();
         self.stop.raise();
         self.bell.ring_always();
         threads::join(std::mem::take(&mut self.threads))?;
         self.acceptor.take().map_or(Ok(()), JoinHandle::join).map_err(|_| StartError::thread("it panicked"))
     }
-}
-
-/// The port that takes clients without TLS; 0 if there is none.
-fn plain_port(entrances: &[ClientPort]) -> u16 {
-    let plain = entrances.iter().find(|entrance| entrance.opening != Some(Opening::Secure));
-    plain.and_then(|entrance| entrance.listener.local_addr().ok()).map_or(0, |address| address.port())
 }
 
 /// What is left to say of an error that says by itself what is wrong and what to do.
@@ -333,32 +334,4 @@ fn open_audit(options: &ServeOptions) -> Result<Option<AuditLog>, StartError> {
     })?;
     log::info!("audit log: {}", path.display());
     Ok(Some(audit))
-}
-
-/// The ports for clients, held for as long as the server lives.
-fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError> {
-    let plain = if options.cfg.tls.is_unified { Some(Opening::Either) } else { None };
-    let wanted = [(options.client_address, plain), (options.secure_address, Some(Opening::Secure))];
-    let wanted = wanted.into_iter().filter_map(|(address, opening)| Some((address?, opening)));
-    let listen = |(address, opening)| {
-        let listener = address::listen(address, options.cfg.client_listen_backlog)
-            .map_err(|error| StartError::listen(address, opening == Some(Opening::Secure), error))?;
-        Ok(ClientPort { listener: Arc::new(listener), opening })
-    };
-    wanted.map(listen).collect()
-}
-
-/// Where clients connect, and what is to be known of it.
-fn shown(entrance: &ClientPort) -> String {
-    let Ok(address) = entrance.listener.local_addr() else { return "a port".to_owned() };
-    let speech = match entrance.opening {
-        None => "",
-        Some(Opening::Secure) => " (TLS)",
-        Some(Opening::Either) => " (TLS or plain)",
-    };
-    let reach = match address.ip().is_loopback() && entrance.opening != Some(Opening::Secure) {
-        true => " (this machine only; --client-address 0.0.0.0 or clientPortAddress opens it to other hosts)",
-        false => "",
-    };
-    format!("{address}{speech}{reach}")
 }

@@ -4,6 +4,7 @@
 //! has no JMX.
 
 use std::ffi::OsString;
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -66,6 +67,7 @@ pub fn run(verb: &Verb) -> Result<ExitCode, StartError> {
             Ok(ExitCode::SUCCESS)
         }
         Verb::Handover(arguments) => super::handover::run(arguments),
+        Verb::Members(arguments) => super::members::run(arguments),
         Verb::Completions { shell } => {
             manual::completions(CommandLine::command(), *shell).map(|()| ExitCode::SUCCESS)
         }
@@ -88,8 +90,19 @@ fn status(arguments: &Arguments, json: bool) -> Result<ExitCode, StartError> {
         // Its server may have this flag in an environment of its own.
         ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
     };
+    // The client port may have moved since the files were written.
+    let moved = load()
+        .ok()
+        .and_then(|cfg| super::known_members::stored_if_newer(&cfg)?.member(cfg.server_id?)?.client.clone());
+    let mut arguments = arguments.clone();
+    if let (Some(moved), None) = (moved, arguments.client_port) {
+        arguments.client_port = Some(moved.port);
+        let address =
+            (moved.host.as_str(), moved.port).to_socket_addrs().ok().and_then(|mut found| found.next());
+        arguments.client_address = arguments.client_address.or(address.map(|address| address.ip()));
+    }
     let print = if json { probe::status_json } else { probe::status };
-    Ok(print(&Lines::read(&config)?, arguments, &JavaFlags::of_client_variable(&environment), load))
+    Ok(print(&Lines::read(&config)?, &arguments, &JavaFlags::of_client_variable(&environment), load))
 }
 
 fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {
@@ -108,7 +121,7 @@ fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {
 }
 
 /// The configuration file that a verb means, told on standard error as `zkServer.sh` does.
-fn find_config(arguments: &Arguments) -> Result<PathBuf, StartError> {
+pub(super) fn find_config(arguments: &Arguments) -> Result<PathBuf, StartError> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let program = std::env::current_exe().ok();
     let beside = program.as_deref().and_then(Path::parent).map(|dir| dir.join("../conf"));

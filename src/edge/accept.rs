@@ -1,13 +1,13 @@
 //! Handing connections out to the client cores, on a thread of its own.
 //!
-//! One listener holds the client port for as long as the server lives, and each connection is handed to the client core that
+//! One listener holds the client port (`ports` moves it), and each connection is handed to the client core that
 //! has the fewest. If each core had a listener (SO_REUSEPORT), the kernel would spread connections by a hash, 6 to 16 of 70
 //! to each of 7 cores; one that does not run would get its share of them; and a second server could take the same port.
 //!
 //! A core finds its new connections in its [`ClientInbox`] and is rung like for anything else. Those that speak TLS come to it when
 //! their handshake is over (`transport/handshakes`).
 //!
-//! With one client core and no TLS there is nothing to choose and nothing to wait for. That core accepts connections itself, which
+//! With one client core, no TLS and no reconfiguration there is nothing to choose and nothing to wait for. That core accepts connections itself, which
 //! saves each connection the way over another thread.
 
 use super::{
@@ -15,6 +15,7 @@ use super::{
     auth::certified,
     listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket},
     log_throttle::LogThrottle,
+    ports::{self, MovablePorts},
 };
 use crate::{
     config::limits,
@@ -25,7 +26,6 @@ use crossbeam::queue::{ArrayQueue, SegQueue};
 use rustix::{
     event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
     io::Errno,
-    net::sockopt::socket_acceptconn,
 };
 use std::{
     io,
@@ -176,6 +176,8 @@ impl PendingHandshakes {
 #[derive(Debug)]
 pub struct AcceptThread {
     ports: Vec<ClientPort>,
+    /// Where `ports` are replaced, if a reconfiguration may move them.
+    movable: Option<Arc<MovablePorts>>,
     pending: Option<PendingHandshakes>,
     senders: Vec<InboxSender>,
     acceptor: ClientAcceptor,
@@ -197,10 +199,7 @@ impl AcceptThread {
         acceptor: ClientAcceptor,
     ) -> io::Result<Option<Self>> {
         for port in &ports {
-            port.listener.set_nonblocking(true)?;
-            // Accepted sockets inherit it. Where the kernel refuses, a client that does not read takes more of its memory.
-            let _ = socket2::SockRef::from(&port.listener)
-                .set_tcp_notsent_lowat(limits::SEND_BYTES_PER_TURN as u32);
+            ports::prepare(&port.listener)?;
         }
         if let ([core], [ClientPort { listener, opening: None }]) = (cores, &ports[..]) {
             return core.listen_on(acceptor, Arc::clone(listener)).map(|()| None);
@@ -211,7 +210,12 @@ impl AcceptThread {
         let sender =
             |(inbox, doorbell)| InboxSender { inbox, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
         let senders = inboxes.into_iter().map(sender).collect();
-        Ok(Some(Self { ports, pending, senders, acceptor, failures: LogThrottle::default() }))
+        Ok(Some(Self { ports, movable: None, pending, senders, acceptor, failures: LogThrottle::default() }))
+    }
+
+    /// Goes on with the listeners of `ports` whenever its own are shut down.
+    pub(crate) fn following(self, ports: Arc<MovablePorts>) -> Self {
+        Self { movable: Some(ports), ..self }
     }
 
     /// Accepts connections until the listeners are shut down.
@@ -238,8 +242,13 @@ impl AcceptThread {
         }
     }
 
-    fn is_open(&self) -> bool {
-        self.ports.iter().all(|port| socket_acceptconn(&port.listener).unwrap_or(false))
+    fn is_open(&mut self) -> bool {
+        if ports::are_open(&self.ports) {
+            return true;
+        }
+        let Some(moved) = self.movable.as_ref().and_then(|ports| ports.open()) else { return false };
+        self.ports = moved;
+        true
     }
 
     /// Waits for a connection. Returns the ports that have one; those for TLS only if another handshake may begin.

@@ -39,6 +39,7 @@ mod login;
 mod mode;
 mod out_buffer;
 mod outstanding;
+mod ports;
 mod prefetch;
 mod progress;
 mod reads;
@@ -72,5 +73,6 @@ pub use connection::Phase;
 pub use listener::ClientAcceptor;
 #[doc(hidden)]
 pub use log_throttle::LogThrottle;
+pub(crate) use ports::MovablePorts;
 pub use shared::{EdgeShared, Refused};
 pub use turn::{ClientCore, ClientCoreParts};

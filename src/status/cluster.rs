@@ -137,6 +137,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// The member with this id, if it was asked.
+    pub(crate) fn member(&self, id: ServerId) -> Option<&MemberStatus> {
+        self.members.iter().find(|member| member.target.id == id)
+    }
+
     /// For `leaderServes=no`, under which the leader replies as a server without a quorum does: if others follow, and only one voter
     /// replies so, that is their leader.
     pub(crate) fn with_silent_leader(mut self) -> Self {
@@ -343,7 +348,7 @@ fn ask(
     };
     let exchange = || {
         let _ = progress.send(Progress::Connected(socket.try_clone()?));
-        let name = ServerName::from(socket.peer_addr()?.ip());
+        let name = ServerName::try_from(address.host.clone()).unwrap_or(socket.peer_addr()?.ip().into());
         let tls =
             tls.map(|config| ClientConnection::new(config, name)).transpose().map_err(io::Error::other)?;
         let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));

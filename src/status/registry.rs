@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -38,6 +38,8 @@ pub struct MetricsRegistry {
     disks: Mutex<Vec<DiskSpace>>,
     events: Mutex<EnsembleEvents>,
     settings: ConfStatus,
+    /// A reconfiguration may change it. -1 if there is none.
+    client_port: AtomicI32,
     started: Instant,
     serving: AtomicBool,
     start: OnceLock<StartStatus>,
@@ -55,6 +57,7 @@ impl MetricsRegistry {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf()).join("version-2");
         let namespaces = NamespaceCounters::default();
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
+        let client_port = if client_port == 0 { -1 } else { client_port.into() };
         Self {
             cores: (0..=client_cores).map(core).collect(),
             pipeline: Arc::default(),
@@ -64,7 +67,7 @@ impl MetricsRegistry {
             disks: Mutex::default(),
             events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
             settings: ConfStatus {
-                client_port: if client_port == 0 { -1 } else { client_port.into() },
+                client_port,
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
                 data_dir: absolute(&cfg.data_dir),
                 data_log_dir: absolute(&cfg.data_log_dir),
@@ -75,6 +78,7 @@ impl MetricsRegistry {
                 client_listen_backlog: cfg.client_listen_backlog,
                 server_id: if cfg.is_distributed() { cfg.server_id.unwrap_or_default() } else { ServerId(0) },
             },
+            client_port: AtomicI32::new(client_port),
             started: Instant::now(),
             serving: AtomicBool::new(false),
             start: OnceLock::new(),
@@ -128,6 +132,11 @@ impl MetricsRegistry {
     /// Sets the days until each certificate of one kind of port expires.
     pub(crate) fn set_certificate_days(&self, port: &'static str, days: BTreeMap<String, f64>) {
         self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).insert(port, days);
+    }
+
+    /// The client port has moved.
+    pub(crate) fn set_client_port(&self, port: u16) {
+        self.client_port.store(port.into(), Relaxed);
     }
 
     /// Sets the space of the data directories.
@@ -241,7 +250,7 @@ impl MetricsRegistry {
             totals: self.totals().since(&marks),
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
-            settings: self.settings.clone(),
+            settings: ConfStatus { client_port: self.client_port.load(Relaxed), ..self.settings.clone() },
             start: self.start.get().copied(),
             directory_bytes,
             trace_mask: self.trace_mask.load(Relaxed),

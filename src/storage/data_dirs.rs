@@ -179,7 +179,7 @@ pub(super) fn create_aside(directory: &Path, name: &str) -> io::Result<PathBuf> 
 }
 
 /// Gives a file that a tool has made to the owner of `model`: the server must be able to use what root restored or repaired.
-pub(super) fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
+pub(crate) fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() || fs::symlink_metadata(path)?.uid() == model.uid() {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use super::diagnosis::Diagnosis;
 use crate::{
-    command::secure::shell_word,
+    command::{known_members, secure::shell_word, table::printable},
     config::ZooCfg,
     storage::{DataDirs, data_dirs::DirsError, member_lines},
 };
@@ -28,6 +28,34 @@ pub(super) fn former_member(cfg: &ZooCfg) -> Option<Diagnosis> {
             ),
         )
     })
+}
+
+/// With `reconfigEnabled` the server goes by its data, whatever an operator has written into older files.
+pub(super) fn newer_members(cfg: &ZooCfg) -> Option<Diagnosis> {
+    let stored = known_members::stored_if_newer(cfg)?;
+    Some(Diagnosis::warning(
+        "data",
+        format!(
+            "the data has newer members than the configuration files, and the server goes by the data: {}",
+            printable(&stored.to_string())
+        ),
+        "Change the members with zkfast members; if the quorum is lost for good, with zkfast members recover.",
+    ))
+}
+
+/// After a reconfiguration the server rewrites `zoo.cfg`, and puts a dynamic file beside it.
+pub(super) fn read_only_files(cfg: &ZooCfg) -> Option<Diagnosis> {
+    let file = cfg.file.as_deref().filter(|_| cfg.member.reconfig_enabled && cfg.is_distributed())?;
+    let directory = std::path::absolute(file).ok()?.parent()?.to_owned();
+    rustix::fs::access(&directory, rustix::fs::Access::WRITE_OK).err()?;
+    Some(Diagnosis::warning(
+        "zoo.cfg",
+        format!(
+            "reconfigEnabled is true, and this user cannot write to {}; the members are then kept only in the data directory",
+            directory.display()
+        ),
+        "The server works without it. Make the directory writable for the server if other tools read the members from its files.",
+    ))
 }
 
 /// Logs among the snapshots, or snapshots among the logs: the start refuses that.

@@ -93,6 +93,8 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(disk::access(&cfg));
     findings.extend(disk::examine(&cfg, true));
     findings.extend(data::former_member(&cfg));
+    findings.extend(data::newer_members(&cfg));
+    findings.extend(data::read_only_files(&cfg));
     findings.extend(data::mixed_directories(&cfg));
     findings.extend(certificates::examine(&cfg));
     (with_options(effective::of(&cfg, &flags, data_dir), server), findings)

@@ -36,7 +36,8 @@ pub struct EnsembleArguments {
     #[arg(value_enum, default_value_t)]
     pub(super) action: Action,
 
-    /// Hosts to reach over ssh: a file with one [USER@]HOST a line, or names with commas between them. The first is server 1.
+    /// Hosts to reach over ssh: a file with one [USER@]HOST a line, or names with commas between them. The first is server 1;
+    /// 4=HOST gives a host another id, and the next one counts on from there.
     /// [default: all servers on this machine]
     #[arg(long, value_name = "FILE")]
     pub(super) hosts: Option<PathBuf>,

@@ -18,7 +18,7 @@ use std::{process::ExitCode, time::Duration};
 use zkfast_wire::Ensemble;
 
 use super::{
-    cluster_status,
+    cluster_status, config_text,
     start_error::StartError,
     table::{self, print, printable},
 };
@@ -125,11 +125,8 @@ fn carry_out(
         Rollout { transport, hosts: &hosts, skipped: &skipped, members: planner.members(), changes: &[] };
     let states = || hosts.iter().map(|host| host.state.clone());
     if action == Action::Status {
-        rollout.members = hosts
-            .iter()
-            .map(|host| &host.data.members)
-            .find(|found| !found.members.is_empty())
-            .unwrap_or(rollout.members);
+        rollout.members =
+            config_text::newest(hosts.iter().map(|host| &host.data.members)).unwrap_or(rollout.members);
         return Ok(cluster_status::print(&rollout.cluster_of(states()), arguments.json));
     }
     skipped.iter().for_each(|(server, failure)| print(&format!("Skipping {server}: {failure}\n")));

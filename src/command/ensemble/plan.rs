@@ -7,9 +7,10 @@ use super::{
     program::{self, Program},
     servers::Server,
     survey::{Data, Installed},
-    zoo_cfg::{self, ConfigText},
+    zoo_cfg,
 };
 use crate::{
+    command::config_text::{self, ConfigText},
     config::{Member, zoo_cfg::is_any},
     status::cluster::State,
 };
@@ -111,11 +112,8 @@ impl<'a> Planner<'a> {
 
     /// The members: as an installed zoo.cfg has them, with its ports, roles and weights, if they are those of the list.
     pub(super) fn members(&self) -> &Ensemble {
-        self.hosts
-            .iter()
-            .map(|host| &host.data.members)
-            .find(|members| self.is_listed(members))
-            .unwrap_or(&self.listed)
+        let found = self.hosts.iter().map(|host| &host.data.members);
+        config_text::newest(found.filter(|members| self.is_listed(members))).unwrap_or(&self.listed)
     }
 
     fn is_listed(&self, members: &Ensemble) -> bool {
@@ -146,8 +144,20 @@ impl<'a> Planner<'a> {
                 data.dir, found.dir
             ));
         }
+        if let Some(newest) = config_text::newest(self.hosts.iter().map(|host| &host.data.members))
+            && newest.version > self.members().version.max(data.members.version)
+        {
+            return Err(format!(
+                "the members were changed (configuration {:x}), and are no longer those that were asked for. zkfast members list \
+                 shows them",
+                newest.version
+            ));
+        }
         let is_in_use = data.exists || host.is_running();
-        if !self.is_listed(&data.members) && !self.is_listed(&config.members()) {
+        // A server that was down during a reconfiguration gets the new members from the others.
+        let has_missed_change =
+            data.exists && !data.members.members.is_empty() && data.members.version < self.members().version;
+        if !self.is_listed(&data.members) && !self.is_listed(&config.members()) && !has_missed_change {
             if found.config.is_some() && is_in_use {
                 let lines: Vec<_> = data
                     .members
@@ -157,7 +167,7 @@ impl<'a> Planner<'a> {
                     .collect();
                 return Err(format!(
                     "{file} has other members or ports than were asked for ({}), and the server is in use. List the hosts as they are \
-                     there, or choose another --dir. This command does not change the members of an ensemble",
+                     there, or choose another --dir. This command does not change the members of an ensemble; zkfast members does",
                     if lines.is_empty() { "none".to_owned() } else { lines.join(", ") }
                 ));
             }

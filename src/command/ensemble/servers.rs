@@ -1,13 +1,17 @@
 //! Which servers a command is about: those of a host list, or those in a directory of this machine.
 
-use std::{fmt, fs, io::Read, net::Ipv6Addr, path::Path};
+use std::{collections::BTreeSet, fmt, fs, io::Read, net::Ipv6Addr, path::Path};
 
-use zkfast_wire::ServerId;
+use zkfast_wire::{Ensemble, ServerId};
 
-use super::arguments::EnsembleArguments;
+use super::arguments::{Action, EnsembleArguments};
 use crate::{
-    command::{start_error::StartError, table::printable},
-    config::{encoding, properties},
+    command::{
+        config_text::{self, ConfigText},
+        start_error::StartError,
+        table::printable,
+    },
+    config::encoding,
 };
 
 /// The most voters that an ensemble can have.
@@ -66,23 +70,37 @@ fn on_this_machine(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartEr
             "Give --dir an absolute path.",
         )
     })?;
-    let existing = (1..=9).find_map(|id| {
-        let lines =
-            properties::parse(&fs::read(Path::new(&root).join(format!("{id}/conf/zoo.cfg"))).ok()?).ok()?;
-        u8::try_from(lines.iter().filter(|line| line.key.starts_with("server.")).count())
-            .ok()
-            .filter(|count| *count > 0)
-    });
+    let configs = (1..=9).filter_map(|id| Some((id, fs::read(format!("{root}/{id}/conf/zoo.cfg")).ok()?)));
+    let installed: Vec<_> =
+        configs.map(|(id, bytes)| (id, members_in(&root, id, &ConfigText(bytes)))).collect();
+    let newest = config_text::newest(installed.iter().map(|(_, members)| members));
+    let mut ids: BTreeSet<u8> = match (arguments.servers, newest) {
+        (None, Some(newest)) => {
+            (1..=9).filter(|id| newest.member(ServerId((*id).into())).is_some()).collect()
+        }
+        (count, _) => (1..=count.unwrap_or(3)).collect(),
+    };
+    if arguments.action == Action::Stop && arguments.servers.is_none() {
+        // A server that was removed runs on.
+        ids.extend(installed.iter().map(|(id, _)| id));
+    }
     let server = |id: u8| Server {
         id: ServerId(id.into()),
         host: "127.0.0.1".to_owned(),
         ssh: None,
         dir: format!("{root}/{id}"),
     };
-    Ok((1..=arguments.servers.or(existing).unwrap_or(3)).map(server).collect())
+    Ok(ids.into_iter().map(server).collect())
 }
 
-/// Lines of `[USER@]HOST [ADDRESS]`. The error is the place with what is wrong there, and the cure.
+/// The members that the files of server `id` on this machine name.
+fn members_in(root: &str, id: u8, config: &ConfigText) -> Ensemble {
+    let Some(dynamic) = config.get("dynamicConfigFile") else { return config.members() };
+    let bytes = fs::read(Path::new(root).join(id.to_string()).join(&dynamic));
+    ConfigText(bytes.unwrap_or_default()).dynamic_members(&dynamic)
+}
+
+/// Lines of `[ID=][USER@]HOST [ADDRESS]`. The error is the place with what is wrong there, and the cure.
 fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
     let mut servers: Vec<Server> = Vec::new();
     for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
@@ -97,6 +115,18 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
                 [destination, address] => (destination, Some(address)),
                 _ => return Err(wrong("has more than two words", form)),
             };
+        let next = servers.last().map_or(1, |last| last.id.0 + 1);
+        let (id, destination) = match destination.split_once('=').map(|(id, rest)| (id.parse::<u32>(), rest))
+        {
+            Some((Ok(id), rest)) => (i64::from(id), rest),
+            _ => (next, destination),
+        };
+        if id < next && !servers.is_empty() {
+            return Err(wrong(
+                "has no higher id than the line before",
+                "List the hosts in the order of their ids.",
+            ));
+        }
         let (user, name) =
             destination.rsplit_once('@').map_or((None, destination), |(user, name)| (Some(user), name));
         let (Some(name), Some(host), true) =
@@ -118,7 +148,7 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
             return Err(wrong("is host number 65", "An ensemble has at most 64 voters, and usually 3 or 5."));
         }
         servers.push(Server {
-            id: ServerId(servers.len() as i64 + 1),
+            id: ServerId(id),
             host: host.to_owned(),
             ssh: Some(user.map_or(name.to_owned(), |user| format!("{user}@{name}"))),
             dir: dir.to_owned(),
@@ -158,6 +188,9 @@ mod tests {
             (3, Some("me@corp@fd00::3"), "fd00::3"),
         ];
         assert_eq!(found, expected);
+        let ids: Vec<_> =
+            parse("a\n4=me@b\nc", "d").expect("a list").iter().map(|server| server.id.0).collect();
+        assert_eq!(ids, [1, 4, 5], "after members were replaced");
     }
 
     /// Danger: a line of the list becomes an option of ssh, a command, or a further line of zoo.cfg.
@@ -172,6 +205,7 @@ mod tests {
             ("c d;2181", "is not a host name"),
             ("c,d", "is not a host name"),
             ("c:22", "has a port"),
+            ("2=c", "no higher id"),
             ("c d e", "more than two words"),
             ("me@A", "listed twice"),
         ] {

@@ -26,7 +26,7 @@ mkdir "$stage" || { [ -d "$stage" ] && fail "$dir is also the directory of anoth
 trap undo EXIT
 if [ "$config_bytes" != 0 ]; then
     # It may hold passwords.
-    if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; else (umask 027; : > "$stage/zoo.cfg"); fi
+    if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; cksum < "$config" > "$stage/seen"; else (umask 027; : > "$stage/zoo.cfg"); fi
     dd bs=1 count="$config_bytes" of="$stage/zoo.cfg" 2> /dev/null || fail "cannot write $stage/zoo.cfg: is the disk full?"
     [ "$(wc -c < "$stage/zoo.cfg")" -eq "$config_bytes" ] || fail "zoo.cfg arrived incomplete"
     cp "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh" "$stage" 2> /dev/null || true
@@ -51,6 +51,9 @@ trap - EXIT
 
 const INSTALL: &str = r#"
 [ -d "$stage" ] || fail "its staged files are gone: is another zkfast ensemble at work?"
+if [ -e "$stage/seen" ] && [ "$(cksum < "$config")" != "$(cat "$stage/seen")" ]; then
+    fail "$config has changed since this command read it, as it does when the members change. Repeat the command"
+fi
 place zkfast "$dir/bin/zkfast"
 place zoo.cfg "$config"
 "#;

@@ -5,10 +5,9 @@ use zkfast_wire::Ensemble;
 use super::{
     servers::Server,
     transport::{Failure, ShellJob, Transport},
-    zoo_cfg::ConfigText,
 };
 use crate::{
-    command::{cluster_status::state_from_json, table::printable},
+    command::{cluster_status::state_from_json, config_text::ConfigText, table::printable},
     status::cluster::State,
 };
 
@@ -115,14 +114,16 @@ pub(super) fn data(
         .with("dynamic", dynamic.as_deref().unwrap_or_default());
     let reply = transport.run(server, job)?;
     let ([my_id, has_data, is_passed_over], lines) = split(&reply)?;
-    let members =
-        if dynamic.is_some() { ConfigText(lines.to_vec()) } else { found.config.clone().unwrap_or_default() };
+    let members = match &dynamic {
+        Some(path) => ConfigText(lines.to_vec()).dynamic_members(path),
+        None => found.config.as_ref().map(ConfigText::members).unwrap_or_default(),
+    };
     Ok(Data {
         dir,
         my_id: (my_id != "none").then_some(my_id),
         exists: has_data == "yes",
         is_passed_over: is_passed_over == "yes",
-        members: members.members(),
+        members,
     })
 }
 

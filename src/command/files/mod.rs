@@ -17,7 +17,7 @@ mod verify;
 
 pub(super) use arguments::AdminAccess;
 pub use arguments::FileVerb;
-pub(super) use remote::Remote;
+pub(super) use remote::{Remote, digest};
 
 use super::StartError;
 use crate::storage::backup_file::BackupError;

@@ -282,7 +282,15 @@ impl Read for Download<'_> {
 
 /// The password is never on the command line, where other users would see it.
 fn authorization(arguments: &AdminAccess) -> Result<HeaderValue, ToolError> {
-    let digest = match &arguments.digest_file {
+    let Some(digest) = digest(arguments.digest_file.as_deref())? else {
+        return Ok(HeaderValue::from_static(if arguments.cert.is_some() { "x509" } else { "ip" }));
+    };
+    HeaderValue::from_str(&format!("digest {digest}")).map_err(|error| ToolError::Usage(error.to_string()))
+}
+
+/// USER:PASSWORD from `file`, or else from the environment.
+pub(in crate::command) fn digest(file: Option<&Path>) -> Result<Option<String>, ToolError> {
+    let digest = match file {
         Some(file) => Some(
             std::fs::read(file)
                 .map(|bytes| crate::config::encoding::text(&bytes).to_string())
@@ -290,15 +298,13 @@ fn authorization(arguments: &AdminAccess) -> Result<HeaderValue, ToolError> {
         ),
         None => std::env::var(DIGEST_VARIABLE).ok().filter(|digest| !digest.is_empty()),
     };
-    let Some(digest) = digest.as_deref().map(str::trim) else {
-        return Ok(HeaderValue::from_static(if arguments.cert.is_some() { "x509" } else { "ip" }));
-    };
-    let is_usable = digest.contains(':') && digest.bytes().all(|byte| byte.is_ascii_graphic());
-    HeaderValue::from_str(&format!("digest {digest}")).ok().filter(|_| is_usable).ok_or_else(|| {
-        ToolError::Usage(format!(
+    let Some(digest) = digest.as_deref().map(str::trim) else { return Ok(None) };
+    if !digest.contains(':') || !digest.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(ToolError::Usage(format!(
             "--digest-file or {DIGEST_VARIABLE} must hold USER:PASSWORD, in ASCII and without blanks"
-        ))
-    })
+        )));
+    }
+    Ok(Some(digest.to_owned()))
 }
 
 fn unusable<E: fmt::Display>(file: &Path) -> impl FnOnce(E) -> ToolError {

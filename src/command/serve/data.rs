@@ -45,7 +45,7 @@ pub(super) struct MemberData {
 }
 
 /// Creates the directories if allowed, and takes them for this process.
-pub(super) fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
+pub(in crate::command) fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
     dirs.prepare(cfg.create_data_dir)
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
@@ -163,7 +163,7 @@ pub(super) fn paced_snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
     SnapshotOptions { is_paced: true, ..snapshot_options(cfg) }
 }
 
-fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
+pub(in crate::command) fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
     SnapshotOptions {
         compression: cfg.snapshot_method.into(),
         is_paced: false,

@@ -1,17 +1,31 @@
-//! What follows the ensemble's members outside the pipeline: the configuration files.
+//! What follows the ensemble's members outside the pipeline: the configuration files, and the client port.
 
+use super::client_ports::PortMover;
 use crate::{
     config::{ZooCfg, ensemble::files::MemberFiles},
+    edge::MovablePorts,
     pipeline::MembersListener,
+    status::MetricsRegistry,
 };
+use std::{io, sync::Arc};
 use zkfast_wire::{Ensemble, ServerId};
 use zkfast_zab::StoredMembers;
 
-/// For the pipeline of a member with `reconfigEnabled`.
-pub(super) fn listener(cfg: &ZooCfg, me: ServerId) -> MembersListener {
+/// For the pipeline of a member. It is called only with `reconfigEnabled`.
+pub(super) fn listener(
+    cfg: &ZooCfg,
+    me: ServerId,
+    ports: &Arc<MovablePorts>,
+    registry: &Arc<MetricsRegistry>,
+) -> io::Result<MembersListener> {
     let mut files =
         cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
-    Box::new(move |stored| files.iter_mut().for_each(|files| files.follow(stored)))
+    let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
+    let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
+    Ok(Box::new(move |stored| {
+        files.iter_mut().for_each(|files| files.follow(stored));
+        move_port.iter_mut().for_each(|move_port| move_port(&stored.committed));
+    }))
 }
 
 /// Keeps the files up to date (Q66).

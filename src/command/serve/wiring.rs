@@ -11,7 +11,7 @@ use crate::{
         lease::Lease,
         stage_times::StageTimes,
     },
-    edge::{ClientCore, ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared},
+    edge::{ClientCore, ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared, MovablePorts},
     links::{LinkOptions, LinkSecurity, Links},
     pipeline::{CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy},
     status::MetricsRegistry,
@@ -26,6 +26,7 @@ pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
     pub(super) registry: Arc<MetricsRegistry>,
+    pub(super) ports: Arc<MovablePorts>,
     pub(super) clock: Clock,
     pub(super) lease: Arc<Lease>,
     pub(super) stage_times: Option<Arc<StageTimes>>,
@@ -138,9 +139,11 @@ impl Wiring<'_> {
             standalone_enabled: self.options.cfg.standalone_enabled,
             multi_address: settings.keys.multi_address,
         };
+        let listener = members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
+            .map_err(StartError::thread)?;
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map(|pipeline| pipeline.with_memory_budget(budget))
-            .map(|pipeline| pipeline.with_reconfig(rules, members::listener(&self.options.cfg, settings.me)))
+            .map(|pipeline| pipeline.with_reconfig(rules, listener))
             .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
             .map_err(refused)
     }

@@ -10,24 +10,16 @@ use crate::{
     config::{Environment, JavaFlags, client::ClientKeys},
     transport,
 };
-use std::{env, net::ToSocketAddrs, path::PathBuf, time::Duration};
+use std::{
+    env,
+    net::ToSocketAddrs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use zkfast_client::{ClientOptions, SessionOptions};
 use zkfast_sasl::{Audience, Initiator};
 
 pub(super) fn client_options(options: &ShellOptions) -> Result<ClientOptions, StartError> {
-    let variable = env::var_os("ZOOCFGDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let config_dir =
-        options.config_dir.clone().or(variable).or_else(|| Some(Installation::of_process()?.conf));
-    let environment =
-        config_dir.map_or_else(Environment::of_process, |dir| scripts::environment(&dir.join("zoo.cfg")));
-    let keys = ClientKeys::read(JavaFlags::of_client(&environment), options.client_configuration.as_deref())?;
-    let mut sasl = None;
-    if let Some(section) = keys.section()? {
-        kerberos::prepare_client_environment(&keys.sasl)?;
-        let unfit = |unfit: zkfast_sasl::UnfitSection| StartError::configuration(unfit.what, unfit.cure);
-        sasl = Some(Initiator::new(section, Audience::CLIENTS).map_err(unfit)?);
-    }
-    let tls = keys.tls.as_ref().map(|tls| transport::client_config(tls, keys.verifies_host)).transpose()?;
     // As in Java, each server gets its share of the session timeout.
     let timeout = Duration::from_millis(options.timeout_ms.unsigned_abs().into());
     let share = timeout / u32::try_from(options.servers.servers.len()).unwrap_or(u32::MAX);
@@ -37,9 +29,32 @@ pub(super) fn client_options(options: &ShellOptions) -> Result<ClientOptions, St
         connect_timeout: share.clamp(Duration::from_secs(1), Duration::from_secs(10)),
         reply_timeout: None,
     };
-    let is_kerberos = sasl.as_ref().is_some_and(Initiator::is_kerberos);
     Ok(ClientOptions {
         session,
+        ..secured(options.config_dir.as_deref(), options.client_configuration.as_deref())?
+    })
+}
+
+/// TLS and SASL as the environment, the files in `config_dir` and the properties in `client_configuration` ask for them.
+pub(in crate::command) fn secured(
+    config_dir: Option<&Path>,
+    client_configuration: Option<&Path>,
+) -> Result<ClientOptions, StartError> {
+    let variable = env::var_os("ZOOCFGDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let config_dir =
+        config_dir.map(Path::to_owned).or(variable).or_else(|| Some(Installation::of_process()?.conf));
+    let environment =
+        config_dir.map_or_else(Environment::of_process, |dir| scripts::environment(&dir.join("zoo.cfg")));
+    let keys = ClientKeys::read(JavaFlags::of_client(&environment), client_configuration)?;
+    let mut sasl = None;
+    if let Some(section) = keys.section()? {
+        kerberos::prepare_client_environment(&keys.sasl)?;
+        let unfit = |unfit: zkfast_sasl::UnfitSection| StartError::configuration(unfit.what, unfit.cure);
+        sasl = Some(Initiator::new(section, Audience::CLIENTS).map_err(unfit)?);
+    }
+    let tls = keys.tls.as_ref().map(|tls| transport::client_config(tls, keys.verifies_host)).transpose()?;
+    let is_kerberos = sasl.as_ref().is_some_and(Initiator::is_kerberos);
+    Ok(ClientOptions {
         tls,
         sasl,
         sasl_service: Some(keys.service_principal),

@@ -20,6 +20,7 @@ mod subtree;
 mod syntax;
 mod watches;
 
+pub(super) use access::secured;
 pub(super) use commands::overview;
 pub(super) use options::HELP;
 

@@ -90,13 +90,18 @@ impl MemberFiles {
         let not_text = || named(&dynamic)(io::Error::other("its name is not UTF-8"));
         let pointer =
             format!("dynamicConfigFile={}\n", properties::escaped(dynamic.to_str().ok_or_else(not_text)?));
+        self.write_zoo_cfg(&[&rest, pointer.as_bytes()].concat())
+    }
+
+    /// Replaces `zoo.cfg`; durable on return.
+    pub(crate) fn write_zoo_cfg(&self, content: &[u8]) -> io::Result<()> {
         // A link, such as into /etc/alternatives, stays one.
         let target = fs::canonicalize(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
-        self.replace(&target, &[&rest, pointer.as_bytes()].concat())
+        self.replace(&target, content)
     }
 
     /// Durable on return. The file gets the owner and the permissions of `zoo.cfg`, which may hold passwords.
-    fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let mut temporary = path.to_owned().into_os_string();
         temporary.push(".tmp");
         let write = || {

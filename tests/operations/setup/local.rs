@@ -61,3 +61,42 @@ fn two_servers_are_not_restarted_one_by_one() {
     site.run(OPERATOR, "zkfast ensemble restart")
         .expect(1, &["loses its quorum when one server restarts", "Nothing was changed."]);
 }
+
+/// Danger: after a reconfiguration the commands and the console go by the first members, or write those back.
+#[test]
+fn the_commands_and_the_console_follow_a_reconfiguration() {
+    let Some(site) = Site::new() else { return };
+    let ok = |script: &str| {
+        site.ok(
+            OPERATOR,
+            &format!("members() {{ zkfast members \"$@\" --server 127.0.0.1:2191; }}\n{script}"),
+        )
+    };
+    ok("zkfast ensemble --set reconfigEnabled=true --set skipACL=yes");
+    ok(
+        "members add '4=127.0.0.1:2884:3884;127.0.0.1:2194'; zkfast ensemble; members promote 4; members remove 2",
+    );
+    let ids = |members: &serde_json::Value| -> Vec<_> {
+        members.as_array().expect("members").iter().map(|member| member["id"].clone()).collect()
+    };
+    assert_eq!(ids(&ok("zkfast ensemble status --json").json()["members"]), [1, 3, 4]);
+    // Only a probe tells a member's version.
+    let get = "curl --noproxy '*' -fsS http://127.0.0.1:8081";
+    crate::members::eventually("the console has asked server 4", || {
+        let servers = &ok(&format!("{get}/console/status")).json()["servers"];
+        ids(servers) == [1, 3, 4] && servers[2]["version"].is_string()
+    });
+    let view = ok(&format!("{get}/commands/voting_view")).json();
+    assert_eq!(
+        view["current_config"].as_object().expect("voters").keys().collect::<Vec<_>>(),
+        ["1", "3", "4"]
+    );
+
+    site.run(OPERATOR, "zkfast ensemble restart --servers 3 --overwrite")
+        .expect(1, &["Nothing was changed."]);
+    ok("zkfast ensemble restart --pause 0 --set maxClientCnxns=70 --overwrite").leader();
+    ok("grep -q ^dynamicConfigFile= zkfast-ensemble/4/conf/zoo.cfg; members list").leader();
+    // The server that was removed is stopped too, and not started again.
+    ok("zkfast ensemble stop; ! ss -ltn | grep 127.0.0.1");
+    ok("zkfast ensemble").expect(0, &["127.0.0.1:2191,127.0.0.1:2193,127.0.0.1:2194\n"]);
+}

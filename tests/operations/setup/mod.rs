@@ -3,6 +3,6 @@
 
 mod check;
 mod local;
-mod site;
+pub mod site;
 mod ssh;
 mod status;

@@ -22,7 +22,7 @@ use tokio::{
     time::timeout,
 };
 use zkfast_client::four_letter_command_over;
-use zkfast_wire::{ServerId, Zxid};
+use zkfast_wire::{Ensemble, ServerId, Zxid};
 
 /// How long a member may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,17 +105,22 @@ struct Prober {
 
 impl Prober {
     /// Asks all others but the `skipped`, whose last state is kept.
-    fn round(&mut self, skipped: Vec<MemberStatus>, wants_resources: bool) -> ProbeRound {
+    fn round(&mut self, mut skipped: Vec<MemberStatus>, wants_resources: bool) -> ProbeRound {
         let cfg = &self.cfg;
-        let mut targets = cluster::targets(cfg, &cfg.ensemble);
+        let status = self.registry.status(Word::Ruok);
+        let committed = status.quorum.and_then(|quorum| Ensemble::parse(&quorum.membership).ok());
+        let ensemble = committed.as_ref().filter(|found| !found.members.is_empty()).unwrap_or(&cfg.ensemble);
+        let mut targets = cluster::targets(cfg, ensemble);
+        // A member that was removed is forgotten, and one that has moved is asked again.
+        skipped.retain(|other| targets.contains(&other.target));
         targets.retain(|target| {
             Some(target.id) != cfg.server_id && skipped.iter().all(|other| other.target.id != target.id)
         });
         if self.tls.is_none() && targets.iter().any(|target| target.is_tls) {
             self.tls = transport::client_config(&cfg.tls.keys, false).ok();
         }
-        let own_zxid = self.registry.status(Word::Ruok).last_zxid;
-        let mut others = cluster::probe(&cfg.ensemble, targets, self.tls.as_ref(), REPLY_TIMEOUT).members;
+        let own_zxid = status.last_zxid;
+        let mut others = cluster::probe(ensemble, targets, self.tls.as_ref(), REPLY_TIMEOUT).members;
         if others.iter().any(|other| matches!(other.state, State::Unknown(_))) {
             // The certificate may have been renewed.
             self.tls = None;
