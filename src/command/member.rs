@@ -85,12 +85,24 @@ pub(super) fn config(
         is_reconfig_enabled: settings.keys.reconfig_enabled,
         ..Config::new(settings.me, settings.ensemble.clone())
     };
+    let stored = member_lines::read(&dirs.snapshots);
     let logged = config.settle_members(MembersOnDisk {
-        stored: member_lines::read(&dirs.snapshots),
+        has_run_with_file: member_lines::has_run_with(&dirs.snapshots, &settings.ensemble),
+        stored: stored.clone(),
         announced: member_lines::read_announced(&dirs.snapshots),
         next_file: cfg.file.as_deref().and_then(|file| MemberFiles::new(file, settings.me).read_pending()),
         logged: tree.members(),
     });
+    // Not while the disk holds the members of another ensemble: after a crash they would pass for this one's.
+    if config.is_reconfig_enabled
+        && stored.is_none_or(|stored| stored == config.ensemble)
+        && let Err(error) = member_lines::note_start(&dirs.snapshots, &settings.ensemble)
+    {
+        log::warn!(
+            "cannot write to {}: {error}. No data is affected. Check its free space and permissions",
+            dirs.snapshots.display()
+        );
+    }
     if config.ensemble.members != settings.ensemble.members {
         log::warn!(
             "the server lines in this server's configuration are older than the members in its data directory (version {:x}), and are \

@@ -99,8 +99,6 @@ mutations! {
         NewerMembersIgnored,
         /// Votes for a server that is a voter only in another server's pending configuration are dropped.
         RumoursIgnored,
-        /// A second reconfig in the log replaces the first as the pending one, and does not commit it.
-        EarlierChangeSkipped,
         /// A reconfig stays pending when it is truncated.
         TruncatedChangeKept,
         /// A leader goes on after a reconfig has removed it.

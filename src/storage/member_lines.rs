@@ -41,3 +41,37 @@ pub fn update(directory: &Path, lines: &Ensemble, announced: Option<&Ensemble>) 
     }
     small_file::replace(directory, NAME, &text).map_err(|error| error.source)
 }
+
+/// Beside it: a checksum of each set of lines in the configuration files with which this server has run, newest last.
+const STARTS_NAME: &str = "startLines";
+
+/// So many are kept, and the first.
+const STARTS_MAX: usize = 1000;
+
+fn starts(directory: &Path, lines: &Ensemble) -> (Vec<String>, String) {
+    let text = fs::read_to_string(directory.join(STARTS_NAME)).unwrap_or_default();
+    let checksum = crc32fast::hash(Ensemble { version: 0, ..lines.clone() }.to_string().as_bytes());
+    (text.lines().map(str::to_owned).collect(), format!("{checksum:08x}"))
+}
+
+/// Whether [`note_start`] was called with these lines. So a server tells old files of its own from those of another ensemble.
+pub fn has_run_with(directory: &Path, lines: &Ensemble) -> bool {
+    let (known, checksum) = starts(directory, lines);
+    known.contains(&checksum)
+}
+
+/// Records that the server runs with these lines in its files.
+///
+/// # Errors
+/// As [`write()`].
+pub fn note_start(directory: &Path, lines: &Ensemble) -> io::Result<()> {
+    let (mut known, checksum) = starts(directory, lines);
+    if known.contains(&checksum) {
+        return Ok(());
+    }
+    if known.len() >= STARTS_MAX {
+        known.remove(1);
+    }
+    known.push(checksum);
+    small_file::replace(directory, STARTS_NAME, &known.join("\n")).map_err(|error| error.source)
+}

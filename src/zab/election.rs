@@ -260,6 +260,10 @@ impl Election {
         let received = ReceivedVote::of(notification);
         match received.state {
             ServerState::Looking => {
+                if self.proposal == Vote::NONE && !context.members.observes(context.config.server) {
+                    // It may be a voter in the sender's pending configuration. Its empty vote would not move the sender to its round.
+                    self.clock = self.clock.min(received.election_epoch);
+                }
                 if received.election_epoch < self.clock {
                     // It catches up with the round; an observer's vote would only be answered in turn.
                     if context.members.takes_part(context.config.server) {

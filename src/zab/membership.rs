@@ -68,8 +68,8 @@ pub struct Membership {
     /// `None` with `reconfigEnabled`.
     fixed: Option<FixedMembers>,
     edits: HandEdits,
-    /// The voters of pending configurations that other servers have. They may stand for election, and do not count here.
-    rumoured: BTreeMap<ServerId, Member>,
+    /// The voters of pending configurations that other servers have. They do not count here. With each, whether it may be elected.
+    rumoured: BTreeMap<ServerId, (Member, bool)>,
     /// The voters whose last notification showed no pending configuration.
     unaware: BTreeSet<ServerId>,
     /// What travels with votes: the committed configuration, and the pending one as a comment.
@@ -234,7 +234,8 @@ impl Membership {
 
     /// Whether a server may lead. A voter of the pending configuration may: it can have the longest history, and be needed.
     pub(crate) fn is_electable(&self, server: ServerId) -> bool {
-        let is_rumoured = server != self.me && !self.votes(server) && self.rumoured.contains_key(&server);
+        let is_rumoured =
+            server != self.me && self.rumoured.get(&server).is_some_and(|(_, is_electable)| *is_electable);
         (is_rumoured || self.quorums().any(|quorum| quorum.electable(server)))
             && !self.edits.conflicts_with(server)
     }
@@ -299,8 +300,8 @@ impl Membership {
     /// 1. {1, 2, 3} becomes {1, 4, 5}. 2, 4 and 5 log that, and 4 has the longest history. 1 dies.
     /// 2. Only 4 can lead, and it needs 3. But 3 has never heard of 4, and would vote for itself for ever.
     fn note_rumours(&mut self, from: ServerId, text: &[u8], effects: &mut Vec<Effect>) {
-        let next = str::from_utf8(text).ok().and_then(Ensemble::from_comment);
-        let Some(next) = next.filter(|next| next.version > self.committed().version) else {
+        let next = str::from_utf8(text).ok().and_then(Ensemble::from_comment).and_then(Configuration::of);
+        let Some(next) = next.filter(|next| next.ensemble.version > self.committed().version) else {
             if self.votes(from) {
                 self.unaware.insert(from);
             }
@@ -308,10 +309,11 @@ impl Membership {
         };
         self.unaware.remove(&from);
         let known = self.rumoured.len();
-        for voter in next.voters().filter(|_| !Mutation::RumoursIgnored.is_on()) {
-            if !self.votes(voter.id) && self.rumoured.len() < RUMOURED_MAX {
-                self.rumoured.entry(voter.id).or_insert_with(|| voter.clone());
-            }
+        for voter in
+            next.ensemble.voters().filter(|_| known < RUMOURED_MAX && !Mutation::RumoursIgnored.is_on())
+        {
+            self.rumoured.entry(voter.id).or_insert_with(|| (voter.clone(), false)).1 |=
+                next.quorum.electable(voter.id);
         }
         if self.rumoured.len() > known {
             effects.push(self.connect());
@@ -336,7 +338,6 @@ impl Membership {
         if let Some(before) = self.pending.take()
             && follows_logged
             && is_change(&configuration.ensemble)
-            && !Mutation::EarlierChangeSkipped.is_on()
         {
             // A leader orders a change only when the one before it is committed.
             self.commit(before.configuration);
@@ -455,7 +456,8 @@ impl Membership {
     fn connect(&self) -> Effect {
         // A server is where the committed configuration has it until the change is committed.
         let pending = self.pending().into_iter().flat_map(|pending| &pending.members);
-        let all = self.rumoured.values().chain(pending).chain(&self.committed().members);
+        let all =
+            self.rumoured.values().map(|(member, _)| member).chain(pending).chain(&self.committed().members);
         let by_id: BTreeMap<_, _> = all.map(|member| (member.id, member.clone())).collect();
         Effect::Connect { members: by_id.into_values().collect() }
     }

@@ -219,7 +219,7 @@ impl Node {
     /// Whether this server leads, and with its up-to-date followers is a quorum of `ensemble` (Q63). A driver submits a reconfig only
     /// if this holds and no configuration is [pending](Membership::pending). The new version is the record's zxid.
     pub fn has_synced_quorum(&self, ensemble: &Ensemble) -> bool {
-        matches!(&self.state, State::Member(_, MemberState::Leading(leading)) if leading.has_synced_quorum(ensemble))
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.has_synced_quorum(&member.members, ensemble))
     }
 
     /// The last transaction known to be committed, over restarts too. A driver stores it, when a role has come to stand and
@@ -454,7 +454,7 @@ fn step_leading(
         Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
         Event::Sync { link } => leading.sync(member, link, now_ms, effects),
-        Event::Confirm => leading.confirm(now_ms, effects),
+        Event::Confirm => leading.confirm(member, now_ms, effects),
         Event::RevalidateAnswer { link, session, valid } => {
             leading.answer_revalidation(link, Packet::RevalidateAnswer { session, valid }, effects);
         }

@@ -102,12 +102,13 @@ fn main() -> ExitCode {
         if (count + 1) % 10_000 == 0 || count + 1 == options.seeds {
             let elapsed = started.elapsed().as_secs_f64();
             println!(
-                "{} schedules in {elapsed:.1} s ({:.0}/s), {} events, {} commits, {} elections, {:.1} h simulated: no violation",
+                "{} schedules in {elapsed:.1} s ({:.0}/s), {} events, {} commits, {} elections, {} reconfigs, {:.1} h simulated: no violation",
                 count + 1,
                 (count + 1) as f64 / elapsed,
                 total.steps,
                 total.commits,
                 total.elections,
+                total.changes,
                 total.simulated_us as f64 / 3.6e9,
             );
         }

@@ -30,11 +30,11 @@ impl Leading {
         self.renew_leases(member, now_ms, effects);
     }
 
-    pub(super) fn ping_voters(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.ping(Progress::is_follower, now_ms, effects);
+    pub(super) fn ping_voters(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.ping(|link| link.follower().is_some_and(|server| member.members.votes(server)), now_ms, effects);
     }
 
-    fn ping(&mut self, is_asked: fn(&Progress) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn ping(&mut self, is_asked: impl Fn(&Progress) -> bool, now_ms: u64, effects: &mut Vec<Effect>) {
         self.pinged_ms = Some(now_ms);
         self.ping_stamp = (self.ping_stamp + 1).max(now_ms << SEQUENCE_BITS);
         for (link, progress) in &self.links {
@@ -86,7 +86,7 @@ impl Leading {
         requests.push_back(now_ms);
         self.grant_leases(member, link, now_ms, effects);
         if !self.links[&link].lease_requests.is_empty() && self.pinged_ms != Some(now_ms) {
-            self.ping_voters(now_ms, effects);
+            self.ping_voters(member, now_ms, effects);
         }
     }
 

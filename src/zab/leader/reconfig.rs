@@ -22,10 +22,13 @@ pub(super) struct ProposedChange {
 }
 
 impl Leading {
-    /// Whether this server and its up-to-date followers are a quorum of `ensemble` (Q63).
-    pub(crate) fn has_synced_quorum(&self, ensemble: &Ensemble) -> bool {
-        let is_synced =
-            |voter| voter == self.me || self.follower(voter).is_some_and(|link| link.stage == Stage::Active);
+    /// Whether this server and its up-to-date followers are a quorum of `ensemble` (Q63). Not one that has just been made an observer:
+    /// it would come back as such, acknowledge nothing, and the change could be neither committed nor dropped.
+    pub(crate) fn has_synced_quorum(&self, members: &Membership, ensemble: &Ensemble) -> bool {
+        let follows = |voter| {
+            self.follower(voter).is_some_and(|link| link.stage == Stage::Active) && !members.observes(voter)
+        };
+        let is_synced = |voter| voter == self.me || follows(voter);
         self.is_established() && Quorum::new(ensemble).is_ok_and(|quorum| quorum.is_met_by(is_synced))
     }
 
@@ -71,18 +74,16 @@ impl Leading {
         }
         member.commit(zxid, effects);
         self.answer_syncs(member, effects);
-        if successor.is_some() || !stays && !member.members.is_electable(self.me) {
+        if !stays {
             member.successor = successor;
             return Err(Trouble::Reconfigured);
         }
-        // Without a successor a leader goes on at its new address.
-        self.is_draining &= stays;
         self.change_roles(member, &before, effects);
         self.try_commit(member, effects)?;
         self.end_if_drained(member)
     }
 
-    /// A new voter that has the whole history, which ends with `zxid`.
+    /// A new voter that has the whole history, which ends with `zxid`. Without one there is an election.
     fn successor(&self, member: &Replica, zxid: Zxid) -> Option<ServerId> {
         let active =
             self.links.values().filter(|progress| progress.stage == Stage::Active && progress.acked >= zxid);

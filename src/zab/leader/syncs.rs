@@ -47,7 +47,7 @@ impl Leading {
         let round = self.round_for(member, progress.follower());
         self.pending_syncs.push_back(PendingSync { link, after: member.tail.appended(), round });
         if round.is_some() {
-            self.confirm(now_ms, effects);
+            self.confirm(member, now_ms, effects);
         }
         self.answer_syncs(member, effects);
     }
@@ -68,10 +68,10 @@ impl Leading {
 
     /// Has a quorum confirm this leader as of now. One round of PINGs is in flight at a time, and the syncs that arrive
     /// meanwhile share the next.
-    pub(crate) fn confirm(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn confirm(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
         self.unconfirmed = Some(PingRound(self.ping_stamp));
         if self.confirmed_stamp == self.ping_stamp {
-            self.ping_voters(now_ms, effects);
+            self.ping_voters(member, now_ms, effects);
         }
     }
 
@@ -84,7 +84,7 @@ impl Leading {
         self.confirmed_stamp = self.confirmed_stamp.max(stamp);
         self.unconfirmed = self.unconfirmed.filter(|round| !self.is_confirmed(*round));
         if self.unconfirmed.is_some() && self.confirmed_stamp == self.ping_stamp {
-            self.ping_voters(now_ms, effects);
+            self.ping_voters(member, now_ms, effects);
         }
     }
 

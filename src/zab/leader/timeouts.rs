@@ -31,7 +31,7 @@ impl Leading {
         self.poll_absent_voters(member, effects);
         if self.unconfirmed.is_some() {
             // The last round may have been lost with a link.
-            self.ping_voters(now_ms, effects);
+            self.ping_voters(member, now_ms, effects);
         }
         let zxid = member.tail.appended().max(Zxid::new(self.epoch, 0));
         for link in self.links_at(Stage::Active) {

@@ -2,7 +2,7 @@
 //!
 //! With `reconfigEnabled` a reconfig on the disk wins over older files. Otherwise a server that began alone, grew to three, and got
 //! its first zoo.cfg back would lead alone beside the other two, as Apache's does. The exception is data that was copied from
-//! another ensemble: its configuration shares no server with the files, and must not lead this server to those hosts.
+//! another ensemble: it never ran with these files, shares no server with them, and must not lead this server to those hosts.
 //!
 //! Without that key the file always wins, and replaces what the disk held when the file was changed.
 
@@ -21,6 +21,8 @@ pub struct MembersOnDisk {
     pub next_file: Option<Ensemble>,
     /// The newest configuration in the history.
     pub logged: Option<Ensemble>,
+    /// The server has run on this disk with the lines that its files have now.
+    pub has_run_with_file: bool,
 }
 
 pub(super) fn are_same_lines(one: &Ensemble, other: &Ensemble) -> bool {
@@ -56,7 +58,7 @@ impl Config {
     }
 
     fn settle_dynamic(&mut self, disk: MembersOnDisk) -> Option<Ensemble> {
-        let MembersOnDisk { stored, announced, next_file, logged } = disk;
+        let MembersOnDisk { stored, announced, next_file, logged, has_run_with_file } = disk;
         let logged = logged.filter(is_change);
         let file = self.ensemble.clone();
         let newest_change =
@@ -68,7 +70,7 @@ impl Config {
                     && (are_same_lines(&stored, &file)
                         || newest_change > Some(file.version)
                             && stored.version > file.version
-                            && share_a_server(&stored, &file)) =>
+                            && (has_run_with_file || share_a_server(&stored, &file))) =>
             {
                 (self.ensemble, self.announced_members, is_continued) = (stored, announced, true);
             }
@@ -129,6 +131,8 @@ mod tests {
         check(&alone, disk(None, Some(&grown)), &alone, Some(&grown));
         let (first, moved) = (lines("h", 3, FIRST), lines("new", 3, FIRST + 9));
         check(&first, disk(Some(&first), Some(&moved)), &first, Some(&moved));
+        let replaced = MembersOnDisk { has_run_with_file: true, ..disk(Some(&moved), Some(&moved)) };
+        check(&alone, replaced, &moved, None);
         let copy = lines("test", 3, 0);
         for stored in [None, Some(&grown)] {
             check(&copy, disk(stored, Some(&grown)), &lines("test", 3, grown.version), None);

@@ -1,11 +1,14 @@
 //! What must hold in every world. The names are those of the invariants in ZooKeeper's TLA+ specifications
 //! (`Zab.tla`, `ZkV3_7_0.tla`); the rest say in their text what they add.
 
-use super::disk::{Disk, Entry};
+use super::{
+    disk::{Disk, Entry},
+    members::index_of,
+};
 use hashbrown::HashSet;
 use std::collections::BTreeMap;
-use zkfast_wire::{Epoch, Zxid};
-use zkfast_zab::{Quorum, quorum::Voters};
+use zkfast_wire::{Ensemble, Epoch, Zxid};
+use zkfast_zab::Quorum;
 
 /// A broken promise.
 #[derive(Clone, Debug)]
@@ -22,7 +25,10 @@ fn violated(invariant: &'static str, story: String) -> Check {
 
 /// What the world knows and no server does.
 pub struct Checks {
-    quorum: Quorum,
+    /// The first configuration and each committed one, with the number of transactions through it.
+    members: Vec<(usize, Ensemble, Quorum)>,
+    /// The configurations that leaders have proposed.
+    proposed: BTreeMap<Zxid, Ensemble>,
     first_counter: u32,
     /// Every transaction that any server called committed, in order.
     committed: Vec<Entry>,
@@ -33,9 +39,11 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub fn new(quorum: Quorum, first_counter: u32) -> Self {
+    pub fn new(first: Ensemble, first_counter: u32) -> Self {
+        let quorum = Quorum::new(&first).expect("an ensemble of ours");
         Self {
-            quorum,
+            members: vec![(0, first, quorum)],
+            proposed: BTreeMap::new(),
             first_counter,
             committed: Vec::new(),
             submitted: HashSet::new(),
@@ -54,6 +62,20 @@ impl Checks {
 
     pub fn submitted(&mut self, zxid: Zxid, payload: u64) {
         self.submitted.insert((zxid, payload));
+    }
+
+    pub fn proposed(&mut self, zxid: Zxid, members: Ensemble) {
+        self.proposed.insert(zxid, members);
+    }
+
+    /// How many reconfigs are committed.
+    pub fn changes(&self) -> usize {
+        self.members.len() - 1
+    }
+
+    /// The committed configuration before the last one, and the last one.
+    pub fn last_members(&self) -> (&Ensemble, &Ensemble) {
+        (&self.members[self.changes().saturating_sub(1)].1, &self.members[self.changes()].1)
     }
 
     /// A server says that everything through `zxid` is committed.
@@ -99,19 +121,26 @@ impl Checks {
             return violated("LocalPrimaryOrder", format!("{} committed after {last}", entry.zxid));
         }
         self.committed.push(entry);
+        if let Some(next) = self.proposed.remove(&entry.zxid) {
+            let quorum = Quorum::new(&next).expect("a leader has checked it");
+            self.members.push((index + 1, next, quorum));
+        }
         self.held_by_quorum(index, disks)
     }
 
-    /// What makes a commit one: a quorum of disks would keep it through a loss of power, from now on for ever.
+    /// What makes a commit one: a quorum of disks would keep it through a loss of power, from now on for ever. The quorum
+    /// is of the members before it, and for a reconfig also of those after it.
     fn held_by_quorum(&self, index: usize, disks: &[&Disk]) -> Check {
         let entry = self.committed[index];
-        let mut holders = Voters::NONE;
-        for (place, disk) in disks.iter().take(self.quorum.voters().len()).enumerate() {
-            if index < disk.durable() && disk.entries()[index] == entry {
-                holders = holders.with(place);
-            }
-        }
-        if !self.quorum.decides(holders) {
+        let holds =
+            |server: usize| index < disks[server].durable() && disks[server].entries()[index] == entry;
+        let [before, after] =
+            [index, index + 1].map(|count| self.members.partition_point(|(from, ..)| *from <= count) - 1);
+        if !self.members[before..=after]
+            .iter()
+            .all(|(.., quorum)| quorum.is_met_by(|voter| holds(index_of(voter))))
+        {
+            let holders: Vec<_> = (0..disks.len()).filter(|server| holds(*server)).collect();
             return violated(
                 "CommittedIsDurable",
                 format!("{} is on the disks of {holders:?} alone", entry.zxid),
@@ -163,8 +192,8 @@ impl Checks {
     }
 
     /// Everybody is well again and has had time: one history, all of it, everywhere.
-    pub fn converged(&self, disks: &[&Disk], down: &[usize]) -> Check {
-        for (server, disk) in disks.iter().enumerate().filter(|(server, _)| !down.contains(server)) {
+    pub fn converged(&self, disks: &[&Disk], members: impl Iterator<Item = usize>) -> Check {
+        for (server, disk) in members.map(|server| (server, disks[server])) {
             if disk.entries() != &self.committed[..] {
                 let (have, all) = (disk.entries().len(), self.committed.len());
                 return violated(

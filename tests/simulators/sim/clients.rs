@@ -214,7 +214,7 @@ impl World {
 
     /// Whoever was told nothing else is answered in the end.
     pub fn check_answered(&self) -> Check {
-        for (server, state) in self.servers.iter().enumerate() {
+        for (server, state) in self.living_members().map(|server| (server, &self.servers[server])) {
             if !state.clients.are_content() {
                 let story = format!("server {server}: {:?} wait for ever", state.clients.owed);
                 return self.violated("KeptIsAnswered", story);

@@ -32,10 +32,7 @@ impl World {
             Effect::Commit { through } => {
                 self.apply(server, through)?;
                 self.servers[server].known = self.servers[server].disk.place(through);
-                let known = self.checks.committed().len();
-                let disks: Vec<_> = self.servers.iter().map(|server| &server.disk).collect();
-                self.checks.commit(server, &disks, through)?;
-                self.check_session_order(known)?;
+                self.commit(server, through)?;
             }
             Effect::Replay { through } => self.apply(server, through)?,
             Effect::Truncate { zxid } => {
@@ -145,9 +142,21 @@ impl World {
             }
             Effect::Revalidated { valid, .. } => assert!(valid),
             Effect::SyncDone => self.sync_done(server)?,
-            other => unreachable!("an effect that this driver does not know: {other:?}"),
+            Effect::StoreMembers(stored) => self.store_members(server, *stored)?,
+            Effect::Connect { members } => self.connect(server, &members),
+            Effect::Uncounted | Effect::MembersConflict { .. } => {
+                return self.violated("ShouldNotBeTriggered", format!("server {server}: {effect:?}"));
+            }
         }
         Ok(())
+    }
+
+    /// A server holds that its history through `zxid` is committed.
+    pub fn commit(&mut self, server: usize, zxid: Zxid) -> Check {
+        let known = self.checks.committed().len();
+        let disks: Vec<_> = self.servers.iter().map(|server| &server.disk).collect();
+        self.checks.commit(server, &disks, zxid)?;
+        self.check_session_order(known)
     }
 
     fn trouble(&mut self, server: usize, because: Trouble) -> Check {
@@ -155,7 +164,10 @@ impl World {
             Some((_, count)) => *count += 1,
             None => self.troubles.push((because, 1)),
         }
-        if IMPOSSIBLE.contains(&because) && !self.checks.is_history_lost {
+        // A leader may have been deposed, and the members changed, since a learner chose it.
+        let is_excused =
+            self.checks.is_history_lost || because == Trouble::ConfigAhead && self.plan.reconfigs;
+        if IMPOSSIBLE.contains(&because) && !is_excused {
             return self.violated("ShouldNotBeTriggered", format!("server {server}: {because}"));
         }
         Ok(())
@@ -332,6 +344,7 @@ impl World {
             }
             What::Client => return self.client(server),
             What::HandOver => return self.step(server, Event::HandOver),
+            What::Reconfig => return self.reconfig(server),
             What::AskAgain => return self.ask_again(server),
             What::Prove => self.prove(server),
             What::Snapshot => {
@@ -386,6 +399,11 @@ impl World {
         let (link, _) = state.installing.take().expect("an installation");
         let side = self.side(link, server);
         self.step(server, Event::Installed { zxid })?;
+        if let Some(members) =
+            self.servers[server].disk.entries().iter().rev().find_map(|entry| self.members_of(entry))
+        {
+            self.step(server, Event::Members { text: members.to_string().into() })?;
+        }
         self.release(link.0 as usize, side);
         self.resume(server)
     }

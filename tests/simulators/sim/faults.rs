@@ -4,10 +4,11 @@ use super::{
     checks::Check,
     clients::Clients,
     disk::Disk,
+    members::index_of,
     plan::{Fault, Loss},
     world::{Deed, INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS, TICK_MS, What, Whom, World},
 };
-use zkfast_zab::{Role, Service, quorum::Voters};
+use zkfast_zab::{Node, Quorum, Role, Service};
 
 impl World {
     pub fn deed(&mut self, deed: Deed) -> Check {
@@ -20,9 +21,14 @@ impl World {
                 self.fault(fault);
                 self.lose_disks();
                 self.plan_handover();
+                self.plan_reconfig();
                 let every_us = self.plan.fault_every_us;
                 let delay_us = self.rng.below(2 * every_us);
                 self.after(delay_us, Whom::World(Deed::Fault), What::Tick);
+            }
+            Deed::Strike if self.faults_on => {
+                let fault = *self.loss_rng.pick(&self.plan.faults.clone());
+                self.fault(fault);
             }
             Deed::Load if self.faults_on => {
                 let server = self.any_server();
@@ -34,7 +40,7 @@ impl World {
                 let delay_us = self.rng.below(2 * self.plan.write_every_us);
                 self.after(delay_us, Whom::World(Deed::Load), What::Tick);
             }
-            Deed::Fault | Deed::Load => {}
+            Deed::Fault | Deed::Strike | Deed::Load => {}
         }
         Ok(())
     }
@@ -191,6 +197,7 @@ impl World {
         let state = &mut self.servers[server];
         state.disk = Disk::default();
         state.known = None;
+        state.members.stored = None;
         state.found = state.store.as_mut().map(|store| store.wipe().history);
     }
 
@@ -291,44 +298,40 @@ impl World {
     }
 
     fn reaches_quorum(&self, server: usize) -> bool {
-        let mut reached = Voters::NONE;
-        for place in 0..self.plan.voters {
-            let state = &self.servers[place];
-            let speaks = place == server
+        let members = self.servers[server].node.as_ref().and_then(Node::membership).expect("it leads");
+        Quorum::new(members.committed()).expect("it counts by it").is_met_by(|voter| {
+            let other = index_of(voter);
+            let state = &self.servers[other];
+            other == server
                 || (state.node.is_some()
                     && state.paused_until_us <= self.now_us
-                    && !self.blocked[server][place]
-                    && !self.blocked[place][server]);
-            if speaks {
-                reached = reached.with(place);
-            }
-        }
-        self.quorum.decides(reached)
+                    && !self.blocked[server][other]
+                    && !self.blocked[other][server])
+        })
     }
 
     // Health
 
-    /// One leader, everybody else up to date with it.
+    /// One leader, every other member up to date with it.
     pub fn is_healthy(&self) -> bool {
-        let roles =
-            || self.servers.iter().filter_map(|server| server.node.as_ref()).map(zkfast_zab::Node::role);
-        let followers = (0..self.plan.voters).filter(|server| !self.down.contains(server)).count() - 1;
-        let leads = roles()
-            .filter(|role| matches!(role, Role::Leading { established: true, synced_followers } if *synced_followers == followers))
-            .count();
-        let learns = roles()
-            .filter(|role| {
-                matches!(role, Role::Following { active: true, .. } | Role::Observing { active: true, .. })
-            })
-            .count();
-        leads == 1 && learns == self.servers.len() - self.down.len() - 1
+        let Some(leader) = self.leader() else { return false };
+        let role = |server: usize| self.servers[server].node.as_ref().map(Node::role);
+        let follows = |server| matches!(role(server), Some(Role::Following { active: true, .. }));
+        let learns =
+            |server| follows(server) || matches!(role(server), Some(Role::Observing { active: true, .. }));
+        self.living_members().all(|server| server == leader || learns(server))
+            && role(leader)
+                == Some(Role::Leading {
+                    established: true,
+                    synced_followers: (0..self.servers.len()).filter(|server| follows(*server)).count(),
+                })
     }
 
     /// Everybody has committed, applied and synced the same.
     pub fn is_settled(&self) -> bool {
         let last = self.checks.committed_last();
         self.is_healthy()
-            && self.servers.iter().filter(|server| server.node.is_some()).all(|server| {
+            && self.living_members().map(|server| &self.servers[server]).all(|server| {
                 let node = server.node.as_ref().expect("healthy");
                 node.committed() == last
                     && node.appended() == last

@@ -10,6 +10,7 @@ mod clients;
 mod disk;
 mod driver;
 mod faults;
+mod members;
 mod network;
 pub mod plan;
 mod records;

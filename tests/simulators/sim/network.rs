@@ -31,7 +31,7 @@ impl World {
 
     pub fn dialled(&mut self, server: usize, leader: usize) -> Check {
         let cut_off = self.blocked[server][leader] || self.blocked[leader][server];
-        if !self.is_up(leader) || cut_off {
+        if !self.is_up(leader) || cut_off || !self.can_dial(server, leader) {
             return self.step(server, Event::DialFailed { leader: ServerId(leader as i64 + 1) });
         }
         let link = self.links.len();
@@ -209,6 +209,7 @@ impl World {
             }
         }
         for peer in (0..self.servers.len()).filter(|peer| *peer != server) {
+            (self.linked[server][peer], self.linked[peer][server]) = (false, false);
             if self.is_up(peer) && !self.blocked[server][peer] {
                 let latency_us = self.latency_us();
                 let whom = self.whom(peer);
@@ -223,7 +224,11 @@ impl World {
         if !self.is_up(one) || !self.is_up(other) || self.blocked[one][other] || self.blocked[other][one] {
             return;
         }
+        if !self.linked[one][other] && !self.are_acquainted(one, other) {
+            return;
+        }
         for (server, peer) in [(one, other), (other, one)] {
+            self.linked[server][peer] = true;
             let latency_us = self.latency_us();
             let whom = self.whom(server);
             self.after(latency_us, whom, What::PeerUp { peer });
@@ -231,7 +236,10 @@ impl World {
     }
 
     pub fn notify(&mut self, from: usize, to: usize, notification: Notification) {
-        if !self.is_up(to) || self.blocked[from][to] {
+        if !self.is_up(to)
+            || self.blocked[from][to]
+            || !self.linked[from][to] && !self.are_acquainted(from, to)
+        {
             return;
         }
         let copies = 1 + usize::from(self.faults_on && self.rng.chance(3));

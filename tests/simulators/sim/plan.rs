@@ -117,6 +117,10 @@ pub struct Plan {
     pub extensions: bool,
     /// Leaders are asked to hand over, about as often as faults happen.
     pub handovers: bool,
+    /// Leaders are asked to change the members, more often than faults happen.
+    pub reconfigs: bool,
+    /// Servers that are no members at first.
+    pub spares: usize,
 }
 
 /// Every so many seeds the servers have real trees and real files: such a schedule costs some twenty others.
@@ -130,7 +134,7 @@ impl Plan {
         if faults.is_empty() {
             faults.push(*rng.pick(&Fault::ALL));
         }
-        Self {
+        let plan = Self {
             seed,
             voters,
             observers: usize::from(rng.chance(20)),
@@ -159,6 +163,16 @@ impl Plan {
                 1 if seed % REAL_EVERY != REAL_EVERY - 1 => Loss::Any,
                 _ => Loss::Never,
             },
+            reconfigs: false,
+            spares: 0,
+        };
+        // Where a disk may be lost, an ensemble must keep its size.
+        let mut dice = Rng::new(seed.rotate_left(48));
+        let reconfigs = plan.loss == Loss::Never && dice.chance(85);
+        Self {
+            reconfigs,
+            spares: if reconfigs { dice.below(if voters == 3 { 4 } else { 2 }) as usize } else { 0 },
+            ..plan
         }
     }
 
@@ -185,18 +199,20 @@ impl Plan {
             loss: Loss::Never,
             extensions: true,
             handovers: false,
+            reconfigs: false,
+            spares: 0,
             ..Self::from_seed(seed)
         }
     }
 
     pub fn servers(&self) -> usize {
-        self.voters + self.observers
+        self.voters + self.observers + self.spares
     }
 
-    /// The configuration text that all servers share.
+    /// The configuration text that all first members share.
     pub fn ensemble_text(&self) -> String {
         let mut text = String::new();
-        for id in 1..=self.servers() {
+        for id in 1..=self.voters + self.observers {
             let role = if id > self.voters { "observer" } else { "participant" };
             text += &format!("server.{id}=h{id}:2888:3888:{role}\n");
         }

@@ -26,8 +26,8 @@ pub fn session_of(server: usize, life: u32, payload: u64) -> SessionId {
 impl World {
     /// The number under which the world knows a record.
     pub fn payload_of(&mut self, record: &Bytes) -> u64 {
-        if !self.plan.real {
-            return u64::from_be_bytes((**record).try_into().expect("eight bytes"));
+        if let Ok(number) = (**record).try_into() {
+            return u64::from_be_bytes(number);
         }
         let payload = record.chunks(8).fold(record.len() as u64, |hash, chunk| {
             mix(hash, chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)))

@@ -7,7 +7,6 @@ use super::{
     world::{What, World},
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use zkfast_zab::quorum::Voters;
 
 /// How long a healed ensemble may take until it is one again: elections, dials and syncs, each with its own timeouts.
 const HEALING_US: u64 = 30_000_000;
@@ -18,6 +17,7 @@ pub struct Figures {
     pub steps: u64,
     pub commits: u64,
     pub elections: u64,
+    pub changes: u64,
     pub simulated_us: u64,
 }
 
@@ -26,6 +26,7 @@ impl Figures {
         self.steps += other.steps;
         self.commits += other.commits;
         self.elections += other.elections;
+        self.changes += other.changes;
         self.simulated_us += other.simulated_us;
     }
 }
@@ -63,6 +64,7 @@ fn figures(world: &World) -> Figures {
         steps: world.steps,
         commits: world.checks.committed().len() as u64,
         elections: world.elections,
+        changes: world.checks.changes() as u64,
         simulated_us: world.now_us,
     }
 }
@@ -126,22 +128,24 @@ fn is_possible(world: &World) -> bool {
             voters.iter().all(|rival| merit(rival) <= merit(best) || !may_follow(server, rival))
         };
         let followers = voters.iter().filter(|server| may_follow(server, best)).filter(stays);
-        world.quorum.decides(followers.copied().fold(Voters::NONE, Voters::with))
+        world.can_go_on(&followers.copied().collect::<Vec<_>>())
     })
 }
 
 /// Kills as many voters as a quorum can do without, some seeds fewer, for good.
 fn leave_down(world: &mut World) {
-    let mut left = (0..world.plan.voters).fold(Voters::NONE, Voters::with);
-    for _ in 0..2 * world.plan.voters {
-        let place = world.rng.below(world.plan.voters as u64) as usize;
-        if left.has(place) && world.quorum.decides(left.without(place)) {
-            left = left.without(place);
-            world.down.push(place);
+    let candidates = if world.plan.reconfigs { world.servers.len() } else { world.plan.voters };
+    for _ in 0..2 * candidates {
+        let victim = world.rng.below(candidates as u64) as usize;
+        let left: Vec<usize> = (0..world.servers.len())
+            .filter(|server| *server != victim && !world.down.contains(server))
+            .collect();
+        if !world.down.contains(&victim) && world.can_go_on(&left) {
+            world.down.push(victim);
         }
     }
-    for place in world.down.clone() {
-        world.kill(place);
+    for server in world.down.clone() {
+        world.kill(server);
     }
 }
 
@@ -168,8 +172,9 @@ pub fn settle(world: &mut World) -> Check {
         world.run(limit_us, |world| world.checks.committed().len() > before)?;
         writes += usize::from(world.checks.committed().len() > before);
     }
-    let is_over =
-        |world: &World| world.is_settled() && world.servers.iter().all(|server| server.clients.are_content());
+    let is_over = |world: &World| {
+        world.is_settled() && world.living_members().all(|server| world.servers[server].clients.are_content())
+    };
     // Where an epoch has room for two writes, a hundred that wait take fifty epochs.
     let mut before = None;
     while !is_over(world) && before != Some(world.checks.committed().len()) {
@@ -177,5 +182,6 @@ pub fn settle(world: &mut World) -> Check {
         world.run(world.now_us + HEALING_US / 3, is_over)?;
     }
     world.check_answered()?;
-    world.checks.converged(&world.disks(), &world.down)
+    world.checks.converged(&world.disks(), world.living_members())?;
+    world.check_members()
 }

@@ -15,7 +15,7 @@ fn no_schedule_breaks_an_invariant() {
         }
     }
     println!("{total:?}");
-    assert!(total.commits > 1_000 && total.elections > 1_000);
+    assert!(total.commits > 1_000 && total.elections > 1_000 && total.changes > 1_000);
 }
 
 /// Danger: a simulator that sees nothing. Each precaution of the protocol is left out in turn; a few schedules must
@@ -33,6 +33,7 @@ fn every_mutation_is_caught() {
         Mutation::SyncUnconfirmed,
         Mutation::SyncConfirmedByOldPing,
     ];
+    let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
@@ -48,10 +49,39 @@ fn every_mutation_is_caught() {
                 mutation: Some(mutation),
                 extensions: false,
                 handovers: false,
+                reconfigs: false,
+                spares: 0,
                 ..Plan::from_seed(seed)
             };
             schedule::run(&plan).err().map(|violation| (seed, violation))
         });
+        let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
+        println!("{mutation:?}: seed {seed}: {}", violation.invariant);
+    }
+}
+
+/// The precautions of changing members, each with a seed that was found to notice it.
+const OF_MEMBERS: [(Mutation, u64); 8] = [
+    (Mutation::NewQuorumIgnored, 0),
+    (Mutation::OldQuorumIgnored, 0),
+    (Mutation::LoggedMembersForgotten, 0),
+    (Mutation::NewerMembersIgnored, 0),
+    (Mutation::TruncatedChangeKept, 0),
+    (Mutation::RemovedLeaderStays, 0),
+    (Mutation::RumoursIgnored, 0),
+    (Mutation::EarlierChangeSkipped, 0),
+];
+
+/// Those that have stories in `changes`.
+const TOLD_OF_MEMBERS: [Mutation; 3] =
+    [Mutation::JoinNeedsBothQuorums, Mutation::AbandonedChangeStands, Mutation::HandEditTrusted];
+
+/// Q9, Q27, Q68. Danger: the same where members change.
+#[test]
+fn every_mutation_of_a_reconfig_is_caught() {
+    for (mutation, from) in OF_MEMBERS {
+        let run = |seed| schedule::run(&Plan { mutation: Some(mutation), ..Plan::from_seed(seed) }).err();
+        let caught = (from..from + 3000).find_map(|seed| Some((seed, run(seed)?)));
         let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
         println!("{mutation:?}: seed {seed}: {}", violation.invariant);
     }

@@ -5,6 +5,7 @@ use super::{
     checks::{Check, Checks, Violation},
     clients::Clients,
     disk::{Disk, Entry},
+    members::{self, Acquaintance},
     plan::Plan,
     rng::Rng,
     store::Store,
@@ -17,10 +18,10 @@ use std::{
     collections::{BinaryHeap, VecDeque},
     rc::Rc,
 };
-use zkfast_wire::{Ensemble, Epoch, Notification, Packet, ServerId, SessionId, Zxid};
+use zkfast_wire::{Ensemble, Epoch, Notification, Packet, SessionId, Zxid};
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, Quorum, RecoveredHistory,
-    Service, Trouble,
+    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory, Service,
+    Trouble,
 };
 
 /// tickTime of all servers: short, so that a schedule of seconds holds many elections.
@@ -98,6 +99,8 @@ pub enum What {
     Client,
     /// An operator asks for a handover.
     HandOver,
+    /// An operator asks for other members.
+    Reconfig,
     /// What clients asked in the last epoch is asked again.
     AskAgain,
     Snapshot,
@@ -118,6 +121,8 @@ pub enum Whom {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Deed {
     Fault,
+    /// One more fault.
+    Strike,
     Load,
     Heal,
     Start(usize),
@@ -200,6 +205,7 @@ pub struct Server {
     pub clients: Clients,
     /// What this server was told to be committed, with this disk.
     pub known: Option<(usize, Entry)>,
+    pub members: Acquaintance,
 }
 
 pub struct World {
@@ -217,8 +223,8 @@ pub struct World {
     /// Whether messages from one server reach another.
     pub blocked: Vec<Vec<bool>>,
     pub checks: Checks,
-    pub quorum: Quorum,
-    ensemble: Ensemble,
+    /// Whether two servers have had an election connection since both were started.
+    pub linked: Vec<Vec<bool>>,
     pub faults_on: bool,
     /// Voters that stay dead for good: the others are a quorum, and must do without them.
     pub down: Vec<usize>,
@@ -245,7 +251,6 @@ impl World {
     pub fn new(plan: Plan) -> Self {
         zkfast_mutation::Mutation::choose(plan.mutation);
         let ensemble = Ensemble::parse(&plan.ensemble_text()).expect("a text of ours");
-        let quorum = Quorum::new(&ensemble).expect("an ensemble of ours");
         let servers = plan.servers();
         let mut world = Self {
             rng: Rng::new(plan.seed ^ 0x77),
@@ -258,9 +263,8 @@ impl World {
             servers: (0..servers).map(|_| Server::new()).collect(),
             links: Vec::new(),
             blocked: vec![vec![false; servers]; servers],
-            checks: Checks::new(quorum.clone(), plan.first_counter),
-            quorum,
-            ensemble,
+            checks: Checks::new(ensemble.clone(), plan.first_counter),
+            linked: vec![vec![false; servers]; servers],
             faults_on: true,
             down: Vec::new(),
             next_payload: 1,
@@ -277,6 +281,13 @@ impl World {
             ground: plan.real.then(ScratchDirectory::new),
             plan,
         };
+        for (index, server) in world.servers.iter_mut().enumerate() {
+            let file = &mut server.members.file;
+            *file = ensemble.clone();
+            if index >= file.members.len() {
+                file.members.push(members::line(index, 2888, world.plan.groups || index % 2 == 1));
+            }
+        }
         if let Some(ground) = &world.ground {
             for (index, server) in world.servers.iter_mut().enumerate() {
                 let mut store = Box::new(Store::new(&ground.of(index)));
@@ -387,7 +398,8 @@ impl World {
             },
             finalize_wait_ms: 40,
             join_records_max: self.plan.join_records_max,
-            ..Config::new(ServerId(server as i64 + 1), self.ensemble.clone())
+            is_reconfig_enabled: self.plan.reconfigs,
+            ..Config::new(members::id_of(server), self.servers[server].members.file.clone())
         }
     }
 
@@ -399,14 +411,16 @@ impl World {
         if self.is_up(server) || self.down.contains(&server) {
             return Ok(());
         }
-        let config = self.config(server);
+        let mut config = self.config(server);
+        let members = self.settle_members(server, &mut config);
         let now_ms = self.clock_ms(server);
         let mut effects = std::mem::take(&mut self.effects);
         if self.plan.loses_epoch_files {
             self.lose_epoch_files(server);
         }
         let state = &mut self.servers[server];
-        let recovered = state.found.take().unwrap_or_else(|| state.disk.recovered());
+        let recovered =
+            RecoveredHistory { members, ..state.found.take().unwrap_or_else(|| state.disk.recovered()) };
         let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
         if self.plan.extensions {
             node.set_extensions(Extensions::ALL);
@@ -507,6 +521,9 @@ impl World {
     fn carry_out(&mut self, server: usize, mut effects: Vec<Effect>) -> Check {
         let mut follow_up = Vec::new();
         for effect in effects.drain(..) {
+            if !self.is_up(server) {
+                break;
+            }
             if let Some(trace) = &mut self.trace
                 && !matches!(effect, Effect::Notify { .. })
             {
@@ -571,6 +588,7 @@ impl Server {
             alone_since_us: None,
             clients: Clients::default(),
             known: None,
+            members: Acquaintance::default(),
         }
     }
 }

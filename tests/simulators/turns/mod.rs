@@ -10,6 +10,7 @@ mod last_copy;
 mod locker;
 mod mutations;
 mod network;
+mod operator;
 mod plan;
 mod run;
 mod server;
@@ -88,7 +89,7 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     let (mut total, mut failed, begun) = (Figures::default(), Vec::<u64>::new(), Instant::now());
     for seed in seeds(1) {
         runs += 1;
-        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed) };
+        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).mostly_with_changes() };
         match try_run(&plan) {
             Ok(figures) => total.add(figures),
             Err(trouble) => {
@@ -112,7 +113,11 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
     }
     println!("{runs} runs in {:.1} s: {total:?}", begun.elapsed().as_secs_f64());
     assert_eq!(failed, Vec::<u64>::new(), "seeds that went wrong");
-    let much = total.answers > 100 * runs && total.moves > runs && total.ends > 0 && total.holds > runs;
+    let much = total.answers > 100 * runs
+        && total.moves > runs
+        && total.ends > 0
+        && total.holds > runs
+        && total.changes > runs;
     let is_strained = total.refusals > 0 && total.with_full_lanes > 0 && total.with_overlaps > 0;
     assert!(runs < 100 || much && is_strained, "nothing much happened");
 }
@@ -122,9 +127,12 @@ fn clients_are_told_the_truth_in_whatever_order_the_parts_take_turns() {
 #[test]
 fn clients_do_not_notice_leader_changes() {
     for seed in seeds(15) {
-        for focus in
-            [Plan::with_leader_changes, Plan::with_moves_at_leader_changes, Plan::with_deposed_leaders]
-        {
+        for focus in [
+            Plan::with_leader_changes,
+            Plan::with_moves_at_leader_changes,
+            Plan::with_deposed_leaders,
+            |plan: Plan| plan.with_leader_changes().with_changes(),
+        ] {
             let plan = Plan { left_out: left_out(), ..focus(Plan::from_seed(seed)) };
             if let Err(trouble) = try_run(&plan) {
                 if setting("ZKFAST_TURNS_SEED").is_some() {
@@ -148,7 +156,7 @@ fn the_last_copy_of_the_data_stays() {
 #[test]
 fn a_seed_plays_the_same_again() {
     for seed in seeds(10) {
-        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed) };
+        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).mostly_with_changes() };
         let [first, again] = [(); 2].map(|()| story::overheard(|| drop(try_run(&plan))));
         assert!(!first.is_empty(), "ZKFAST_TURNS_SEED={seed}: nobody was heard");
         let differs = first.iter().zip(&again).find(|(first, again)| first != again);

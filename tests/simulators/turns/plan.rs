@@ -149,6 +149,7 @@ impl Plan {
             snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
             in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
             sends_images: false,
+            first_members: None,
         };
         let lasting = match random.below(12) {
             0 if servers > 1 => Some(Lasting::HangingDisk),
@@ -206,6 +207,18 @@ impl Plan {
             12..18 if servers > 1 => plan.with_fault(Fault::Handover),
             _ => plan,
         }
+    }
+
+    /// An operator changes the members all the time, among them one or two servers that are none at first. Leaders hand over, too.
+    pub fn with_changes(self) -> Self {
+        let servers = 5.min(self.shape.servers + 1 + (self.seed % 2) as usize);
+        let shape = Shape { servers, first_members: Some(self.shape.servers), ..self.shape };
+        Self { shape, ..self }.with_fault(Fault::Handover)
+    }
+
+    /// The same for five of six ensembles.
+    pub fn mostly_with_changes(self) -> Self {
+        if self.shape.servers > 1 && self.seed % 6 != 5 { self.with_changes() } else { self }
     }
 
     /// Pipelines stand still for about as long as sessions last, whose clients move, or only ping.

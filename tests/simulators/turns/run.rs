@@ -2,6 +2,7 @@
 
 use super::{
     locker::Locker,
+    operator::Operator,
     plan::{Lasting, Plan},
     world::World,
     writer::Writer,
@@ -27,6 +28,8 @@ pub struct Figures {
     /// Writes that found a disk full.
     pub refusals: u64,
     pub faults: u64,
+    /// Reconfigs that were answered.
+    pub changes: u64,
     pub simulated_ms: u64,
     /// The most that ever waited for the client cores of one server, and old versions that were kept in the end.
     pub deliveries_max: usize,
@@ -49,6 +52,7 @@ impl Figures {
         self.with_full_lanes += other.with_full_lanes;
         self.with_overlaps += other.with_overlaps;
         self.faults += other.faults;
+        self.changes += other.changes;
         self.simulated_ms += other.simulated_ms;
         self.deliveries_max = self.deliveries_max.max(other.deliveries_max);
         self.versions_max = self.versions_max.max(other.versions_max);
@@ -58,6 +62,7 @@ impl Figures {
 struct Clients {
     writers: Vec<Writer>,
     lockers: Vec<Locker>,
+    operator: Option<Operator>,
 }
 
 impl Clients {
@@ -73,6 +78,12 @@ impl Clients {
             locker.hear(world);
             if world.chance(2) {
                 locker.act(world);
+            }
+        }
+        if let Some(operator) = &mut self.operator {
+            operator.hear(world);
+            if !world.recovers && world.chance(if is_near_fault { 4 } else { 64 }) {
+                operator.act(world);
             }
         }
         let believers = self.lockers.iter().filter(|locker| locker.believes(world.now_ms)).count();
@@ -92,6 +103,7 @@ pub fn run(plan: Plan) -> Figures {
     let mut clients = Clients {
         writers: (0..plan.writers).map(|number| Writer::new(number, plan.timeout_ms)).collect(),
         lockers: (0..plan.lockers).map(|number| Locker::new(number, plan.timeout_ms)).collect(),
+        operator: plan.shape.first_members.map(|_| Operator::new(plan.timeout_ms)),
     };
     let begun_ms = world.now_ms;
     while world.now_ms < begun_ms + plan.active_ms {
@@ -135,6 +147,7 @@ pub fn run(plan: Plan) -> Figures {
     };
     let mut figures = Figures {
         faults: world.faults,
+        changes: clients.operator.as_ref().map_or(0, |operator| operator.changes),
         simulated_ms: world.now_ms - begun_ms,
         deliveries_max: world.deliveries_max,
         versions_max: versions,

@@ -2,6 +2,7 @@
 
 use super::{
     network::{Network, SimulatedLinks, id_of},
+    operator::{self, Configurations},
     store::{self, Mount, Room},
 };
 use crate::simulated::disk::{Random, SimulatedFlusher};
@@ -14,7 +15,7 @@ use std::{
     time::Duration,
 };
 use zkfast::{
-    config::{JavaFlags, ZooCfg},
+    config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules},
     cores::{
         clock::{Clock, ManualTime},
         lanes::{self, BellEnd},
@@ -27,10 +28,10 @@ use zkfast::{
         Work,
     },
     status::{MetricsRegistry, four_letter::Word, snapshot::Mode},
-    storage::{DataDirs, LogConfig, epochs, proven, purge::PurgeMark, recovery::Recovered},
+    storage::{DataDirs, LogConfig, epochs, member_lines, proven, purge::PurgeMark, recovery::Recovered},
 };
 use zkfast_wire::{Ensemble, Zxid};
-use zkfast_zab::{Config, ProtocolKeys, RecoveredHistory, Tail};
+use zkfast_zab::{Config, MembersOnDisk, ProtocolKeys, RecoveredHistory, Tail};
 
 /// tickTime of most runs.
 pub const TICK_MS: u32 = 1000;
@@ -56,6 +57,8 @@ pub struct Shape {
     pub in_flight_max: usize,
     /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
     pub sends_images: bool,
+    /// With `reconfigEnabled`: how many of the servers are members at first.
+    pub first_members: Option<usize>,
 }
 
 /// One life of a server, from a start to the next crash.
@@ -107,6 +110,7 @@ impl Server {
         shape: Shape,
         dirs: DataDirs,
         network: &Rc<RefCell<Network>>,
+        configurations: &Configurations,
         wall_ms: u64,
     ) -> Self {
         let time = ManualTime::begin();
@@ -162,9 +166,12 @@ impl Server {
         let pipeline = if is_alone {
             Pipeline::new(options, clock, tree, log, core_lanes, counters)
         } else {
+            let first = shape.first_members.unwrap_or(shape.servers);
+            let known = (0..first).chain(Some(index).filter(|_| index >= first));
             let lines: String =
-                (1..=shape.servers).map(|id| format!("server.{id}=s{id}:2888:3888\n")).collect();
-            let config = Config {
+                known.map(|server| operator::line(server, 2888, "participant") + "\n").collect();
+            let mut config = Config {
+                is_reconfig_enabled: shape.first_members.is_some(),
                 keys: ProtocolKeys {
                     tick_ms: shape.tick_ms.into(),
                     init_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
@@ -175,6 +182,14 @@ impl Server {
                 },
                 ..Config::new(id_of(index), Ensemble::parse(&lines).expect("good lines"))
             };
+            let logged = config.settle_members(MembersOnDisk {
+                stored: member_lines::read(&dirs.snapshots),
+                announced: member_lines::read_announced(&dirs.snapshots),
+                next_file: None,
+                logged: tree.members(),
+                has_run_with_file: true,
+            });
+            history.members = logged.map(|members| members.to_string().into());
             let member = MemberOptions {
                 config,
                 recovered: history,
@@ -195,7 +210,8 @@ impl Server {
             network.borrow_mut().start(index);
             let mut pipeline =
                 Pipeline::member(options, member, links, clock, tree, log, core_lanes, bell, counters)
-                    .expect("servers that can agree");
+                    .expect("servers that can agree")
+                    .with_reconfig(ReconfigRules::default(), configurations.listener());
             pipeline.begin();
             pipeline
         };

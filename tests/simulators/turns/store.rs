@@ -119,7 +119,7 @@ pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFl
 }
 
 pub fn tree_config() -> TreeConfig {
-    TreeConfig { has_digests: true, ..TreeConfig::default() }
+    TreeConfig { has_digests: true, skip_acl: true, ..TreeConfig::default() }
 }
 
 pub fn recovery() -> RecoveryOptions {

@@ -3,6 +3,7 @@
 
 use super::{
     network::Network,
+    operator::Configurations,
     plan::{Fault, LIMPS_MS, Lasting, Plan},
     server::Server,
     store::{self, Disks, Room},
@@ -88,6 +89,7 @@ impl Told {
 pub struct World {
     pub plan: Plan,
     pub told: Told,
+    pub configurations: Configurations,
     pub random: Random,
     pub now_ms: u64,
     /// See [`Plan::reports_ms`].
@@ -143,6 +145,7 @@ impl World {
         };
         Self {
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
+            configurations: Configurations::default(),
             random,
             now_ms: BEGIN_MS,
             reports_ms: plan.reports_ms(),
@@ -236,7 +239,11 @@ impl World {
     pub fn check_shown(&mut self, wire: usize, zxid: Zxid) {
         let servers = self.machines.len();
         let holders = self.machines.iter().filter(|machine| machine.durable >= zxid).count();
-        assert!(zxid.counter() == 0 || holders > servers / 2, "{zxid} is shown, and {holders} disks have it");
+        let is_quorum = self.configurations.is_quorum(zxid, |server| self.machines[server].durable >= zxid);
+        assert!(
+            zxid.counter() == 0 || is_quorum.unwrap_or(holders > servers / 2),
+            "{zxid} is shown, and {holders} disks have it"
+        );
         let machine = &mut self.machines[self.wires[wire].server];
         if servers > 1 && zxid.epoch() > machine.stored {
             for file in [EpochFile::Accepted, EpochFile::Current] {
@@ -348,7 +355,8 @@ impl World {
 
     fn start(&mut self, index: usize) {
         let dirs = self.machines[index].dirs.clone();
-        let server = Server::start(index, self.plan.shape, dirs, &self.network, self.now_ms);
+        let server =
+            Server::start(index, self.plan.shape, dirs, &self.network, &self.configurations, self.now_ms);
         // A member that truncates its log would wait for ever.
         if self.plan.lasting == Some(Lasting::HangingSnapshots) && self.machines.len() == 1 {
             server.hang_snapshots();

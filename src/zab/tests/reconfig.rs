@@ -1,0 +1,144 @@
+//! Changes of members, where a peer does what only Apache's servers do, or what is too rare for the simulator.
+
+use crate::story::{LINK, ME, OTHER, Story, greet, promise, z};
+use bytes::Bytes;
+use zkfast_wire::{
+    Ensemble, Epoch, OpCode, Packet, ServerId, SessionId, Txn, TxnHeader, Zxid, txn::SetDataTxn,
+    vote::ServerState,
+};
+use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
+
+fn text(voters: &[i64], version: Zxid) -> String {
+    voters.iter().map(|id| format!("server.{id}=h{id}:1:2\n")).collect::<String>()
+        + &format!("version={:x}", version.0)
+}
+
+fn reconfig(voters: &[i64], zxid: Zxid) -> Bytes {
+    let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time_ms: 0, kind: OpCode::Reconfig };
+    let (text, mut record) = (text(voters, zxid), Vec::new());
+    Txn::Reconfig(SetDataTxn { path: "/zookeeper/config".into(), data: Some(text.as_bytes()), version: -1 })
+        .encode_record(&header, &mut record);
+    record.into()
+}
+
+/// Server 2 of three with `reconfigEnabled`, whose log ends at 1:1.
+fn start(version: Zxid) -> Story {
+    let recovered = RecoveredHistory {
+        tail: Tail::with_records(Zxid::ZERO, [z(1, 1)]),
+        accepted_epoch: Some(Epoch(1)),
+        current_epoch: Some(Epoch(1)),
+        committed: Zxid::ZERO,
+        members: None,
+    };
+    let config = Config {
+        is_reconfig_enabled: true,
+        ..Config::new(ME, Ensemble::parse(&text(&[1, 2, 3], version)).unwrap())
+    };
+    let mut effects = Vec::new();
+    Story { node: Node::member(config, recovered, 0, &mut effects).unwrap(), effects, now_ms: 0 }
+}
+
+/// The versions of the committed configuration and of the pending one.
+fn versions(story: &Story) -> (Zxid, Option<Zxid>) {
+    let members = story.node.membership().unwrap();
+    (Zxid(members.committed().version), members.pending().map(|pending| Zxid(pending.version)))
+}
+
+/// Takes the leader's history, of which `proposed` is not committed, and a NEWLEADER that announces `announced`.
+fn follow(proposed: Option<(&[i64], Zxid)>, announced: String) -> Story {
+    let mut story = start(z(1, 0)).follow(2);
+    story.packet(Packet::Diff { zxid: z(1, 1) });
+    if let Some((voters, zxid)) = proposed {
+        story.packet(Packet::Proposal { zxid, record: reconfig(voters, zxid) });
+    }
+    story.packet(Packet::NewLeader { epoch: Epoch(2), config: Some(announced.into()) });
+    story.durable(story.node.appended());
+    story.saved(2);
+    story
+}
+
+/// Danger: a server catches up over two changes and loses its leader. It then leads with quorums of the first members and the
+/// last, which need not meet a quorum of those in between.
+#[test]
+fn a_second_change_in_the_log_commits_the_first() {
+    let mut story = start(z(1, 0)).follow(2);
+    story.packet(Packet::Diff { zxid: z(1, 3) });
+    for (voters, zxid) in [([2, 3, 4], z(1, 2)), ([2, 5, 6], z(1, 3))] {
+        story.packet(Packet::Proposal { zxid, record: reconfig(&voters, zxid) });
+    }
+    assert_eq!(versions(&story), (z(1, 2), Some(z(1, 3))));
+    let kinds = story.effects.iter().map(|effect| matches!(effect, Effect::StoreMembers(_)));
+    assert!(kinds.eq([true, false, false]), "stored before the record is appended: {:?}", story.effects);
+}
+
+/// Q38, Q39, Q68. Danger: an Apache leader announces a change that it has only proposed, and this server counts by it alone. Or
+/// the designated leader waits for an election that Apache's servers do not hold.
+#[test]
+fn an_announced_proposal_stays_pending_until_it_is_activated() {
+    for designated in [ME, ServerId(4)] {
+        let mut story = follow(Some((&[1, 2, 4], z(2, 1))), text(&[1, 2, 4], z(2, 1)));
+        story.packet(Packet::UpToDate);
+        assert_eq!(versions(&story), (z(1, 0), Some(z(2, 1))));
+        story.packet(Packet::CommitAndActivate { zxid: z(2, 1), designated });
+        assert_eq!(versions(&story), (z(2, 1), None));
+        assert!(story.asks(&Effect::Commit { through: z(2, 1) }));
+        assert_eq!(matches!(story.node.role(), Role::Leading { .. }), designated == ME);
+        assert_eq!(story.asks(&Effect::Dial { leader: designated }), designated != ME);
+    }
+}
+
+/// Danger: an Apache leader completes a change that only its `.next` file had, and this server, whose ACK counted, forgets it. Or it
+/// stays with a leader that the change has removed, which commits nothing more.
+#[test]
+fn a_change_without_a_record_is_pending_from_newleader_on() {
+    for (voters, stays) in [(&[2, 3, 4], true), (&[1, 2, 4], false)] {
+        let mut story = follow(None, text(voters, z(1, 2)));
+        assert_eq!(versions(&story), (z(1, 0), Some(z(1, 2))));
+        story.packet(Packet::UpToDate);
+        assert_eq!(versions(&story), (z(1, 2), None));
+        assert_eq!(story.node.role() == Role::Following { leader: OTHER, active: true }, stays);
+    }
+}
+
+/// Server 2 leads server 1 in the epoch that it has chosen, which must be `epoch`.
+fn lead(version: Zxid, epoch: i64) -> Story {
+    let mut story = start(version);
+    story.receives(ServerId(1), ME, z(1, 1), ServerState::Looking);
+    greet(&mut story, LINK, 1, 1);
+    assert!(
+        story.asks(&Effect::SaveEpoch { file: EpochFile::Accepted, epoch: Epoch(epoch) }),
+        "{:?}",
+        story.effects
+    );
+    story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(epoch) });
+    promise(&mut story, LINK, z(1, 1), 1);
+    story.saved(epoch);
+    story.packet(Packet::Ack { zxid: z(epoch, 0) });
+    story
+}
+
+/// Q70. Danger: older data is restored under a newer dynamic file, and every later change has an older version than that file.
+#[test]
+fn versions_only_rise() {
+    assert_eq!(versions(&lead(Zxid::ZERO, 2)), (z(2, 0), None));
+    assert_eq!(lead(z(7, 3), 8).node.next_zxid(), Some(z(8, 1)));
+    assert_eq!(lead(z(7, 0), 7).node.next_zxid(), Some(z(7, 1)));
+}
+
+/// Danger: an Apache follower that joins during a change activates it at UPTODATE, though it is not committed.
+#[test]
+fn a_proposed_change_comes_after_newleader() {
+    let (mut story, late) = (lead(z(1, 0), 2), LinkId(9));
+    story.on(Event::Submit { zxid: z(2, 1), record: reconfig(&[1, 2], z(2, 1)) });
+    greet(&mut story, late, 3, 1);
+    promise(&mut story, late, z(1, 1), 1);
+    let announced = Ensemble::parse(&text(&[1, 2, 3], z(1, 0))).unwrap().to_string();
+    let expected = [
+        Effect::Send {
+            link: late,
+            packet: Packet::NewLeader { epoch: Epoch(2), config: Some(announced.into()) },
+        },
+        Effect::SendHistory { link: late, after: z(1, 1), through: z(2, 1), committed: z(1, 1) },
+    ];
+    assert_eq!(story.effects[1..], expected);
+}
