@@ -144,6 +144,8 @@ impl World {
             Effect::SyncDone => self.sync_done(server)?,
             Effect::StoreMembers(stored) => self.store_members(server, *stored)?,
             Effect::Connect { members } => self.connect(server, &members),
+            // Only a story gives a server other lines.
+            Effect::MembersConflict { .. } if self.plan.faults.is_empty() => {}
             Effect::Uncounted | Effect::MembersConflict { .. } => {
                 return self.violated("ShouldNotBeTriggered", format!("server {server}: {effect:?}"));
             }

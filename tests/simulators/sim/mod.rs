@@ -5,6 +5,8 @@
 #![allow(missing_docs, reason = "a test")]
 #![allow(dead_code, reason = "the endless mode, a crate of its own, uses more of these rooms")]
 
+#[cfg(test)]
+mod changes;
 mod checks;
 mod clients;
 mod disk;

@@ -14,13 +14,13 @@ use zkfast_zab::{Node, Service};
 /// More than any of these stories needs for one thing to come true.
 const PATIENCE_US: u64 = 20_000_000;
 
-struct Story {
-    world: World,
+pub struct Story {
+    pub world: World,
 }
 
 impl Story {
     /// An ensemble of this plan that has settled and holds three transactions.
-    fn start(plan: Plan) -> Result<Self, Violation> {
+    pub fn start(plan: Plan) -> Result<Self, Violation> {
         let mut world = World::new(plan);
         world.faults_on = false;
         let mut story = Self { world };
@@ -30,7 +30,7 @@ impl Story {
         Ok(story)
     }
 
-    fn until(&mut self, what: &'static str, done: impl Fn(&World) -> bool) -> Check {
+    pub fn until(&mut self, what: &'static str, done: impl Fn(&World) -> bool) -> Check {
         if done(&self.world) {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Story {
         })
     }
 
-    fn leader(&self) -> usize {
+    pub fn leader(&self) -> usize {
         self.world.leader().expect("a settled ensemble has a leader")
     }
 
@@ -70,7 +70,7 @@ impl Story {
     }
 
     /// A client of this server asks for a write.
-    fn ask(&mut self, server: usize) {
+    pub fn ask(&mut self, server: usize) {
         let whom = self.world.whom(server);
         self.world.after(0, whom, What::Client);
     }
@@ -102,7 +102,7 @@ impl Story {
         self.until("appended writes", |world| world.servers[leader].disk.entries().len() == before + count)
     }
 
-    fn another_leads(&mut self, than: usize) -> Check {
+    pub fn another_leads(&mut self, than: usize) -> Check {
         self.until("another leader", |world| {
             let leads = |server: usize| world.servers[server].serving == Some(Service::Leading);
             (0..world.servers.len()).any(|server| server != than && leads(server))
@@ -110,7 +110,7 @@ impl Story {
     }
 
     /// Everybody is up and connected again, and has the same history, all that was ever committed.
-    fn end(mut self) -> Check {
+    pub fn end(mut self) -> Check {
         self.world.heal();
         for server in 0..self.world.servers.len() {
             self.world.servers[server].slow_until_us = 0;
@@ -130,7 +130,7 @@ impl Story {
         self.world.start_flush(server);
     }
 
-    fn pass(&mut self, span_us: u64) -> Check {
+    pub fn pass(&mut self, span_us: u64) -> Check {
         let until_us = self.world.now_us + span_us;
         self.world.run(until_us, |_| false)
     }

@@ -111,7 +111,10 @@ pub fn go_on(world: &mut World) -> Check {
 /// told, and by what its log proves. (Where the best one lacks something, nobody but an operator can tell which history is wanted.)
 /// Who could as well follow a better one outside of that quorum may go over to it, and is not counted on.
 fn is_possible(world: &World) -> bool {
-    let voters: Vec<usize> = (0..world.plan.voters).filter(|server| world.is_up(*server)).collect();
+    // One that has found a divergence may not vote until an operator has chosen.
+    let votes =
+        |server: &usize| world.servers[*server].node.as_ref().is_some_and(|node| !node.has_diverged());
+    let voters: Vec<usize> = (0..world.plan.voters).filter(votes).collect();
     // What is on its way to a disk counts: it will be there before they elect anybody.
     let disks: Vec<Disk> = (0..world.plan.voters).map(|server| world.disk_to_be(server)).collect();
     let merit = |server: &usize| {

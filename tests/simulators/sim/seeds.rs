@@ -38,10 +38,11 @@ fn every_mutation_is_caught() {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
             Mutation::EpochBeforeHistory => 1_430,
-            Mutation::AcceptedEpochNotSaved => 1_480,
-            Mutation::CommittedGivenUp => 1_280,
+            Mutation::AcceptedEpochNotSaved => 1_790,
+            Mutation::CommittedGivenUp => 1_410,
             Mutation::AcksOutliveLink => 1_190,
             Mutation::EpochNotCompared => 760,
+            Mutation::ProvenForgotten => 1_120,
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {
@@ -61,15 +62,14 @@ fn every_mutation_is_caught() {
 }
 
 /// The precautions of changing members, each with a seed that was found to notice it.
-const OF_MEMBERS: [(Mutation, u64); 8] = [
-    (Mutation::NewQuorumIgnored, 0),
-    (Mutation::OldQuorumIgnored, 0),
-    (Mutation::LoggedMembersForgotten, 0),
-    (Mutation::NewerMembersIgnored, 0),
-    (Mutation::TruncatedChangeKept, 0),
-    (Mutation::RemovedLeaderStays, 0),
-    (Mutation::RumoursIgnored, 0),
-    (Mutation::EarlierChangeSkipped, 0),
+const OF_MEMBERS: [(Mutation, u64); 7] = [
+    (Mutation::NewQuorumIgnored, 3),
+    (Mutation::OldQuorumIgnored, 1),
+    (Mutation::LoggedMembersForgotten, 12),
+    (Mutation::NewerMembersIgnored, 3),
+    (Mutation::TruncatedChangeKept, 22),
+    (Mutation::RemovedLeaderStays, 63),
+    (Mutation::RumoursIgnored, 191),
 ];
 
 /// Those that have stories in `changes`.
