@@ -387,13 +387,15 @@ impl ZooCfg {
             ));
         }
         let role = PeerType::of(line);
-        if role != self.peer_type {
+        // A reconfig changes the line, and removes `peerType` from the file.
+        let is_by_reconfig = self.member.reconfig_enabled && self.peer_type == PeerType::Participant;
+        if role != self.peer_type && !is_by_reconfig {
             self.warnings.push(format!(
                 "peerType says {}, but server.{id} says {role}; the server line counts.",
                 self.peer_type
             ));
-            self.peer_type = role;
         }
+        self.peer_type = role;
         if let Some(HostPort { host, port }) = &line.client {
             let other_port = self.client_port.is_some_and(|own| own != *port);
             let own_host = self.client_host.take().filter(|own| !is_any(own) && own != host);

@@ -299,22 +299,27 @@ impl MemberChange<'_> {
                 );
             }
         }
-        for new in wanted.members.iter().filter(|new| plan::same_server(before, new).is_none()) {
-            let id = new.id;
-            if after.member(id).is_some_and(MemberStatus::is_in_ensemble) {
-                continue;
-            }
-            text += &format!(
-                "Start server {id} with an empty data directory, {id} in its file myid, and another member's zoo.cfg. In that copy, \
-                 replace the server, dynamicConfigFile and clientPort lines by\n  reconfigEnabled=true\n  standaloneEnabled=false\n"
-            );
-            if new.client.is_none() {
-                text += &format!("  {}\n", self.session.port_setting());
-            }
-            text += &indented_lines(wanted);
-            if new.observer {
-                text += &format!("Then give it a vote, if it is to have one: zkfast members promote {id}\n");
-            }
+        let mut absent: Vec<_> =
+            wanted.members.iter().filter(|new| plan::same_server(before, new).is_none()).collect();
+        absent.retain(|new| !after.member(new.id).is_some_and(MemberStatus::is_in_ensemble));
+        if absent.is_empty() {
+            return text;
+        }
+        let ids: Vec<_> = absent.iter().map(|new| new.id.to_string()).collect();
+        text += &format!(
+            "Start server {} with an empty data directory, its id in the file myid, and another member's zoo.cfg. In that copy, \
+             replace the server, dynamicConfigFile and clientPort lines by\n  reconfigEnabled=true\n  standaloneEnabled=false\n",
+            ids.join(" and server ")
+        );
+        if absent.iter().any(|new| new.client.is_none()) {
+            text += &format!("  {}\n", self.session.port_setting());
+        }
+        text += &indented_lines(wanted);
+        let observers: Vec<_> =
+            absent.iter().filter(|new| new.observer).map(|new| new.id.to_string()).collect();
+        if !observers.is_empty() {
+            text +=
+                &format!("An observer gets its vote with: zkfast members promote {}\n", observers.join(" "));
         }
         text
     }

@@ -164,6 +164,7 @@ impl Fleet {
         self.configure(id, &format!("{}\n{lines}", RECONFIG.lines().last().expect("the super user")));
         self.start(id, kind);
         self.await_mode(id, &["observer"]);
+        assert!(!self.read(id, "log").contains("peerType says"), "no warning of a key that is not set");
     }
 }
 
