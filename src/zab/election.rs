@@ -165,6 +165,11 @@ impl Election {
         self.clock
     }
 
+    /// The server for which this one votes.
+    pub(crate) fn candidate(&self) -> Option<ServerId> {
+        (self.proposal != Vote::NONE).then_some(self.proposal.leader)
+    }
+
     /// Whether this server keeps out for now.
     pub(crate) const fn is_silent(&self, now_ms: u64) -> bool {
         now_ms < self.silent_until_ms

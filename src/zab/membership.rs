@@ -215,6 +215,11 @@ impl Membership {
         self.quorums().flat_map(Quorum::voters).copied().collect()
     }
 
+    /// Whether a server votes by the pending configuration alone, and its history, which ends at `last`, lacks that.
+    pub(crate) fn is_newcomer(&self, server: ServerId, last: Zxid) -> bool {
+        !self.committed.quorum.has(server) && self.logged_zxid().is_some_and(|zxid| last < zxid)
+    }
+
     /// Whether a server is an observer. One that is in no configuration follows, so that it can be made a voter.
     pub(crate) fn observes(&self, server: ServerId) -> bool {
         observes(self.committed(), server)

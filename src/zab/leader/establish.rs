@@ -183,7 +183,10 @@ impl Leading {
             return;
         }
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
-            if is_ahead(member, StateSummary { current_epoch, last }) {
+            // What a voter of the pending configuration alone holds without that, a quorum of the committed one vouches for. It may have
+            // been synchronised by a leader that failed, and cannot stand for election itself.
+            let is_newcomer = voter.is_some_and(|voter| member.members.is_newcomer(voter, last));
+            if !is_newcomer && is_ahead(member, StateSummary { current_epoch, last }) {
                 // It may hold what is committed and this server lacks; any leader that it elects will have it.
                 self.close(link, Trouble::FollowerAhead, effects);
                 return;

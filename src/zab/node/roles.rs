@@ -49,13 +49,19 @@ pub(super) fn look(
 ///
 /// So after a tick 1 lets the others elect one of themselves, which truncates the change. It tries again later, since Apache's servers
 /// do not show whether they have it.
+///
+/// A vote for a server that only another's pending configuration has is not kept for long either. If that server has died, the voters
+/// that never heard of it would not follow, and so nobody would find out.
 pub(super) fn reconsider(member: &mut Replica, looking: &Looking, now_ms: u64) -> Outcome {
     let is_abandoned = member.members.is_pending_abandoned(|voter| member.peers_up.contains(&voter))
         && !Mutation::AbandonedChangeStands.is_on();
     let has_lasted = |ticks| overdue(now_ms, looking.since_ms, ticks * member.config.keys.tick_ms);
+    let is_for_stranger = looking.election.candidate().is_some_and(|server| !member.members.votes(server));
     let stands_back =
         is_abandoned && if member.stands_back { !has_lasted(STAND_BACK_TICKS) } else { has_lasted(1) };
-    if std::mem::replace(&mut member.stands_back, stands_back) == stands_back {
+    if std::mem::replace(&mut member.stands_back, stands_back) == stands_back
+        && !(is_for_stranger && has_lasted(STAND_BACK_TICKS))
+    {
         Ok(())
     } else {
         Err(Trouble::ChangeWithoutQuorum)

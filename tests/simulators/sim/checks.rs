@@ -68,6 +68,11 @@ impl Checks {
         self.proposed.insert(zxid, members);
     }
 
+    /// The proposed configurations that may yet be committed.
+    pub fn undecided(&self) -> impl Iterator<Item = &Ensemble> {
+        self.proposed.range(self.committed_last()..).map(|(_, members)| members)
+    }
+
     /// How many reconfigs are committed.
     pub fn changes(&self) -> usize {
         self.members.len() - 1

@@ -159,7 +159,7 @@ impl World {
                 next.weights.insert(voter.id, self.loss_rng.below(3));
             }
         }
-        if self.faults_on && self.propose(server, next)? && self.loss_rng.chance(50) {
+        if self.faults_on && self.down.is_empty() && self.propose(server, next)? && self.loss_rng.chance(50) {
             let delay_us = self.loss_rng.below(3 * (self.plan.latency_us_max + self.plan.flush_us_max));
             self.after(delay_us, Whom::World(Deed::Strike), What::Tick);
         }
@@ -210,13 +210,8 @@ impl World {
         if !survivors.iter().any(knows) {
             found.extend([(before.clone(), before.clone()), (before.clone(), last.clone())]);
         }
-        let logged = self
-            .servers
-            .iter()
-            .flat_map(|server| server.disk.entries())
-            .filter_map(|entry| self.members_of(entry));
-        for next in logged.filter(|next| next.version > last.version) {
-            found.extend([(last.clone(), next.clone()), (next.clone(), next)]);
+        for next in self.checks.undecided() {
+            found.extend([(last.clone(), next.clone()), (next.clone(), next.clone())]);
         }
         found
     }

@@ -392,7 +392,9 @@ impl Plan {
         // So has a learner that loses its link right behind one: the quorum protocol has no last word.
         let parts = self.shape.servers > 1 && self.faults.iter().any(|fault| fault.ends_links());
         let stalled_ms = if stalls || parts { self.timeout_ms * 3 / 8 } else { 0 };
-        u64::from(TICK_MS) + limps_ms + silent_ms.max(stalled_ms)
+        // Before that, the last word that it has told of may be as old as the time between two pings.
+        let before_ms = u64::from(TICK_MS).max(if silent_ms > 0 { self.timeout_ms / 3 } else { 0 });
+        before_ms + limps_ms + silent_ms.max(stalled_ms)
     }
 
     /// Plans that differ from this one by having less of something.
