@@ -69,6 +69,7 @@ pub struct Node {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a server has one, and it never changes its kind")]
 enum State {
     Alone(Alone),
     Member(Box<Replica>, MemberState),
