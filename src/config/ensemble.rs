@@ -14,7 +14,7 @@ pub use security::{QuorumSasl, QuorumTls, SaslStage};
 
 use super::{error::ConfigError, limits, settings::Settings};
 use zkfast_wire::ServerId;
-use zkfast_zab::{Extensions, ProtocolKeys};
+use zkfast_zab::{Extensions, ObserverMasters, ProtocolKeys};
 
 const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>[:participant|:observer]\
                           [;[<client host>:]<client port>] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
@@ -76,6 +76,10 @@ pub struct MemberKeys {
     pub protocol: ProtocolKeys,
     /// What zkfast adds to Apache's protocol: `keepClientConnections`, `linearizableSync`.
     pub extensions: Extensions,
+    /// `observerMasterPort`: followers serve observers there (Q77).
+    pub observer_master_port: Option<u16>,
+    /// How observers choose among them.
+    pub observer_masters: ObserverMasters,
     /// `reconfigEnabled` (Q61).
     pub reconfig_enabled: bool,
     /// `multiAddress.enabled`: a server line may name several addresses; the election handshake is then Q11's V2.
@@ -114,8 +118,17 @@ impl MemberKeys {
         let mut extensions = Extensions::ALL;
         extensions.keeps_connections = set.switch("keepClientConnections", true)?;
         extensions.confirms_syncs = set.switch("linearizableSync", true)?;
+        let mut observer_masters = ObserverMasters::default();
+        for (key, delay_ms) in [
+            ("observer.reconnectDelayMs", &mut observer_masters.reconnect_delay_ms),
+            ("observer.election.DelayMs", &mut observer_masters.election_delay_ms),
+        ] {
+            *delay_ms = set.property_number(key, delay_ms.cast_signed(), 0, most).cast_unsigned();
+        }
         Ok(Self {
             extensions,
+            observer_master_port: set.port("observerMasterPort")?.filter(|port| *port != 0),
+            observer_masters,
             reconfig_enabled: set.switch("reconfigEnabled", false)?,
             multi_address: set.switch("multiAddress.enabled", false)?,
             listens_on_all: set.switch("quorumListenOnAllIPs", false)?,

@@ -59,8 +59,8 @@ impl Opened {
 pub(super) enum Proved {
     /// A caller on the election port.
     Voter(Greeting, Opened),
-    /// A caller on the quorum port.
-    Learner(Opened),
+    /// A caller on the quorum port, or on that for observers.
+    Learner(Port, Opened),
     /// How a call of this server has ended.
     Call(DialOwner, Result<Opened, (SocketAddr, io::Error)>),
 }
@@ -210,7 +210,7 @@ impl PeerAuthenticator {
                 Ok((Some(greeting), heard)) => {
                     return Some(Proved::Voter(greeting, Opened { heard, ..caller }));
                 }
-                Ok((None, heard)) => return Some(Proved::Learner(Opened { heard, ..caller })),
+                Ok((None, heard)) => return Some(Proved::Learner(port, Opened { heard, ..caller })),
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => {
                     log::debug!("{} disconnected before authenticating", caller.address)
                 }

@@ -64,6 +64,20 @@ pub(super) struct Listener {
 }
 
 impl Listener {
+    /// A port that is bound when it is [tended](Self::tend), without waiting for a lookup.
+    pub(super) fn new(index: usize, port: Port, address: HostPort, context: &LinkContext) -> Self {
+        Self {
+            port,
+            index,
+            address,
+            on_all: context.options.listen_on_all,
+            state: State::Waiting(context.now),
+            failures: 0,
+            last_complaint: String::new(),
+            remind_at: None,
+        }
+    }
+
     /// Binds a port, or begins to try.
     ///
     /// # Errors
@@ -74,18 +88,8 @@ impl Listener {
         address: HostPort,
         context: &mut LinkContext,
     ) -> Result<Self, LinkError> {
-        let on_all = context.options.listen_on_all;
-        let mut listener = Self {
-            port,
-            index,
-            address,
-            on_all,
-            state: State::LookingUp,
-            failures: 0,
-            last_complaint: String::new(),
-            remind_at: None,
-        };
-        let found = if on_all {
+        let mut listener = Self::new(index, port, address, context);
+        let found = if listener.on_all {
             Ok(vec![Ipv6Addr::UNSPECIFIED.into()])
         } else {
             context.lookups.ask_and_wait(&listener.address.host, OWN_NAME_LIMIT, &context.threads)
@@ -154,8 +158,8 @@ impl Listener {
             Ok(socket) => {
                 self.state = State::Reserved(socket);
                 match self.port {
-                    Port::ElectionPort => Ok(()),
-                    Port::QuorumPort => self.open_up(context),
+                    Port::Election => Ok(()),
+                    Port::Quorum | Port::Observers => self.open_up(context),
                 }
             }
             Err(Failure::Name(reason)) => {
@@ -201,6 +205,18 @@ impl Listener {
     }
 
     fn bind_failed(&mut self, reason: String, context: &LinkContext) -> Result<(), LinkError> {
+        if self.port == Port::Observers {
+            // The ensemble needs this voter more than observers need this master.
+            if self.last_complaint != reason {
+                log::warn!(
+                    "cannot listen on {} for observers: {reason}; trying every second. Until then they learn from other servers. Give \
+                     each voter an address of its own, or choose another observerMasterPort",
+                    self.address
+                );
+            }
+            (self.last_complaint, self.state) = (reason, State::Waiting(context.now + BIND_RETRY));
+            return Ok(());
+        }
         self.failures += 1;
         let tries_max = context.options.bind_tries_max;
         if tries_max > 0 && self.failures >= tries_max {

@@ -65,6 +65,7 @@ use listener::Listener;
 use purpose::{DialOwner, Port};
 use quorum::{QuorumPort, put_packet};
 use std::{
+    collections::BTreeSet,
     io,
     os::fd::{AsFd, OwnedFd},
     sync::mpsc::Sender,
@@ -95,6 +96,8 @@ pub struct Links {
     has_skipped: bool,
     /// When [`Self::tend`] was called last.
     tended: Instant,
+    /// `observerMasterPort`.
+    observer_port: Option<u16>,
     /// Told once, when all ports are bound.
     on_listening: Option<Sender<()>>,
 }
@@ -129,6 +132,7 @@ impl Links {
             pending: Vec::new(),
             has_skipped: false,
             tended: Instant::now(),
+            observer_port: None,
             on_listening: None,
         })
     }
@@ -140,16 +144,52 @@ impl Links {
     }
 
     fn tell_if_listening(&mut self) {
-        if let Some(sender) = self.on_listening.take_if(|_| self.listeners.iter().all(Listener::is_bound)) {
+        let is_ready = |listener: &Listener| listener.is_bound() || listener.port == Port::Observers;
+        if let Some(sender) = self.on_listening.take_if(|_| self.listeners.iter().all(is_ready)) {
             let _ = sender.send(());
         }
+    }
+
+    /// Observer masters are dialled at `port`, and this server listens there while it votes, as it does now or not.
+    pub(crate) fn set_observer_port(&mut self, port: Option<u16>, votes: bool) {
+        self.observer_port = port;
+        self.listen_for_observers(votes);
+    }
+
+    /// These listeners are the last of the list.
+    fn listen_for_observers(&mut self, votes: bool) {
+        let Some(port) = self.observer_port else { return };
+        if !votes {
+            while let Some(listener) = self.listeners.pop_if(|listener| listener.port == Port::Observers) {
+                listener.close(&mut self.context);
+            }
+        } else if !self.listeners.iter().any(|listener| listener.port == Port::Observers) {
+            let options = &self.context.options;
+            let hosts: BTreeSet<_> =
+                options.addresses[&options.me].iter().map(|address| &address.host).collect();
+            for host in hosts.into_iter().take(if options.listen_on_all { 1 } else { usize::MAX }) {
+                let address = HostPort { host: host.clone(), port };
+                self.listeners.push(Listener::new(
+                    self.listeners.len(),
+                    Port::Observers,
+                    address,
+                    &self.context,
+                ));
+            }
+        }
+    }
+
+    fn dial_at(&mut self, server: ServerId, observer_port: Option<u16>) {
+        self.context.now = Instant::now();
+        self.quorum.dial(server, observer_port, &mut self.context);
+        self.quorum.tend(&mut self.context, &mut self.pending);
     }
 
     fn listen(own: &[PeerAddress], context: &mut LinkContext) -> Result<Vec<Listener>, LinkError> {
         let mut listeners: Vec<Listener> = Vec::new();
         for address in own {
             for (port, number) in
-                [(Port::ElectionPort, address.election_port), (Port::QuorumPort, address.quorum_port)]
+                [(Port::Election, address.election_port), (Port::Quorum, address.quorum_port)]
             {
                 // On all addresses one listener serves all lines with that port.
                 if context.options.listen_on_all
@@ -202,8 +242,8 @@ impl Links {
                 _ if context.options.security.concerns_callers() => {
                     context.authenticator.admit(port, opened, &context.options)
                 }
-                Port::ElectionPort => election.accepted(opened, context),
-                Port::QuorumPort => quorum.accepted(opened, context, events),
+                Port::Election => election.accepted(opened, context),
+                Port::Quorum | Port::Observers => quorum.accepted(port, opened, context, events),
             }
         });
     }
@@ -214,7 +254,7 @@ impl Links {
         while let Some(proved) = context.authenticator.take_finished() {
             match proved {
                 Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context, events),
-                Proved::Learner(opened) => self.quorum.accepted(opened, context, events),
+                Proved::Learner(port, opened) => self.quorum.accepted(port, opened, context, events),
                 Proved::Call(DialOwner::Peer(id), outcome) => {
                     self.election.dial_proved(id, outcome, context, events)
                 }
@@ -308,9 +348,11 @@ impl PeerLinks for Links {
     }
 
     fn dial(&mut self, leader: ServerId) {
-        self.context.now = Instant::now();
-        self.quorum.dial(leader, &mut self.context);
-        self.quorum.tend(&mut self.context, &mut self.pending);
+        self.dial_at(leader, None);
+    }
+
+    fn dial_master(&mut self, master: ServerId) {
+        self.dial_at(master, self.observer_port);
     }
 
     fn set_members(&mut self, members: &[Member]) -> Result<(), LinkError> {
@@ -321,6 +363,7 @@ impl PeerLinks for Links {
         self.set_config(addresses)?;
         // A member that was down during the change may know none of the present voters. It learns of them from their votes.
         let votes = members.iter().any(|member| member.id == me && !member.observer);
+        self.listen_for_observers(votes);
         for member in members.iter().filter(|member| votes && member.id != me) {
             self.election.call(member.id, &mut self.context);
         }
@@ -391,6 +434,9 @@ impl PeerLinks for Links {
     fn flush(&mut self) {
         self.election.flush(&mut self.context, &mut self.pending);
         self.quorum.flush(&mut self.context, &mut self.pending);
+        if self.observer_port.is_some() {
+            self.quorum.pace_observers(&mut self.context, &mut self.pending);
+        }
     }
 
     fn waker(&self) -> Waker {
@@ -433,7 +479,7 @@ fn open_up(listeners: &mut [Listener], context: &mut LinkContext) -> Result<(), 
 
 /// Whether each of the two ports is bound at one address at least.
 fn is_reachable(listeners: &[Listener]) -> bool {
-    [Port::ElectionPort, Port::QuorumPort]
+    [Port::Election, Port::Quorum]
         .iter()
         .all(|port| listeners.iter().any(|listener| listener.port == *port && listener.is_bound()))
 }

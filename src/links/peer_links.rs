@@ -30,6 +30,11 @@ pub trait PeerLinks {
     /// asked for before.
     fn dial(&mut self, leader: ServerId);
 
+    /// The same with a follower's `observerMasterPort`. Links that have only one port for learners dial that.
+    fn dial_master(&mut self, master: ServerId) {
+        self.dial(master);
+    }
+
     /// From now on these are the servers and their addresses. This one listens where its line says, or goes on where it does.
     ///
     /// # Errors

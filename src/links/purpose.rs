@@ -5,23 +5,26 @@ use zkfast_wire::ServerId;
 /// Which connections come in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Port {
-    ElectionPort,
-    QuorumPort,
+    Election,
+    Quorum,
+    /// `observerMasterPort`.
+    Observers,
 }
 
 impl Port {
     pub(super) const fn purpose(self) -> &'static str {
         match self {
-            Self::ElectionPort => "election connections",
-            Self::QuorumPort => "learners",
+            Self::Election => "election connections",
+            Self::Quorum => "learners",
+            Self::Observers => "observers",
         }
     }
 
-    /// Which of the ports of a server.N line it is.
+    /// Which of the ports of a server.N line it is, or takes its host from.
     pub(super) const fn place(self) -> &'static str {
         match self {
-            Self::ElectionPort => "second",
-            Self::QuorumPort => "first",
+            Self::Election => "second",
+            Self::Quorum | Self::Observers => "first",
         }
     }
 }

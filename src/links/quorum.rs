@@ -10,7 +10,7 @@ use super::{
     names::Found,
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
-    purpose::DialOwner,
+    purpose::{DialOwner, Port},
     security::Errand,
     snapshot::{GivenUp, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
@@ -79,6 +79,8 @@ struct Link {
     inbox: Inbox,
     outbox: Outbox,
     wants_write: bool,
+    /// It is not read: see [`QuorumPort::pace_observers`].
+    is_paused: bool,
     is_dirty: bool,
     traffic: Traffic,
 }
@@ -97,6 +99,9 @@ impl Link {
 /// Bytes that the kernel takes beyond what it can send at once. Left to itself it takes 4 MiB, which no heartbeat can overtake.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
+/// While more bytes than these wait for the leader, an observer master reads nothing from its observers.
+const RELAYED_BYTES_MAX: usize = 1 << 20;
+
 /// Of so many packets to a learner one is timed, as Apache's leader does (`LearnerHandler`, markerPacketInterval).
 const TIMED_ONE_IN: u64 = 1000;
 
@@ -114,6 +119,8 @@ pub(super) struct QuorumPort {
     links: BTreeMap<LinkId, Link>,
     next: u64,
     dial: Option<(ServerId, Dial)>,
+    /// Whether that goes to an observer master.
+    dials_master: bool,
     /// Links with something to write that was not tried yet.
     dirty: Vec<LinkId>,
     /// The learner that forwarded a request last, until it is told of a commit. A client waits behind it, and behind the others
@@ -134,8 +141,14 @@ pub(super) struct QuorumPort {
 impl QuorumPort {
     // Coming up
 
-    /// Somebody came to the quorum port, and has proved what it must.
-    pub(super) fn accepted(&mut self, opened: Opened, context: &mut LinkContext, events: &mut Vec<Event>) {
+    /// Somebody came to a port for learners, and has proved what it must.
+    pub(super) fn accepted(
+        &mut self,
+        port: Port,
+        opened: Opened,
+        context: &mut LinkContext,
+        events: &mut Vec<Event>,
+    ) {
         if self.links.len() >= context.options.links_max {
             self.troubles.refused += 1;
             if !std::mem::replace(&mut self.refusal_told, true) {
@@ -145,7 +158,7 @@ impl QuorumPort {
         }
         self.refusal_told = false;
         let address = opened.address;
-        if let Err(error) = self.up(opened, None, context, events) {
+        if let Err(error) = self.up(opened, None, port, context, events) {
             log::warn!("a learner at {address} cannot be served: {error}");
         }
     }
@@ -154,6 +167,7 @@ impl QuorumPort {
         &mut self,
         opened: Opened,
         dialled: Option<ServerId>,
+        port: Port,
         context: &mut LinkContext,
         events: &mut Vec<Event>,
     ) -> io::Result<()> {
@@ -177,23 +191,31 @@ impl QuorumPort {
             inbox: Inbox::new(direction, context.options.packet_bytes_max),
             outbox: Outbox::default(),
             wants_write: false,
+            is_paused: false,
             is_dirty: false,
             traffic: Traffic { bytes_received: heard.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
-        events.push(Event::Up { link: id, dialled });
+        events.push(match port {
+            Port::Observers => Event::ObserverUp { link: id },
+            Port::Quorum | Port::Election => Event::Up { link: id, dialled },
+        });
         self.feed(id, &heard, context, events);
         Ok(())
     }
 
-    /// Connects to a leader; what was being dialled before is given up.
-    pub(super) fn dial(&mut self, leader: ServerId, context: &mut LinkContext) {
+    /// Connects to a leader, or to a master at `observer_port`; what was being dialled before is given up.
+    pub(super) fn dial(&mut self, leader: ServerId, observer_port: Option<u16>, context: &mut LinkContext) {
+        self.dials_master = observer_port.is_some();
         if let Some((_, mut dial)) = self.dial.take() {
             dial.cancel(context);
         }
         let addresses = context.options.addresses.get(&leader).into_iter().flatten();
         let hosts: Vec<HostPort> = addresses
-            .map(|address| HostPort { host: address.host.clone(), port: address.quorum_port })
+            .map(|address| HostPort {
+                host: address.host.clone(),
+                port: observer_port.unwrap_or(address.quorum_port),
+            })
             .collect();
         let limit = context.options.leader_dial_limit;
         let errand = Errand { hosts: hosts_of(&hosts), ..Errand::default() };
@@ -247,7 +269,7 @@ impl QuorumPort {
             dial.cancel(context);
         }
         let address = opened.address;
-        if let Err(error) = self.up(opened, Some(leader), context, events) {
+        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context, events) {
             let failure = DialFailure::Connect(address, error.kind(), error.to_string());
             self.dial_failed(leader, &failure, events);
         }
@@ -255,7 +277,8 @@ impl QuorumPort {
 
     fn dial_failed(&mut self, leader: ServerId, failure: &DialFailure, events: &mut Vec<Event>) {
         self.dial = None;
-        log::info!("server {leader}, the elected leader, cannot be reached yet: {failure}");
+        let role = if self.dials_master { "an observer master" } else { "the elected leader" };
+        log::info!("server {leader}, {role}, cannot be reached yet: {failure}");
         events.push(Event::DialFailed { leader });
     }
 
@@ -417,6 +440,25 @@ impl QuorumPort {
         }
     }
 
+    /// Observers together may send more than the link to the leader carries. That link must not overflow, and this server's
+    /// acknowledgements wait in it too.
+    pub(super) fn pace_observers(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
+        let is_long = |link: &Link| link.dialled.is_some() && link.outbox.waiting_bytes() > RELAYED_BYTES_MAX;
+        let pauses = self.links.values().any(is_long);
+        let mut broken = Vec::new();
+        for (id, link) in
+            self.links.iter_mut().filter(|(_, link)| link.dialled.is_none() && link.is_paused != pauses)
+        {
+            link.is_paused = pauses;
+            if let Err(error) = context.poller.change(&*link.stream, link.token, !pauses, link.wants_write) {
+                broken.push((*id, error));
+            }
+        }
+        for (id, error) in broken {
+            self.fall(id, &LinkTrouble::Broken(error), context, events);
+        }
+    }
+
     /// So many COMMITs were queued. A lone one for the learner that asked leaves at once, and is applied there while it is here. Where
     /// there are more, proposals follow in the same turn, and share their send.
     pub(super) fn committed(
@@ -474,7 +516,8 @@ impl QuorumPort {
             }
         } else if link.wants_write != wants_write {
             link.wants_write = wants_write;
-            if let Err(error) = context.poller.change(&*link.stream, link.token, true, wants_write) {
+            if let Err(error) = context.poller.change(&*link.stream, link.token, !link.is_paused, wants_write)
+            {
                 self.fall(id, &LinkTrouble::Broken(error), context, events);
             }
         }

@@ -121,8 +121,8 @@ impl LinkSecurity {
             (false, _) => {}
         }
         let greeting = match port {
-            Port::ElectionPort => Some(exchange.hear(Greeting::decode)?),
-            Port::QuorumPort => None,
+            Port::Election => Some(exchange.hear(Greeting::decode)?),
+            Port::Quorum | Port::Observers => None,
         };
         if let Some(logins) = &self.logins {
             logins.admit(exchange, members)?;

@@ -109,6 +109,8 @@ mutations! {
         AbandonedChangeStands,
         /// Lines that were changed by hand are used at once, as Apache's server does.
         HandEditTrusted,
+        /// An observer master answers a sync itself.
+        SyncAnsweredByMaster,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).

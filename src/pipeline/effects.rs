@@ -116,10 +116,18 @@ impl<F: LogDisk> Pipeline<F> {
 
             // Between a learner's clients and the leader.
             (Effect::Request { link, request }, Some(peers)) => {
-                if let ServingRole::Leader(leader) = role
-                    && !leader.queue_request(link, request, owners.context.budget.learner_request_bytes())
-                {
-                    peers.disconnect(link, Trouble::TooMany);
+                let bytes_max = owners.context.budget.learner_request_bytes();
+                let trouble = match role {
+                    ServingRole::Leader(leader) => {
+                        (!leader.queue_request(link, request, bytes_max)).then_some(Trouble::TooMany)
+                    }
+                    ServingRole::Learner(learner) => {
+                        (!learner.relay_request(owners, link, request)).then_some(Trouble::SessionMoved)
+                    }
+                    _ => None,
+                };
+                if let Some(because) = trouble {
+                    peers.disconnect(link, because);
                     owners.replication.queue(Event::Down { link });
                 }
             }
@@ -127,21 +135,26 @@ impl<F: LogDisk> Pipeline<F> {
                 if let Some(server) = peers.and_then(|peers| peers.server_at(link)) {
                     owners.memory.note_report(server, &data, owners.context.now_ms);
                 }
-                if let ServingRole::Leader(leader) = role {
-                    leader.touch_forwarded(owners, link, &data);
+                match role {
+                    ServingRole::Leader(leader) => leader.touch_forwarded(owners, link, &data),
+                    ServingRole::Learner(learner) => learner.relay_touches(owners, link, &data),
+                    _ => {}
                 }
             }
             (Effect::RevalidateAsked { link, session, timeout_ms }, Some(peers)) => {
                 peers.count_revalidation();
                 let valid = match role {
                     ServingRole::Leader(leader) => leader.revalidate(owners, link, session, timeout_ms),
+                    ServingRole::Learner(learner) => {
+                        return learner.relay_revalidation(owners, link, session, timeout_ms);
+                    }
                     _ => false,
                 };
                 owners.replication.queue(Event::RevalidateAnswer { link, session, valid });
             }
             (Effect::AnswerPing { link, zxid }, Some(peers)) => {
                 if let ServingRole::Learner(learner) = role {
-                    peers.report_touches(owners, link, zxid, learner.take_touched());
+                    peers.report_touches(owners, link, zxid, learner.take_touched(owners));
                 }
             }
             (Effect::Revalidated { session, valid }, _) => role.revalidated(owners, session, valid),

@@ -223,10 +223,14 @@ impl MemoryGuard {
 
     // Between learners and their leader
 
-    /// Begins the touches of a learner's PING with its report.
+    /// Begins the touches of a learner's PING with its report. An observer master reports the strictest of itself and its observers.
     pub(super) fn put_report(&self, data: &mut BytesMut) {
-        if self.budget.limit_bytes().is_some() {
-            put_touch(REPORT_SESSION, self.own.encode(), data);
+        if self.budget.limit_bytes().is_some() || !self.learners.is_empty() {
+            let report = Report {
+                tree_bytes_max: self.tree_bytes_max.0,
+                pressure: self.process_pressure.0.max(self.own.pressure),
+            };
+            put_touch(REPORT_SESSION, report.encode(), data);
         }
     }
 
@@ -243,7 +247,7 @@ impl MemoryGuard {
         }
     }
 
-    /// This server does not lead.
+    /// This server does not lead, and serves no observer.
     pub(super) fn forget_learners(&mut self) {
         self.learners.clear();
     }

@@ -146,6 +146,14 @@ impl<F: LogDisk> Pipeline<F> {
         self
     }
 
+    /// A member that serves observers as a follower, and learns from a follower as an observer, if there are such settings.
+    pub(crate) fn with_observer_masters(mut self, settings: Option<zkfast_zab::ObserverMasters>) -> Self {
+        if let Some(settings) = settings {
+            self.owners.replication.set_observer_masters(settings);
+        }
+        self
+    }
+
     /// A member that checks reconfigs by these rules, and tells `listener` of its members; before its first turn.
     #[must_use]
     pub fn with_reconfig(mut self, rules: ReconfigRules, listener: MembersListener) -> Self {

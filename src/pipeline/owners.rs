@@ -116,11 +116,11 @@ impl<F: LogDisk> Owners<F> {
 
     /// Once a turn, before requests are taken: brings the budgets up to date.
     pub(super) fn watch_budgets(&mut self, is_leader: bool) {
-        let Self { state, memory, admission, context, .. } = self;
+        let Self { state, memory, admission, context, replication, .. } = self;
         crate::cores::memory::adopt_recovered();
         admission.release(state.last_ordered(), state.last_applied());
         if memory.is_measurement_due(state.applied_bytes(), context.now_ms) {
-            if !is_leader {
+            if !is_leader && replication.node().learners().connected == 0 {
                 memory.forget_learners();
             }
             memory.measure(state.applied_bytes(), context.now_ms, |is_urgent| {
@@ -181,6 +181,13 @@ impl<F: LogDisk> Owners<F> {
     /// on core 1, writes again and is answered. 3. Core 0's lane is drained, and an older write lands on the newer one.
     pub(super) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
         if let Some(earlier) = self.sessions.leave(session, for_connection) {
+            self.fanout.close(earlier, CloseReason::SessionMoved);
+        }
+    }
+
+    /// The same where the client has come to an observer of this server.
+    pub(super) fn leave_for_observer(&mut self, session: SessionId) {
+        if let Some(earlier) = self.sessions.leave_any(session) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
         }
     }

@@ -4,7 +4,7 @@ use super::context::TurnContext;
 use crate::cores::stage_times::Milestone;
 use std::collections::VecDeque;
 use zkfast_wire::{Epoch, Packet, Zxid};
-use zkfast_zab::{Effect, Event, Extensions, Node};
+use zkfast_zab::{Effect, Event, Extensions, Node, ObserverMasters};
 
 /// Further broadcast events that one reading of the clock serves. A reading takes a fiftieth of what a set costs three servers.
 const EVENTS_PER_CLOCK_READING: u32 = 31;
@@ -37,6 +37,10 @@ impl Replication {
 
     pub(super) fn set_extensions(&mut self, extensions: Extensions) {
         self.node.set_extensions(extensions);
+    }
+
+    pub(super) fn set_observer_masters(&mut self, settings: ObserverMasters) {
+        self.node.set_observer_masters(settings);
     }
 
     /// Delivers an event now. Its effects wait for the effect loop.

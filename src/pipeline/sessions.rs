@@ -143,8 +143,12 @@ impl SessionTable {
     /// The client of this session has come back: the connection that it had here counts no more, and is returned to be
     /// closed.
     pub(super) fn leave(&mut self, session: SessionId, for_connection: ConnectionId) -> Option<ConnectionId> {
-        let earlier = self.connections.get(&session).copied().filter(|earlier| *earlier != for_connection)?;
-        self.forget(session);
+        if self.connection(session)? == for_connection { None } else { self.leave_any(session) }
+    }
+
+    /// The same where the client has come to another server.
+    pub(super) fn leave_any(&mut self, session: SessionId) -> Option<ConnectionId> {
+        let earlier = self.forget(session)?;
         self.left.insert(earlier);
         Some(earlier)
     }

@@ -108,7 +108,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("sync_processor_request_queued", "transactions written to the log"),
     ("synced_followers", "followers in step with this leader"),
     ("synced_non_voting_followers", "those of them that do not vote"),
-    ("synced_observers", "observers in step with this leader"),
+    ("synced_observers", "observers in step with this leader or observer master"),
     ("unavailable_time", "the same as election_time, milliseconds"),
     ("updatelatency", "from a write received to its answer written, milliseconds"),
     ("uptime", "since the start, milliseconds"),

@@ -226,6 +226,8 @@ pub struct QuorumStatus {
     pub leader: Option<LeaderStatus>,
     /// Who leads, this server perhaps.
     pub led_by: Option<ServerId>,
+    /// Whether observers learn from followers, so that a leader does not see them.
+    pub has_observer_masters: bool,
     /// Whom it observes.
     pub observed: Option<ServerId>,
     /// Its learner connections, as leader or learner.

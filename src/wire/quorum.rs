@@ -355,6 +355,9 @@ impl ForwardedRequest {
     /// The op number of sync, which a leader answers with SYNC instead of a transaction.
     pub const SYNC: i32 = 9;
 
+    /// The op number with which a zkfast observer master has a zkfast leader order the error SESSION_MOVED for this session and cxid.
+    pub const MOVED: i32 = -118;
+
     fn encode(&self, out: &mut impl BufMut) {
         out.put_slice(&head(kind::REQUEST, Zxid(-1), 16 + self.body.len()));
         out.put_i64(self.session.0);

@@ -129,6 +129,15 @@ pub enum Trouble {
     /// The server has logged a reconfig whose new voters are missing, and the others can go on without it.
     #[error("a reconfig that only some servers have logged finds no quorum of its new voters")]
     ChangeWithoutQuorum,
+    /// An observer is connected to a voter that follows no leader, or to a server that does not vote.
+    #[error("this server is no observer master now")]
+    NoMaster,
+    /// An observer has what its master lacks.
+    #[error("the observer master is behind its observer")]
+    MasterBehind,
+    /// An observer has sent a write of a session that has left it, and the leader cannot be asked to refuse that.
+    #[error("it has sent a write of a session that has moved to another server")]
+    SessionMoved,
 }
 
 /// What a driver stores of the membership: see [`Effect::StoreMembers`].
@@ -198,6 +207,11 @@ pub enum Effect {
     Dial {
         /// The server to dial.
         leader: ServerId,
+    },
+    /// The same with this server's `observerMasterPort`.
+    DialMaster {
+        /// The follower to dial.
+        master: ServerId,
     },
     /// Close this link, what is queued for it included. Its Down may come, or not.
     Close {

@@ -86,6 +86,11 @@ pub enum Event {
         /// The server that this server dialled; `None` where the other side did.
         dialled: Option<ServerId>,
     },
+    /// Another server has connected to `observerMasterPort`.
+    ObserverUp {
+        /// The connection's number.
+        link: LinkId,
+    },
     /// A connection is gone, whichever side closed it. Nothing more comes from it.
     Down {
         /// Its number.
@@ -143,6 +148,13 @@ pub enum Event {
         session: SessionId,
         /// The timeout it asks for.
         timeout_ms: i32,
+    },
+    /// On an observer master: send this to the leader, and the answer to the observer.
+    Relay {
+        /// The observer's link.
+        link: LinkId,
+        /// A REQUEST or a REVALIDATE.
+        packet: Packet,
     },
     /// On the leader: the answer to [`RevalidateAsked`](crate::Effect::RevalidateAsked).
     RevalidateAnswer {

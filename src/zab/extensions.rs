@@ -6,6 +6,12 @@ use zkfast_wire::quorum::PROTOCOL_VERSION;
 /// not read it.
 pub(crate) const RECORDS_MOVES_VERSION: i32 = PROTOCOL_VERSION | 0x7a67;
 
+/// The version in the LEADERINFO of a zkfast observer master, for a zkfast observer.
+pub(crate) const MASTER_VERSION: i32 = PROTOCOL_VERSION | 0x7a68;
+
+/// The same of one whose leader records session moves.
+pub(crate) const MASTER_RECORDS_MOVES_VERSION: i32 = PROTOCOL_VERSION | 0x7a69;
+
 /// How long clients wait for the next epoch at most, milliseconds. It is half of the shortest session timeout with Apache's
 /// tickTime, so a client whose server finds no leader has time for another server.
 pub const SUSPENSION_MS_MAX: u64 = 2000;

@@ -6,7 +6,8 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
-    extensions::{RECORDS_MOVES_VERSION, SUSPENSION_MS_MAX},
+    extensions::SUSPENSION_MS_MAX,
+    masters::MasterChoice,
     member::{Outcome, Replica},
 };
 use bytes::Bytes;
@@ -18,7 +19,11 @@ use zkfast_wire::{
     vote::ServerState,
 };
 
+mod observers;
 mod reconfig;
+mod relay;
+
+use relay::{Recipient, Relay};
 
 /// Unanswered lease requests at most. With more the lease is over for all but very long sessions anyway.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -65,13 +70,14 @@ pub(crate) struct Learner {
     announced: Option<i64>,
     started_ms: u64,
     received_ms: u64,
-    /// From when each unanswered lease request would count, oldest first.
-    lease_requests: VecDeque<u64>,
+    /// For whom the unanswered lease requests are, oldest first.
+    lease_requests: VecDeque<Recipient>,
+    /// Where there are observer masters.
+    relay: Option<Box<Relay>>,
 }
 
 impl Learner {
-    pub(crate) fn start(leader: ServerId, observes: bool, now_ms: u64, effects: &mut Vec<Effect>) -> Self {
-        effects.push(Effect::Dial { leader });
+    const fn new(leader: ServerId, observes: bool, now_ms: u64) -> Self {
         Self {
             leader,
             observes,
@@ -83,6 +89,7 @@ impl Learner {
             started_ms: now_ms,
             received_ms: now_ms,
             lease_requests: VecDeque::new(),
+            relay: None,
         }
     }
 
@@ -124,7 +131,7 @@ impl Learner {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let expected = dialled == Some(self.leader) && matches!(self.stage, Stage::Dialling { .. });
+        let expected = dialled == Some(self.source()) && matches!(self.stage, Stage::Dialling { .. });
         if !expected {
             effects.push(Effect::Close { link, because: Trouble::NotLeading });
             return;
@@ -159,10 +166,20 @@ impl Learner {
             && (notification.leader != from || is_other_round)
     }
 
-    /// The leader may not know yet that it is one: try again for a while.
-    pub(crate) fn unreachable(&mut self, member: &Replica, leader: ServerId, now_ms: u64) -> Outcome {
+    /// The leader may not know yet that it is one: try again for a while. After a master the next one is tried.
+    pub(crate) fn unreachable(
+        &mut self,
+        member: &mut Replica,
+        dialled: ServerId,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
         let Stage::Dialling { tries, retry_at_ms: None } = self.stage else { return Ok(()) };
-        if leader != self.leader {
+        if dialled != self.source() {
+            return Ok(());
+        }
+        if self.master().is_some() {
+            self.dial_next(member, now_ms, effects);
             return Ok(());
         }
         if tries >= member.config.dial_tries_max {
@@ -172,8 +189,15 @@ impl Learner {
         Ok(())
     }
 
-    pub(crate) fn down(&mut self, member: &mut Replica, link: LinkId, now_ms: u64) -> Outcome {
+    pub(crate) fn down(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
         if self.link != Some(link) {
+            self.observer_down(link);
             return Ok(());
         }
         self.link = None;
@@ -182,7 +206,7 @@ impl Learner {
             let tries =
                 ((now_ms.saturating_sub(self.started_ms)) / member.config.keys.dial_retry_ms.max(1)) + 1;
             self.stage = Stage::Dialling { tries: tries.min(u64::from(u32::MAX)) as u32, retry_at_ms: None };
-            return self.unreachable(member, self.leader, now_ms);
+            return self.unreachable(member, self.source(), now_ms, effects);
         }
         if matches!(self.stage, Stage::AwaitPlan) {
             // A leader of the same current epoch refuses a learner that claims to have more than it has. Such a one has all that
@@ -203,13 +227,14 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         if self.link != Some(link) {
+            self.observer_packet(member, link, packet, now_ms, effects);
             return Ok(());
         }
         self.received_ms = now_ms;
         match self.stage {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, protocol_version } => {
-                    self.records_moves = protocol_version == RECORDS_MOVES_VERSION;
+                    self.note_version(protocol_version);
                     self.leader_info(member, epoch, now_ms, effects)
                 }
                 _ => Err(Trouble::OutOfPhase),
@@ -254,7 +279,7 @@ impl Learner {
         }
         if epoch < member.current_epoch && member.proven > Zxid::ZERO {
             // A quorum promised a later epoch. If this leader has one, too, then they have forgotten.
-            return Err(member.refuse((self.leader, epoch), Zxid::new(epoch, 0), now_ms, effects));
+            return Err(self.refuse(member, epoch, Zxid::new(epoch, 0), now_ms, effects));
         }
         if epoch < member.accepted_epoch {
             if epoch < member.current_epoch || !self.observes && member.members.votes(member.config.server) {
@@ -323,7 +348,7 @@ impl Learner {
             Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
                 if member.is_at_stake(zxid) && !Mutation::CommittedGivenUp.is_on() =>
             {
-                return Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects));
+                return Err(self.refuse(member, self.epoch, zxid, now_ms, effects));
             }
             // A zkfast leader announces where the histories part; SNAP follows.
             Packet::Ping { .. } => {}
@@ -378,7 +403,8 @@ impl Learner {
 
     fn reconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
         effects.push(Effect::Close { link: self.expect_link(), because });
-        *self = Self::start(self.leader, self.observes, now_ms, effects);
+        *self = Self { relay: self.relay.take(), ..Self::new(self.leader, self.observes, now_ms) };
+        self.dial(effects);
     }
 
     pub(crate) fn truncated(&mut self, member: &mut Replica, done: Zxid, now_ms: u64) {
@@ -417,7 +443,8 @@ impl Learner {
     ) -> Outcome {
         match self.stage {
             Stage::Installing { zxid: expected } if expected == zxid => {
-                Err(member.refuse((self.leader, self.epoch), zxid, now_ms, effects))
+                member.masters.iter_mut().for_each(MasterChoice::give_up);
+                Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
             }
             _ => Ok(()),
         }
@@ -433,6 +460,10 @@ impl Learner {
             self.activate_announced(member, effects)?;
         }
         let designated = reconfig::designated(&packet);
+        let informed = match packet {
+            Packet::Inform { zxid, .. } => self.check_informed(member, zxid),
+            _ => Ok(()),
+        };
         let (Stage::CatchingUp(catch_up)
         | Stage::Flushing { catch_up, .. }
         | Stage::SavingCurrent(catch_up)
@@ -457,7 +488,7 @@ impl Learner {
                 catch_up.commit(member, zxid, effects)
             }
             Packet::Inform { zxid, record } | Packet::InformAndActivate { zxid, record, .. } => {
-                catch_up.inform(member, zxid, record, effects)
+                informed.and_then(|()| catch_up.inform(member, zxid, record, effects))
             }
             // An Apache leader pings from NEWLEADER on; its own learners do not answer before UPTODATE.
             Packet::Ping { .. } => Ok(()),
@@ -548,6 +579,7 @@ impl Learner {
         // Notifications carry this epoch from now on, not the last one (ZOOKEEPER-1732).
         member.vote.peer_epoch = self.epoch;
         member.followed = Some((self.leader, self.epoch));
+        member.masters.iter_mut().for_each(MasterChoice::note_served);
         let service = if self.observes { Service::Observing } else { Service::Following };
         // The link broke and the epoch goes on: its leader may have ordered, or may yet order, what it was asked over the
         // old link, so nothing of it may be asked again.
@@ -615,15 +647,15 @@ impl Learner {
                 Ok(())
             }
             Packet::Sync => {
-                effects.push(Effect::SyncDone);
+                self.synced(member, effects);
                 Ok(())
             }
             Packet::RevalidateAnswer { session: LEASE_SESSION, .. } => {
-                member.lease_ms = member.lease_ms.max(self.lease_requests.pop_front());
+                self.lease_granted(member, effects);
                 Ok(())
             }
             Packet::RevalidateAnswer { session, valid } => {
-                effects.push(Effect::Revalidated { session, valid });
+                self.revalidated(session, valid, effects);
                 Ok(())
             }
             _ => Err(Trouble::OutOfPhase),
@@ -639,6 +671,7 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         if zxid > member.tail.appended() {
+            self.check_informed(member, zxid)?;
             take_in(member, zxid, record, effects)?;
         }
         self.commit(member, zxid, designated, effects)
@@ -663,6 +696,7 @@ impl Learner {
         }
         let is_change = member.members.logged_zxid() == Some(zxid);
         let outcome = if is_change { self.activate(member, designated, effects) } else { Ok(()) };
+        self.inform_observers(member, zxid, designated, effects);
         member.commit(zxid, effects);
         outcome
     }
@@ -670,14 +704,16 @@ impl Learner {
     // Clients
 
     /// Without an active leader the request is dropped: the driver has disconnected its client, or sends it again.
-    pub(crate) fn forward(&self, request: Box<ForwardedRequest>, effects: &mut Vec<Effect>) {
+    pub(crate) fn forward(&mut self, request: Box<ForwardedRequest>, effects: &mut Vec<Effect>) {
         if self.is_active() {
+            self.note_request(&request, Recipient::Client);
             self.send(Packet::Request(request), effects);
         }
     }
 
-    pub(crate) fn revalidate(&self, session: SessionId, timeout_ms: i32, effects: &mut Vec<Effect>) {
+    pub(crate) fn revalidate(&mut self, session: SessionId, timeout_ms: i32, effects: &mut Vec<Effect>) {
         if self.is_active() {
+            self.note_revalidation(Recipient::Client);
             self.send(Packet::RevalidateAsk { session, timeout_ms }, effects);
         }
     }
@@ -688,9 +724,7 @@ impl Learner {
         if !self.is_active() || self.lease_requests.len() >= LEASE_REQUESTS_MAX {
             return;
         }
-        effects.push(Effect::AnswerPing { link: self.expect_link(), zxid: Zxid::ZERO });
-        self.lease_requests.push_back(at_ms);
-        self.send(Packet::RevalidateAsk { session: LEASE_SESSION, timeout_ms: 0 }, effects);
+        self.ask_for_lease(Recipient::Lease(at_ms), effects);
     }
 
     // Time
@@ -700,14 +734,17 @@ impl Learner {
             && now_ms >= retry_at_ms
         {
             self.stage = Stage::Dialling { tries: tries + 1, retry_at_ms: None };
-            effects.push(Effect::Dial { leader: self.leader });
+            self.dial(effects);
         }
+        self.tick_observers(member, now_ms, effects);
         let (since_ms, limit_ms) = match self.stage {
             Stage::Dialling { .. } => (self.started_ms, member.deadlines.connect),
             // The own disk is slow, or the snapshot long: the socket shows whether it still moves.
             Stage::Truncating { .. } | Stage::Installing { .. } | Stage::SavingAccepted { .. } => {
                 return Ok(());
             }
+            // A master answers at once.
+            Stage::AwaitLeaderInfo if self.master().is_some() => (self.received_ms, member.deadlines.sync),
             Stage::AwaitLeaderInfo
             | Stage::AwaitPlan
             | Stage::CatchingUp(_)

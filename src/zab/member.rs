@@ -6,6 +6,7 @@ use crate::{
     effect::{Effect, EpochFile, LinkId, Trouble},
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
+    masters::MasterChoice,
     membership::Membership,
     quorum::QuorumError,
     refused::RefusedLeaders,
@@ -38,7 +39,11 @@ const EXCUSED_OF_OWN_LEADER: u32 = 6;
 pub(crate) struct Replica {
     pub(crate) config: Config,
     pub(crate) extensions: Extensions,
+    /// Where there are observer masters.
+    pub(crate) masters: Option<MasterChoice>,
     pub(crate) members: Membership,
+    /// The last reconfig that was appended, for observers.
+    pub(crate) last_change: Option<(Zxid, Bytes)>,
     pub(crate) deadlines: Deadlines,
     pub(crate) tail: Tail,
     /// As handed to the disk; nothing is sent before the disk has it.
@@ -119,6 +124,8 @@ impl Replica {
             cheap_from: Zxid(i64::MAX),
             suspended: None,
             extensions: Extensions::default(),
+            masters: None,
+            last_change: None,
             refused: RefusedLeaders::default(),
             has_diverged: false,
             is_outsider: false,
@@ -296,6 +303,7 @@ impl Replica {
         let change = new_members(&record).map(|text| {
             // First: the log has only the newest configuration, so the one before it must be stored by then.
             self.members.append(&Bytes::copy_from_slice(text), effects);
+            self.last_change = Some((zxid, record.clone()));
             record.clone()
         });
         effects.push(Effect::Append { zxid, record });

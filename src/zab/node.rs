@@ -15,6 +15,7 @@ use crate::{
     extensions::Extensions,
     leader::{LINKS_MAX, Leading, PingRound},
     learner::Learner,
+    masters::{MasterChoice, ObserverMasters},
     member::{Outcome, Replica},
     membership::Membership,
     quorum::QuorumError,
@@ -130,10 +131,36 @@ impl Node {
         }
     }
 
-    /// On a leader: the server at the other end of a learner's link.
+    /// Turns observer masters on, before the first event. A follower's driver answers [`Effect::Request`] and
+    /// [`Effect::RevalidateAsked`] with [`Event::Relay`], and reports what is [`Effect::Touched`] with its own touches.
+    pub fn set_observer_masters(&mut self, settings: ObserverMasters) {
+        if let State::Member(member, _) = &mut self.state {
+            member.masters = Some(MasterChoice::new(settings));
+        }
+    }
+
+    /// Whether they are on.
+    pub fn has_observer_masters(&self) -> bool {
+        matches!(&self.state, State::Member(member, _) if member.masters.is_some())
+    }
+
+    /// On an observer: the follower from which it learns, unless it learns from the leader.
+    pub fn observer_master(&self) -> Option<ServerId> {
+        let State::Member(_, MemberState::Learning(learner)) = &self.state else { return None };
+        learner.master()
+    }
+
+    /// On a learner: whether its leader records session moves, and takes
+    /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
+    pub fn has_recording_leader(&self) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.records_moves())
+    }
+
+    /// On a leader or an observer master: the server at the other end of a learner's link.
     pub fn learner_at(&self, link: LinkId) -> Option<ServerId> {
         match &self.state {
             State::Member(_, MemberState::Leading(leading)) => leading.learner_at(link),
+            State::Member(_, MemberState::Learning(learner)) => learner.observer_at(link),
             State::Alone(_) | State::Member(..) => None,
         }
     }
@@ -157,10 +184,11 @@ impl Node {
         }
     }
 
-    /// The learners of a leader, in numbers; all zero in any other role.
+    /// The learners of a leader or an observer master, in numbers; all zero in any other role.
     pub fn learners(&self) -> crate::Learners {
         match &self.state {
             State::Member(member, MemberState::Leading(leading)) => leading.learners(member),
+            State::Member(_, MemberState::Learning(learner)) => learner.learners(),
             State::Alone(_) | State::Member(..) => crate::Learners::default(),
         }
     }
@@ -430,7 +458,15 @@ fn step_member(
             up(member, state, link, dialled, now_ms, effects);
             Ok(())
         }
-        Event::Down { link } => down(member, state, link, now_ms),
+        Event::ObserverUp { link } => {
+            match state {
+                MemberState::Looking(_) => effects.push(Effect::Close { link, because: Trouble::NoMaster }),
+                MemberState::Leading(leading) => leading.up(link, now_ms, effects),
+                MemberState::Learning(learner) => learner.observer_up(member, link, now_ms, effects),
+            }
+            Ok(())
+        }
+        Event::Down { link } => down(member, state, link, now_ms, effects),
         Event::Packet { link, packet } => take_packet(member, state, link, packet, now_ms, effects),
         event => match state {
             MemberState::Looking(_) => Ok(()),
@@ -477,7 +513,9 @@ fn step_learning(
         Event::Truncated { zxid } => learner.truncated(member, zxid, now_ms),
         Event::Installed { zxid } => learner.installed(member, zxid, now_ms, effects),
         Event::Foreign { zxid } => return learner.foreign(member, zxid, now_ms, effects),
-        Event::DialFailed { leader } => return learner.unreachable(member, leader, now_ms),
+        Event::DialFailed { leader } => return learner.unreachable(member, leader, now_ms, effects),
+        Event::Relay { link, packet } => learner.relay(link, packet, effects),
+        Event::Transferred { link, through } => learner.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, effects),
         Event::Forward { request } => learner.forward(request, effects),
         Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, effects),
@@ -595,7 +633,13 @@ fn up(
     }
 }
 
-fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, now_ms: u64) -> Outcome {
+fn down(
+    member: &mut Replica,
+    state: &mut MemberState,
+    link: LinkId,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> Outcome {
     member.lingering.0.retain(|lingering| *lingering != link);
     match state {
         MemberState::Looking(looking) => {
@@ -606,7 +650,7 @@ fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, now_ms: u64
             leading.down(link);
             Ok(())
         }
-        MemberState::Learning(learner) => learner.down(member, link, now_ms),
+        MemberState::Learning(learner) => learner.down(member, link, now_ms, effects),
     }
 }
 

@@ -1,4 +1,4 @@
-//! One learner, as its leader sees it: how far the conversation on its link has come.
+//! One learner, as its leader or observer master sees it: how far the conversation on its link has come.
 
 use crate::{
     deadlines::{Deadlines, overdue},
@@ -16,7 +16,7 @@ pub(crate) enum Stage {
     AwaitEpoch,
     /// LEADERINFO was sent.
     AwaitAckEpoch,
-    /// It promised; a quorum has not.
+    /// It promised; a quorum has not. At an observer master: it has more than is committed there.
     AwaitElection { last: Zxid },
     /// DIFF, TRUNC or SNAP was sent and history flows, through this zxid.
     Transferring { through: Zxid, by: Transfer },

@@ -23,6 +23,7 @@ mod load;
 mod local_session;
 mod lost_disks;
 mod machine;
+mod masters;
 mod members;
 mod metrics;
 mod mixed;

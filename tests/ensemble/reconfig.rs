@@ -22,7 +22,7 @@ const TIMEOUT_MS: i32 = 8000;
 const DATA_CHANGED: i32 = 3;
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
 
-fn shape() -> Shape {
+pub fn shape() -> Shape {
     let lines = ["reconfigEnabled=true", "standaloneEnabled=false", "skipACL=yes"].map(String::from).to_vec();
     Shape { lines, lists_client_ports: true, ..Shape::default() }
 }
@@ -73,7 +73,7 @@ fn members_at(cluster: &Cluster, index: usize) -> Vec<usize> {
 }
 
 /// Asks server `at` for a change until it is done. Apache's servers drop the caller of some changes.
-fn change(cluster: &Cluster, at: usize, joining: &str, leaving: &[usize]) {
+pub fn change(cluster: &Cluster, at: usize, joining: &str, leaving: &[usize]) {
     let mut session = Session::new(vec![cluster.address(at)], TIMEOUT_MS, Duration::from_secs(5));
     let deadline = Instant::now() + DEADLINE;
     loop {

@@ -17,13 +17,13 @@ use support::{
     kdc::Kdc,
 };
 
-const PASSWORDS: &str = r#"
+pub const PASSWORDS: &str = r#"
 QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_member="hidden-word"; };
 QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="hidden-word"; };
 "#;
 
 /// The three rounds of docs/security-ensemble.md, and what a server says of itself after each.
-const ROUNDS: [(&str, &str); 3] = [
+pub const ROUNDS: [(&str, &str); 3] = [
     ("portUnification=true\nquorum.auth.enableSasl=true", "plain text, TLS accepted; SASL accepted"),
     (
         "portUnification=true\nsslQuorum=true\nquorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true",
@@ -36,7 +36,7 @@ const ROUNDS: [(&str, &str); 3] = [
 ];
 
 /// Stores and a JAAS file in `home`, of which nothing is used yet.
-fn prepared(home: &Path, jaas: &str) -> Shape {
+pub fn prepared(home: &Path, jaas: &str) -> Shape {
     Authority::new(home).issue("server", "/CN=server", SERVER);
     fs::write(home.join("jaas.conf"), jaas).expect("a file");
     let home = home.display();

@@ -120,7 +120,11 @@ impl Wiring<'_> {
         let link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
+        let votes = data.config.ensemble.voters().any(|voter| voter.id == settings.me);
+        links.set_observer_port(settings.keys.observer_master_port, votes);
         links.tell_when_listening(listening);
+        let mut masters = settings.keys.observer_masters;
+        masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
         let member = MemberOptions {
             config: data.config,
             recovered: data.history,
@@ -145,6 +149,9 @@ impl Wiring<'_> {
             .map(|pipeline| pipeline.with_memory_budget(budget))
             .map(|pipeline| pipeline.with_reconfig(rules, listener))
             .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
+            .map(|pipeline| {
+                pipeline.with_observer_masters(settings.keys.observer_master_port.and(Some(masters)))
+            })
             .map_err(refused)
     }
 

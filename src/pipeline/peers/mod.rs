@@ -301,6 +301,7 @@ impl<L: PeerLinks> Peers<L> {
                 owners.replication.queue(Event::EpochSaved { file, epoch });
             }
             Effect::Dial { leader } => self.links.dial(leader),
+            Effect::DialMaster { master } => self.links.dial_master(master),
             Effect::Close { link, because } => self.disconnect(link, because),
             Effect::Send { link, packet } => {
                 if matches!(packet, Packet::Diff { .. } | Packet::Trunc { .. }) {

@@ -130,9 +130,10 @@ impl<L: PeerLinks> Peers<L> {
                 Role::Following { leader, .. } | Role::Observing { leader, .. } => Some(leader),
                 _ => None,
             },
+            has_observer_masters: node.has_observer_masters(),
             links: self.links.link_figures(),
             observed: match role {
-                Role::Observing { leader, .. } => Some(leader),
+                Role::Observing { leader, .. } => Some(node.observer_master().unwrap_or(leader)),
                 _ => None,
             },
             searches: self.metrics.searches,

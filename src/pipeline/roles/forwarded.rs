@@ -265,6 +265,11 @@ impl Forwarded {
         self.revalidations.entry(session).or_default().push_back((connection, timeout_ms));
     }
 
+    /// The same where the client has come to an observer of this server.
+    pub(super) fn forget_touch(&mut self, session: SessionId) {
+        self.touched.remove(&session);
+    }
+
     /// The connection that first asked for this session, with the timeout it asked for.
     pub(super) fn revalidated(&mut self, session: SessionId) -> Option<(ConnectionId, i32)> {
         let waiting = self.revalidations.get_mut(&session)?;

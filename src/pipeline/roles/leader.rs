@@ -168,6 +168,9 @@ impl LeaderRole {
         if request.op == ForwardedRequest::SYNC {
             return owners.deliver(Event::Sync { link });
         }
+        if request.op == ForwardedRequest::MOVED {
+            return self.order_moved(owners, asked);
+        }
         let op = OpCode::from_i32(request.op);
         // Any server may close a session (`PrepRequestProcessor`, closeSession).
         let needs_owner = !matches!(op, Some(OpCode::CreateSession | OpCode::CloseSession));
@@ -204,6 +207,18 @@ impl LeaderRole {
                 propose(owners, &Proposal::refusal(session, cxid, ErrorCode::SYSTEM_ERROR));
             }
             _ => propose(owners, &proposal),
+        }
+    }
+
+    /// An observer master has a write refused, or a move among its observers recorded ([`observers`](super::observers)).
+    #[cold]
+    fn order_moved<F: LogDisk>(&self, owners: &mut Owners<F>, asked: &LearnerRequest) {
+        let ForwardedRequest { session, cxid, .. } = *asked.request;
+        let is_record = moves::is_record(cxid);
+        if is_record && (asked.is_left || self.learners.is_elsewhere(session, Owner::Learner(asked.link))) {
+            propose(owners, &moves::record(session, moves::NO_SERVER));
+        } else if !is_record || owners.sessions.is_alive(session, owners.state.tree()) {
+            propose(owners, &Proposal::refusal(session, Xid(cxid), ErrorCode::SESSION_MOVED));
         }
     }
 

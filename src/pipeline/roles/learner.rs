@@ -1,7 +1,7 @@
 //! The role of a follower or observer: its clients' writes are forwarded to the leader, and answered when the transaction that
 //! came of them is applied here (rows Q45, S10, S11, S23).
 
-use super::{forwarded::Forwarded, moves};
+use super::{forwarded::Forwarded, learners::Owner, moves, observers::ObserversClients};
 use crate::{
     cores::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
     pipeline::{
@@ -12,13 +12,14 @@ use crate::{
     },
 };
 use zkfast_tree::Applied;
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, TxnHeader};
-use zkfast_zab::Event;
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, TxnHeader, quorum::ForwardedRequest};
+use zkfast_zab::{Event, LinkId};
 
 /// The state of a server that forwards writes.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LearnerRole {
     pub(super) forwarded: Forwarded,
+    pub(super) observers: ObserversClients,
 }
 
 impl LearnerRole {
@@ -77,7 +78,11 @@ impl LearnerRole {
         // At once: what the earlier connection still brings must not follow the question to the leader.
         owners.leave_earlier(session, connection);
         self.forwarded.revalidate(session, connection, timeout_ms);
+        self.observers.own(owners, session, Owner::Here, timeout_ms);
         owners.deliver(Event::Revalidate { session, timeout_ms });
+        if let Some(event) = self.observers.record(owners, session, owners.context.options.server_id) {
+            owners.deliver(event);
+        }
     }
 
     /// The leader gets these with the next PING (S11).
@@ -88,8 +93,44 @@ impl LearnerRole {
     }
 
     /// The sessions that were touched since the last call, with their timeouts in milliseconds.
-    pub(in crate::pipeline) fn take_touched(&mut self) -> impl Iterator<Item = (SessionId, i32)> + use<> {
+    pub(in crate::pipeline) fn take_touched<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+    ) -> impl Iterator<Item = (SessionId, i32)> + use<F> {
+        self.observers.spare_silent_observers(&mut self.forwarded, owners);
         self.forwarded.take_touched()
+    }
+
+    // As an observer master
+
+    /// False if the observer must be disconnected.
+    #[must_use]
+    pub(in crate::pipeline) fn relay_request<F: LogDisk>(
+        &self,
+        owners: &mut Owners<F>,
+        link: LinkId,
+        request: Box<ForwardedRequest>,
+    ) -> bool {
+        self.observers.relay_request(owners, link, request)
+    }
+
+    pub(in crate::pipeline) fn relay_revalidation<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        link: LinkId,
+        session: SessionId,
+        timeout_ms: i32,
+    ) {
+        self.observers.relay_revalidation(&mut self.forwarded, owners, link, session, timeout_ms);
+    }
+
+    pub(in crate::pipeline) fn relay_touches<F: LogDisk>(
+        &mut self,
+        owners: &Owners<F>,
+        link: LinkId,
+        data: &[u8],
+    ) {
+        self.observers.relay_touches(&mut self.forwarded, owners, link, data);
     }
 
     // Answers that are no transaction

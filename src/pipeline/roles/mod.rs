@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`submissions`] | what becomes of each submission, in each role; [`resume`]: of a client that comes back; [`local`]: of local sessions |
 //! | [`leader`] | a leader or standalone server: [`order`] for its own clients, [`learners`] for those of others, [`expiry`] |
-//! | [`learner`] | a follower or observer, and what it has [`forwarded`] |
+//! | [`learner`] | a follower or observer, and what it has [`forwarded`]; [`observers`]: as an observer master |
 //! | [`suspended`] | clients wait for the next leader; [`moves`]: which of them have left |
 //! | [`apply`] | what is committed changes the tree, and is answered |
 
@@ -20,6 +20,7 @@ mod learner_queues;
 mod learners;
 mod local;
 mod moves;
+mod observers;
 mod order;
 mod resume;
 mod submissions;
@@ -154,7 +155,10 @@ impl ServingRole {
         owners.state.publish_metrics();
         let role = match owners.replication.node().role() {
             Role::Following { leader, .. } => format!("following server {leader}"),
-            Role::Observing { leader, .. } => format!("observing server {leader}"),
+            Role::Observing { leader, .. } => match owners.replication.node().observer_master() {
+                Some(master) => format!("observing server {leader} through server {master}"),
+                None => format!("observing server {leader}"),
+            },
             _ => "leading".to_owned(),
         };
         match serves_clients {

@@ -20,8 +20,13 @@ const SERVER_BITS: i32 = (1 << 30) - 1;
 /// In a record after which no server keeps its connection.
 pub(super) const NO_SERVER: ServerId = ServerId(-1);
 
-const fn request_number(server: ServerId) -> i32 {
+pub(super) const fn request_number(server: ServerId) -> i32 {
     i32::MIN | (server.0 as i32 & SERVER_BITS)
+}
+
+/// Whether a request number is that of such a record.
+pub(super) const fn is_record(cxid: i32) -> bool {
+    cxid & !SERVER_BITS == i32::MIN
 }
 
 /// Whether this leader records moves.
@@ -36,7 +41,7 @@ pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'st
 
 /// On a learner: notes an applied SESSION_MOVED error, if it is such a record. Returns whether it is.
 pub(super) fn note<F: LogDisk>(owners: &mut Owners<F>, header: &TxnHeader) -> bool {
-    let is_record = header.cxid & !SERVER_BITS == i32::MIN;
+    let is_record = is_record(header.cxid);
     if header.cxid == request_number(owners.context.options.server_id) {
         owners.sessions.moved_here(header.session);
     } else if is_record {

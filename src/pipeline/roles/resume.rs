@@ -54,6 +54,9 @@ impl ServingRole {
         if !is_alive {
             return self.refuse_session(owners, connection, session);
         }
+        if learner.observers.has_left(session, Owner::Here) {
+            return owners.fanout.close(connection, CloseReason::SessionMoved);
+        }
         // Another connection that asked for it at the same time.
         owners.leave_earlier(session, connection);
         owners.sessions.connect_resumed(session, connection, timeout_ms);

@@ -14,7 +14,7 @@
 //!
 //! [`Effect::Replay`]: zkfast_zab::Effect::Replay
 
-use super::{forwarded::Forwarded, learner::LearnerRole};
+use super::{forwarded::Forwarded, learner::LearnerRole, learners::Owner, observers::ObserversClients};
 use crate::{
     config::limits,
     cores::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
@@ -104,6 +104,7 @@ impl Suspension {
             }
         }
         owners.push_batch();
+        learner.observers = ObserversClients::default();
         let forwarded = &mut learner.forwarded;
         carry_sessions_over(owners, forwarded, leads);
         let asked = if leads {
@@ -116,6 +117,7 @@ impl Suspension {
             let count = requests.len();
             requests.into_iter().for_each(|request| owners.replication.queue(Event::Forward { request }));
             for (session, timeout_ms) in forwarded.awaited_revalidations() {
+                learner.observers.own(owners, session, Owner::Here, timeout_ms);
                 owners.replication.queue(Event::Revalidate { session, timeout_ms });
             }
             learner.answer_ready(owners);

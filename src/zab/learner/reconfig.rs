@@ -32,10 +32,11 @@ impl Learner {
             member.successor = Some(designated);
             return Err(Trouble::Reconfigured);
         }
-        let me = member.config.server;
+        let (me, is_direct) = (member.config.server, self.master().is_none());
         // As the leader does at the same point of the link: see `Leading::change_roles`.
         if let Stage::Active { acked } = &mut self.stage
             && self.records_moves
+            && is_direct
             && member.members.has_changed_role(me, &before)
         {
             if member.accepted_epoch > self.epoch {

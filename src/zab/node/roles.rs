@@ -98,6 +98,7 @@ pub(super) fn leave(
             if let Some(link) = learner.link() {
                 effects.push(Effect::Close { link, because });
             }
+            learner.close_observers(effects);
             let is_near_rollover = member.tail.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
             let suspends = learner.keeps_connections(member, because)
                 || is_near_rollover && because == Trouble::LinkDown;
@@ -165,5 +166,5 @@ fn begin(
     for (link, _) in parked {
         effects.push(Effect::Close { link, because: Trouble::NotLeading });
     }
-    MemberState::Learning(Learner::start(leader, member.members.observes(me), now_ms, effects))
+    MemberState::Learning(Learner::begin(member, leader, now_ms, effects))
 }

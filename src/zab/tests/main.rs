@@ -3,6 +3,7 @@
 mod conversation;
 mod leader_changes;
 mod leases;
+mod masters;
 mod reconfig;
 mod scenarios;
 mod story;

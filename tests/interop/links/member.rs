@@ -171,6 +171,7 @@ impl Driver {
             Effect::Install { link, zxid } => self.begin_install(link, zxid),
             Effect::SaveEpoch { file, epoch } => events.push_back(saved(file, epoch)),
             Effect::Dial { leader } => self.links.dial(leader),
+            Effect::DialMaster { master } => zkfast::links::PeerLinks::dial_master(&mut self.links, master),
             Effect::Close { link, because } => {
                 self.trouble(format!("link: {because}"));
                 self.links.close(link);

@@ -59,7 +59,8 @@ impl World {
                 let whom = self.whom(server);
                 self.at(free_at_us, whom, What::EpochSaved { file, epoch });
             }
-            Effect::Dial { leader } => self.dial(server, leader.0 as usize - 1),
+            Effect::Dial { leader } => self.dial(server, leader.0 as usize - 1, false),
+            Effect::DialMaster { master } => self.dial(server, master.0 as usize - 1, true),
             Effect::Close { link, because } => {
                 self.trouble(server, because)?;
                 self.close(link, server);
@@ -136,6 +137,18 @@ impl World {
                 self.send(link, server, Message::Packet(Packet::Ping { zxid, touched }));
             }
             Effect::Touched { .. } | Effect::ConfigSeen { .. } => {}
+            Effect::Request { link, request } if self.servers[server].serving == Some(Service::Following) => {
+                if request.op == ForwardedRequest::SYNC {
+                    let committed = self.servers[server].node.as_ref().expect("alive").committed();
+                    self.promised_syncs.entry(link.0 as usize).or_default().push_back(committed);
+                }
+                follow_up.push(Event::Relay { link, packet: Packet::Request(request) });
+            }
+            Effect::RevalidateAsked { link, session, timeout_ms }
+                if self.servers[server].serving == Some(Service::Following) =>
+            {
+                follow_up.push(Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } });
+            }
             Effect::Request { link, request } => self.take_request(server, link, &request, follow_up),
             Effect::RevalidateAsked { link, session, .. } => {
                 follow_up.push(Event::RevalidateAnswer { link, session, valid: true });
@@ -310,10 +323,16 @@ impl World {
                 self.after(delay_us, whom, What::InstallRename { image, zxid });
             }
             What::InstallRename { image, zxid } => return self.installed(server, image, zxid),
-            What::Dialled { leader } => return self.dialled(server, leader),
-            What::Accepted { link } => {
+            What::Dialled { leader, is_master } => return self.dialled(server, leader, is_master),
+            What::Accepted { link, is_master } => {
                 if self.links[link].open[1] {
-                    return self.step(server, Event::Up { link: LinkId(link as u64), dialled: None });
+                    let link = LinkId(link as u64);
+                    let event = if is_master {
+                        Event::ObserverUp { link }
+                    } else {
+                        Event::Up { link, dialled: None }
+                    };
+                    return self.step(server, event);
                 }
             }
             What::Connected { link } => {

@@ -23,13 +23,13 @@ impl World {
 
     // Connecting
 
-    pub fn dial(&mut self, server: usize, leader: usize) {
+    pub fn dial(&mut self, server: usize, leader: usize, is_master: bool) {
         let delay_us = self.latency_us() + self.latency_us();
         let whom = self.whom(server);
-        self.after(delay_us, whom, What::Dialled { leader });
+        self.after(delay_us, whom, What::Dialled { leader, is_master });
     }
 
-    pub fn dialled(&mut self, server: usize, leader: usize) -> Check {
+    pub fn dialled(&mut self, server: usize, leader: usize, is_master: bool) -> Check {
         let cut_off = self.blocked[server][leader] || self.blocked[leader][server];
         if !self.is_up(leader) || cut_off || !self.can_dial(server, leader) {
             return self.step(server, Event::DialFailed { leader: ServerId(leader as i64 + 1) });
@@ -46,7 +46,7 @@ impl World {
             broken: false,
         });
         let whom = self.whom(leader);
-        self.at(accepted_at_us, whom, What::Accepted { link });
+        self.at(accepted_at_us, whom, What::Accepted { link, is_master });
         self.dispatch(server, What::Connected { link })
     }
 

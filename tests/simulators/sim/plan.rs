@@ -121,10 +121,15 @@ pub struct Plan {
     pub reconfigs: bool,
     /// Servers that are no members at first.
     pub spares: usize,
+    /// Observers learn from followers.
+    pub masters: bool,
 }
 
 /// Every so many seeds the servers have real trees and real files: such a schedule costs some twenty others.
 pub const REAL_EVERY: u64 = 20;
+
+/// From this seed on a third of the schedules has observer masters. Some of the seeds before are known for what they show.
+pub const MASTERS_FROM: u64 = 5_000;
 
 impl Plan {
     pub fn from_seed(seed: u64) -> Self {
@@ -165,11 +170,15 @@ impl Plan {
             },
             reconfigs: false,
             spares: 0,
+            masters: false,
         };
         // Where a disk may be lost, an ensemble must keep its size.
         let mut dice = Rng::new(seed.rotate_left(48));
         let reconfigs = plan.loss == Loss::Never && dice.chance(85);
+        let masters = seed >= MASTERS_FROM && seed.is_multiple_of(3);
         Self {
+            masters,
+            observers: plan.observers + usize::from(masters),
             reconfigs,
             spares: if reconfigs { dice.below(if voters == 3 { 4 } else { 2 }) as usize } else { 0 },
             ..plan
@@ -201,6 +210,7 @@ impl Plan {
             handovers: false,
             reconfigs: false,
             spares: 0,
+            masters: false,
             ..Self::from_seed(seed)
         }
     }

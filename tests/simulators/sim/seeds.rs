@@ -1,6 +1,10 @@
 //! The seeds of every test run.
 
-use super::{plan::Plan, schedule, schedule::Figures};
+use super::{
+    plan::{MASTERS_FROM, Plan},
+    schedule,
+    schedule::Figures,
+};
 use zkfast_mutation::Mutation;
 
 /// Danger: everything that this simulator knows. A failure prints its seed; `cargo run --release -p simulators --example sim --
@@ -32,6 +36,7 @@ fn every_mutation_is_caught() {
         Mutation::HandoverToItself,
         Mutation::SyncUnconfirmed,
         Mutation::SyncConfirmedByOldPing,
+        Mutation::SyncAnsweredByMaster,
     ];
     let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
@@ -59,6 +64,20 @@ fn every_mutation_is_caught() {
         let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
         println!("{mutation:?}: seed {seed}: {}", violation.invariant);
     }
+}
+
+/// Q77. Danger: the same where observers learn from followers; or these schedules would not notice a master that cheats.
+#[test]
+fn no_schedule_with_observer_masters_breaks_an_invariant() {
+    let plans = || (MASTERS_FROM..MASTERS_FROM + 600).map(Plan::from_seed).filter(|plan| plan.masters);
+    for plan in plans() {
+        if let Err(violation) = schedule::run(&plan) {
+            panic!("seed {}: {}: {}", plan.seed, violation.invariant, violation.story);
+        }
+    }
+    let mutation = Some(Mutation::SyncAnsweredByMaster);
+    let caught = plans().find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
+    assert_eq!(caught.map(|violation| violation.invariant), Some("SyncIsLinearizable"));
 }
 
 /// The precautions of changing members, each with a seed that was found to notice it.

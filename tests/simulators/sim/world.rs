@@ -62,9 +62,11 @@ pub enum What {
     },
     /// The dialler's connection succeeds or fails.
     Dialled {
+        is_master: bool,
         leader: usize,
     },
     Accepted {
+        is_master: bool,
         link: usize,
     },
     Connected {
@@ -424,6 +426,11 @@ impl World {
         let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
         if self.plan.extensions {
             node.set_extensions(Extensions::ALL);
+        }
+        if self.plan.masters {
+            let mut masters = zkfast_zab::ObserverMasters::default();
+            (masters.seed, masters.election_delay_ms) = (self.plan.seed, 20);
+            node.set_observer_masters(masters);
         }
         let state = &mut self.servers[server];
         state.applied = state.disk.entries().len();

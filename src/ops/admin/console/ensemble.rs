@@ -144,7 +144,7 @@ fn other(status: &StatusSnapshot, quorum: &QuorumStatus, member: &Member, round:
         ("follower" | "observer", _) if quorum.led_by == Some(member.id) => "leader",
         (_, Some(State::Down(_))) => "down",
         (_, Some(State::NotServing)) => "looking",
-        ("leader", _) => "not connected",
+        ("leader", _) if !(member.observer && quorum.has_observer_masters) => "not connected",
         _ => probed.map_or("unknown", MemberStatus::role),
     };
     let problem = |probed: &MemberStatus| match (&probed.target.address, probed.problem()?) {

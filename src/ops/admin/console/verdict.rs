@@ -125,8 +125,8 @@ fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
             }
             (_, _) if member.is_self => return None,
             ("syncing", _) => "is catching up".to_owned(),
-            (_, _) if leads => "is not connected to this leader".to_owned(),
             ("unknown", _) => return None,
+            (_, _) if leads => "is not connected to this leader".to_owned(),
             ("down", Some(problem)) => format!("does not answer ({problem})"),
             _ => "runs, but has no leader".to_owned(),
         };
@@ -192,7 +192,10 @@ mod tests {
             is_transferring: false,
         };
         let quorum = QuorumStatus {
-            membership: "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n".to_owned(),
+            // Nothing is known of the observer, which has no link with a leader.
+            membership: "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer\n"
+                .to_owned(),
+            has_observer_masters: true,
             quorum_size: 3,
             peer_state: peer_state.to_owned(),
             led_by,

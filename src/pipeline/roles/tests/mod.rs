@@ -56,7 +56,7 @@ fn outcome(role: ServingRole, submission: Submission) -> String {
     let mut see = |is_so: bool, what: &str| seen.extend(is_so.then(|| what.to_owned()));
     see(pipeline.owners.state.pending_count() > 0, "ordered");
     see(pipeline.role.is_leader() && pipeline.role.has_waiting(), "in turn");
-    if let ServingRole::Learner(LearnerRole { forwarded }) = &mut pipeline.role {
+    if let ServingRole::Learner(LearnerRole { forwarded, .. }) = &mut pipeline.role {
         see(!forwarded.is_empty(), "to the leader");
         see(!forwarded.awaited_revalidations().is_empty(), "the leader is asked");
         see(forwarded.take_touched().count() > 0, "the leader is told");

@@ -1,0 +1,284 @@
+//! A follower as an observer master (Q77; ZooKeeper's `ObserverMaster`): it sends its observers what is committed, and the leader's
+//! answers to what it has relayed for them. Nothing here ever waits for an observer.
+
+use crate::{
+    deadlines::overdue,
+    effect::{Effect, Trouble},
+    event::LinkId,
+    extensions::{MASTER_RECORDS_MOVES_VERSION, MASTER_VERSION},
+    leader::LINKS_MAX,
+    member::{Outcome, Replica},
+    progress::{Progress, Stage},
+    synchroniser::Synchroniser,
+};
+use std::collections::BTreeMap;
+use zkfast_wire::{
+    Epoch, Packet, ServerId, Zxid,
+    quorum::{LEASE_SESSION, LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
+};
+
+/// Lease requests of one observer that wait for the leader. An observer has far fewer outstanding.
+const LEASE_REQUESTS_MAX: usize = 1024;
+
+/// The observers of a follower that serves.
+#[derive(Debug)]
+pub(super) struct Observers {
+    epoch: Epoch,
+    /// Whether the leader records session moves.
+    records_moves: bool,
+    /// In `lease_requests` stand the rounds that they wait for.
+    links: BTreeMap<LinkId, Progress>,
+    /// Lease requests that were sent to the leader for observers, and how many of them it has answered. One is under way at a time.
+    lease_rounds: (u64, u64),
+    looked_ms: u64,
+}
+
+impl Observers {
+    pub(super) const fn new(epoch: Epoch, records_moves: bool, now_ms: u64) -> Self {
+        Self { epoch, records_moves, links: BTreeMap::new(), lease_rounds: (0, 0), looked_ms: now_ms }
+    }
+
+    pub(super) fn has(&self, link: LinkId) -> bool {
+        self.links.contains_key(&link)
+    }
+
+    pub(super) fn server_at(&self, link: LinkId) -> Option<ServerId> {
+        self.links.get(&link)?.server
+    }
+
+    /// How many are connected, and how many of them are up to date.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.links.len(), self.links.values().filter(|progress| progress.stage == Stage::Active).count())
+    }
+
+    // Links
+
+    pub(super) fn up(&mut self, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
+        if self.links.len() >= LINKS_MAX {
+            return effects.push(Effect::Close { link, because: Trouble::TooMany });
+        }
+        self.links.insert(link, Progress::new(now_ms));
+    }
+
+    pub(super) fn down(&mut self, link: LinkId) {
+        self.links.remove(&link);
+    }
+
+    pub(super) fn close(&mut self, link: LinkId, because: Trouble, effects: &mut Vec<Effect>) {
+        if self.links.remove(&link).is_some() {
+            effects.push(Effect::Close { link, because });
+        }
+    }
+
+    pub(super) fn close_all(&mut self, because: Trouble, effects: &mut Vec<Effect>) {
+        effects
+            .extend(std::mem::take(&mut self.links).into_keys().map(|link| Effect::Close { link, because }));
+    }
+
+    /// Queues a packet, unless the observer is gone.
+    pub(super) fn send(&self, link: LinkId, packet: Packet, effects: &mut Vec<Effect>) {
+        if self.has(link) {
+            effects.push(Effect::Send { link, packet });
+        }
+    }
+
+    pub(super) fn packet(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        packet: Packet,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Err(because) = self.take_packet(member, link, packet, now_ms, effects) {
+            self.close(link, because, effects);
+        }
+    }
+
+    fn take_packet(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        packet: Packet,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let Some(progress) = self.links.get_mut(&link) else { return Ok(()) };
+        progress.note_received(now_ms);
+        match (progress.stage, packet) {
+            (Stage::Greeting, Packet::LearnerInfo(info)) => return self.greet(member, link, info, effects),
+            (Stage::AwaitAckEpoch, Packet::Ping { .. }) if progress.is_zkfast => progress.is_suspended = true,
+            (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) if last.epoch() > self.epoch => {
+                return Err(Trouble::MasterBehind);
+            }
+            (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) => {
+                progress.stage = Stage::AwaitElection { last };
+                return self.synchronise(member, link, last, now_ms, effects);
+            }
+            (Stage::AwaitAck { .. }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
+                progress.stage = Stage::Active;
+                effects.push(Effect::Send { link, packet: Packet::UpToDate });
+            }
+            // Nobody counts what an observer has.
+            (Stage::AwaitAck { .. } | Stage::Active, Packet::Ack { .. }) => {}
+            (Stage::Active, Packet::Ping { touched, .. }) => {
+                effects.extend(touched.map(|data| Effect::Touched { link, data }));
+            }
+            (Stage::Active, Packet::RevalidateAsk { session: LEASE_SESSION, .. }) => {
+                if progress.lease_requests.len() >= LEASE_REQUESTS_MAX {
+                    return Err(Trouble::TooMany);
+                }
+                // A round that is under way has left without this observer's touches.
+                progress.lease_requests.push_back(self.lease_rounds.0 + 1);
+            }
+            (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {
+                effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
+            }
+            (Stage::Active, Packet::Request(request)) => effects.push(Effect::Request { link, request }),
+            _ => return Err(Trouble::OutOfPhase),
+        }
+        Ok(())
+    }
+
+    // Catching up
+
+    fn greet(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        info: LearnerInfo,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if !info.observer || info.protocol_version < PROTOCOL_VERSION {
+            return Err(Trouble::NotLeading);
+        }
+        if info.server == Some(member.config.server) {
+            return Err(Trouble::SameServer);
+        }
+        if info.config_version > member.members.newest_version() {
+            return Err(Trouble::MasterBehind);
+        }
+        let older = self.links.iter().find(|(_, other)| info.server.is_some() && other.server == info.server);
+        if let Some(older) = older.map(|(older, _)| *older) {
+            self.close(older, Trouble::Superseded, effects);
+        }
+        let progress = self.links.get_mut(&link).expect("looked up by the caller");
+        (progress.server, progress.observer, progress.stage) = (info.server, true, Stage::AwaitAckEpoch);
+        progress.is_zkfast = info.protocol_version == ZKFAST_PROTOCOL_VERSION;
+        let protocol_version = match (progress.is_zkfast, self.records_moves) {
+            (false, _) => PROTOCOL_VERSION,
+            (true, false) => MASTER_VERSION,
+            (true, true) => MASTER_RECORDS_MOVES_VERSION,
+        };
+        effects
+            .push(Effect::Send { link, packet: Packet::LeaderInfo { epoch: self.epoch, protocol_version } });
+        Ok(())
+    }
+
+    /// An observer that is ahead waits until this server has as much: what it has of this epoch is from the same leader, and may be
+    /// committed. Apache's master has it truncate that.
+    fn synchronise(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        last: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if last.epoch() == self.epoch && last.counter() != 0 && last > member.committed {
+            return Ok(());
+        }
+        self.transfer_on(member, link).begin(member, last, now_ms, effects)
+    }
+
+    fn transfer_on(&mut self, member: &Replica, link: LinkId) -> Synchroniser<'_> {
+        let end = member.committed;
+        Synchroniser { links: &mut self.links, link, epoch: self.epoch, end, has_proposed_change: true }
+    }
+
+    pub(super) fn transferred(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        through: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Err(because) = self.transfer_on(member, link).transferred(member, through, now_ms, effects) {
+            self.close(link, because, effects);
+        }
+    }
+
+    // Broadcast
+
+    /// The next transaction is committed. If it is a reconfig, `designated` leads after it.
+    pub(super) fn inform(
+        &self,
+        member: &Replica,
+        zxid: Zxid,
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) {
+        let change = member.last_change.as_ref().filter(|(change, _)| *change == zxid);
+        for (&link, _) in self.links.iter().filter(|(_, progress)| progress.is_live()) {
+            effects.push(match change {
+                None => Effect::SendInforms { link, first: zxid, last: zxid },
+                Some((_, record)) => Effect::Send {
+                    link,
+                    packet: Packet::InformAndActivate { zxid, designated, record: record.clone() },
+                },
+            });
+        }
+    }
+
+    // Leases
+
+    /// Begins a round, if an observer waits for one and none is under way; whether it has.
+    pub(super) fn begin_lease_round(&mut self) -> bool {
+        let (sent, answered) = &mut self.lease_rounds;
+        let is_due =
+            sent == answered && self.links.values().any(|progress| !progress.lease_requests.is_empty());
+        *sent += u64::from(is_due);
+        is_due
+    }
+
+    /// The leader has answered the round: it has the touches that observers had reported when that began.
+    pub(super) fn grant_leases(&mut self, effects: &mut Vec<Effect>) {
+        self.lease_rounds.1 += 1;
+        for (&link, progress) in &mut self.links {
+            while progress.lease_requests.pop_front_if(|round| *round <= self.lease_rounds.1).is_some() {
+                let packet = Packet::RevalidateAnswer { session: LEASE_SESSION, valid: false };
+                effects.push(Effect::Send { link, packet });
+            }
+        }
+    }
+
+    // Time
+
+    /// Goes on with the observers that were ahead. Each half tick: closes the silent ones, and asks the others for their touches.
+    pub(super) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        let pings = overdue(now_ms, self.looked_ms, member.deadlines.half_tick);
+        if pings {
+            self.looked_ms = now_ms;
+        }
+        for link in self.links.keys().copied().collect::<Vec<_>>() {
+            let progress = &self.links[&link];
+            let late = progress.overdue(now_ms, &member.deadlines).filter(|_| pings);
+            let outcome = match (late, progress.stage) {
+                (Some(because), _) => Err(because),
+                (None, Stage::AwaitElection { last }) => {
+                    self.synchronise(member, link, last, now_ms, effects)
+                }
+                (None, Stage::Active) if pings => {
+                    let packet = Packet::Ping { zxid: member.committed, touched: None };
+                    effects.push(Effect::Send { link, packet });
+                    Ok(())
+                }
+                (None, _) => Ok(()),
+            };
+            if let Err(because) = outcome {
+                self.close(link, because, effects);
+            }
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! A learner's part in observer masters (Q77): a follower relays between its [observers](super::observers) and the leader, and an
+//! observer learns from a follower.
+//!
+//! The leader's answers do not say whom they are for. Those of one kind come in the order of the requests.
+
+use super::{Learner, Stage, observers::Observers};
+use crate::{
+    effect::{Effect, Trouble},
+    event::LinkId,
+    extensions::{MASTER_RECORDS_MOVES_VERSION, MASTER_VERSION, RECORDS_MOVES_VERSION},
+    leader::Learners,
+    member::{Outcome, Replica},
+};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
+use zkfast_wire::{
+    Epoch, Packet, ServerId, SessionId, Zxid,
+    quorum::{ForwardedRequest, LEASE_SESSION},
+};
+
+/// Syncs that wait for the leader before an observer that adds one is closed: half of what makes a leader close this server's link.
+const SYNCS_MAX: usize = 32_768;
+
+/// The same for revalidations, of which there is one for each client that comes back.
+const REVALIDATIONS_MAX: usize = 1 << 20;
+
+/// Who gets an answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Recipient {
+    /// A client of this server.
+    Client,
+    /// This server's lease, which counts from then, milliseconds.
+    Lease(u64),
+    /// One observer.
+    Observer(LinkId),
+    /// The leases of all observers.
+    Observers,
+}
+
+/// What a learner has more where there are observer masters.
+#[derive(Debug, Default)]
+pub(super) struct Relay {
+    /// The follower from which this observer learns.
+    master: Option<ServerId>,
+    /// Whether that is Apache's.
+    is_master_apache: bool,
+    /// Since the first one came.
+    observers: Option<Observers>,
+    /// For each answer that is due, oldest first.
+    syncs: VecDeque<Recipient>,
+    revalidations: VecDeque<Recipient>,
+}
+
+/// See [`MasterChoice::next`](crate::masters::MasterChoice::next). Only a leader's history can show whether this server's has diverged.
+fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<(ServerId, u64)> {
+    if member.distrusts_zxids() {
+        return None;
+    }
+    let voters = member.members.committed().voters().map(|voter| voter.id);
+    let followers: Vec<_> =
+        voters.filter(|voter| *voter != leader && *voter != member.config.server).collect();
+    let may_wait = member.followed.is_some() && member.suspended.is_none();
+    member.masters.as_mut()?.next(&member.config, &followers, may_wait, now_ms)
+}
+
+impl Learner {
+    // An observer and its master
+
+    /// Begins a role: an observer dials a master, if there are any.
+    pub(crate) fn begin(
+        member: &mut Replica,
+        leader: ServerId,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Self {
+        let mut learner = Self::new(leader, member.members.observes(member.config.server), now_ms);
+        learner.relay = member.masters.as_ref().map(|_| Box::default());
+        learner.dial_next(member, now_ms, effects);
+        learner
+    }
+
+    pub(super) fn dial_next(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        let next = self.observes.then(|| choose_master(member, self.leader, now_ms)).flatten();
+        if let Some(relay) = &mut self.relay {
+            relay.master = next.map(|(master, _)| master);
+        }
+        let retry_at_ms = next.filter(|(_, delay_ms)| *delay_ms > 0).map(|(_, delay_ms)| now_ms + delay_ms);
+        (self.stage, self.started_ms) =
+            (Stage::Dialling { tries: 1, retry_at_ms }, retry_at_ms.unwrap_or(now_ms));
+        if retry_at_ms.is_none() {
+            self.dial(effects);
+        }
+    }
+
+    pub(super) fn dial(&self, effects: &mut Vec<Effect>) {
+        effects.push(match self.master() {
+            Some(master) => Effect::DialMaster { master },
+            None => Effect::Dial { leader: self.leader },
+        });
+    }
+
+    pub(crate) fn master(&self) -> Option<ServerId> {
+        self.relay.as_ref()?.master
+    }
+
+    /// The server at the other end of the link.
+    pub(super) fn source(&self) -> ServerId {
+        self.master().unwrap_or(self.leader)
+    }
+
+    /// Notes the version in LEADERINFO.
+    pub(super) fn note_version(&mut self, version: i32) {
+        self.records_moves = matches!(version, RECORDS_MOVES_VERSION | MASTER_RECORDS_MOVES_VERSION);
+        if let Some(relay) = &mut self.relay {
+            relay.is_master_apache =
+                relay.master.is_some() && !self.records_moves && version != MASTER_VERSION;
+        }
+    }
+
+    pub(super) fn is_master_apache(&self) -> bool {
+        self.relay.as_ref().is_some_and(|relay| relay.is_master_apache)
+    }
+
+    /// The other side lacks what this server knows to be committed. A master may merely be behind.
+    pub(super) fn refuse(
+        &self,
+        member: &mut Replica,
+        epoch: Epoch,
+        theirs: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Trouble {
+        match self.master() {
+            Some(_) => Trouble::MasterBehind,
+            None => member.refuse((self.leader, epoch), theirs, now_ms, effects),
+        }
+    }
+
+    /// Apache's master sends no INFORM for what was proposed while it caught up itself. After a gap the observer connects again, and
+    /// is sent the master's history, which shows whether the leader has left out those zxids (Q50).
+    pub(super) fn check_informed(&self, member: &Replica, zxid: Zxid) -> Outcome {
+        let last = member.tail.appended();
+        let next = match last.epoch() == zxid.epoch() && last.counter() != 0 {
+            true => Zxid(last.0 + 1),
+            false => Zxid::new(zxid.epoch(), member.config.keys.first_counter),
+        };
+        if zxid > next && self.is_master_apache() { Err(Trouble::Gap) } else { Ok(()) }
+    }
+
+    /// Reports the touches, and asks for a lease. Apache's master loses all revalidations once one is answered out of turn, as those
+    /// for a lease are. So it is asked for a sync.
+    pub(super) fn ask_for_lease(&mut self, recipient: Recipient, effects: &mut Vec<Effect>) {
+        effects.push(Effect::AnswerPing { link: self.expect_link(), zxid: Zxid::ZERO });
+        self.lease_requests.push_back(recipient);
+        let Some(relay) = self.relay.as_mut().filter(|relay| relay.is_master_apache) else {
+            return self.send(Packet::RevalidateAsk { session: LEASE_SESSION, timeout_ms: 0 }, effects);
+        };
+        relay.syncs.push_back(recipient);
+        // The path "/". No transaction has this session and this number.
+        let (op, body) = (ForwardedRequest::SYNC, Bytes::from_static(b"\0\0\0\x01/"));
+        let request = ForwardedRequest { session: LEASE_SESSION, cxid: -1, op, body, identities: Vec::new() };
+        self.send(Packet::Request(Box::new(request)), effects);
+    }
+
+    // Answers
+
+    /// Notes for whom a request is sent.
+    pub(super) fn note_request(&mut self, request: &ForwardedRequest, recipient: Recipient) {
+        if let Some(relay) = self.relay.as_mut().filter(|_| request.op == ForwardedRequest::SYNC) {
+            relay.syncs.push_back(recipient);
+        }
+    }
+
+    pub(super) fn note_revalidation(&mut self, recipient: Recipient) {
+        if let Some(relay) = &mut self.relay {
+            relay.revalidations.push_back(recipient);
+        }
+    }
+
+    pub(super) fn synced(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
+        match self.relay.as_mut().and_then(|relay| relay.syncs.pop_front()) {
+            Some(Recipient::Observer(link)) => self.answer(link, Packet::Sync, effects),
+            Some(Recipient::Lease(_) | Recipient::Observers) => self.lease_granted(member, effects),
+            Some(Recipient::Client) | None => effects.push(Effect::SyncDone),
+        }
+    }
+
+    pub(super) fn revalidated(&mut self, session: SessionId, valid: bool, effects: &mut Vec<Effect>) {
+        match self.relay.as_mut().and_then(|relay| relay.revalidations.pop_front()) {
+            Some(Recipient::Observer(link)) => {
+                self.answer(link, Packet::RevalidateAnswer { session, valid }, effects)
+            }
+            _ => effects.push(Effect::Revalidated { session, valid }),
+        }
+    }
+
+    pub(super) fn lease_granted(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
+        match (self.lease_requests.pop_front(), self.observers_mut()) {
+            (Some(Recipient::Lease(at_ms)), _) => member.lease_ms = member.lease_ms.max(Some(at_ms)),
+            (Some(Recipient::Observers), Some(observers)) => {
+                observers.grant_leases(effects);
+                self.relay_lease_requests(effects);
+            }
+            _ => {}
+        }
+    }
+
+    fn answer(&self, link: LinkId, packet: Packet, effects: &mut Vec<Effect>) {
+        if let Some(observers) = self.observers() {
+            observers.send(link, packet, effects);
+        }
+    }
+
+    // A follower and its observers
+
+    fn observers(&self) -> Option<&Observers> {
+        self.relay.as_ref()?.observers.as_ref()
+    }
+
+    fn observers_mut(&mut self) -> Option<&mut Observers> {
+        self.relay.as_mut()?.observers.as_mut()
+    }
+
+    pub(crate) fn observer_at(&self, link: LinkId) -> Option<ServerId> {
+        self.observers()?.server_at(link)
+    }
+
+    pub(crate) fn learners(&self) -> Learners {
+        let (connected, synced_observers) = self.observers().map(Observers::counts).unwrap_or_default();
+        Learners { connected, synced_observers, ..Learners::default() }
+    }
+
+    pub(crate) const fn records_moves(&self) -> bool {
+        self.records_moves
+    }
+
+    fn is_master(&self, member: &Replica) -> bool {
+        self.is_active() && !self.observes && member.members.votes(member.config.server)
+    }
+
+    pub(crate) fn observer_up(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let is_master = self.is_master(member);
+        match self.relay.as_mut().filter(|_| is_master) {
+            Some(relay) => {
+                let new = || Observers::new(self.epoch, self.records_moves, now_ms);
+                relay.observers.get_or_insert_with(new).up(link, now_ms, effects);
+            }
+            None => effects.push(Effect::Close { link, because: Trouble::NoMaster }),
+        }
+    }
+
+    pub(super) fn observer_down(&mut self, link: LinkId) {
+        if let Some(observers) = self.observers_mut() {
+            observers.down(link);
+        }
+    }
+
+    pub(crate) fn close_observers(&mut self, effects: &mut Vec<Effect>) {
+        if let Some(observers) = self.observers_mut() {
+            observers.close_all(Trouble::NoMaster, effects);
+        }
+    }
+
+    pub(super) fn observer_packet(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        packet: Packet,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(observers) = self.observers_mut() else { return };
+        let is_heartbeat = packet.is_heartbeat();
+        observers.packet(member, link, packet, now_ms, effects);
+        if is_heartbeat {
+            self.relay_lease_requests(effects);
+        }
+    }
+
+    fn relay_lease_requests(&mut self, effects: &mut Vec<Effect>) {
+        if self.observers_mut().is_some_and(Observers::begin_lease_round) {
+            self.ask_for_lease(Recipient::Observers, effects);
+        }
+    }
+
+    /// Sends the leader an observer's REQUEST or REVALIDATE, unless that observer is gone.
+    pub(crate) fn relay(&mut self, link: LinkId, packet: Packet, effects: &mut Vec<Effect>) {
+        let Some(Relay { observers: Some(observers), syncs, revalidations, .. }) = self.relay.as_deref_mut()
+        else {
+            return;
+        };
+        let is_sync = matches!(&packet, Packet::Request(request) if request.op == ForwardedRequest::SYNC);
+        let waiting = match packet {
+            _ if !observers.has(link) => return,
+            _ if is_sync && Mutation::SyncAnsweredByMaster.is_on() => {
+                return observers.send(link, Packet::Sync, effects);
+            }
+            _ if is_sync => Some((syncs, SYNCS_MAX)),
+            Packet::RevalidateAsk { .. } => Some((revalidations, REVALIDATIONS_MAX)),
+            _ => None,
+        };
+        match waiting {
+            Some((waiting, most)) if waiting.len() >= most => {
+                return observers.close(link, Trouble::TooMany, effects);
+            }
+            Some((waiting, _)) => waiting.push_back(Recipient::Observer(link)),
+            None => {}
+        }
+        self.send(packet, effects);
+    }
+
+    pub(crate) fn transferred(
+        &mut self,
+        member: &Replica,
+        link: LinkId,
+        through: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(observers) = self.observers_mut() {
+            observers.transferred(member, link, through, now_ms, effects);
+        }
+    }
+
+    /// Passes a commit on. A master that it demotes or removes stops serving.
+    #[inline]
+    pub(super) fn inform_observers(
+        &mut self,
+        member: &Replica,
+        zxid: Zxid,
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(observers) = self.observers() else { return };
+        observers.inform(member, zxid, designated, effects);
+        if !self.is_master(member) {
+            self.close_observers(effects);
+        }
+    }
+
+    pub(super) fn tick_observers(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+        if let Some(observers) = self.observers_mut() {
+            observers.tick(member, now_ms, effects);
+        }
+    }
+}

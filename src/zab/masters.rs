@@ -1,0 +1,87 @@
+//! Observer masters (Q77): the settings, and from which voter an observer tries to learn next.
+
+use crate::config::Config;
+use zkfast_wire::ServerId;
+
+/// With these a follower serves observers, and an observer learns from a follower. See
+/// [`Node::set_observer_masters`](crate::Node::set_observer_masters).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ObserverMasters {
+    /// `observer.reconnectDelayMs`: an observer that has tried all masters waits up to so many milliseconds more before it tries again.
+    pub reconnect_delay_ms: u64,
+    /// `observer.election.DelayMs`: one that has lost its master waits up to so many, unless its clients wait for it.
+    pub election_delay_ms: u64,
+    /// Decides the order of the masters, and the delays.
+    pub seed: u64,
+}
+
+impl Default for ObserverMasters {
+    /// Apache's defaults.
+    fn default() -> Self {
+        Self { reconnect_delay_ms: 0, election_delay_ms: 200, seed: 0 }
+    }
+}
+
+/// An observer's way through the masters. It outlives roles, so that each failure leads to the next master.
+#[derive(Debug)]
+pub(crate) struct MasterChoice {
+    settings: ObserverMasters,
+    /// The master that was tried last.
+    last: Option<ServerId>,
+    /// Masters that were tried since this server last served, or last tried its leader.
+    tries: usize,
+}
+
+impl MasterChoice {
+    pub(crate) const fn new(settings: ObserverMasters) -> Self {
+        Self { settings, last: None, tries: 0 }
+    }
+
+    pub(crate) const fn note_served(&mut self) {
+        self.tries = 0;
+    }
+
+    /// The next attempt goes to the leader.
+    pub(crate) const fn give_up(&mut self) {
+        self.tries = usize::MAX;
+    }
+
+    /// The next of the `followers`, and the milliseconds to wait before it is dialled. `None` if the leader is next, because each
+    /// has failed `dial_tries_max` times (deviation: Apache's observer stays outside). `may_wait`: this server has lost a master, and no
+    /// client waits for the next.
+    pub(crate) fn next(
+        &mut self,
+        config: &Config,
+        followers: &[ServerId],
+        may_wait: bool,
+        now_ms: u64,
+    ) -> Option<(ServerId, u64)> {
+        if self.tries >= followers.len() * config.dial_tries_max as usize {
+            self.tries = 0;
+            return None;
+        }
+        let ObserverMasters { reconnect_delay_ms, election_delay_ms, seed } = self.settings;
+        let random = |number: u64| mix(mix(seed ^ config.server.0.cast_unsigned()) ^ number);
+        let place = |server: ServerId| random(server.0.cast_unsigned());
+        let last = self.last.map(place);
+        let master =
+            *followers.iter().min_by_key(|server| (Some(place(**server)) <= last, place(**server)))?;
+        let up_to = |limit_ms: u64| random(now_ms).checked_rem(limit_ms).unwrap_or(0);
+        let delay_ms = match self.tries {
+            0 if may_wait => up_to(election_delay_ms),
+            0 => 0,
+            tries if tries % followers.len() == 0 => config.keys.dial_retry_ms + up_to(reconnect_delay_ms),
+            _ => 0,
+        };
+        (self.last, self.tries) = (Some(master), self.tries + 1);
+        Some((master, delay_ms))
+    }
+}
+
+/// The finaliser of SplitMix64: a permutation of the numbers that looks random.
+const fn mix(mut number: u64) -> u64 {
+    number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
+}

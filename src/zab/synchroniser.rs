@@ -1,0 +1,160 @@
+//! Brings one learner up to date: by the records that it lacks, or by a snapshot of the tree. A leader does this for its learners, and
+//! an observer master for its observers. After an error the caller closes the link.
+
+use crate::{
+    effect::{Effect, Trouble},
+    event::LinkId,
+    extensions::SUSPENSION_RECORDS_MAX,
+    member::{Outcome, Replica},
+    progress::{Progress, Stage, Transfer},
+    sync_plan::{SyncInputs, SyncPlan, sync_plan},
+};
+use std::collections::BTreeMap;
+use zkfast_mutation::Mutation;
+use zkfast_wire::{Epoch, Packet, Zxid};
+
+/// What is needed for one step of that.
+pub(crate) struct Synchroniser<'a> {
+    /// All learners of this server.
+    pub(crate) links: &'a mut BTreeMap<LinkId, Progress>,
+    /// The one that is meant.
+    pub(crate) link: LinkId,
+    pub(crate) epoch: Epoch,
+    /// Where the history ends that is sent as committed.
+    pub(crate) end: Zxid,
+    /// Whether the pending configuration, if there is one, is a proposal of this epoch.
+    pub(crate) has_proposed_change: bool,
+}
+
+impl Synchroniser<'_> {
+    /// `SyncFollower`: how a learner whose log ends at `last` catches up, and the first stretch.
+    pub(crate) fn begin(
+        mut self,
+        member: &Replica,
+        last: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let Self { link, end, .. } = self;
+        let records_max = if self.links[&link].is_suspended { SUSPENSION_RECORDS_MAX } else { 0 };
+        let inputs = SyncInputs {
+            learner_last: last,
+            history: &member.tail,
+            end,
+            force_snapshot: member.config.keys.force_snapshot,
+            diff_records_max: member.config.keys.diff_records_max.max(records_max),
+            cheap_from: member.cheap_from,
+        };
+        let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));
+        let after = match plan {
+            SyncPlan::Diff { after } => {
+                effects.push(Effect::Send { link, packet: Packet::Diff { zxid: end } });
+                after
+            }
+            SyncPlan::Trunc { to } => {
+                effects.push(Effect::Send { link, packet: Packet::Trunc { zxid: to } });
+                to
+            }
+            SyncPlan::Snapshot => {
+                assert!(member.replayed == end, "the tree shows {}, not {end}", member.replayed);
+                self.transferring(member, end, Transfer::Snapshot)?;
+                self.send_common_end(member, last, effects);
+                effects.push(Effect::SendSnapshot { link, zxid: end });
+                return Ok(());
+            }
+        };
+        self.advance(member, after, now_ms, effects)
+    }
+
+    /// A SNAP hides from a learner that its last transactions are not this leader's. So a zkfast learner is first sent a PING
+    /// with the last zxid that both have, and can refuse as it would refuse a TRUNC.
+    fn send_common_end(&self, member: &Replica, last: Zxid, effects: &mut Vec<Effect>) {
+        // A zxid with counter 0 is no transaction.
+        let common = member.tail.at_or_below(last).filter(|common| *common < last && last.counter() != 0);
+        if let Some(zxid) = common
+            && self.links[&self.link].is_zkfast
+        {
+            effects.push(Effect::Send { link: self.link, packet: Packet::Ping { zxid, touched: None } });
+        }
+    }
+
+    /// Begins a transfer, or goes on with it. If there are too many, an observer has to come back later (Q78): together they would
+    /// take this server's share of disk and processor. A voter never waits.
+    fn transferring(&mut self, member: &Replica, through: Zxid, by: Transfer) -> Outcome {
+        let most = match by {
+            Transfer::History => member.config.keys.history_transfers_max,
+            Transfer::Snapshot => member.config.keys.image_transfers_max,
+        };
+        let is_such = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
+        let progress = &self.links[&self.link];
+        let is_admitted = progress.is_follower() || matches!(progress.stage, Stage::Transferring { .. });
+        if !is_admitted && self.links.values().filter(|progress| is_such(progress)).count() >= most {
+            return Err(Trouble::TooManyTransfers);
+        }
+        self.links.get_mut(&self.link).expect("a link of ours").stage = Stage::Transferring { through, by };
+        Ok(())
+    }
+
+    /// A stretch has left for the socket. The link may be gone.
+    pub(crate) fn transferred(
+        self,
+        member: &Replica,
+        through: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let Some(progress) = self.links.get_mut(&self.link) else { return Ok(()) };
+        if !matches!(progress.stage, Stage::Transferring { through: expected, .. } if expected == through) {
+            return Ok(());
+        }
+        progress.note_received(now_ms);
+        self.advance(member, through, now_ms, effects)
+    }
+
+    /// The learner has everything through `sent`. Far behind: another stretch of history, while live traffic goes to
+    /// the others. Near: the rest, the outstanding proposals (a learner that is asked for an ACK of NEWLEADER is sent
+    /// every proposal from here on, Q52), NEWLEADER, and live traffic, in one step.
+    fn advance(mut self, member: &Replica, sent: Zxid, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+        let Self { link, end: committed, .. } = self;
+        if member.tail.at_or_below(sent).is_none() {
+            return Err(Trouble::HistoryGone);
+        }
+        let after =
+            if Mutation::DiffWithGap.is_on() { member.tail.after(sent).unwrap_or(sent) } else { sent };
+        if member.tail.records(after, committed) > member.config.join_records_max {
+            self.transferring(member, committed, Transfer::History)?;
+            effects.push(Effect::SendHistory { link, after, through: committed, committed });
+            return Ok(());
+        }
+        let progress = self.links.get_mut(&link).expect("a link of ours");
+        let gets_outstanding = progress.is_follower() && !Mutation::OutstandingForgotten.is_on();
+        let through = if gets_outstanding { member.tail.appended() } else { committed };
+        // At UPTODATE Apache's learners activate what NEWLEADER has announced. So a reconfig that is not committed comes after it.
+        let before = if self.has_proposed_change { committed } else { through };
+        if member.tail.after(after).is_some_and(|first| first <= before) {
+            effects.push(Effect::SendHistory { link, after, through: before, committed });
+        }
+        let inherited = member.members.pending().filter(|_| !self.has_proposed_change);
+        let config =
+            Some(inherited.map_or_else(|| member.members.text(), |pending| pending.to_string().into()));
+        effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
+        if before < through {
+            effects.push(Effect::SendHistory { link, after: before, through, committed });
+        }
+        progress.stage = Stage::AwaitAck { committed };
+        progress.new_leader_ms = now_ms;
+        progress.note_received(now_ms);
+        Ok(())
+    }
+}
+
+/// The wrong plan of an injected fault.
+fn mutated_plan(inputs: &SyncInputs<'_>) -> Option<SyncPlan> {
+    let after = if Mutation::DiffOverStrayTail.is_on() {
+        inputs.history.at_or_below(inputs.learner_last.min(inputs.end))
+    } else {
+        let is_cheap = inputs.learner_last >= inputs.cheap_from;
+        (Mutation::CheapIsEnough.is_on() && is_cheap).then_some(inputs.learner_last)
+    };
+    after.map(|after| SyncPlan::Diff { after })
+}

@@ -1,0 +1,263 @@
+//! Observer masters (Q77): observers learn from followers.
+
+use crate::{
+    history::Syncs,
+    leader_changes::await_that,
+    load::{Load, Plan},
+    reconfig, secured,
+};
+use std::{
+    net::{Ipv4Addr, TcpListener},
+    time::{Duration, Instant},
+};
+use support::{
+    Client, Kind, client,
+    cluster::{Cluster, Shape},
+    server,
+};
+use zkfast_wire::OpCode;
+
+const TIMEOUT_MS: i32 = 8000;
+const EPHEMERAL: i32 = 1;
+const OURS: Kind = Kind::Zkfast;
+
+/// Three voters and two observers, each at an address of its own: all voters listen on one port.
+fn with_masters(mut shape: Shape, port: u16) -> Shape {
+    shape.lines.push(format!("observerMasterPort={port}"));
+    Shape { observers: 2, hosts: (1..=5).map(|host| Ipv4Addr::new(127, 0, 0, host)).collect(), ..shape }
+}
+
+fn start(kinds: &[Kind; 5], shape: Shape) -> Cluster {
+    Cluster::start(kinds, with_masters(shape, server::free_port()))
+}
+
+fn number(cluster: &Cluster, index: usize, key: &str) -> Option<usize> {
+    cluster.server(index).monitor(key)?.parse().ok()
+}
+
+fn master_of(cluster: &Cluster, observer: usize) -> Option<usize> {
+    number(cluster, observer, "zk_observer_master_id")?.checked_sub(1)
+}
+
+/// Waits until both observers learn from this server.
+fn await_master(cluster: &Cluster, master: usize) {
+    cluster.await_all();
+    await_that("the master has both observers", || number(cluster, master, "zk_synced_observers") == Some(2));
+    for observer in [3, 4] {
+        await_that("the observer names its master", || master_of(cluster, observer) == Some(master));
+    }
+}
+
+/// Server 2 leads and server 1 is the only follower, so it is the master of both observers. Apache's go to no other.
+fn behind_one_master(kinds: &[Kind; 5], shape: Shape) -> Cluster {
+    let Shape { lines, hosts, observers, .. } = with_masters(shape.clone(), server::free_port());
+    let mut cluster = Cluster::new(kinds, Shape { hosts, observers, ..shape });
+    // A leader of ours would take Apache's observers too, if it had the port.
+    cluster.launch(1);
+    cluster.set_lines(lines);
+    cluster.launch(0);
+    cluster.await_all();
+    assert_eq!(cluster.leader(), 1);
+    [3, 4].into_iter().for_each(|observer| cluster.launch(observer));
+    await_master(&cluster, 0);
+    cluster
+}
+
+fn sync(client: &mut Client) {
+    client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+}
+
+/// Danger: an observer loses, repeats or reorders what its clients ask when its master dies, or the leader; or it stays away.
+#[test]
+fn observers_go_on_when_their_master_or_the_leader_is_killed() {
+    let mut cluster = start(&[OURS; 5], Shape::default());
+    let load = Load::start(&cluster, Plan { moves_one_in: 10, ..Plan::default() });
+    load.await_writes(200);
+    let (leader, master) = (cluster.leader(), master_of(&cluster, 3).expect("a master"));
+    assert_ne!(master, leader);
+    cluster.kill(master);
+    await_master(&cluster, 3 - leader - master);
+    assert_eq!(number(&cluster, leader, "zk_learners"), Some(1));
+    load.await_writes(200);
+    cluster.launch(master);
+    cluster.await_all();
+    cluster.kill(leader);
+    cluster.await_all();
+    await_master(&cluster, 3 - leader - cluster.leader());
+    load.await_writes(200);
+    cluster.launch(leader);
+    // A snapshot from a master.
+    cluster.kill(4);
+    std::fs::remove_dir_all(cluster.data_dir(4)).expect("its data");
+    cluster.launch(4);
+    cluster.await_all();
+    load.await_writes(200);
+    assert_eq!(load.finish(&cluster, Syncs::AreFresh).expired, 0);
+}
+
+/// Danger: the two kinds do not agree on a packet; or sessions that only ping expire, or their lease does.
+fn pairing(master: Kind, leader: Kind) {
+    let mut cluster = behind_one_master(&[master, leader, OURS, OURS, Kind::Apache], Shape::default());
+    // Apache's observer touches every new session, wherever its client is.
+    let mut silent = [0, 3].map(|index| cluster.server(index).client(TIMEOUT_MS));
+    let mut idle = [4, 3].map(|observer| cluster.server(observer).client(2000));
+    for (index, client) in idle.iter_mut().enumerate() {
+        client.create(&format!("/idle-{index}"), b"", EPHEMERAL).expect("an ephemeral");
+    }
+    cluster.launch(2);
+    let load = Load::start(&cluster, Plan { moves_one_in: 30, ..Plan::default() });
+    let until = Instant::now() + Duration::from_millis(3000);
+    while Instant::now() < until {
+        idle.iter_mut().for_each(Client::ping);
+        // It sleeps because more than the sessions' timeout must pass.
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    for client in &mut silent {
+        client.set("/idle-0", b"", -1).expect("it has not moved");
+    }
+    for (index, mut client) in idle.into_iter().enumerate() {
+        sync(&mut client);
+        client.exists(&format!("/idle-{index}"), false).expect("the session lives");
+        client.close();
+    }
+    cluster.kill(3);
+    load.await_writes(100);
+    cluster.launch(3);
+    cluster.await_all();
+    load.await_writes(100);
+    assert_eq!(load.end(&cluster, Syncs::AreFresh).expired, 0);
+}
+
+#[test]
+fn our_master_under_our_leader_serves_both_kinds() {
+    pairing(OURS, OURS);
+}
+
+#[test]
+fn our_master_under_apaches_leader_serves_both_kinds() {
+    pairing(OURS, Kind::Apache);
+}
+
+#[test]
+fn apaches_master_under_our_leader_serves_both_kinds() {
+    pairing(Kind::Apache, OURS);
+}
+
+#[test]
+fn apaches_master_under_apaches_leader_serves_both_kinds() {
+    pairing(Kind::Apache, Kind::Apache);
+}
+
+/// S12. Danger: the leader sees a master and its observers on one link, and orders a write from the connection that a session has left.
+#[test]
+fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
+    // Without that extension the master cannot ask the leader for a refusal.
+    for can_refuse in [true, false] {
+        let lines = vec![format!("keepClientConnections={can_refuse}")];
+        let cluster = behind_one_master(&[OURS; 5], Shape { lines, ..Shape::default() });
+        let mut reader = cluster.server(1).client(TIMEOUT_MS);
+        reader.create("/value", b"", 0).expect("a node");
+        for (old, new) in [(3, 4), (3, 0), (0, 3)] {
+            await_master(&cluster, 0);
+            let mut bystander = cluster.server(old).client(TIMEOUT_MS);
+            let mut first = cluster.server(old).client(TIMEOUT_MS);
+            let mut second = cluster.resume(new, &first.ticket()).expect("the same session");
+            second.set("/value", b"new", -1).expect("it writes here now");
+            first.submit(OpCode::SetData, &client::set("/value", Some(b"old"), -1));
+            // A master closes its own connection at once.
+            let answer = first.flush().and_then(|()| first.try_next());
+            assert!(!matches!(answer, Ok(Some(_))), "{old} to {new}: {answer:?}");
+            sync(&mut second);
+            assert_eq!(second.get("/value", false).expect("the node").0.as_deref(), Some(&b"new"[..]));
+            if can_refuse {
+                sync(&mut bystander);
+            }
+        }
+    }
+}
+
+/// Danger: a leader change disconnects an observer's clients; or it revives a connection whose session has gone to another observer.
+#[test]
+fn connections_outlive_the_leader_unless_their_sessions_have_moved() {
+    let mut cluster = behind_one_master(&[OURS; 5], Shape::default());
+    cluster.launch(2);
+    cluster.await_all();
+    let mut left = cluster.server(3).client(TIMEOUT_MS);
+    let mut moved = cluster.resume(4, &left.ticket()).expect("the same session");
+    let mut stayed = cluster.server(3).client(TIMEOUT_MS);
+    sync(&mut stayed);
+    cluster.kill(1);
+    cluster.leader();
+    stayed.create("/stayed", b"", 0).expect("the same connection");
+    assert!(!matches!(left.try_next(), Ok(Some(_))) && !left.is_silent_for(Duration::from_millis(100)));
+    moved.create("/moved", b"", 0).expect("the same connection");
+}
+
+/// Danger: an observer that reads nothing holds up its master, and with it the quorum.
+#[test]
+fn a_frozen_observer_is_closed_and_comes_back() {
+    let cluster = behind_one_master(&[OURS; 5], Shape::default());
+    let mut writer = cluster.server(0).client(TIMEOUT_MS);
+    writer.create("/large", b"", 0).expect("a node");
+    cluster.server(3).freeze(true);
+    for _ in 0..40 {
+        writer.set("/large", &[7; 500_000], -1).expect("the master acknowledges");
+    }
+    await_that("the master has closed it", || number(&cluster, 0, "zk_synced_observers") == Some(1));
+    cluster.server(3).freeze(false);
+    await_master(&cluster, 0);
+    let mut reader = cluster.server(3).client(TIMEOUT_MS);
+    sync(&mut reader);
+    assert_eq!(reader.exists("/large", false).expect("the node").version, 40);
+}
+
+/// Danger: a voter whose port is taken leaves the ensemble, or observers that find no master stay outside.
+#[test]
+fn without_a_master_observers_learn_from_the_leader() {
+    let port = server::free_port();
+    let hosts = (1..=3).map(|host| (Ipv4Addr::new(127, 0, 0, host), port));
+    let squatters: Vec<_> = hosts.map(|address| TcpListener::bind(address).expect("a free port")).collect();
+    for squatter in squatters {
+        // Ends with the test's process; it closes whatever comes.
+        std::thread::spawn(move || squatter.incoming().take(1000).for_each(drop));
+    }
+    let cluster = Cluster::start(&[OURS; 5], with_masters(Shape::default(), port));
+    await_master(&cluster, cluster.leader());
+    cluster.server(0).await_log(&["for observers", "observerMasterPort"]);
+}
+
+/// Danger: a demoted master goes on serving, a promoted observer stays behind its master, or does not become one.
+#[test]
+fn masters_follow_the_members() {
+    let cluster = start(&[OURS; 5], reconfig::shape());
+    let leader = cluster.leader();
+    let load = Load::start(&cluster, Plan::default());
+    let line = |index: usize| cluster.server_line(index, index);
+    reconfig::change(&cluster, leader, &line(3).replace(":observer", ":participant"), &[]);
+    cluster.await_modes("a fourth voter", |modes| modes[3].as_deref() == Some("follower"));
+    load.await_writes(100);
+    for demoted in (0..3).filter(|index| *index != leader) {
+        reconfig::change(&cluster, leader, &line(demoted).replace(";", ":observer;"), &[]);
+        cluster.await_modes("one more observer", |modes| modes[demoted].as_deref() == Some("observer"));
+    }
+    await_that("the new voter is the master", || master_of(&cluster, 4) == Some(3));
+    load.await_writes(100);
+    await_that("all serve", || cluster.modes().iter().all(Option::is_some));
+    assert_eq!(load.finish(&cluster, Syncs::AreFresh).expired, 0);
+}
+
+/// Danger: the port for observers is a way round TLS and SASL, or does not work with them.
+#[test]
+fn the_port_is_protected_as_the_quorum_port_is() {
+    let home = support::directory();
+    let mut shape = secured::prepared(home.path(), secured::PASSWORDS);
+    shape.lines.extend([secured::ROUNDS[2].0, "ssl.quorum.hostnameVerification=false"].map(String::from));
+    let cluster = behind_one_master(&[OURS, OURS, OURS, OURS, Kind::Apache], shape);
+    cluster.server(4).client(TIMEOUT_MS).create("/through", b"", 0).expect("a relayed write");
+    let config = std::fs::read_to_string(cluster.zoo_cfg(0)).expect("zoo.cfg");
+    let port = config.lines().find_map(|line| line.strip_prefix("observerMasterPort=")?.parse().ok());
+    let mut plain = client::dial((Ipv4Addr::LOCALHOST, port.expect("the port")).into());
+    std::io::Write::write_all(&mut plain, &[0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0, 0])
+        .expect("the start of OBSERVERINFO");
+    cluster.server(0).await_log(&["on the port for observers", "does not speak TLS"]);
+}
