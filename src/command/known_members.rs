@@ -1,5 +1,6 @@
 //! Where a verb finds the members when the configuration files are older than the last reconfiguration.
 
+use super::{secure::shell_word, start_error::StartError, table::printable};
 use crate::{
     config::ZooCfg,
     status::cluster::Target,
@@ -8,8 +9,8 @@ use crate::{
 use rustls::ClientConfig;
 use std::{sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
-use zkfast_wire::{Ensemble, ensemble::HostPort};
-use zkfast_zab::{Config, MembersOnDisk};
+use zkfast_wire::{Ensemble, Zxid, ensemble::HostPort};
+use zkfast_zab::{Config, ConflictingMembers, MembersOnDisk};
 
 /// How long a server has to accept a session, and to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,11 +18,65 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The members that the server of `cfg` would start with, if its data has others than its configuration files. That is so when it could
 /// not write them, or they were restored.
 pub(super) fn stored_if_newer(cfg: &ZooCfg) -> Option<Ensemble> {
-    let me = cfg.server_id.filter(|_| cfg.member.reconfig_enabled && cfg.is_distributed())?;
-    let stored = member_lines::read(&DataDirs::new(&cfg.data_dir, None).snapshots);
-    let mut config = Config { is_reconfig_enabled: true, ..Config::new(me, cfg.ensemble.clone()) };
-    config.settle_members(MembersOnDisk { stored, ..MembersOnDisk::default() });
-    Some(config.ensemble).filter(|settled| settled.members != cfg.ensemble.members)
+    settle(cfg).ok()?.filter(|settled| settled.members != cfg.ensemble.members)
+}
+
+/// As the start does it, but without the log.
+pub(super) fn settle(cfg: &ZooCfg) -> Result<Option<Ensemble>, StartError> {
+    check_standalone(cfg)?;
+    let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
+        return Ok(None);
+    };
+    let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
+    let disk = MembersOnDisk {
+        stored: member_lines::read(&directory),
+        start_lines: member_lines::read_start(&directory),
+        ..MembersOnDisk::default()
+    };
+    let is_reconfig_enabled = cfg.member.reconfig_enabled;
+    let mut config = Config { is_reconfig_enabled, ..Config::new(me, cfg.ensemble.clone()) };
+    config.settle_members(disk).map_err(|found| conflict(cfg, &found))?;
+    Ok(Some(config.ensemble))
+}
+
+fn describe(members: &Ensemble) -> String {
+    format!(
+        "a reconfig in this server's data has made other members: {}",
+        printable(&members.to_string().replace('\n', ", "))
+    )
+}
+
+fn removal(cfg: &ZooCfg) -> String {
+    let file = DataDirs::new(&cfg.data_dir, None).snapshots.join(member_lines::NAME);
+    format!("rm -f {}", shell_word(&file.display().to_string()))
+}
+
+/// The refusal of a start with lines that the data contradicts.
+pub(super) fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) -> StartError {
+    StartError::configuration(
+        format!("by its server lines this server could elect a second leader, for {}", describe(members)),
+        format!(
+            "Give it those lines, and reconfigEnabled=true. If the other servers are lost for good, run zkfast members recover. If the \
+             data is a copy for another ensemble, start once with reconfigEnabled=false, after: {}",
+            removal(cfg)
+        ),
+    )
+}
+
+/// A server that began standalone and grew by reconfig must not take writes alone when its first `zoo.cfg` comes back.
+pub(super) fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
+    let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
+    let has_grown = |stored: &Ensemble| Zxid(stored.version).counter() != 0 && stored.members.len() > 1;
+    match member_lines::read(&directory).filter(|stored| !cfg.is_distributed() && has_grown(stored)) {
+        None => Ok(()),
+        Some(stored) => Err(StartError::configuration(
+            format!("this server is configured as standalone, but {}", describe(&stored)),
+            format!(
+                "Give it those lines. If it is to be standalone, and no client of the ensemble can reach it, run: {}",
+                removal(cfg)
+            ),
+        )),
+    }
 }
 
 /// The configuration that the server at `target` has applied, if it tells a client without a login.

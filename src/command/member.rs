@@ -1,7 +1,7 @@
 //! What a member of an ensemble is started with beyond a standalone server: the history that its disk holds, and its
 //! proofs for the others.
 
-use super::start_error::StartError;
+use super::{known_members, start_error::StartError};
 use crate::{
     config::{
         ConfigError, ZooCfg,
@@ -79,38 +79,36 @@ pub(super) fn config(
     settings: &EnsembleSettings,
     tree: &Tree,
     dirs: &DataDirs,
-) -> (Config, Option<Ensemble>) {
+) -> Result<(Config, Option<Ensemble>), StartError> {
     let mut config = Config {
         keys: settings.keys.protocol.clone(),
         is_reconfig_enabled: settings.keys.reconfig_enabled,
         ..Config::new(settings.me, settings.ensemble.clone())
     };
-    let stored = member_lines::read(&dirs.snapshots);
     let logged = config.settle_members(MembersOnDisk {
-        has_run_with_file: member_lines::has_run_with(&dirs.snapshots, &settings.ensemble),
-        stored: stored.clone(),
+        start_lines: member_lines::read_start(&dirs.snapshots),
+        stored: member_lines::read(&dirs.snapshots),
         announced: member_lines::read_announced(&dirs.snapshots),
         next_file: cfg.file.as_deref().and_then(|file| MemberFiles::new(file, settings.me).read_pending()),
         logged: tree.members(),
     });
-    // Not while the disk holds the members of another ensemble: after a crash they would pass for this one's.
-    if config.is_reconfig_enabled
-        && stored.is_none_or(|stored| stored == config.ensemble)
-        && let Err(error) = member_lines::note_start(&dirs.snapshots, &settings.ensemble)
+    let logged = logged.map_err(|found| known_members::conflict(cfg, &found))?;
+    if !config.is_reconfig_enabled
+        && let Err(error) = member_lines::forget_start(&dirs.snapshots)
     {
         log::warn!(
-            "cannot write to {}: {error}. No data is affected. Check its free space and permissions",
+            "cannot write to {}: {error}. No data is affected. Check its permissions",
             dirs.snapshots.display()
         );
     }
     if config.ensemble.members != settings.ensemble.members {
         log::warn!(
-            "the server lines in this server's configuration are older than the members in its data directory (version {:x}), and are \
-             ignored. No data is affected. Change members with 'zkfast members'; if the quorum is lost for good, run 'zkfast members recover'",
+            "the server lines in this server's configuration are older than the members in its data directory (version {:x}), which \
+             count. No data is affected. Change members with 'zkfast members'; if the quorum is lost for good, run 'zkfast members recover'",
             config.ensemble.version
         );
     }
-    (config, logged)
+    Ok((config, logged))
 }
 
 /// The log files as far as they are there: the zxid before the first record of each, and its bytes. Oldest first.

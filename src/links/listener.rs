@@ -233,7 +233,7 @@ impl Listener {
             let (address, purpose) = (&self.address, self.port.purpose());
             log::warn!(
                 "cannot listen on {address} for {purpose} yet: {reason}; trying every second. Until then this server takes \
-                 no part in elections"
+                 no part in elections. Free the port, or correct this server's line"
             );
             self.last_complaint = reason;
         }

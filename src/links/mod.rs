@@ -269,7 +269,7 @@ impl Links {
     /// addresses have changed.
     ///
     /// # Errors
-    /// If this server is not in the set, or its new ports cannot be bound.
+    /// If this server is not in the set. New ports that cannot be bound are tried for ever.
     pub fn set_config(&mut self, addresses: PeerAddresses) -> Result<(), LinkError> {
         let me = self.context.options.me;
         let Some(own) = addresses.get(&me).cloned() else {
@@ -279,6 +279,8 @@ impl Links {
         self.context.options.addresses = addresses;
         self.election.configure(&self.context);
         if moved {
+            // A server that runs does not end for a mistake in a reconfig: as a learner it receives the correction.
+            self.context.options.bind_tries_max = 0;
             for listener in self.listeners.drain(..) {
                 listener.close(&mut self.context);
             }

@@ -156,7 +156,7 @@ impl LinkError {
         match self {
             Self::Bind { .. } => {
                 "Stop the process that has it (ss -ltnp shows which), or change this server's server.<id> line on every server of \
-                 the ensemble. The host of that line must be an address of this machine; behind NAT, set \
+                 the ensemble; with reconfigEnabled, by zkfast members add and in this server's dynamic file. The host of that line must be an address of this machine; behind NAT, set \
                  quorumListenOnAllIPs=true."
             }
             Self::NotAMember(_) | Self::Poll(_) => "The server cannot run.",

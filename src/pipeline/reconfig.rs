@@ -50,9 +50,13 @@ impl Reconfiguration {
                 &format!("the version in the dynamic file's name, {:x}, is above all zxids", current.version),
             )
         } else {
-            self.rules.apply(current, request).and_then(|next| match node.has_synced_quorum(&next) {
-                true => Ok(Ensemble { version: zxid.0, ..next }),
-                false => refused(
+            self.rules.apply(current, request).and_then(|next| match node.fixed_voter(&next) {
+                Some(id) => refused(
+                    ErrorCode::RECONFIG_DISABLED,
+                    &format!("server {id} would stop voting: it lacks reconfigEnabled=true, or is a zkfast without reconfig"),
+                ),
+                None if node.has_synced_quorum(&next) => Ok(Ensemble { version: zxid.0, ..next }),
+                None => refused(
                     ErrorCode::NEW_CONFIG_NO_QUORUM,
                     "too few of the new voters follow this leader and are up to date",
                 ),

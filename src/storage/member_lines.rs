@@ -42,36 +42,31 @@ pub fn update(directory: &Path, lines: &Ensemble, announced: Option<&Ensemble>) 
     small_file::replace(directory, NAME, &text).map_err(|error| error.source)
 }
 
-/// Beside it: a checksum of each set of lines in the configuration files with which this server has run, newest last.
-const STARTS_NAME: &str = "startLines";
+/// Beside it, while the server runs with `reconfigEnabled`: the lines of its files at a start, the last without a version if any.
+const START_NAME: &str = "startLines";
 
-/// So many are kept, and the first.
-const STARTS_MAX: usize = 1000;
-
-fn starts(directory: &Path, lines: &Ensemble) -> (Vec<String>, String) {
-    let text = fs::read_to_string(directory.join(STARTS_NAME)).unwrap_or_default();
-    let checksum = crc32fast::hash(Ensemble { version: 0, ..lines.clone() }.to_string().as_bytes());
-    (text.lines().map(str::to_owned).collect(), format!("{checksum:08x}"))
+/// Those lines. By them a server tells an old file that was put back from one that an operator has just written.
+pub fn read_start(directory: &Path) -> Option<Ensemble> {
+    Ensemble::parse(&fs::read_to_string(directory.join(START_NAME)).ok()?).ok()
 }
 
-/// Whether [`note_start`] was called with these lines. So a server tells old files of its own from those of another ensemble.
-pub fn has_run_with(directory: &Path, lines: &Ensemble) -> bool {
-    let (known, checksum) = starts(directory, lines);
-    known.contains(&checksum)
-}
-
-/// Records that the server runs with these lines in its files.
+/// Records the lines of this start, once `memberLines` has what came of them.
 ///
 /// # Errors
 /// As [`write()`].
 pub fn note_start(directory: &Path, lines: &Ensemble) -> io::Result<()> {
-    let (mut known, checksum) = starts(directory, lines);
-    if known.contains(&checksum) {
+    if read_start(directory).is_some_and(|noted| lines.version != 0 || noted.to_string() == lines.to_string())
+    {
         return Ok(());
     }
-    if known.len() >= STARTS_MAX {
-        known.remove(1);
-    }
-    known.push(checksum);
-    small_file::replace(directory, STARTS_NAME, &known.join("\n")).map_err(|error| error.source)
+    small_file::replace(directory, START_NAME, &format!("{lines}\n")).map_err(|error| error.source)
+}
+
+/// The server runs without `reconfigEnabled` now.
+///
+/// # Errors
+/// What the system says.
+pub fn forget_start(directory: &Path) -> io::Result<()> {
+    let path = directory.join(START_NAME);
+    if path.exists() { fs::remove_file(path) } else { Ok(()) }
 }

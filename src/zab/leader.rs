@@ -7,6 +7,7 @@ use crate::{
     discovery::Discovery,
     effect::{Effect, Trouble},
     event::LinkId,
+    extensions::IS_DYNAMIC,
     member::{Outcome, Replica},
     progress::{Progress, Stage},
     tally::Acknowledgements,
@@ -261,6 +262,9 @@ impl Leading {
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.learner_info(member, link, info, now_ms, effects);
+            }
+            (Stage::AwaitAckEpoch, Packet::Ping { zxid: IS_DYNAMIC, .. }) if progress.is_zkfast => {
+                progress.is_dynamic = true
             }
             (Stage::AwaitAckEpoch, Packet::Ping { .. }) if progress.is_zkfast => progress.is_suspended = true,
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, current_epoch }) => {

@@ -6,7 +6,7 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
-    extensions::SUSPENSION_MS_MAX,
+    extensions::{IS_DYNAMIC, SUSPENSION_MS_MAX},
     masters::MasterChoice,
     member::{Outcome, Replica},
 };
@@ -330,6 +330,9 @@ impl Learner {
         if clients_wait && self.records_moves {
             // Asks for records in place of a snapshot.
             self.send(Packet::Ping { zxid: Zxid::ZERO, touched: None }, effects);
+        }
+        if self.records_moves && self.master().is_none() && member.members.is_dynamic() {
+            self.send(Packet::Ping { zxid: IS_DYNAMIC, touched: None }, effects);
         }
         let current_epoch = counts.then_some(member.current_epoch);
         self.send(Packet::AckEpoch { last, current_epoch }, effects);

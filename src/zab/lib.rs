@@ -38,7 +38,7 @@ pub use event::{Event, LinkId};
 pub use extensions::{Extensions, SUSPENSION_MS_MAX};
 pub use leader::{Learners, PingRound};
 pub use masters::ObserverMasters;
-pub use membership::{MembersOnDisk, Membership, counts_alike};
+pub use membership::{ConflictingMembers, MembersOnDisk, Membership, counts_alike};
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
 pub use tail::Tail;

@@ -92,6 +92,8 @@ pub(crate) struct Replica {
     silent_until_ms: u64,
     /// It has a pending configuration that cannot be committed, and in this election supports any other candidate.
     pub(crate) stands_back: bool,
+    /// From when on an observer answers a notification with older members again, milliseconds.
+    pub(crate) informs_from_ms: u64,
     /// The server that a reconfig has made the next leader. It takes over without an election (Q68).
     pub(crate) successor: Option<ServerId>,
     /// The links of this server's last epoch as a leader that stay open until their learners have read who succeeds it, and
@@ -139,6 +141,7 @@ impl Replica {
             has_handed_over: false,
             silent_until_ms: 0,
             stands_back: false,
+            informs_from_ms: 0,
             successor: None,
             lingering: (Vec::new(), 0),
         })

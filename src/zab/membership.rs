@@ -16,7 +16,7 @@ mod fixed;
 mod start;
 
 pub use fixed::counts_alike;
-pub use start::MembersOnDisk;
+pub use start::{ConflictingMembers, MembersOnDisk};
 
 use crate::{
     config::Config,
@@ -150,6 +150,13 @@ impl Membership {
     pub(crate) fn newest_version(&self) -> i64 {
         let own = self.pending().unwrap_or(self.committed()).version;
         self.fixed.as_ref().map_or(own, FixedMembers::version)
+    }
+
+    /// Whether a reconfig has replaced the configuration in a notification.
+    pub(crate) fn is_newer_than(&self, text: &[u8]) -> bool {
+        self.is_dynamic()
+            && is_change(self.committed())
+            && parse(text).is_some_and(|theirs| theirs.version < self.committed().version)
     }
 
     pub(crate) const fn vote_text(&self) -> &Bytes {

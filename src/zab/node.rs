@@ -251,6 +251,12 @@ impl Node {
         matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.has_synced_quorum(&member.members, ensemble))
     }
 
+    /// A voter of `ensemble` that learns from this leader and cannot follow a change to it. A driver refuses that change.
+    pub fn fixed_voter(&self, ensemble: &Ensemble) -> Option<ServerId> {
+        let State::Member(member, MemberState::Leading(leading)) = &self.state else { return None };
+        leading.fixed_voter(member, ensemble)
+    }
+
     /// The last transaction known to be committed, over restarts too. A driver stores it, when a role has come to stand and
     /// now and then, and gives it back in [`RecoveredHistory::committed`].
     pub fn proven(&self) -> Zxid {
@@ -587,6 +593,14 @@ fn receive(
         MemberState::Learning(learner) if !learner.observes() => ServerState::Following,
         // Nobody counts an observer's vote. Apache's observers answer all the same, and its voters answer
         // every message of an observer: each answer is answered, as fast as the network allows.
+        // But it may be the only server left that a member with an old configuration knows.
+        MemberState::Learning(_)
+            if notification.config.as_ref().is_some_and(|text| member.members.is_newer_than(text))
+                && now_ms >= member.informs_from_ms =>
+        {
+            member.informs_from_ms = now_ms + member.deadlines.half_tick;
+            ServerState::Observing
+        }
         MemberState::Learning(_) => return Ok(()),
     };
     if notification.state == ServerState::Looking {

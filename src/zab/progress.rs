@@ -55,6 +55,8 @@ pub(crate) struct Progress {
     pub(crate) is_zkfast: bool,
     /// Whether its clients wait for this epoch.
     pub(crate) is_suspended: bool,
+    /// Whether it has said that it has `reconfigEnabled`.
+    pub(crate) is_dynamic: bool,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
     pub(crate) new_leader_ms: u64,
@@ -76,6 +78,7 @@ impl Progress {
             observer: false,
             is_zkfast: false,
             is_suspended: false,
+            is_dynamic: false,
             acked: Zxid::ZERO,
             new_leader_ms: now_ms,
             followed_ms: None,

@@ -32,6 +32,10 @@ pub(super) fn former_member(cfg: &ZooCfg) -> Option<Diagnosis> {
 
 /// With `reconfigEnabled` the server goes by its data, whatever an operator has written into older files.
 pub(super) fn newer_members(cfg: &ZooCfg) -> Option<Diagnosis> {
+    if let Err(refusal) = known_members::settle(cfg) {
+        let (what, cure) = refusal.into_parts();
+        return Some(Diagnosis::error("data", what, cure));
+    }
     let stored = known_members::stored_if_newer(cfg)?;
     Some(Diagnosis::warning(
         "data",

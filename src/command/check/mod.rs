@@ -92,8 +92,7 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(hosts.peers(&cfg));
     findings.extend(disk::access(&cfg));
     findings.extend(disk::examine(&cfg, true));
-    findings.extend(data::former_member(&cfg));
-    findings.extend(data::newer_members(&cfg));
+    findings.extend(data::newer_members(&cfg).or_else(|| data::former_member(&cfg)));
     findings.extend(data::read_only_files(&cfg));
     findings.extend(data::mixed_directories(&cfg));
     findings.extend(certificates::examine(&cfg));

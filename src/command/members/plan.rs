@@ -3,7 +3,7 @@
 use super::arguments::ServerLine;
 use crate::{
     command::table::printable,
-    config::zoo_cfg::literal,
+    config::{ensemble::reconfig::unreachable_member, zoo_cfg::literal},
     status::cluster::{self, Cluster, MemberStatus, State},
 };
 use std::collections::BTreeSet;
@@ -53,6 +53,12 @@ impl MemberRequest<'_> {
         }
         if after.voters().next().is_none() {
             return Err("no voter would be left".to_owned());
+        }
+        if let Some(id) = unreachable_member(&after) {
+            return Err(format!(
+                "the host of server {id} is a wildcard, and all servers would get that line. Give it its real address with zkfast \
+                 members add; if it cannot bind that, it needs quorumListenOnAllIPs=true"
+            ));
         }
         match shared_port(before, &after) {
             Some(clash) => Err(format!("{clash}. Give each server a host or ports of its own")),
@@ -149,8 +155,8 @@ pub(super) fn new_voters(before: &Ensemble, after: &Ensemble) -> Vec<ServerId> {
 pub(super) fn request(before: &Ensemble, after: &Ensemble) -> ReconfigRequest<'static> {
     let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(",").into());
     let line = |member: &Member| format!("server.{}={member}", member.id);
-    // Only the whole list may have lines without a client port.
-    if changed(before, after).any(|new| new.client.is_none()) {
+    // Lines without a version may be others on the leader. And only the whole list may have lines without a client port.
+    if before.version == 0 || changed(before, after).any(|new| new.client.is_none()) {
         let members = list(after.members.iter().map(line).collect());
         return ReconfigRequest { joining: None, leaving: None, members, config_id: before.version };
     }
@@ -236,7 +242,7 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
 pub(super) fn explain(code: ErrorCode, after: &Ensemble) -> String {
     let text = match code {
         ErrorCode::RECONFIG_DISABLED => {
-            "reconfiguration is off. Put reconfigEnabled=true into zoo.cfg on every server, and restart them one by one"
+            "reconfiguration is off on some server. Upgrade all, put reconfigEnabled=true into zoo.cfg on each, and restart them one by one"
         }
         ErrorCode::NO_AUTH => {
             "this client may not write /zookeeper/config. Give every server a super user \

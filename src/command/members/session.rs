@@ -4,10 +4,10 @@ use super::arguments::ClientAccess;
 use crate::{
     command::{
         files::{self, ToolError},
-        shell,
+        known_members, shell,
         table::printable,
     },
-    config::{JavaFlags, ZooCfg},
+    config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host},
     status::cluster::{self, Cluster, Target},
 };
 use std::{
@@ -57,9 +57,24 @@ impl EnsembleSession {
                 printable(&error.to_string())
             ))
         })?;
-        let ensemble = parse(&text)?;
+        let ensemble = session.with_real_hosts(parse(&text)?);
         session.learn(&ensemble);
         Ok((session, ensemble))
+    }
+
+    /// Before the first change each server shows its own file, whose own line may have a wildcard. The others' files have its host.
+    fn with_real_hosts(&self, mut ensemble: Ensemble) -> Ensemble {
+        let own = ensemble.members.iter().position(has_wildcard_host).filter(|_| ensemble.version == 0);
+        let Some(own) = own else { return ensemble };
+        let (id, targets) = (ensemble.members[own].id, cluster::targets(&self.defaults, &ensemble));
+        let real = targets.iter().filter(|target| target.id != id).find_map(|target| {
+            let theirs = known_members::committed_at(target, self.options.tls.as_ref())?;
+            theirs.member(id).filter(|line| !has_wildcard_host(line)).cloned()
+        });
+        if let Some(real) = real {
+            ensemble.members[own].addresses = real.addresses;
+        }
+        ensemble
     }
 
     /// From now on the members of `ensemble` are tried too, when the connection is lost.

@@ -2,7 +2,7 @@
 
 use super::{NOT_STARTED, refused};
 use crate::{
-    command::{member, options::ServeOptions, start_error::StartError},
+    command::{known_members, member, options::ServeOptions, start_error::StartError},
     config::{limits, log_writes::LogWriteKeys, zoo_cfg::ZooCfg},
     cores::{clock, lanes::Doorbell, memory},
     pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
@@ -62,6 +62,7 @@ pub(super) fn open(
     bell: &Doorbell,
 ) -> Result<OpenedData, StartError> {
     let cfg = &options.cfg;
+    known_members::check_standalone(cfg)?;
     memory::keep_freed();
     // Without it the server is slower, not wrong.
     let growth = memory::ready_ahead()
@@ -98,7 +99,7 @@ pub(super) fn open(
     let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let member = match &options.ensemble {
         Some(settings) => {
-            let (config, logged) = member::config(cfg, settings, &recovered.tree, dirs);
+            let (config, logged) = member::config(cfg, settings, &recovered.tree, dirs)?;
             Some(MemberData {
                 config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
                 history: member::history(&recovered, dirs, logged.as_ref(), settings.keys.local_sessions)

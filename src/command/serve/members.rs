@@ -6,6 +6,7 @@ use crate::{
     edge::MovablePorts,
     pipeline::MembersListener,
     status::MetricsRegistry,
+    storage::{DataDirs, member_lines},
 };
 use std::{io, sync::Arc};
 use zkfast_wire::{Ensemble, ServerId};
@@ -22,7 +23,16 @@ pub(super) fn listener(
         cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
+    let mut start = Some((DataDirs::new(&cfg.data_dir, None).snapshots, cfg.ensemble.clone()));
     Ok(Box::new(move |stored| {
+        if let Some((directory, lines)) = start.take()
+            && let Err(error) = member_lines::note_start(&directory, &lines)
+        {
+            log::warn!(
+                "cannot write to {}: {error}. No data is affected. Check its free space and permissions",
+                directory.display()
+            );
+        }
         files.iter_mut().for_each(|files| files.follow(stored));
         move_port.iter_mut().for_each(|move_port| move_port(&stored.committed));
     }))

@@ -85,6 +85,11 @@ impl ReconfigRules {
         if let Some(odd) = next.members.iter().flat_map(addresses).find(|address| !is_host(&address.host)) {
             return Err(bad(format!("'{}' is no host name or address", odd.host)));
         }
+        if let Some(id) = unreachable_member(&next) {
+            return Err(bad(format!(
+                "the host of server.{id} is a wildcard, at which other hosts cannot reach it"
+            )));
+        }
         settle(&mut next, self.standalone_enabled).map_err(|error| bad(error.what))?;
         Quorum::new(&next).map_err(|error| bad(error.to_string()))?;
         if next.to_string().len() > TEXT_BYTES_MAX {
@@ -151,10 +156,24 @@ fn addresses(member: &Member) -> impl Iterator<Item = HostPort> {
     ports.chain(member.client.clone())
 }
 
+/// Whether the line has a wildcard for its host. In Docker each server's own line often has.
+pub(crate) fn has_wildcard_host(member: &Member) -> bool {
+    member.addresses.iter().any(|address| is_any(&address.host))
+}
+
+/// A member with such a line, in an ensemble on several hosts. A reconfig gives the same lines to all.
+pub(crate) fn unreachable_member(ensemble: &Ensemble) -> Option<ServerId> {
+    let is_remote = |member: &Member| member.addresses.iter().any(|address| !is_local(&address.host));
+    let found = ensemble.members.iter().find(|member| has_wildcard_host(member))?;
+    ensemble.members.iter().any(is_remote).then_some(found.id)
+}
+
 /// A wildcard or loopback address is another one on each host.
+fn is_local(host: &str) -> bool {
+    is_any(host) || host == "localhost" || literal(host).is_some_and(|ip| ip.is_loopback())
+}
+
 fn share_an_address(one: &Member, other: &Member) -> bool {
-    let is_local =
-        |host: &str| is_any(host) || host == "localhost" || literal(host).is_some_and(|ip| ip.is_loopback());
     addresses(one).any(|own| !is_local(&own.host) && addresses(other).any(|theirs| theirs == own))
 }
 
@@ -199,6 +218,8 @@ mod tests {
             (["server.x=d:1:2;3", "", ""], "-5"),
             (["server.4=d:1:2", "", ""], "-8"),
             (["server.4", "", ""], "-8"),
+            (["server.4=0.0.0.0:1:2;3", "", ""], "-8"),
+            (["", "", "server.1=0.0.0.0:1:2,server.2=localhost:3:4"], "1p2p"),
             (["server.4=a:2:9;3", "", ""], "-8"),
             (["server.4=b:3:9;4", "", ""], "-8"),
             (["server.4=d:1:2|e:1:2;3", "", ""], "-8"),

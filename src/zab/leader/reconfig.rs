@@ -5,7 +5,7 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
-    membership::Membership,
+    membership::{Membership, counts_alike},
     progress::Stage,
     quorum::Quorum,
 };
@@ -30,6 +30,21 @@ impl Leading {
         };
         let is_synced = |voter| voter == self.me || follows(voter);
         self.is_established() && Quorum::new(ensemble).is_ok_and(|quorum| quorum.is_met_by(is_synced))
+    }
+
+    /// A voter of `ensemble` that would abstain after the change: a zkfast learner without `reconfigEnabled`, or of a version without it.
+    /// Only a leader that records moves is told.
+    pub(crate) fn fixed_voter(&self, member: &Replica, ensemble: &Ensemble) -> Option<ServerId> {
+        if !member.extensions.keeps_connections || counts_alike(member.members.committed(), ensemble) {
+            return None;
+        }
+        let fixed = self
+            .links
+            .values()
+            .filter(|progress| progress.is_live() && progress.is_zkfast && !progress.is_dynamic);
+        fixed
+            .filter_map(|progress| progress.server)
+            .find(|server| ensemble.voters().any(|voter| voter.id == *server))
     }
 
     /// The record that was just appended is a reconfig. A leader that it deposes orders nothing more, so that its successor has the

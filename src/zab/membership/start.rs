@@ -1,14 +1,21 @@
 //! With which members a server starts, where its files, what it stored last, and its log disagree.
 //!
-//! With `reconfigEnabled` a reconfig on the disk wins over older files. Otherwise a server that began alone, grew to three, and got
-//! its first zoo.cfg back would lead alone beside the other two, as Apache's does. The exception is data that was copied from
-//! another ensemble: it never ran with these files, shares no server with them, and must not lead this server to those hosts.
+//! A reconfig on the disk wins over older files. Otherwise a server that began alone, grew to three, and got its first zoo.cfg back
+//! would lead alone beside the other two, as Apache's does. But lines may also be newer than they look, for a host has moved, or the
+//! data is a copy for another ensemble, and must not lead this server to the hosts that it names.
 //!
-//! Without that key the file always wins, and replaces what the disk held when the file was changed.
+//! | the older lines | voters | addresses |
+//! |---|---|---|
+//! | were started with last, or have a version and share a server with the disk | the disk's | the disk's |
+//! | have the same voters, or are new and share a server | the disk's | the lines' |
+//! | have other voters, and share no server | the server does not start | |
+//!
+//! Without `reconfigEnabled` the lines win, and replace what the disk holds. But if the server had that key at its last start, and they
+//! have other voters than its last reconfig, an old file has come back, and it does not start.
 
 use super::{counts_alike, is_change};
 use crate::config::Config;
-use zkfast_wire::Ensemble;
+use zkfast_wire::{Ensemble, ensemble::Member};
 
 /// What a server finds of the membership at its start, beside the lines of its configuration.
 #[derive(Clone, Debug, Default)]
@@ -21,8 +28,20 @@ pub struct MembersOnDisk {
     pub next_file: Option<Ensemble>,
     /// The newest configuration in the history.
     pub logged: Option<Ensemble>,
-    /// The server has run on this disk with the lines that its files have now.
-    pub has_run_with_file: bool,
+    /// If the last start was with `reconfigEnabled`: the lines that the files had at a start, the last without a version if any.
+    pub start_lines: Option<Ensemble>,
+}
+
+/// The disk holds a reconfig to these members. The files have other voters, and nothing shows whether that is meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConflictingMembers(pub Ensemble);
+
+impl MembersOnDisk {
+    /// The newest reconfig, if it is newer than `file`.
+    fn change_after(&self, file: &Ensemble) -> Option<Ensemble> {
+        let changes = self.logged.iter().chain(&self.stored).filter(|found| is_change(found));
+        changes.max_by_key(|found| found.version).filter(|found| found.version > file.version).cloned()
+    }
 }
 
 pub(super) fn are_same_lines(one: &Ensemble, other: &Ensemble) -> bool {
@@ -38,11 +57,33 @@ fn share_a_server(one: &Ensemble, other: &Ensemble) -> bool {
     })
 }
 
+/// The members and roles of `stored`, at the addresses that `file` gives them.
+fn with_addresses_of(file: &Ensemble, mut stored: Ensemble) -> Ensemble {
+    for member in &mut stored.members {
+        if let Some(line) = file.member(member.id) {
+            *member = Member { observer: member.observer, ..line.clone() };
+        }
+    }
+    stored
+}
+
 impl Config {
     /// Decides the members to start with. `ensemble` must be the lines of the configuration files, and `is_reconfig_enabled` set.
     /// Returns what belongs into [`RecoveredHistory::members`](crate::RecoveredHistory::members).
-    pub fn settle_members(&mut self, disk: MembersOnDisk) -> Option<Ensemble> {
-        if self.is_reconfig_enabled { self.settle_dynamic(disk) } else { self.settle_fixed(disk) }
+    ///
+    /// # Errors
+    /// Either choice could do harm: an operator must say which is meant.
+    pub fn settle_members(&mut self, disk: MembersOnDisk) -> Result<Option<Ensemble>, ConflictingMembers> {
+        if self.is_reconfig_enabled {
+            return self.settle_dynamic(disk);
+        }
+        let was_dynamic = disk.start_lines.is_some() && disk.stored.is_some();
+        match disk.change_after(&self.ensemble) {
+            Some(change) if was_dynamic && !counts_alike(&change, &self.ensemble) => {
+                Err(ConflictingMembers(change))
+            }
+            _ => Ok(self.settle_fixed(disk)),
+        }
     }
 
     fn settle_fixed(&mut self, MembersOnDisk { stored, logged, .. }: MembersOnDisk) -> Option<Ensemble> {
@@ -57,22 +98,24 @@ impl Config {
         logged.filter(|logged| logged.version > self.replaced_members)
     }
 
-    fn settle_dynamic(&mut self, disk: MembersOnDisk) -> Option<Ensemble> {
-        let MembersOnDisk { stored, announced, next_file, logged, has_run_with_file } = disk;
-        let logged = logged.filter(is_change);
+    fn settle_dynamic(&mut self, disk: MembersOnDisk) -> Result<Option<Ensemble>, ConflictingMembers> {
         let file = self.ensemble.clone();
-        let newest_change =
-            stored.iter().chain(&logged).filter(|found| is_change(found)).map(|found| found.version).max();
+        let change = disk.change_after(&file);
+        let MembersOnDisk { stored, announced, next_file, logged, start_lines } = disk;
+        let has_run_with_file = start_lines.is_some_and(|lines| are_same_lines(&lines, &file));
         let mut is_continued = false;
         match stored {
-            Some(stored)
-                if stored.version >= file.version
-                    && (are_same_lines(&stored, &file)
-                        || newest_change > Some(file.version)
-                            && stored.version > file.version
-                            && (has_run_with_file || share_a_server(&stored, &file))) =>
-            {
+            Some(stored) if stored.version >= file.version && are_same_lines(&stored, &file) => {
                 (self.ensemble, self.announced_members, is_continued) = (stored, announced, true);
+            }
+            Some(stored)
+                if change.is_some()
+                    && stored.version > file.version
+                    && (has_run_with_file || share_a_server(&stored, &file)) =>
+            {
+                let is_new = file.version == 0 && !has_run_with_file;
+                self.ensemble = if is_new { with_addresses_of(&file, stored) } else { stored };
+                (self.announced_members, is_continued) = (announced, true);
             }
             Some(stored) if stored.version >= file.version => self.previous_members = Some(stored),
             // Apache's server ran here last.
@@ -84,12 +127,16 @@ impl Config {
                 || share_a_server(logged, &self.ensemble)
                 || self.announced_members.as_ref().is_some_and(|next| next.version == logged.version)
         };
-        let logged = logged.filter(|logged| logged.version > self.ensemble.version && is_ours(logged));
-        if logged.is_none() {
+        let logged = logged
+            .filter(|logged| is_change(logged) && logged.version > self.ensemble.version && is_ours(logged));
+        if let Some(change) = change.filter(|_| logged.is_none() && !is_continued) {
+            if !counts_alike(&change, &file) {
+                return Err(ConflictingMembers(change));
+            }
             // What the lines replace must not come back, from this disk or from another server's.
-            self.ensemble.version = self.ensemble.version.max(newest_change.unwrap_or(0));
+            self.ensemble.version = change.version;
         }
-        logged
+        Ok(logged)
     }
 }
 
@@ -111,7 +158,7 @@ mod tests {
         disk: MembersOnDisk,
     ) -> (Config, Option<Ensemble>) {
         let mut config = Config { is_reconfig_enabled, ..Config::new(ServerId(1), file.clone()) };
-        let logged = config.settle_members(disk);
+        let logged = config.settle_members(disk).unwrap();
         (config, logged)
     }
 
@@ -131,8 +178,14 @@ mod tests {
         check(&alone, disk(None, Some(&grown)), &alone, Some(&grown));
         let (first, moved) = (lines("h", 3, FIRST), lines("new", 3, FIRST + 9));
         check(&first, disk(Some(&first), Some(&moved)), &first, Some(&moved));
-        let replaced = MembersOnDisk { has_run_with_file: true, ..disk(Some(&moved), Some(&moved)) };
+        let replaced = MembersOnDisk { start_lines: Some(alone.clone()), ..disk(Some(&moved), Some(&moved)) };
         check(&alone, replaced, &moved, None);
+        // A host has moved: the voters stay.
+        let readdressed =
+            |lines: &Ensemble| Ensemble::parse(&lines.to_string().replace("h2", "new2")).unwrap();
+        check(&readdressed(&lines("h", 2, 0)), disk(Some(&grown), Some(&grown)), &readdressed(&grown), None);
+        check(&first, disk(Some(&readdressed(&grown)), None), &readdressed(&grown), None);
+
         let copy = lines("test", 3, 0);
         for stored in [None, Some(&grown)] {
             check(&copy, disk(stored, Some(&grown)), &lines("test", 3, grown.version), None);
@@ -141,6 +194,27 @@ mod tests {
         let edited = lines("h", 2, grown.version);
         check(&edited, disk(Some(&grown), Some(&grown)), &edited, None);
         check(&alone, disk(Some(&first), Some(&first)), &alone, None);
+    }
+
+    /// Danger: the first zoo.cfg comes back with its hosts spelled otherwise, or without the key, and its server leads alone.
+    #[test]
+    fn older_lines_with_other_voters_never_count() {
+        let grown = lines("h", 5, FIRST + 5);
+        for (voters, stored) in [(1, Some(&grown)), (3, Some(&grown)), (3, None)] {
+            let file = lines("alias", voters, 0);
+            let mut config = Config { is_reconfig_enabled: true, ..Config::new(ServerId(1), file) };
+            assert_eq!(
+                config.settle_members(disk(stored, Some(&grown))),
+                Err(ConflictingMembers(grown.clone()))
+            );
+        }
+        let without_key = |voters, stored| {
+            let found =
+                MembersOnDisk { start_lines: Some(lines("h", 3, FIRST)), ..disk(stored, Some(&grown)) };
+            Config::new(ServerId(1), lines("h", voters, 0)).settle_members(found)
+        };
+        assert_eq!(without_key(3, Some(&grown)), Err(ConflictingMembers(grown.clone())));
+        assert_eq!((without_key(5, Some(&grown)), without_key(3, None)), (Ok(None), Ok(None)));
     }
 
     /// Danger: the change that an Apache server had pending is forgotten; or one that never reached the log is taken up.

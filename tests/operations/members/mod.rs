@@ -113,6 +113,99 @@ fn a_refusal_says_what_to_do_and_changes_nothing() {
     fixed.members(1, &["add", &fixed.line(3, "")]).expect(1, &["reconfigEnabled=true"]);
 }
 
+/// Danger: the leader's own line, with the wildcard that is usual in Docker, becomes everybody's, and nobody reaches that server.
+#[test]
+fn a_wildcard_in_each_servers_own_line_is_not_committed() {
+    let mut fleet = Fleet::new();
+    for id in 1..=3 {
+        let lines = fleet.lines(&[1, 2, 3]).replace(&format!("{id}=127.0.0.1"), &format!("{id}=0.0.0.0"));
+        fleet.configure(id, &format!("{RECONFIG}{lines}"));
+        fleet.start(id, Kind::Zkfast);
+    }
+    (1..=3).for_each(|id| fleet.await_mode(id, &["leader", "follower"]));
+    let follower = fleet.leader() % 3 + 1;
+    fleet.members(follower, &["add", &fleet.line(4, "")]).expect(0, &["Done."]);
+    let (text, _) = fleet.client(follower).get("/zookeeper/config", false).expect("the members");
+    assert!(script::text(&text.expect("a text")).starts_with(&fleet.lines(&[1, 2, 3])));
+    for id in 1..=3 {
+        fleet.stop(id);
+        fleet.start(id, Kind::Zkfast);
+        fleet.await_mode(id, &["leader", "follower"]);
+    }
+}
+
+/// Danger: voters that cannot follow a change stop voting, and the ensemble has less failure tolerance than the command has printed.
+#[test]
+fn voters_are_not_changed_while_one_of_them_lacks_the_key() {
+    let mut fleet = Fleet::serving(&[Kind::Zkfast; 3], RECONFIG);
+    let leader = fleet.leader();
+    let (behind, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    fleet.stop(behind);
+    fleet.configure(behind, &fleet.lines(&[1, 2, 3]));
+    fleet.start(behind, Kind::Zkfast);
+    fleet.await_mode(behind, &["follower"]);
+    fleet.members(leader, &["remove", &other.to_string()]).expect(1, &["Upgrade", "Nothing was changed"]);
+    eventually("the log names it", || {
+        fleet.read(leader, "log").contains(&format!("server {behind} would stop voting"))
+    });
+    fleet.members(leader, &["remove", &behind.to_string()]).expect(0, &["Done."]);
+}
+
+/// Danger: a mistake in a line ends its server, which then never receives the correction.
+#[test]
+fn a_server_outlives_a_quorum_port_that_is_taken() {
+    let mut fleet = Fleet::serving(&[Kind::Zkfast; 3], &format!("{RECONFIG}electionPortBindRetry=1\n"));
+    let (leader, taken) = (fleet.leader(), TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port"));
+    let follower = leader % 3 + 1;
+    for port in [taken.local_addr().expect("its address").port(), server::free_port()] {
+        fleet.ports.get_mut(&follower).expect("its ports")[1] = port;
+        fleet.members(leader, &["add", &fleet.line(follower, "")]).expect(0, &["Done."]);
+        eventually("a warning", || fleet.read(follower, "log").contains("correct this server's line"));
+    }
+    // The other two are a quorum only with it.
+    fleet.kill(leader);
+    fleet.client(fleet.leader()).create("/after", b"", 0).expect("a znode");
+}
+
+/// Danger: an old zoo.cfg makes a second leader because it is not recognised; or a new address in zoo.cfg is taken for an old one.
+#[test]
+fn lines_without_a_version_may_move_a_server_and_change_no_votes() {
+    let mut fleet = Fleet::serving(&[Kind::Zkfast], RECONFIG);
+    for id in [2, 3] {
+        fleet.add_observer(1, id, Kind::Zkfast);
+        fleet.members(1, &["promote", &id.to_string()]).expect(0, &[]);
+    }
+    fleet.stop(1);
+    let alone = fleet.lines(&[1]);
+    for (lines, refusal) in [
+        (format!("{RECONFIG}{}", alone.replace("=127.0.0.1", "=localhost")), "could elect a second leader"),
+        (format!("standaloneEnabled=false\n{alone}"), "could elect a second leader"),
+        (
+            format!("clientPort={}\nclientPortAddress=127.0.0.1\n", fleet.ports[&1][0]),
+            "configured as standalone",
+        ),
+    ] {
+        fleet.configure(1, &lines);
+        fleet.on_config(1, &["check"]).expect(1, &[refusal, "server.3="]);
+        fleet.on_config(1, &["start-foreground"]).expect(2, &[refusal, "server.3="]);
+    }
+
+    let old = TcpListener::bind((Ipv4Addr::LOCALHOST, fleet.ports[&1][1])).expect("its old port");
+    fleet.ports.get_mut(&1).expect("its ports")[1] = server::free_port();
+    fleet.await_mode(2, &["leader", "follower"]);
+    fleet.members(2, &["add", &fleet.line(1, "")]).expect(0, &[]);
+    fleet.configure(1, &format!("{RECONFIG}{}", fleet.lines(&[1, 2])));
+    fleet.start(1, Kind::Zkfast);
+    fleet.await_mode(1, &["follower"]);
+    drop(old);
+
+    // A server that was removed comes back with its data.
+    fleet.members(2, &["remove", "1"]).expect(0, &[]);
+    eventually("it knows", || !fleet.read(1, "data/version-2/memberLines").contains("server.1="));
+    fleet.stop(1);
+    fleet.add_observer(2, 1, Kind::Zkfast);
+}
+
 /// Danger: while one operator's command waits for a server, another changes the members, and the first acts on the old ones.
 #[test]
 fn a_change_that_came_between_is_not_overwritten() {

@@ -62,8 +62,9 @@ impl World {
             stored: stored.map(|stored| stored.committed),
             next_file: None,
             logged: state.disk.entries().iter().rev().find_map(|entry| self.members_of(entry)),
-            has_run_with_file: true,
+            start_lines: config.is_reconfig_enabled.then(|| config.ensemble.clone()),
         });
+        let logged = logged.expect("its own files");
         self.servers[server].members.ports = ports(&state.members.file.members);
         logged.map(|logged| logged.to_string().into())
     }

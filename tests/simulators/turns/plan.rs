@@ -213,7 +213,12 @@ impl Plan {
     pub fn with_changes(self) -> Self {
         let servers = 5.min(self.shape.servers + 1 + (self.seed % 2) as usize);
         let shape = Shape { servers, first_members: Some(self.shape.servers), ..self.shape };
-        Self { shape, ..self }.with_fault(Fault::Handover)
+        let plan = Self { shape, ..self }.with_fault(Fault::Handover);
+        match plan.is_calm {
+            // Leader changes come in a row. Where each takes half a second, leases end, and clients are rightly disconnected.
+            true => Self { round_ms_max: 10, latency_ms_max: plan.latency_ms_max.min(5), ..plan },
+            false => plan,
+        }
     }
 
     /// The same for five of six ensembles.

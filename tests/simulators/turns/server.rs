@@ -187,9 +187,9 @@ impl Server {
                 announced: member_lines::read_announced(&dirs.snapshots),
                 next_file: None,
                 logged: tree.members(),
-                has_run_with_file: true,
+                start_lines: config.is_reconfig_enabled.then(|| config.ensemble.clone()),
             });
-            history.members = logged.map(|members| members.to_string().into());
+            history.members = logged.expect("its own files").map(|members| members.to_string().into());
             let member = MemberOptions {
                 config,
                 recovered: history,
