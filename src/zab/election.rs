@@ -231,6 +231,10 @@ impl Election {
         }
         if now_ms >= self.resend_at_ms {
             self.broadcast(context, effects);
+            // All the voters that this server knows may be gone.
+            for to in context.members.possible_voters() {
+                effects.push(Effect::Notify { to, notification: self.notification(context) });
+            }
             let longest_ms = context.config.keys.notification_interval_ms_max;
             self.resend_interval_ms = self.resend_interval_ms.saturating_mul(2).min(longest_ms);
             self.resend_at_ms = now_ms + self.resend_interval_ms;

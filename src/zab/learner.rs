@@ -282,7 +282,9 @@ impl Learner {
             return Err(self.refuse(member, epoch, Zxid::new(epoch, 0), now_ms, effects));
         }
         if epoch < member.accepted_epoch {
-            if epoch < member.current_epoch || !self.observes && member.members.votes(member.config.server) {
+            // The log is ahead of currentEpoch where a synchronisation was interrupted.
+            let has_later = epoch < member.current_epoch.max(member.tail.appended().epoch());
+            if has_later || !self.observes && member.members.votes(member.config.server) {
                 return Err(Trouble::OldEpoch);
             }
             if !self.observes {

@@ -222,14 +222,17 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
         let reason = member.problem().unwrap_or(member.role());
         text += &format!("Server {} counts as down: {reason}\n", member.target.id);
     }
-    let shown =
-        |tolerance: Option<usize>| tolerance.map_or("no quorum".to_owned(), |count| count.to_string());
+    let shown = |tolerance: Option<usize>, cluster: &Cluster| match tolerance {
+        Some(count) => count.to_string(),
+        None if may_have_quorum(cluster) => "unknown".to_owned(),
+        None => "no quorum".to_owned(),
+    };
     let (now, then) = (before.failure_tolerance(), after.failure_tolerance());
     let (voters, at_best) = (new.voters().count(), cluster::failure_tolerance(new, |_| true));
     text += &format!("Voters: {} now, {voters} afterwards.\n", old.voters().count());
-    text += &format!("Failure tolerance: {} now, {} afterwards", shown(now), shown(then));
+    text += &format!("Failure tolerance: {} now, {} afterwards", shown(now, before), shown(then, after));
     if then != at_best {
-        text += &format!(" ({} once all voters are up)", shown(at_best));
+        text += &format!(" ({} once all voters are up)", shown(at_best, after));
     }
     text += if then == Some(0) { ". One more failure can stop the ensemble.\n" } else { ".\n" };
     if voters % 2 == 0 && voters != old.voters().count() {

@@ -37,7 +37,13 @@ impl<L: PeerLinks> Peers<L> {
         const CURE: &str = "Such a change cannot be made by a rolling restart. Put the old lines back and use reconfig \
                             (zkfast members add), or stop all servers before any starts with the new lines";
         let lines = in_one_line(lines);
-        if server == self.options.config.server {
+        if server == self.options.config.server && self.options.config.is_reconfig_enabled {
+            log::warn!(
+                "this server's server lines were changed so far that the old and the new ones could each elect a leader. If the \
+                 others still run with the old lines, it goes back to those; otherwise it waits for most of the old voters. {CURE}. \
+                 The old lines: {lines}"
+            );
+        } else if server == self.options.config.server {
             log::warn!(
                 "this server's server lines were changed so far that the old and the new ones could each elect a leader. It does not \
                  serve until most of the old voters run with the new lines. {CURE}. The old lines: {lines}"

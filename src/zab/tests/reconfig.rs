@@ -3,10 +3,11 @@
 use crate::story::{LINK, ME, OTHER, Story, greet, promise, z};
 use bytes::Bytes;
 use zkfast_wire::{
-    Ensemble, Epoch, OpCode, Packet, ServerId, SessionId, Txn, TxnHeader, Zxid, txn::SetDataTxn,
-    vote::ServerState,
+    Ensemble, Epoch, OpCode, Packet, ServerId, SessionId, Txn, TxnHeader, Zxid,
+    txn::SetDataTxn,
+    vote::{Notification, ServerState},
 };
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
+use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail, Trouble};
 
 fn text(voters: &[i64], version: Zxid) -> String {
     voters.iter().map(|id| format!("server.{id}=h{id}:1:2\n")).collect::<String>()
@@ -23,6 +24,10 @@ fn reconfig(voters: &[i64], zxid: Zxid) -> Bytes {
 
 /// Server 2 of three with `reconfigEnabled`, whose log ends at 1:1.
 fn start(version: Zxid) -> Story {
+    start_with(&text(&[1, 2, 3], version))
+}
+
+fn start_with(lines: &str) -> Story {
     let recovered = RecoveredHistory {
         tail: Tail::with_records(Zxid::ZERO, [z(1, 1)]),
         accepted_epoch: Some(Epoch(1)),
@@ -30,10 +35,7 @@ fn start(version: Zxid) -> Story {
         committed: Zxid::ZERO,
         members: None,
     };
-    let config = Config {
-        is_reconfig_enabled: true,
-        ..Config::new(ME, Ensemble::parse(&text(&[1, 2, 3], version)).unwrap())
-    };
+    let config = Config { is_reconfig_enabled: true, ..Config::new(ME, Ensemble::parse(lines).unwrap()) };
     let mut effects = Vec::new();
     Story { node: Node::member(config, recovered, 0, &mut effects).unwrap(), effects, now_ms: 0 }
 }
@@ -141,4 +143,80 @@ fn a_proposed_change_comes_after_newleader() {
         Effect::SendHistory { link: late, after: z(1, 1), through: z(2, 1), committed: z(1, 1) },
     ];
     assert_eq!(story.effects[1..], expected);
+}
+
+/// Server `from` looks for a leader, votes for itself with a long history, and has this configuration.
+fn stands(story: &mut Story, from: ServerId, config: &str) {
+    let notification = Notification {
+        state: ServerState::Looking,
+        leader: from,
+        zxid: z(1, 9),
+        election_epoch: 1,
+        peer_epoch: Epoch(1),
+        version: 2,
+        config: Some(config.to_owned().into()),
+    };
+    story.on(Event::Notification { from, notification });
+}
+
+fn notification_to(story: &Story, server: ServerId) -> Option<&Notification> {
+    story.effects.iter().find_map(|effect| match effect {
+        Effect::Notify { to, notification } if *to == server => Some(notification),
+        _ => None,
+    })
+}
+
+/// Danger: a member was down while all the voters that it knows were removed or demoted, and never finds the ensemble.
+#[test]
+fn a_member_with_old_lines_finds_the_ensemble_through_observers() {
+    let with_observer =
+        |id: i64| text(&[1, 2, 3], z(1, 1)).replace(&format!("h{id}:1:2"), &format!("h{id}:1:2:observer"));
+    let mut seeker = start_with(&with_observer(3));
+    seeker.now_ms += 1000;
+    seeker.on(Event::Tick);
+    assert!(notification_to(&seeker, OTHER).is_some());
+
+    let mut observer = start_with(&with_observer(2)).follow(2);
+    let mut is_answered = |config: &str| {
+        stands(&mut observer, ServerId(9), config);
+        notification_to(&observer, ServerId(9)).is_some_and(|answer| answer.config.is_some())
+    };
+    assert!(!is_answered(&with_observer(2)));
+    assert!(is_answered(&text(&[2, 9], z(1, 0))));
+    assert!(!is_answered(&text(&[2, 9], z(1, 0))), "answers must not answer each other for ever");
+}
+
+/// Danger: a change that gave a server weight was truncated, and the others vote for that server, which never leads.
+#[test]
+fn a_server_is_not_elected_by_a_change_that_it_lacks() {
+    let committed = format!("group.1=1:2:3\nweight.3=0\n{}", text(&[1, 2, 3], z(1, 0)));
+    let pending =
+        format!("{committed}\n{}", Ensemble::parse(&text(&[1, 2, 3], z(1, 5))).unwrap().to_comment());
+    for (theirs, is_supported) in [(&pending, true), (&committed, false)] {
+        let mut story = start_with(&committed);
+        stands(&mut story, ServerId(4), &pending);
+        stands(&mut story, OTHER, theirs);
+        assert_eq!(
+            notification_to(&story, ServerId(1)).is_some_and(|vote| vote.leader == OTHER),
+            is_supported
+        );
+    }
+}
+
+/// Danger: an observer that was interrupted while it took a later epoch's history gives that up for a deposed leader.
+#[test]
+fn an_observer_with_records_of_a_later_epoch_refuses_an_older_one() {
+    let mut story = Story::start_as("observer", &[z(1, 1)], 1).follow(3);
+    story.packet(Packet::Diff { zxid: z(3, 1) });
+    story.history(z(3, 1));
+    story.on(Event::Down { link: LINK });
+    for _ in 0..2 {
+        story.receives_in(9, ServerId(1), OTHER, z(1, 9), ServerState::Following);
+        story.receives_in(9, OTHER, OTHER, z(1, 9), ServerState::Leading);
+        story.now_ms += 100;
+        story.on(Event::Tick);
+    }
+    story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
+    story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
+    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OldEpoch }), "{:?}", story.effects);
 }

@@ -66,7 +66,7 @@ impl World {
         }
         self.next_payload += 1;
         let payload = self.next_payload;
-        let session = session_of(server, self.servers[server].life, payload);
+        let session = self.session_at(server, payload);
         let leads = service == Some(Service::Leading);
         if !leads && self.rng.chance(5) && !self.servers[server].clients.wait {
             return self.step(server, Event::Revalidate { session, timeout_ms: 4000 });
@@ -75,16 +75,19 @@ impl World {
         self.ask(server, session, payload, op)
     }
 
+    /// An observer's old requests may still be under way at its last master. For a session that is resumed the pipeline fences them,
+    /// which this simulator lacks. So here disconnected clients open new sessions.
+    fn session_at(&self, server: usize, payload: u64) -> SessionId {
+        let state = &self.servers[server];
+        let life = if self.plan.masters { state.life << 12 | state.clients.drops } else { state.life };
+        session_of(server, life, payload)
+    }
+
     /// A client of this learner syncs.
     pub fn sync(&mut self, server: usize) -> Check {
         self.next_payload += 1;
         let payload = self.next_payload;
-        self.ask(
-            server,
-            session_of(server, self.servers[server].life, payload),
-            payload,
-            ForwardedRequest::SYNC,
-        )
+        self.ask(server, self.session_at(server, payload), payload, ForwardedRequest::SYNC)
     }
 
     fn ask(&mut self, server: usize, session: SessionId, payload: u64, op: i32) -> Check {
