@@ -23,7 +23,7 @@ pub(crate) type Outcome = Result<(), Trouble>;
 /// Between the beginnings of two roles in which nobody was served: from the second on this long, then twice as long each
 /// time, up to the most.
 const ROLE_PAUSE_MS_MIN: u64 = 40;
-const ROLE_PAUSE_MS_MAX: u64 = 1000;
+pub(crate) const ROLE_PAUSE_MS_MAX: u64 = 1000;
 
 /// How long a server keeps out of elections after it has given its leadership up: several times what one takes.
 const SILENCE_MS: u64 = 2000;

@@ -8,13 +8,16 @@ use crate::{
     event::LinkId,
     leader::Leading,
     learner::Learner,
-    member::{Outcome, Replica},
+    member::{Outcome, ROLE_PAUSE_MS_MAX, Replica},
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{ServerId, quorum::LearnerInfo};
 
-/// For how many ticks a server stands back: long enough for all that have the same change to do so at once.
-const STAND_BACK_TICKS: u64 = 4;
+/// How long a server stands for election before it stands back: longer than any server pauses between two roles.
+const STAND_MS: u64 = 2 * ROLE_PAUSE_MS_MAX;
+
+/// How long it stands back: long enough for all that have the same change to do so at once.
+const STAND_BACK_MS: u64 = 4 * STAND_MS;
 
 /// Opens an election.
 pub(super) fn look(
@@ -47,7 +50,7 @@ pub(super) fn look(
 /// 1. The leader of {1, 2, 3} logs a change to {1, 4, 5}, and no other server does. 4 and 5 die, and 1 steps down.
 /// 2. 2 and 3 vote for 1, which has the longest history and cannot lead without 4 or 5.
 ///
-/// So after a tick 1 lets the others elect one of themselves, which truncates the change. It tries again later, since Apache's servers
+/// So after a while 1 lets the others elect one of themselves, which truncates the change. It tries again later, since Apache's servers
 /// do not show whether they have it.
 ///
 /// A vote for a server that only another's pending configuration has is not kept for long either. If that server has died, the voters
@@ -55,12 +58,12 @@ pub(super) fn look(
 pub(super) fn reconsider(member: &mut Replica, looking: &Looking, now_ms: u64) -> Outcome {
     let is_abandoned = member.members.is_pending_abandoned(|voter| member.peers_up.contains(&voter))
         && !Mutation::AbandonedChangeStands.is_on();
-    let has_lasted = |ticks| overdue(now_ms, looking.since_ms, ticks * member.config.keys.tick_ms);
+    let has_lasted = |limit_ms| overdue(now_ms, looking.since_ms, limit_ms);
     let is_for_stranger = looking.election.candidate().is_some_and(|server| !member.members.votes(server));
     let stands_back =
-        is_abandoned && if member.stands_back { !has_lasted(STAND_BACK_TICKS) } else { has_lasted(1) };
+        is_abandoned && if member.stands_back { !has_lasted(STAND_BACK_MS) } else { has_lasted(STAND_MS) };
     if std::mem::replace(&mut member.stands_back, stands_back) == stands_back
-        && !(is_for_stranger && has_lasted(STAND_BACK_TICKS))
+        && !(is_for_stranger && has_lasted(STAND_BACK_MS))
     {
         Ok(())
     } else {
