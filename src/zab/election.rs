@@ -87,11 +87,12 @@ pub(crate) struct Pauses {
     pub(crate) hold_until_ms: u64,
     /// It does not take part.
     pub(crate) silent_until_ms: u64,
-    /// It is an observer whose clients wait. Voters notify only each other, so it learns the outcome by asking again soon.
+    /// Its clients wait, so it asks again soon. Voters do not tell an observer the outcome, and a voter may have missed a vote that came
+    /// while it still followed.
     pub(crate) is_urgent: bool,
 }
 
-/// The first interval between the notifications of such an observer, milliseconds: about what an election takes.
+/// The first interval between the notifications of such a server, milliseconds: about what an election takes.
 const URGENT_INTERVAL_MS: u64 = 10;
 
 /// A server that takes no part in the election is not answered twice within so many milliseconds. Two servers that each take the
@@ -232,7 +233,7 @@ impl Election {
         if now_ms >= self.resend_at_ms {
             self.broadcast(context, effects);
             // All the voters that this server knows may be gone.
-            for to in context.members.possible_voters() {
+            for to in context.members.possible_voters(context.peers_up) {
                 effects.push(Effect::Notify { to, notification: self.notification(context) });
             }
             let longest_ms = context.config.keys.notification_interval_ms_max;

@@ -206,7 +206,15 @@ impl Learner {
             let tries =
                 ((now_ms.saturating_sub(self.started_ms)) / member.config.keys.dial_retry_ms.max(1)) + 1;
             self.stage = Stage::Dialling { tries: tries.min(u64::from(u32::MAX)) as u32, retry_at_ms: None };
-            return self.unreachable(member, self.source(), now_ms, effects);
+            self.unreachable(member, self.source(), now_ms, effects)?;
+            // While clients wait, the pauses begin short and double: the successor that a reconfig names learns of it in a moment.
+            if member.suspended.is_some()
+                && self.master().is_none()
+                && let Stage::Dialling { retry_at_ms: Some(at_ms), .. } = &mut self.stage
+            {
+                *at_ms = (*at_ms).min(now_ms + now_ms.saturating_sub(self.started_ms).max(1));
+            }
+            return Ok(());
         }
         if matches!(self.stage, Stage::AwaitPlan) {
             // A leader of the same current epoch refuses a learner that claims to have more than it has. Such a one has all that

@@ -231,10 +231,8 @@ impl Replica {
             (0 | 1, _) => 0,
             (count, began_ms) => began_ms + (ROLE_PAUSE_MS_MIN << (count - 2).min(16)).min(ROLE_PAUSE_MS_MAX),
         };
-        let is_urgent = self.extensions.keeps_connections
-            && !self.members.votes(self.config.server)
-            && self.suspended.is_some()
-            && self.failed_roles.0 == 0;
+        let is_urgent =
+            self.extensions.keeps_connections && self.suspended.is_some() && self.failed_roles.0 == 0;
         Pauses { hold_until_ms, silent_until_ms: self.silent_until_ms, is_urgent }
     }
 
@@ -253,7 +251,10 @@ impl Replica {
             return Vote::NONE;
         }
         let abstains = self.is_blank || self.is_outsider || self.members.abstains();
-        let gives_way = self.stands_back || self.has_handed_over && !Mutation::HandoverToItself.is_on();
+        // Others may take it for electable by a change that was dropped, and would wait for it for ever.
+        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
+        let gives_way =
+            self.stands_back || is_weightless || self.has_handed_over && !Mutation::HandoverToItself.is_on();
         if gives_way && !abstains {
             // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
             return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Epoch(0) };

@@ -244,21 +244,17 @@ impl Membership {
         self.voters().into_iter().chain(self.rumoured.keys().copied()).collect()
     }
 
-    /// The observers that a reconfig may have made voters since.
-    pub(crate) fn possible_voters(&self) -> impl Iterator<Item = ServerId> {
-        let others = self.committed().members.iter().map(|member| member.id);
-        others.filter(|server| self.is_dynamic() && *server != self.me && !self.takes_part(*server))
+    /// The observers and the `connected` strangers, which a reconfig may have made voters since.
+    pub(crate) fn possible_voters(&self, connected: &BTreeSet<ServerId>) -> BTreeSet<ServerId> {
+        let others = self.committed().members.iter().map(|member| member.id).chain(connected.iter().copied());
+        others.filter(|server| self.is_dynamic() && *server != self.me && !self.takes_part(*server)).collect()
     }
 
     /// Whether a server may lead. A voter of the pending configuration may: it can have the longest history, and be needed.
     pub(crate) fn is_electable(&self, server: ServerId) -> bool {
         let is_rumoured =
             server != self.me && self.rumoured.get(&server).is_some_and(|(_, is_electable)| *is_electable);
-        let is_pending =
-            self.pending.as_ref().is_some_and(|pending| pending.configuration.quorum.electable(server));
-        // A server does not lead by a configuration that it lacks.
-        (self.committed.quorum.electable(server)
-            || (is_rumoured || is_pending) && !self.unaware.contains(&server))
+        (is_rumoured || self.quorums().any(|quorum| quorum.electable(server)))
             && !self.edits.conflicts_with(server)
     }
 

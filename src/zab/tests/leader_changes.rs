@@ -59,14 +59,32 @@ fn connections_are_kept_only_if_both_sides_have_the_extension() {
     assert!(story.asks(&Effect::StopServing), "a leader that breaks the protocol");
 }
 
-/// Danger: an observer asks the voters before they have missed the leader, and its clients wait 200 ms until it asks again.
+/// Danger: a learner asks the voters before they have missed the leader, or misses a vote, and its clients wait 200 ms until it asks again.
 #[test]
-fn an_observer_whose_clients_wait_asks_again_soon() {
-    for (role, asks) in [("observer", true), ("participant", false)] {
-        let mut story = learning_as(role, Extensions::ALL, RECORDS_MOVES);
+fn a_learner_whose_clients_wait_asks_again_soon() {
+    for role in ["observer", "participant"] {
+        for (extensions, asks) in [(Extensions::ALL, true), (Extensions::default(), false)] {
+            let mut story = learning_as(role, extensions, RECORDS_MOVES);
+            story.on(Event::Down { link: LINK });
+            story.now_ms += 10;
+            assert_eq!(matches!(story.on(Event::Tick), [Effect::Notify { .. }, ..]), asks, "{role}");
+        }
+    }
+}
+
+/// Danger: a learner dials the next leader a moment before that one knows, and its clients wait for the whole pause between dials.
+#[test]
+fn a_learner_whose_clients_wait_dials_again_soon() {
+    for (extensions, dials) in [(Extensions::ALL, true), (Extensions::default(), false)] {
+        let mut story = following(extensions, RECORDS_MOVES);
+        story.on(Event::Down { link: LINK });
+        story.receives_in(9, ServerId(1), OTHER, z(2, 9), ServerState::Following);
+        story.receives_in(9, OTHER, OTHER, z(2, 9), ServerState::Leading);
+        story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
         story.on(Event::Down { link: LINK });
         story.now_ms += 10;
-        assert_eq!(matches!(story.on(Event::Tick), [Effect::Notify { .. }, ..]), asks, "{role}");
+        story.on(Event::Tick);
+        assert_eq!(story.asks(&Effect::Dial { leader: OTHER }), dials);
     }
 }
 

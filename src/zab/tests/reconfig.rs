@@ -172,9 +172,10 @@ fn a_member_with_old_lines_finds_the_ensemble_through_observers() {
     let with_observer =
         |id: i64| text(&[1, 2, 3], z(1, 1)).replace(&format!("h{id}:1:2"), &format!("h{id}:1:2:observer"));
     let mut seeker = start_with(&with_observer(3));
+    seeker.on(Event::PeerUp { peer: ServerId(7) });
     seeker.now_ms += 1000;
     seeker.on(Event::Tick);
-    assert!(notification_to(&seeker, OTHER).is_some());
+    assert!([OTHER, ServerId(7)].iter().all(|other| notification_to(&seeker, *other).is_some()));
 
     let mut observer = start_with(&with_observer(2)).follow(2);
     let mut is_answered = |config: &str| {
@@ -188,18 +189,10 @@ fn a_member_with_old_lines_finds_the_ensemble_through_observers() {
 
 /// Danger: a change that gave a server weight was truncated, and the others vote for that server, which never leads.
 #[test]
-fn a_server_is_not_elected_by_a_change_that_it_lacks() {
-    let committed = format!("group.1=1:2:3\nweight.3=0\n{}", text(&[1, 2, 3], z(1, 0)));
-    let pending =
-        format!("{committed}\n{}", Ensemble::parse(&text(&[1, 2, 3], z(1, 5))).unwrap().to_comment());
-    for (theirs, is_supported) in [(&pending, true), (&committed, false)] {
-        let mut story = start_with(&committed);
-        stands(&mut story, ServerId(4), &pending);
-        stands(&mut story, OTHER, theirs);
-        assert_eq!(
-            notification_to(&story, ServerId(1)).is_some_and(|vote| vote.leader == OTHER),
-            is_supported
-        );
+fn a_server_without_weight_shows_no_history() {
+    for (weight, shown) in [(1, z(1, 1)), (0, Zxid::ZERO)] {
+        let story = start_with(&format!("group.1=1:2:3\nweight.2={weight}\n{}", text(&[1, 2, 3], z(1, 0))));
+        assert_eq!(notification_to(&story, OTHER).map(|vote| vote.zxid), Some(shown));
     }
 }
 

@@ -137,16 +137,14 @@ impl World {
                 self.send(link, server, Message::Packet(Packet::Ping { zxid, touched }));
             }
             Effect::Touched { .. } | Effect::ConfigSeen { .. } => {}
-            Effect::Request { link, request } if self.servers[server].serving == Some(Service::Following) => {
+            Effect::Request { link, request } if self.is_learner(server) => {
                 if request.op == ForwardedRequest::SYNC {
                     let committed = self.servers[server].node.as_ref().expect("alive").committed();
                     self.promised_syncs.entry(link.0 as usize).or_default().push_back(committed);
                 }
                 follow_up.push(Event::Relay { link, packet: Packet::Request(request) });
             }
-            Effect::RevalidateAsked { link, session, timeout_ms }
-                if self.servers[server].serving == Some(Service::Following) =>
-            {
+            Effect::RevalidateAsked { link, session, timeout_ms } if self.is_learner(server) => {
                 follow_up.push(Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } });
             }
             Effect::Request { link, request } => self.take_request(server, link, &request, follow_up),
@@ -164,6 +162,11 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Whether it serves as one. A reconfig may have made a master of one that began as an observer.
+    fn is_learner(&self, server: usize) -> bool {
+        matches!(self.servers[server].serving, Some(Service::Following | Service::Observing))
     }
 
     /// A server holds that its history through `zxid` is committed.
