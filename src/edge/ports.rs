@@ -1,4 +1,4 @@
-//! The listeners of a running server, shared by the accept thread and whoever moves or closes them.
+//! The listeners of a running server, shared by the accept thread and the threads that move or close them.
 //!
 //! Shutting a listener down wakes the accept thread, which then looks here for its successor. The lock is held from before that
 //! until the successor is in place, so a listener that is found shut down here means that the server stops.

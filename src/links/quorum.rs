@@ -204,7 +204,7 @@ impl QuorumPort {
         Ok(())
     }
 
-    /// Connects to a leader, or to a master at `observer_port`; what was being dialled before is given up.
+    /// Connects to a leader, or to a master at `observer_port`; an earlier dial is cancelled.
     pub(super) fn dial(&mut self, leader: ServerId, observer_port: Option<u16>, context: &mut LinkContext) {
         self.dials_master = observer_port.is_some();
         if let Some((_, mut dial)) = self.dial.take() {

@@ -53,7 +53,7 @@ impl Reconfiguration {
             self.rules.apply(current, request).and_then(|next| match node.fixed_voter(&next) {
                 Some(id) => refused(
                     ErrorCode::RECONFIG_DISABLED,
-                    &format!("server {id} would stop voting: it lacks reconfigEnabled=true, or is a zkfast without reconfig"),
+                    &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
                 ),
                 None if node.has_synced_quorum(&next) => Ok(Ensemble { version: zxid.0, ..next }),
                 None => refused(

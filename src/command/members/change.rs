@@ -6,8 +6,14 @@ use super::{
     session::{EnsembleSession, POLL_INTERVAL},
 };
 use crate::{
-    command::{files::ToolError, table::print},
-    status::cluster::{Cluster, MemberStatus, State},
+    command::{
+        files::ToolError,
+        table::{print, printable},
+    },
+    status::{
+        cluster::{Cluster, MemberStatus, State},
+        version,
+    },
 };
 use std::{
     thread,
@@ -51,6 +57,15 @@ pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result
         return Err(unchanged(
             "the voters that are up would be no quorum. Start those that are down, or remove them first",
         ));
+    }
+    let own_version = version::FULL.split(',').next().unwrap_or_default();
+    if let Some((id, version)) =
+        plan::voter_of_other_build(&change.before, &after, own_version).filter(|_| !options.force)
+    {
+        return Err(unchanged(&format!(
+            "server {id} runs another build of zkfast, {}. One without reconfig would stop voting. Finish the upgrade first, or add --force",
+            printable(version)
+        )));
     }
     if options.dry_run {
         print("Dry run: nothing was changed.\n");

@@ -8,6 +8,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use zkfast_wire::{Ensemble, ErrorCode, ServerId, ensemble::Member, request::ReconfigRequest};
+use zkfast_zab::counts_alike;
 
 pub(super) const STANDALONE: &str = "It is standalone. To grow from one server, restart it with its own server line, a myid, \
                                      standaloneEnabled=false and reconfigEnabled=true";
@@ -193,6 +194,23 @@ pub(super) fn not_caught_up(member: &MemberStatus, zxid: u64) -> Option<String> 
     }
 }
 
+/// A voter that may not follow a change of the voters, and its version: a zkfast of another build than the leader's and `own_version`.
+/// The first releases cannot, and look like Apache's server to their leader.
+pub(super) fn voter_of_other_build<'a>(
+    before: &Cluster,
+    after: &'a Cluster,
+    own_version: &str,
+) -> Option<(ServerId, &'a str)> {
+    if counts_alike(&before.ensemble, &after.ensemble) {
+        return None;
+    }
+    let leaders = before.leader().and_then(MemberStatus::serving).map(|serving| &*serving.version);
+    let voters = after.members.iter().filter(|member| !member.target.is_observer);
+    voters.filter_map(|member| Some((member.target.id, &*member.serving()?.version))).find(|(_, version)| {
+        version.contains("-zkfast-") && *version != own_version && Some(*version) != leaders
+    })
+}
+
 /// Whether the voters of `after` could be a quorum, if all that cannot be asked are up.
 pub(super) fn may_have_quorum(after: &Cluster) -> bool {
     let may_be_up =
@@ -352,5 +370,51 @@ mod tests {
         check("observer", 0x2_0000_0002, Some("it is 7 transactions behind"));
         check("standalone", 0x3_0000_0000, Some("its mode is standalone"));
         check("leader", 0x3_0000_0000, Some("its mode is leader"));
+    }
+
+    /// Danger: voters of a release without reconfig stop voting after the change, and the failure tolerance is less than it seems.
+    #[test]
+    fn a_voter_of_another_build_is_found() {
+        let (apache, own, leaders, old) =
+            ("3.8.0-x", "3.9.5-zkfast-own", "3.9.5-zkfast-new", "3.9.5-zkfast-old");
+        let cluster = |ensemble: Ensemble, versions: [&str; 3]| {
+            let status = |(member, version): (&Member, &str)| {
+                let mode = if member.id.0 == 1 { "leader" } else { "follower" }.to_owned();
+                let serving = Serving {
+                    mode,
+                    version: version.to_owned(),
+                    zxid: 0,
+                    clients: 0,
+                    outstanding: 0,
+                    znodes: 0,
+                };
+                let target = Target {
+                    id: member.id,
+                    host: String::new(),
+                    is_observer: member.observer,
+                    address: None,
+                    is_tls: false,
+                };
+                MemberStatus { target, state: State::Serving(serving) }
+            };
+            Cluster { members: ensemble.members.iter().zip(versions).map(status).collect(), ensemble }
+        };
+        let (promoted, moved) = ("3=[::1]:1:2:participant;3", "2=b:5:6;3");
+        for (line, versions, expected) in [
+            (promoted, [leaders, old, leaders], Some(2)),
+            (promoted, [apache, own, old], Some(3)),
+            (promoted, [leaders, apache, leaders], None),
+            (moved, [leaders, old, old], None),
+        ] {
+            let (before, after) = (
+                cluster(Ensemble::parse(THREE).unwrap(), versions),
+                cluster(added(&[line]).unwrap(), versions),
+            );
+            assert_eq!(
+                voter_of_other_build(&before, &after, own).map(|(id, _)| id.0),
+                expected,
+                "{versions:?}"
+            );
+        }
     }
 }

@@ -32,7 +32,7 @@ impl Leading {
         self.is_established() && Quorum::new(ensemble).is_ok_and(|quorum| quorum.is_met_by(is_synced))
     }
 
-    /// A voter of `ensemble` that would abstain after the change: a zkfast learner without `reconfigEnabled`, or of a version without it.
+    /// A voter of `ensemble` that would abstain after the change: a zkfast learner without `reconfigEnabled`.
     /// Only a leader that records moves is told.
     pub(crate) fn fixed_voter(&self, member: &Replica, ensemble: &Ensemble) -> Option<ServerId> {
         if !member.extensions.keeps_connections || counts_alike(member.members.committed(), ensemble) {
