@@ -33,8 +33,10 @@ const REPLACED: &str = "before-restore";
 /// The epoch of `first` has fewer zxids left than there are sessions.
 pub(crate) fn end_sessions(tree: &mut Tree, first: Zxid) -> Result<(), String> {
     tree.set_last_applied(first);
-    // The members that it had must not win over those of the server's configuration.
-    tree.set_config("", Zxid::ZERO, 0);
+    // The members that a reconfig has made must not win over those of the server's configuration.
+    if tree.members().is_some_and(|members| Zxid(members.version).counter() != 0) {
+        tree.set_config("", Zxid::ZERO, 0);
+    }
     let mut sessions: Vec<SessionId> = tree.sessions().iter().map(|(session, _)| session).collect();
     sessions.sort_unstable();
     for session in sessions {

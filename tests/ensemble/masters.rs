@@ -77,7 +77,7 @@ fn observers_go_on_when_their_master_or_the_leader_is_killed() {
     assert_ne!(master, leader);
     cluster.kill(master);
     await_master(&cluster, 3 - leader - master);
-    assert_eq!(number(&cluster, leader, "zk_learners"), Some(1));
+    await_that("the leader has no observer", || number(&cluster, leader, "zk_learners") == Some(1));
     load.await_writes(200);
     cluster.launch(master);
     cluster.await_all();
