@@ -182,6 +182,7 @@ fn a_stalled_client_core_of_a_follower_costs_little_memory_and_no_truth() {
         }
     });
     let grown = server.resident_kib().saturating_sub(before) / 1_024;
+    server.await_log(&["has not run for "]);
     let (stalled_ms, kept) = given_up(&cluster.log_text(follower)).expect("it is given up");
     println!(
         "{WRITES} writes in {:.1?}: the follower has grown by {grown} MiB; the core was given up after {stalled_ms} ms, for {kept} MiB",

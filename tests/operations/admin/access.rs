@@ -222,7 +222,7 @@ fn a_misspelt_password_stays_secret() {
     server.await_log(&["AdminServer: http"]);
     let log = server.log_text();
     assert!(log.contains("Did you mean ssl.keyStore.password?"), "{log}");
-    let answers = ["icfg", "sysp"].map(|name| command(admin_address(&log), name).to_string());
+    let answers = ["icfg", "sysp"].map(|name| command(admin_address(&server), name).to_string());
     for text in answers.iter().chain([&log]) {
         assert!(!text.contains("hunter2"), "{text}");
     }

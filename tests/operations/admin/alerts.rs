@@ -89,7 +89,7 @@ fn ensemble(observers: usize, sync_limit_ticks: u32) -> (Cluster, Vec<SocketAddr
 fn admin_addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     let address = |index| {
         cluster.server(index).await_log(&["looking for a leader; clients on"]);
-        admin_address(&cluster.log_text(index))
+        admin_address(cluster.server(index))
     };
     (0..cluster.size()).map(address).collect()
 }
@@ -156,8 +156,7 @@ fn follower_frozen() -> Option<Vec<Step>> {
 fn start_with(home: &std::path::Path, settings: Settings) -> (Server, SocketAddr) {
     let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).collect();
     let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..settings });
-    server.await_log(&["AdminServer: http"]);
-    let address = admin_address(&server.log_text());
+    let address = admin_address(&server);
     (server, address)
 }
 
@@ -276,8 +275,7 @@ fn certificate_lasts(days: u32) -> Option<Vec<Step>> {
     );
     let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).chain([tls]).collect();
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
-    server.await_log(&["AdminServer: http"]);
-    around(&[admin_address(&server.log_text())], || ())
+    around(&[admin_address(&server)], || ())
 }
 
 fn few_files_left() -> Option<Vec<Step>> {
@@ -364,7 +362,7 @@ fn a_diverged_member_says_so() {
     fs::write(&record, "").expect("a file");
     cluster.launch(0);
     cluster.server(0).await_log(&["looking for a leader; clients on"]);
-    let address = admin_address(&cluster.log_text(0));
+    let address = admin_address(cluster.server(0));
     await_sample(address, "diverged", |value| value == 1.0);
 
     let config = cluster.home(0).join(format!("zoo-{}.cfg", cluster.server(0).address.port()));

@@ -83,8 +83,7 @@ fn settings(port: u16) -> Settings {
 fn a_snapshot_is_the_state_of_another_server() {
     let (home, other_home) = (support::directory(), support::directory());
     let server = Server::start(Kind::Zkfast, home.path(), &settings(0));
-    server.await_log(&["AdminServer: http://"]);
-    let address = admin_address(&server.log_text());
+    let address = admin_address(&server);
     let mut client = server.client(10_000);
     fill(&mut client);
     for (more, status) in
@@ -170,8 +169,7 @@ fn an_ensemble_is_restored_by_hand() {
     let mut client = server.client(10_000);
     fill(&mut client);
     client.delete("/app/lock", -1).expect("no lock");
-    server.await_log(&["AdminServer: http://"]);
-    let taken = snapshot(admin_address(&server.log_text()), OWNER);
+    let taken = snapshot(admin_address(&server), OWNER);
     let zxid = taken.header("last_zxid").and_then(|text| text.strip_prefix("0x")).expect("hexadecimal");
     let shape = Shape { lines: LINES.map(str::to_owned).into(), ..Shape::default() };
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
@@ -188,10 +186,10 @@ fn an_ensemble_is_restored_by_hand() {
             Some(b"other".to_vec())
         );
     }
-    let refused = restore(admin_address(&cluster.log_text(0)), OWNER, &taken.body);
+    let refused = restore(admin_address(cluster.server(0)), OWNER, &taken.body);
     assert_eq!(refused.status, 503, "{}", refused.text());
     let (status, _, text) = ask(
-        admin_address(&cluster.log_text(0)),
+        admin_address(cluster.server(0)),
         "GET /commands/snap?streaming=false HTTP/1.1\r\nAuthorization: digest ann:secret\r\nHost: a\r\nConnection: close\r\n\r\n",
     );
     assert!(status == 200 && text.contains("\"command\": \"snapshot\""), "{text}");
@@ -283,14 +281,14 @@ fn an_abandoned_restore_is_finished_or_changes_nothing() {
         server.four_letter("srvr").is_some_and(|text| text.contains("Zxid: 0x10000000"))
     });
     server.client(10_000).create("/after", b"", 0).expect("a node");
+    for deed in ["Wrote snapshot", "Restored snapshot"] {
+        server.await_log(&[deed, "ann from 127.0.0.1"]);
+    }
     let log = server.log_text();
     server.stop();
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     assert!(server.client(10_000).exists("/after", false).is_ok());
 
-    for deed in ["Wrote snapshot", "Restored snapshot"] {
-        assert!(log.lines().any(|line| line.contains(deed) && line.contains("ann from 127.0.0.1")), "{log}");
-    }
     let audit = fs::read_to_string(home.path().join("data/zookeeper_audit.log")).expect("an audit log");
     for (user, operation, result) in [
         ("ann", "snapshot", "success"),

@@ -183,7 +183,7 @@ fn a_follower_shows_the_ensemble_in_a_browser() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let other = 3 - leader - follower;
     cluster.server(follower).await_log(&["looking for a leader; clients on"]);
-    let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(follower))));
+    let mut browser = Browser::open(&format!("http://{}/", admin_address(cluster.server(follower))));
     let states = |browser: &mut Browser| {
         browser.run("[...document.querySelectorAll('#members .badge')].map((it) => it.innerText)")
     };
@@ -288,7 +288,7 @@ fn an_operator_finds_his_way_in_a_browser() {
         client.create(path, br#"{"<b>":"<img src=x onerror=alert(2)>"}"#, 0).expect("a node");
     }
     create_many(&mut client, "/many", 100_000);
-    let mut browser = Browser::open(&format!("http://{}/", admin_address(&cluster.log_text(leader))));
+    let mut browser = Browser::open(&format!("http://{}/", admin_address(cluster.server(leader))));
     browser.see("3 of 3 serving");
     browser.see("Requests a second");
 
@@ -361,7 +361,7 @@ fn an_operator_finds_his_way_in_a_browser() {
     browser.run("location.hash = '#/tree?path=/own'");
     browser.see("The ACL does not let you read this");
 
-    assert_eq!(edit(admin_address(&cluster.log_text(follower)), "do=create&path=/forwarded", CONSOLE), 200);
+    assert_eq!(edit(admin_address(cluster.server(follower)), "do=create&path=/forwarded", CONSOLE), 200);
     cluster.kill(follower);
     browser.run("location.hash = '#/'");
     browser.see("not connected");

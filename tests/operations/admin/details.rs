@@ -95,7 +95,7 @@ fn writes_say_stage_by_stage_what_they_waited_for() {
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let told = |index, name: &str| {
-        command(admin_address(&cluster.log_text(index)), "monitor")[name].as_u64().expect("a number")
+        command(admin_address(cluster.server(index)), "monitor")[name].as_u64().expect("a number")
     };
     let freeze = |is_frozen| {
         (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))

@@ -31,8 +31,7 @@ const LINES: [&str; 2] = ["admin.enableServer=true", "admin.serverPort=0"];
 fn start(home: &std::path::Path, lines: &[&str]) -> (Server, SocketAddr) {
     let lines = LINES.iter().chain(lines).map(|line| (*line).to_owned()).collect();
     let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..Settings::default() });
-    server.await_log(&["AdminServer: http"]);
-    let address = admin_address(&server.log_text());
+    let address = admin_address(&server);
     (server, address)
 }
 
@@ -46,8 +45,10 @@ fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// The address behind `AdminServer: http://` or `https://` in a server's log.
-fn admin_address(log: &str) -> SocketAddr {
-    let (_, behind) = log.rsplit_once("AdminServer: http").unwrap_or_else(|| panic!("no AdminServer\n{log}"));
+fn admin_address(server: &Server) -> SocketAddr {
+    server.await_log(&["AdminServer: http"]);
+    let log = server.log_text();
+    let (_, behind) = log.rsplit_once("AdminServer: http").expect("awaited");
     behind.split('/').nth(2).and_then(|address| address.parse().ok()).expect("an address")
 }
 
@@ -237,7 +238,7 @@ fn members_answer_with_apache_s_fields() {
     let mut at_observer = cluster.server(3).client(10_000);
     at_observer.exists("/lock", true).expect("the node");
     for (role, index) in [("leader", leader), ("follower", follower), ("observer", 3)] {
-        let address = admin_address(&cluster.log_text(index));
+        let address = admin_address(cluster.server(index));
         compare(role, address);
         let told = command(address, "leader");
         assert_eq!(
@@ -257,7 +258,7 @@ fn members_answer_with_apache_s_fields() {
     // Who follows is written down once a tick.
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let observers = command(admin_address(&cluster.log_text(leader)), "observers");
+        let observers = command(admin_address(cluster.server(leader)), "observers");
         if observers["observers"][0]["sid"] == 4 {
             break;
         }
@@ -275,13 +276,8 @@ fn probes_tell_whether_it_lives_and_whether_it_serves() {
         Shape { lines: LINES.map(str::to_owned).into(), ..Shape::default() },
     );
     cluster.launch(0);
-    let deadline = Instant::now() + DEADLINE;
-    while !cluster.log_text(0).contains("looking for a leader; clients on") {
-        assert!(Instant::now() < deadline, "{}", cluster.log_text(0));
-        // Polled.
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let address = admin_address(&cluster.log_text(0));
+    cluster.server(0).await_log(&["looking for a leader; clients on"]);
+    let address = admin_address(cluster.server(0));
     assert_eq!(get(address, "/livez").0, 200);
     let (status, _, reason) = get(address, "/readyz");
     assert_eq!(
@@ -305,7 +301,7 @@ fn silent_and_wrong_clients_hold_nobody_up() {
         LINES.iter().chain(&["admin.idleTimeout=500", "admin.commandURL=/zk"]).map(|line| (*line).to_owned());
     let settings = Settings { lines: lines.collect(), ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let address = admin_address(&server.log_text());
+    let address = admin_address(&server);
     let mut silent: Vec<TcpStream> =
         (0..300).map(|_| TcpStream::connect(address).expect("a connection")).collect();
     silent
@@ -344,6 +340,6 @@ fn a_port_that_is_taken_keeps_no_client_away() {
     let home = support::directory();
     let lines = vec!["admin.enableServer=true".to_owned(), format!("admin.serverPort={port}")];
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
-    let log = server.log_text();
-    assert!(log.contains(&format!("no AdminServer, because 127.0.0.1:{port}: ")), "{log}");
+    server.await_log(&[&format!("no AdminServer, because 127.0.0.1:{port}: ")]);
+    server.client(10_000).create("/a", b"", 0).expect("it serves");
 }

@@ -105,7 +105,7 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     let lines = lines.map(|line| (*line).to_owned()).collect();
     let mut cluster =
         Cluster::start(&[Kind::Zkfast; 3], Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() });
-    let targets = [0, 1, 2].map(|index| admin_address(&cluster.log_text(index)).to_string());
+    let targets = [0, 1, 2].map(|index| admin_address(cluster.server(index)).to_string());
     let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
     let rules = if seconds.is_some() { rules } else { rules.replace("for: 1m", "for: 1s") };
     let home = support::directory();

@@ -64,6 +64,7 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
         let home = support::directory();
         let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(cores, words));
         server.client(5_000).create("/a", b"", 0).expect("it serves");
+        server.await_log(&[&format!("{cores} cores "), "CPU"]);
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads");
         let masks = threads.map(|thread| {
             let status =

@@ -83,6 +83,7 @@ fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
         Settings { cores: 64, launcher: launcher.map(str::to_owned).to_vec(), ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     server.client(5_000).create("/a", b"", 0).expect("it serves");
+    server.await_log(&["--cores 64: started with"]);
     let said = server.log_text().lines().filter(|line| line.contains("--cores 64: started with")).count();
     assert_eq!(said, 1, "{}", server.log_text());
 }
@@ -201,7 +202,7 @@ fn a_bad_zoo_cfg_is_refused_and_an_unknown_key_is_named() {
 
     let settings = Settings { lines: vec!["nonsense.of.mine=1".into()], ..Settings::default() };
     let running = Server::start(Kind::Zkfast, home.path(), &settings);
-    assert!(running.log_text().contains("nonsense.of.mine"), "{}", running.log_text());
+    running.await_log(&["nonsense.of.mine"]);
     let status = running.stop();
     assert_eq!(status.code(), Some(0), "within {DEADLINE:?}");
 }
