@@ -188,3 +188,20 @@ fn contents(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     Ok(paths)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: the members of the ensemble that made a backup take over the one that is restored from it.
+    #[test]
+    fn a_restore_forgets_the_members_that_a_reconfig_has_made() {
+        for (version, is_kept) in [(0x1_0000_0000, true), (0x1_0000_0007, false)] {
+            let mut tree = Tree::new(Default::default());
+            tree.set_last_applied(Zxid(0x1_0000_0009));
+            tree.set_config(&format!("server.1=a:1:2:participant\nversion={version:x}"), Zxid(version), 0);
+            end_sessions(&mut tree, Zxid(0x2_0000_0000)).unwrap();
+            assert_eq!(tree.members().is_some(), is_kept, "version {version:x}");
+        }
+    }
+}
