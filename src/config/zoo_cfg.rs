@@ -664,7 +664,11 @@ fn read_ensemble(set: &Settings, standalone_enabled: bool) -> Result<Ensemble, C
             set.error(
                 "dynamicConfigFile",
                 format!("cannot read the dynamic configuration file {dynamic}: {error}"),
-                "Check the path and its permissions.",
+                if is_misread(dynamic) {
+                    "zoo.cfg is ISO 8859-1, not UTF-8: write the letters outside ASCII in this path as \\uXXXX."
+                } else {
+                    "Check the path and its permissions."
+                },
             )
         })?;
         let properties = properties::parse(&bytes).map_err(|malformed| {

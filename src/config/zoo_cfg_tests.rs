@@ -250,6 +250,9 @@ fn members_may_stand_in_a_dynamic_file_and_only_there() {
         )
     };
     assert!(parse(&text("")).expect_err("no file").to_string().contains("zoo.cfg:4: cannot read"));
+    // As Apache writes it in a directory with such a name.
+    let in_utf_8 = parse("dataDir=/d\ndynamicConfigFile=/zürich/zoo.cfg.dynamic.1\n").expect_err("misread");
+    assert!(in_utf_8.to_string().contains("not UTF-8"), "{in_utf_8}");
     fs::write(&dynamic, "server.1=a:1:2\nserver.2=b:1:2\n").expect("dynamic file");
     let cfg = parse(&text("")).expect("good");
     assert_eq!((cfg.ensemble.members.len(), cfg.ensemble.version), (2, 0x1_0000_001a));
