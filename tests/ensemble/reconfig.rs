@@ -282,6 +282,25 @@ fn codes_replies_and_files_are_apaches() {
     );
 }
 
+/// Danger: a full list without client ports is accepted, and the servers, whose zoo.cfg has none either, cannot start again.
+#[test]
+fn a_line_that_loses_its_client_port_leaves_it_in_zoo_cfg() {
+    let mut cluster = start(&[Kind::Zkfast; 3], 3, shape());
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let with_ports = lines(&cluster, &[0, 1, 2]);
+    let without_ports: Vec<&str> = with_ports.split(',').filter_map(|line| line.split(';').next()).collect();
+    let mut client = cluster.server(leader).client(TIMEOUT_MS);
+    for members in [with_ports.clone(), without_ports.join(","), with_ports] {
+        client.call(OpCode::Reconfig, &body("", "", &members, -1)).expect("a change");
+        let zoo_cfg = || fs::read_to_string(cluster.zoo_cfg(follower)).expect("zoo.cfg");
+        await_that("its files are new", || zoo_cfg().contains(&format!(".dynamic.{:x}", client.last_zxid.0)));
+        assert_eq!(zoo_cfg().contains("clientPort="), !members.contains(';'), "{}", zoo_cfg());
+        cluster.stop(follower);
+        cluster.relaunch(follower);
+        cluster.await_all();
+    }
+}
+
 /// Whether these servers go without a leader for longer than an election and its retries take.
 fn stay_without_leader(cluster: &Cluster, servers: &[usize]) {
     let modes = || servers.iter().filter_map(|index| cluster.server(*index).mode()).collect::<Vec<_>>();

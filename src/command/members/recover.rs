@@ -316,7 +316,7 @@ fn write(
         return Ok(());
     }
     if is_dynamic {
-        files.write_committed(alone).map_err(failed)?;
+        files.write_committed(alone, None).map_err(failed)?;
     } else {
         text.set_members(alone);
         files.write_zoo_cfg(&text.0).map_err(failed)?;

@@ -42,24 +42,25 @@ pub(super) fn listener(
 struct FileKeeper {
     files: MemberFiles,
     me: ServerId,
-    /// The version that the files have.
-    version: i64,
+    /// What the files have.
+    written: Ensemble,
     /// The last write failed.
     is_failing: bool,
 }
 
 impl FileKeeper {
-    const fn new(files: MemberFiles, at_start: &Ensemble, me: ServerId) -> Self {
-        Self { files, me, version: at_start.version, is_failing: false }
+    fn new(files: MemberFiles, at_start: &Ensemble, me: ServerId) -> Self {
+        Self { files, me, written: at_start.clone(), is_failing: false }
     }
 
     fn follow(&mut self, StoredMembers { committed, pending, .. }: &StoredMembers) {
         // A server that is about to join keeps its own lines, without which it could not start again.
-        let is_joining = self.version == 0 && committed.member(self.me).is_none();
-        let is_due = committed.version > self.version && !is_joining;
-        let written = if is_due { self.files.write_committed(committed) } else { Ok(()) };
+        let is_joining = self.written.version == 0 && committed.member(self.me).is_none();
+        let is_due = committed.version > self.written.version && !is_joining;
+        let old_client = self.written.member(self.me).and_then(|own| own.client.as_ref());
+        let written = if is_due { self.files.write_committed(committed, old_client) } else { Ok(()) };
         if is_due && written.is_ok() {
-            self.version = committed.version;
+            self.written = committed.clone();
         }
         let outcome = written.and_then(|()| self.files.write_pending(pending.as_ref()));
         if let Some(error) = outcome.as_ref().err().filter(|_| !self.is_failing) {

@@ -11,7 +11,7 @@
 //! Each file is written beside its name and renamed. A start that finds the files older than the data does the steps again. Unlike
 //! Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
-use super::{Ensemble, is_member_key};
+use super::{Ensemble, HostPort, is_member_key};
 use crate::config::properties;
 use std::{
     fs,
@@ -67,23 +67,30 @@ impl MemberFiles {
         }
     }
 
-    /// Writes the dynamic file of this version, and makes `zoo.cfg` name it.
+    /// Writes the dynamic file of this version, and makes `zoo.cfg` name it. `old_client` is the client address in this server's
+    /// line before the change: if the new line has none, it moves to `zoo.cfg`, so that the server can start again.
     ///
     /// # Errors
     /// What the system says, with the file's name. The files are then those of an older version.
-    pub fn write_committed(&self, committed: &Ensemble) -> io::Result<()> {
+    pub fn write_committed(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
         let original = fs::read(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
         let dynamic = self.path(&format!(".dynamic.{:x}", committed.version));
         self.replace(&dynamic, sorted_lines(committed, false).as_bytes())?;
 
-        let has_client_port = committed.member(self.me).is_some_and(|own| own.client.is_some());
+        let own = committed.member(self.me);
+        let has_client_port = own.is_some_and(|own| own.client.is_some());
+        let moved = old_client.filter(|_| own.is_some() && !has_client_port);
         let mut is_first = true;
-        let rest = properties::without(&original, |key| {
+        let mut rest = properties::without(&original, |key| {
             is_first &= key != "dynamicConfigFile";
             is_member_key(key)
                 || matches!(key, "dynamicConfigFile" | "peerType")
-                || has_client_port && matches!(key, "clientPort" | "clientPortAddress")
+                || (has_client_port || moved.is_some()) && matches!(key, "clientPort" | "clientPortAddress")
         });
+        if let Some(HostPort { host, port }) = moved {
+            let host = properties::escaped(host);
+            rest.extend(format!("clientPort={port}\nclientPortAddress={host}\n").bytes());
+        }
         if is_first {
             self.replace(&self.path(".bak"), &original)?;
         }
@@ -154,7 +161,7 @@ mod tests {
             assert_eq!(fs::read_to_string(path(".dynamic.next")).unwrap(), format!("{LINES}\nversion=a"));
             assert_eq!(files.read_pending(), Some(version(0xa)));
             for number in [0xa, 0xb] {
-                files.write_committed(&version(number)).unwrap();
+                files.write_committed(&version(number), None).unwrap();
                 files.write_pending(None).unwrap();
                 assert_eq!(fs::read_to_string(path(&format!(".dynamic.{number:x}"))).unwrap(), LINES);
                 let cfg = ZooCfg::read(&path(""), &JavaFlags::default(), None).unwrap();
@@ -185,11 +192,11 @@ mod tests {
             fs::create_dir(&obstacle).unwrap();
             let files = MemberFiles::new(&zoo_cfg, ServerId(1));
             let found = || ZooCfg::read(&zoo_cfg, &JavaFlags::default(), None).unwrap().ensemble;
-            assert!(files.write_committed(&version(0xb)).unwrap_err().to_string().contains("zoo.cfg"));
+            assert!(files.write_committed(&version(0xb), None).unwrap_err().to_string().contains("zoo.cfg"));
             assert_eq!(found(), version(0));
             fs::remove_dir(&obstacle).unwrap();
             fs::write(&obstacle, "half of it").unwrap();
-            files.write_committed(&version(0xb)).unwrap();
+            files.write_committed(&version(0xb), None).unwrap();
             assert_eq!(found(), version(0xb));
         }
     }
