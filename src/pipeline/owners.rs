@@ -185,8 +185,8 @@ impl<F: LogDisk> Owners<F> {
         }
     }
 
-    /// The same where the client has come to an observer of this server.
-    pub(super) fn leave_for_observer(&mut self, session: SessionId) {
+    /// The same where the client has come to another server.
+    pub(super) fn close_left_connection(&mut self, session: SessionId) {
         if let Some(earlier) = self.sessions.leave_any(session) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
         }

@@ -216,6 +216,12 @@ impl SessionTable {
         }
     }
 
+    /// Whether the session has a connection here, and has moved to another server. Nearly always none has.
+    #[inline]
+    pub(super) fn has_moved(&self, session: SessionId) -> bool {
+        !self.moved.is_empty() && self.moved.contains_key(&session)
+    }
+
     /// The log records a later move to this server.
     pub(super) fn moved_here(&mut self, session: SessionId) {
         self.moved.remove(&session);

@@ -161,6 +161,10 @@ fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
             await_master(&cluster, 0);
             let mut bystander = cluster.server(old).client(TIMEOUT_MS);
             let mut first = cluster.server(old).client(TIMEOUT_MS);
+            if !can_refuse {
+                // Without move records only their request numbers tell the two writes apart.
+                sync(&mut first);
+            }
             let mut second = cluster.resume(new, &first.ticket()).expect("the same session");
             second.set("/value", b"new", -1).expect("it writes here now");
             first.submit(OpCode::SetData, &client::set("/value", Some(b"old"), -1));

@@ -93,6 +93,11 @@ impl Forwarded {
         Some(claimed)
     }
 
+    /// Whether the transaction looks like the answer to one of the requests.
+    pub(super) fn has_match(&self, header: &TxnHeader) -> bool {
+        self.place_of(header).is_some()
+    }
+
     fn place_of(&self, header: &TxnHeader) -> Option<usize> {
         self.requests.iter().position(|asked| asked.as_ref().is_some_and(|question| question.became(header)))
     }

@@ -185,6 +185,9 @@ impl LearnerRole {
         if says_moved(&applied.answer) {
             return self.claim_refused(owners, header, has_leader);
         }
+        if owners.sessions.has_moved(header.session) && self.close_if_ambiguous(owners, header) {
+            return None;
+        }
         if let Some(question) = self.forwarded.claim(header) {
             return answered_by(owners, &question, header);
         }
@@ -194,7 +197,24 @@ impl LearnerRole {
         answered_by(owners, &self.forwarded.claim_later(header)?, header)
     }
 
-    /// The same where the leader refused a request because its session lives on another server than the request came from (S12).
+    /// Closes the connection that a session has left, if one of its requests has the number of this transaction. Returns whether it did.
+    ///
+    /// The client may have used that number again on its new connection. It would then be told here that a write has succeeded which the
+    /// leader is about to refuse.
+    #[cold]
+    fn close_if_ambiguous<F: LogDisk>(&mut self, owners: &mut Owners<F>, header: &TxnHeader) -> bool {
+        // Any server may close a session.
+        if header.kind == OpCode::CloseSession || !self.forwarded.has_match(header) {
+            return false;
+        }
+        // If it is that request's transaction after all, no refusal will follow.
+        self.forwarded.claim(header);
+        owners.push_batch();
+        owners.close_left_connection(header.session);
+        true
+    }
+
+    /// The same as [`Self::claim`] where the leader refused a request because its session lives on another server than the request came from (S12).
     #[cold]
     fn claim_refused<F: LogDisk>(
         &mut self,

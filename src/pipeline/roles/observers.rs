@@ -122,7 +122,7 @@ impl ObserversClients {
         session: SessionId,
         timeout_ms: i32,
     ) {
-        owners.leave_for_observer(session);
+        owners.close_left_connection(session);
         forwarded.forget_touch(session);
         self.has_served = true;
         self.own(owners, session, Owner::Learner(link), timeout_ms);

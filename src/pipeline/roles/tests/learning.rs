@@ -203,6 +203,33 @@ fn what_is_done_for_another_server_passes_nobody_over() {
     assert!(forwarded(&mut fixture.pipeline.role).is_empty());
 }
 
+/// S12. Danger: a client writes on both its connections with one request number. The old one is told of the new one's success.
+#[test]
+fn a_connection_that_was_left_gets_no_answer_of_the_new_one() {
+    let elsewhere = i32::MIN + 2;
+    for is_oldest in [true, false] {
+        let (mut fixture, mut clients) = two_clients();
+        if !is_oldest {
+            clients.reverse();
+        }
+        let [(moved, moved_asker), (other, other_asker)] = clients;
+        let pipeline = &mut fixture.pipeline;
+        let mut apply = |session, cxid, answer| {
+            claim(&mut pipeline.role, &mut pipeline.owners, &applied(session, cxid, answer))
+        };
+        assert_eq!(apply(moved, elsewhere, MOVED), None);
+        assert_eq!(apply(moved, 1, Answer::Empty), None, "it may be the other connection's");
+        assert_eq!(apply(other, 1, Answer::Empty), Some(other_asker));
+        apply(moved, 1, MOVED);
+        assert!(forwarded(&mut pipeline.role).is_empty());
+        let deliveries = fixture.take_deliveries();
+        assert!(
+            matches!(&deliveries[..], [Delivery::Close { connection, .. }] if *connection == moved_asker.connection),
+            "{deliveries:?}"
+        );
+    }
+}
+
 /// Danger: the client has gone away, and the leader is asked for each of its requests.
 #[test]
 fn who_is_gone_is_not_asked_for() {
