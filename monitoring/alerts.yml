@@ -1,4 +1,5 @@
-# Alert rules for Prometheus. The job is called zookeeper here, as it often is; docs/monitoring.md says what each number means.
+# Alert rules for Prometheus. The job must be named zookeeper. docs/reference/metrics.md describes the metrics.
+# Each runbook_url is relative to the repository, or to /usr/share/doc/zkfast. For clickable links, prefix the URL of your copy.
 groups:
   - name: zookeeper
     rules:
@@ -7,7 +8,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} cannot be scraped"
+          runbook_url: "docs/runbooks.md#a-server-is-down"
           description: "An ensemble serves as long as more than half of its voters run."
 
       - alert: ZooKeeperNoLeader
@@ -15,7 +17,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No server leads: nothing can be written"
+          summary: "The ensemble has no leader and accepts no writes"
+          runbook_url: "docs/runbooks.md#there-is-no-leader"
 
       - alert: ZooKeeperFrequentLeaderChanges
         # A rolling restart of three servers changes the leader up to three times.
@@ -23,13 +26,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value }} new leaders in 15 minutes: check the disks, the network and the CPUs"
+          runbook_url: "docs/runbooks.md#the-leader-changes-often"
 
       - alert: ZooKeeperFollowerMissing
         expr: synced_followers{job="zookeeper"} < quorum_size{job="zookeeper"} - 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} followers are in step with {{ $labels.instance }}, fewer than there should be"
+          summary: "Only {{ $value }} followers are in sync with the leader {{ $labels.instance }}"
+          runbook_url: "docs/runbooks.md#a-follower-is-missing-or-behind"
 
       - alert: ZooKeeperFollowerBehind
         expr: learner_transactions_behind{job="zookeeper"} > 10000
@@ -37,6 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Server {{ $labels.key }} is {{ $value }} transactions behind"
+          runbook_url: "docs/runbooks.md#a-follower-is-missing-or-behind"
 
       - alert: ZooKeeperDiskSpaceLow
         # Less than a tenth, and less than 10 GiB.
@@ -45,12 +51,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.key }} directory of {{ $labels.instance }} has {{ $value | humanize1024 }}B of free space left"
+          runbook_url: "docs/runbooks.md#the-disk-is-full-or-nearly-full"
 
       - alert: ZooKeeperDiskFull
         expr: log_space_low{job="zookeeper"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: writes are refused"
+          runbook_url: "docs/runbooks.md#the-disk-is-full-or-nearly-full"
 
       - alert: ZooKeeperMemoryNearLimit
         expr: memory_tree_bytes{job="zookeeper"} > 0.8 * (memory_tree_limit_bytes{job="zookeeper"} > 0) or memory_used_bytes{job="zookeeper"} > 0.75 * (memory_limit_bytes{job="zookeeper"} > 0)
@@ -58,44 +66,51 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is close to its memory limit: delete znodes or raise the limit, before writes are refused"
+          runbook_url: "docs/runbooks.md#memory-is-near-or-at-the-limit"
 
       - alert: ZooKeeperMemoryFull
         expr: memory_low{job="zookeeper"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has reached a memory limit: writes that grow the tree are refused"
+          runbook_url: "docs/runbooks.md#memory-is-near-or-at-the-limit"
 
       - alert: ZooKeeperSlowDisk
         expr: increase(fsync_threshold_exceed_count{job="zookeeper"}[10m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes longer than fsync.warningthresholdms, again and again"
+          summary: "More than 3 log flushes on {{ $labels.instance }} exceeded fsync.warningthresholdms in 10 minutes"
+          runbook_url: "docs/runbooks.md#the-disk-is-slow"
 
       - alert: ZooKeeperSlowRequests
         expr: rate(request_threshold_exceed_count{job="zookeeper"}[5m]) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers requests late: its log says what they waited for"
+          summary: "{{ $labels.instance }} has slow requests: its log shows the time of each stage"
+          runbook_url: "docs/runbooks.md#requests-are-slow"
 
       - alert: ZooKeeperSnapshotsFail
         expr: increase(snapshot_error_count{job="zookeeper"}[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot write snapshots: its log grows until it can"
+          summary: "{{ $labels.instance }} cannot write snapshots: its transaction log keeps growing"
+          runbook_url: "docs/runbooks.md#snapshots-fail"
 
       - alert: ZooKeeperDataDiffer
         # The second part is for Apache's servers, which do not have data_differs.
         expr: data_differs{job="zookeeper"} > 0 or (digest_mismatches_count{job="zookeeper"} > 0 unless data_differs{job="zookeeper"})
         labels: {severity: critical}
         annotations:
-          summary: "The data of {{ $labels.instance }} differ from those of another server"
+          summary: "The data of {{ $labels.instance }} differs from that of another server"
+          runbook_url: "docs/runbooks.md#data-differs"
 
       - alert: ZooKeeperDataRepaired
         expr: increase(data_repairs{job="zookeeper"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} had wrong data and has repaired it: find the cause in its log"
+          runbook_url: "docs/runbooks.md#data-was-repaired"
 
       - alert: ZooKeeperFewFilesLeft
         # The server keeps 128 files for itself, and refuses clients before they are needed.
@@ -103,7 +118,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} can soon take no more connections: raise its limit on open files"
+          summary: "{{ $labels.instance }} will soon refuse connections: raise its limit on open files"
+          runbook_url: "docs/runbooks.md#the-server-runs-out-of-files-or-threads"
 
       - alert: ZooKeeperCertificateExpires
         # Lower the number for certificates that last only days and are renewed automatically.
@@ -112,3 +128,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate {{ $labels.key }} of {{ $labels.instance }} expires within two weeks: renew it, or new connections will fail"
+          runbook_url: "docs/runbooks.md#a-certificate-expires"

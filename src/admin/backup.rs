@@ -6,7 +6,7 @@
 
 use super::{
     Service, commands,
-    content::{Answer, Content, json, stream},
+    content::{Answer, BodyReader, Content, json, stream},
     guard::{HttpCaller, RateLimit},
     restore::{self, Restored},
 };
@@ -36,7 +36,7 @@ use zkfast_storage::{
     snapshot::{self, Export, SnapshotOptions},
 };
 use zkfast_tree::TreeConfig;
-use zkfast_wire::Zxid;
+use zkfast_wire::{SessionId, Zxid};
 
 /// Tells the process to start over; the closure is called when it serves nobody any more.
 pub type BeginAnew = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
@@ -95,6 +95,8 @@ const UPLOAD: &str = "writing-snapshot.upload";
 pub(super) struct Job {
     service: Arc<Service>,
     operation: Audited,
+    /// The session on which the command acts.
+    session: Option<SessionId>,
     client: AuditedClient,
 }
 
@@ -107,9 +109,20 @@ impl Job {
         headers: &HeaderMap,
         caller: &HttpCaller,
     ) -> Result<Self, Box<Answer>> {
+        Self::admit_for(service, operation, None, headers, caller).await
+    }
+
+    /// [`Self::admit`] for a command that acts on a session.
+    pub(super) async fn admit_for(
+        service: &Arc<Service>,
+        operation: Audited,
+        session: Option<SessionId>,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+    ) -> Result<Self, Box<Answer>> {
         let identities = service.identities(headers, caller).unwrap_or_default().into();
         let client = AuditedClient { identities, address: caller.peer.ip().to_canonical() };
-        let job = Self { service: Arc::clone(service), operation, client };
+        let job = Self { service: Arc::clone(service), operation, session, client };
         let Err((status, words)) = service.authorise(operation, headers, caller).await else {
             return Ok(job);
         };
@@ -133,6 +146,7 @@ impl Job {
     pub(super) fn audit(&self, result: AuditResult) {
         if let Some(audit) = &self.service.context.audit {
             audit.tell(AuditEvent {
+                session: self.session,
                 client: Some(self.client.clone()),
                 ..AuditEvent::of_server(self.operation, result)
             });
@@ -156,7 +170,7 @@ impl Job {
 }
 
 /// Runs a command to its end, whether or not its client waits.
-async fn detach(name: &str, command: impl Future<Output = Answer> + Send + 'static) -> Answer {
+pub(super) async fn detach(name: &str, command: impl Future<Output = Answer> + Send + 'static) -> Answer {
     let ended = tokio::spawn(command).await;
     ended.unwrap_or_else(|error| {
         json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(name, error.to_string()))
@@ -216,6 +230,7 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
     let ReadHandle::Image(snapshot) = service.handle(ReadHandleKind::Image).await? else {
         unreachable!("a snapshot was asked for")
     };
+    snapshot.make_optional();
     let (dirs, options) = (service.sources.dirs.clone(), service.sources.backup.snapshot);
     let writing = tokio::task::spawn_blocking(move || {
         let written = snapshot::write(snapshot, &dirs, options).map_err(|error| error.to_string())?;
@@ -283,7 +298,7 @@ pub(super) async fn restore(
         job.audit(AuditResult::Success);
         if let Err(why) = stop_serving(&service.sources.backup.begin_anew).await {
             let error = format!("{why}; it has the restored state when it starts again");
-            log::warn!("After the command restore {error}.");
+            log::warn!("The restore needs a restart: {error}.");
             return json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(NAME, error));
         }
         let mut fields = commands::success(NAME);
@@ -303,13 +318,15 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
     receive(body, &upload, idle)
         .await
         .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
-    let last = service.status(Word::Srvr).await?.last_zxid;
+    let status = service.status(Word::Srvr).await?;
+    let (last, memory) = (status.last_zxid, status.memory);
     let (dirs, backup) = (service.sources.dirs.clone(), &service.sources.backup);
     let (tree, options) = (backup.tree.clone(), backup.snapshot);
     let options = SnapshotOptions { is_paced: false, ..options };
     let restoring = move || {
         // Capture the whole `Upload`, so that the file is removed when this closure ends.
         let upload = upload;
+        restore::check_size(&upload.0, &memory)?;
         restore::restore(&upload.0, &dirs, tree, options, last)
     };
     tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())?
@@ -373,18 +390,11 @@ fn read_ahead(mut export: Export) -> Content {
     let (pieces, waiting) = mpsc::channel(PIECES);
     let left = export.bytes;
     tokio::spawn(async move {
-        while let Ok((chunk, rest)) = tokio::task::spawn_blocking(move || (export.next_chunk(), export)).await
-        {
-            export = rest;
-            if chunk.as_ref().is_ok_and(Vec::is_empty) {
-                return;
-            }
-            // A read error closes the client's connection. Sending also stops if the client has disconnected.
-            let is_broken = chunk.is_err();
-            if pieces.send(chunk.map(Into::into)).await.is_err() || is_broken {
-                return;
-            }
-        }
+        let mut reader = BodyReader::new(move |buffer| export.fill(buffer));
+        // A read error closes the client's connection.
+        while let Some(piece) = reader.next().await
+            && pieces.send(piece).await.is_ok()
+        {}
     });
     Content::Pieces { waiting, left }
 }

@@ -12,7 +12,64 @@ use std::{
     pin::Pin,
     task::{Context, Poll},
 };
-use tokio::sync::mpsc::Receiver;
+use tokio::{sync::mpsc::Receiver, task::spawn_blocking};
+
+/// The longest piece of a body that waits for its socket.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// Reads a long body on the blocking threads, in constant memory. No thread waits for the client.
+///
+/// All reads use one buffer, and the pieces are copied from it on the thread that frees them. The allocator is slow to reuse a large
+/// buffer that another thread has freed.
+pub(super) struct BodyReader<F> {
+    /// Fills an empty buffer, and leaves it empty at the end.
+    source: Option<F>,
+    buffer: Vec<u8>,
+    at: usize,
+}
+
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
+    pub(super) const fn new(source: F) -> Self {
+        Self { source: Some(source), buffer: Vec::new(), at: 0 }
+    }
+
+    /// The next piece. `None` after the end or an error.
+    pub(super) async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        if self.at == self.buffer.len() {
+            let (mut source, mut buffer) = (self.source.take()?, std::mem::take(&mut self.buffer));
+            self.at = 0;
+            buffer.clear();
+            let read = move || {
+                // A long body keeps the blocking threads alive, with the memory of their earlier tasks.
+                crate::runtime::memory::give_back_if_asked();
+                source(&mut buffer).map(|()| (source, buffer))
+            };
+            match spawn_blocking(read).await {
+                Ok(Ok((_, buffer))) if buffer.is_empty() => return None,
+                Ok(Ok((source, buffer))) => (self.source, self.buffer) = (Some(source), buffer),
+                Ok(Err(error)) => return Some(Err(error)),
+                Err(error) => return Some(Err(error.into())),
+            }
+        }
+        let piece = &self.buffer[self.at..self.buffer.len().min(self.at + PIECE_BYTES)];
+        self.at += piece.len();
+        Some(Ok(Bytes::copy_from_slice(piece)))
+    }
+}
+
+/// A body that holds a permit until it is sent, so that clients that do not read cannot pile up such bodies.
+pub(super) fn whole_with<P: Send + 'static>(bytes: Vec<u8>, permit: P) -> Content {
+    struct Held<P> {
+        bytes: Vec<u8>,
+        _permit: P,
+    }
+    impl<P> AsRef<[u8]> for Held<P> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Content::Whole(Full::new(Bytes::from_owner(Held { bytes, _permit: permit })))
+}
 
 /// An HTTP response.
 pub type Answer = Response<Content>;
@@ -28,8 +85,8 @@ pub enum Content {
         /// How much of it, bytes.
         left: u64,
     },
-    /// As it is made, of a length that is not known.
-    Chunks(Receiver<Bytes>),
+    /// As it is made, of a length that is not known. Trailers may end it.
+    Chunks(Receiver<Frame<Bytes>>),
 }
 
 impl Body for Content {
@@ -41,9 +98,7 @@ impl Body for Content {
             Self::Whole(whole) => Pin::new(whole)
                 .poll_frame(cx)
                 .map(|frame| frame.map(|frame| frame.map_err(|never| match never {}))),
-            Self::Chunks(waiting) => {
-                waiting.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
-            }
+            Self::Chunks(waiting) => waiting.poll_recv(cx).map(|chunk| chunk.map(Ok)),
             Self::Pieces { waiting, left } => waiting.poll_recv(cx).map(|piece| {
                 piece.map(|piece| {
                     let piece = piece?;

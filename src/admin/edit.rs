@@ -19,7 +19,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
 use serde_json::Value;
-use std::{io, os::unix::net::UnixStream, sync::Arc};
+use std::{io, net::SocketAddr, os::unix::net::UnixStream, sync::Arc};
 use zkfast_client::{Client, ClientOptions, SessionOptions};
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request,
@@ -103,7 +103,8 @@ async fn change(
     let digest = head.headers.get(AUTHORIZATION).and_then(|text| text.as_bytes().strip_prefix(b"digest "));
     let (digest, op, mut body) = (digest.map(<[u8]>::to_vec), change.op(), Vec::new());
     change.encode(&mut body);
-    let socket = connect(&service.sources.inquire, caller).map_err(|_| UNKNOWN)?;
+    let socket =
+        connect(&service.sources.inquire, caller.peer, caller.subject.clone(), false).map_err(|_| UNKNOWN)?;
     let code = tokio::task::spawn_blocking(move || exchange(socket, digest.as_deref(), op, &body)).await;
     in_words(code.ok().flatten().ok_or(UNKNOWN)?)
 }
@@ -118,10 +119,15 @@ async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, D
 }
 
 /// A connection with a client core; closed if none takes it.
-fn connect(inquire: &Inquire, caller: &HttpCaller) -> io::Result<UnixStream> {
+pub(super) fn connect(
+    inquire: &Inquire,
+    peer: SocketAddr,
+    subject: Option<String>,
+    is_operator: bool,
+) -> io::Result<UnixStream> {
     let (own, other) = UnixStream::pair()?;
     other.set_nonblocking(true)?;
-    let local = LocalConnection { socket: other.into(), peer: caller.peer, subject: caller.subject.clone() };
+    let local = LocalConnection { socket: other.into(), peer, subject, is_operator };
     inquire(&Inquiry::Connection(Arc::new(local)));
     Ok(own)
 }

@@ -6,39 +6,26 @@
 use super::{
     Service,
     commands::refusal,
-    content::{Answer, Content, json, stream},
+    content::{Answer, Content, json, stream, whole_with},
     guard::HttpCaller,
     query::Query,
     tree::{Visitor, visitor},
 };
-use http_body_util::Full;
+use crate::{metrics::four_letter::Word, runtime::memory};
 use hyper::{
     HeaderMap, StatusCode,
-    body::Bytes,
     header::{CACHE_CONTROL, HeaderValue},
 };
 use serde_json::Value;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 use zkfast_client::path;
 use zkfast_tools::export_format;
 use zkfast_wire::{Perms, SessionId};
 
+/// And no more than a 16th of the memory limit.
 const BYTES_MAX: usize = 32 << 20;
 /// No node has a shorter line.
 const LINE_BYTES_MIN: usize = 64;
-
-/// A file, which keeps the next export waiting until it is sent.
-struct ExportFile {
-    bytes: Vec<u8>,
-    _turn: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for ExportFile {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
 
 /// `/console/export?path=/a`.
 pub(super) async fn answer(
@@ -49,7 +36,7 @@ pub(super) async fn answer(
 ) -> Answer {
     match export_file(service, headers, caller, query).await {
         Ok(file) => {
-            let mut answer = stream(Content::Whole(Full::new(Bytes::from_owner(file))));
+            let mut answer = stream(file);
             answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             answer
         }
@@ -62,27 +49,40 @@ async fn export_file(
     headers: &HeaderMap,
     caller: &HttpCaller,
     query: &Query,
-) -> Result<ExportFile, (StatusCode, String)> {
+) -> Result<Content, (StatusCode, String)> {
     let mut visitor = visitor(service, headers, caller).await?;
     let turn = Arc::clone(&service.export_turn).try_acquire_owned().map_err(|_| {
         (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.".to_owned())
     })?;
     let root = query.get("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+    let memory = service.sources.board.status(Word::Srvr).memory;
+    let bytes_max = size_limit(memory.limit_bytes, memory.used_bytes);
     let made = tokio::task::spawn_blocking(move || {
-        Ok(ExportFile { bytes: lines(&mut visitor, &root)?, _turn: turn })
+        // Frees the last file, if this thread made it.
+        memory::note_handed_over(bytes_max);
+        Ok(whole_with(lines(&mut visitor, &root, bytes_max)?, turn))
     });
     made.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }
 
-fn lines(visitor: &mut Visitor, root: &str) -> Result<Vec<u8>, (StatusCode, String)> {
-    let mut file = Vec::new();
+/// The size of the largest export, bytes. The list of pending paths can take more memory than the export itself.
+fn size_limit(limit_bytes: u64, used_bytes: u64) -> usize {
+    if limit_bytes == 0 {
+        return BYTES_MAX;
+    }
+    let mib = (limit_bytes / 16).min(limit_bytes.saturating_sub(used_bytes) / 8) >> 20;
+    BYTES_MAX.min((mib.max(1) << 20) as usize)
+}
+
+fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, (StatusCode, String)> {
+    // Untouched pages take no memory, and a buffer that grows would exist twice.
+    let mut file = Vec::with_capacity(2 * bytes_max);
     put(&mut file, &export_format::header(root));
     let (mut pending, mut nodes, mut ephemerals) = (vec![root.to_owned()], 0, 0);
     let mut pending_bytes = root.len();
     while let Some(path) = pending.pop() {
         pending_bytes -= path.len();
-        // Otherwise the pipeline considers this reader stalled and waits for it.
-        visitor.reader.publish();
+        visitor.proceed().map_err(|(status, words)| (status, words.to_owned()))?;
         let node =
             visitor.reader.node(&path).ok_or((StatusCode::NOT_FOUND, "There is no such node.".to_owned()))?;
         if node.stat().ephemeral_owner != SessionId(0) {
@@ -109,7 +109,7 @@ fn lines(visitor: &mut Visitor, root: &str) -> Result<Vec<u8>, (StatusCode, Stri
         );
         nodes += 1;
         let is_too_large = |pending: &[String], pending_bytes: usize| {
-            file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > BYTES_MAX
+            file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > bytes_max
         };
         let (base, first) = (if node.is_root() { "" } else { &path }, pending.len());
         // Quotas and members belong to the ensemble, not to its data.
@@ -123,7 +123,7 @@ fn lines(visitor: &mut Visitor, root: &str) -> Result<Vec<u8>, (StatusCode, Stri
         if is_too_large(&pending, pending_bytes) {
             let words = format!(
                 "The console exports up to {} MiB. Use 'zkfast cli export' for this subtree.",
-                BYTES_MAX >> 20
+                bytes_max >> 20
             );
             return Err((StatusCode::PAYLOAD_TOO_LARGE, words));
         }
@@ -136,4 +136,16 @@ fn lines(visitor: &mut Visitor, root: &str) -> Result<Vec<u8>, (StatusCode, Stri
 fn put(file: &mut Vec<u8>, line: &Value) {
     file.extend(line.to_string().as_bytes());
     file.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: an export beside a full tree takes the process past its memory limit.
+    #[test]
+    fn size_limit_shrinks_with_free_memory() {
+        let mib = [30, 220, 300].map(|used_mib| size_limit(256 << 20, used_mib << 20) >> 20);
+        assert_eq!((mib, size_limit(0, 0)), ([16, 4, 1], BYTES_MAX));
+    }
 }

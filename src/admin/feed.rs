@@ -9,22 +9,28 @@
 //! | `GET /backup/snapshot` | the bytes of a snapshot file, made from memory |
 //! | `GET /backup/log?after=ZXID[&checksum=N][&offset=N]` | log records; 410 if the logs do not continue `after`; 409 if its checksum is another here |
 //!
-//! Numbers in the query are decimal. A server that has no committed state to show answers 503.
+//! Numbers in the query are decimal. A server that has no committed state to show answers 503. A snapshot that is cancelled ends
+//! without its seal, and with the reason in a trailer.
 
 use super::{
     Service,
     backup::{Job, PIECES},
     commands,
-    content::{Answer, Content, json, stream},
+    content::{Answer, BodyReader, Content, json, stream, whole_with},
     guard::{HttpCaller, RateLimit},
     query::Query,
 };
 use crate::runtime::{
     audit::{AuditResult, Audited},
+    memory,
     read_handle::{ReadHandle, ReadHandleKind},
 };
 use http_body_util::Full;
-use hyper::{HeaderMap, StatusCode, header::HeaderValue};
+use hyper::{
+    HeaderMap, StatusCode,
+    body::Frame,
+    header::{HeaderName, HeaderValue, TRAILER},
+};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -40,11 +46,14 @@ use zkfast_storage::{
     segment::push_record,
     snapshot::SnapshotStream,
 };
-use zkfast_tools::admin::routes::{OFFSET_HEADER, SNAPSHOT_PATH, TIME_HEADER, ZXID_HEADER};
+use zkfast_tools::admin::routes::{ERROR_TRAILER, OFFSET_HEADER, SNAPSHOT_PATH, TIME_HEADER, ZXID_HEADER};
 use zkfast_wire::Zxid;
 
 /// An answer ends after the record that makes it this long.
-const BATCH_BYTES: usize = 4 << 20;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Such answers that are in memory at once.
+const BATCHES_MAX: usize = 8;
 
 /// Snapshots that are sent at once. Each keeps the versions of znodes that it has yet to send.
 const STREAMS_MAX: usize = 2;
@@ -53,6 +62,7 @@ const STREAMS_MAX: usize = 2;
 #[derive(Debug)]
 pub(super) struct FeedLimits {
     streams: Arc<Semaphore>,
+    batches: Arc<Semaphore>,
     /// A backup that follows asks several times a second. The audit log gets its first request, and then one in a while.
     audit_lines: RateLimit,
 }
@@ -61,6 +71,7 @@ impl Default for FeedLimits {
     fn default() -> Self {
         Self {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            batches: Arc::new(Semaphore::new(BATCHES_MAX)),
             audit_lines: RateLimit::new(Duration::from_secs(60)),
         }
     }
@@ -122,18 +133,33 @@ async fn feed_snapshot(service: &Service, job: Job) -> Answer {
     log::info!("Sending a snapshot of {zxid} to a backup of {}.", job.caller());
     job.audit(AuditResult::Success);
     let (chunks, waiting) = mpsc::channel(PIECES);
+    snapshot.make_optional();
     let mut snapshot = SnapshotStream::new(snapshot);
-    // No thread waits for the client.
+    let mut reader = BodyReader::new(move |buffer| snapshot.fill(buffer));
     tokio::spawn(async move {
         let _permit = permit;
-        while let Ok((Some(chunk), rest)) = spawn_blocking(move || (snapshot.next_chunk(), snapshot)).await {
-            snapshot = rest;
-            if chunks.send(chunk.into()).await.is_err() {
+        while let Some(piece) = reader.next().await {
+            let frame = piece.map_or_else(
+                |error| {
+                    log::warn!("The backup of {} has failed: {error}.", job.caller());
+                    let reason = HeaderValue::from_str(&error.to_string()).ok();
+                    Frame::trailers(
+                        reason
+                            .map(|reason| (HeaderName::from_static(ERROR_TRAILER), reason))
+                            .into_iter()
+                            .collect(),
+                    )
+                },
+                Frame::data,
+            );
+            if chunks.send(frame).await.is_err() {
                 return;
             }
         }
     });
-    labelled(Content::Chunks(waiting), zxid, calendar::wall_ms())
+    let mut answer = labelled(Content::Chunks(waiting), zxid, calendar::wall_ms());
+    answer.headers_mut().insert(TRAILER, HeaderValue::from_static(ERROR_TRAILER));
+    answer
 }
 
 async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
@@ -156,9 +182,16 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     if floor.is_some_and(|floor| after < floor) {
         return gone();
     }
+    let Ok(permit) = Arc::clone(&service.feed_limits.batches).try_acquire_owned() else {
+        return decline(
+            StatusCode::TOO_MANY_REQUESTS,
+            format!("{BATCHES_MAX} other backups are downloading transactions"),
+        );
+    };
     let dirs = service.sources.dirs.clone();
-    let batch = match spawn_blocking(move || read_batch(&dirs, after, through, offset)).await {
-        Ok(Ok(batch)) => batch,
+    let read = move || read_batch(&dirs, after, through, offset).map(|batch| (batch, permit));
+    let (batch, permit) = match spawn_blocking(read).await {
+        Ok(Ok(read)) => read,
         Ok(Err(HistoryError::Gone { .. })) => return gone(),
         Ok(Err(error)) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         Err(error) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
@@ -172,7 +205,7 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     if service.feed_limits.audit_lines.allows(Instant::now()) || offset.is_none() {
         job.audit(AuditResult::Success);
     }
-    let mut answer = labelled(Content::Whole(Full::new(batch.records.into())), through, now_ms);
+    let mut answer = labelled(whole_with(batch.records, permit), through, now_ms);
     answer.headers_mut().insert(OFFSET_HEADER, batch.last_offset.into());
     answer
 }
@@ -211,5 +244,6 @@ fn read_batch(
             Ok(None) | Err(_) => break,
         }
     }
+    memory::note_handed_over(records.len());
     Ok(Batch { records, last_offset: reader.last_offset(), checksum_of_after })
 }

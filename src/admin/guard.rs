@@ -87,13 +87,34 @@ impl Service {
         ))
     }
 
-    /// Whether the request comes from somebody who may do everything with the root.
+    /// Whether the caller may run this command.
     pub(super) async fn authorise(
         &self,
         operation: Audited,
         headers: &HeaderMap,
         caller: &HttpCaller,
     ) -> Result<(), Denial> {
+        let is_verified = self.check_root_access(headers, caller).await?;
+        let disturbs =
+            matches!(operation, Audited::Handover | Audited::CloseSession | Audited::ShedConnections);
+        // Operators turn snapshots off where strangers reach this port.
+        if disturbs && !self.keys.may_snapshot && !is_verified {
+            return Err((
+                StatusCode::FORBIDDEN,
+                "Not authorized: with admin.snapshot.enabled=false, this command needs a super user, a client certificate, or an \
+                 identity that the ACL of / names",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller has all permissions on `/`. Returns whether the caller has also proved an identity that a stranger
+    /// could not.
+    pub(super) async fn check_root_access(
+        &self,
+        headers: &HeaderMap,
+        caller: &HttpCaller,
+    ) -> Result<bool, Denial> {
         if !self.sources.board.is_serving() {
             // Apache's status for it.
             return Err((StatusCode::OK, NOT_SERVING));
@@ -120,18 +141,10 @@ impl Service {
         if !EACH.into_iter().all(may) {
             return Err((StatusCode::FORBIDDEN, "Not authorized"));
         }
-        // Operators turn snapshots off where strangers reach this port. Any password makes a digest, so a digest alone proves nothing.
-        let is_verified = (caller.is_secure && self.keys.needs_certificate)
+        // Any password makes a digest, so a digest alone proves nothing.
+        Ok((caller.is_secure && self.keys.needs_certificate)
             || identities.iter().any(|id| id.scheme == "super")
-            || EACH.into_iter().all(is_named);
-        if matches!(operation, Audited::Handover) && !self.keys.may_snapshot && !is_verified {
-            return Err((
-                StatusCode::FORBIDDEN,
-                "Not authorized: with admin.snapshot.enabled=false, a handover needs a super user, a client certificate, or an \
-                 identity that the ACL of / names",
-            ));
-        }
-        Ok(())
+            || EACH.into_iter().all(is_named))
     }
 
     /// Warns once if anybody on another host can take a snapshot or restore one. A member knows the ACL of `/` when it has a leader.

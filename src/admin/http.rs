@@ -1,7 +1,7 @@
 //! HTTP/1.1, with or without TLS, for the [`Service`]: routing and client timeouts.
 
 use super::{
-    Offer, Service, backup,
+    Offer, Service, backup, close_session,
     commands::{Command, NOT_SERVING, refusal},
     console,
     content::{Answer, json, text},
@@ -10,7 +10,7 @@ use super::{
     handover, listings, origin, page,
     query::Query,
     seats::{Merit, Seats},
-    tree,
+    sessions, shed, tree,
 };
 use crate::metrics::four_letter::Act;
 use hyper::{
@@ -224,9 +224,13 @@ async fn answer(
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
-    let is_handover = command == Some(routes::HANDOVER);
+    let action = match command {
+        Some(name) if shed::NAMES.contains(&name) => Some(shed::NAMES[0]),
+        other => other.filter(|name| [routes::HANDOVER, routes::CLOSE_SESSION].contains(name)),
+    };
     let needs_identity = is_backup
-        || is_handover
+        || action.is_some()
+        || command == Some(routes::SESSIONS)
         || ["/console/tree", "/console/export", routes::SNAPSHOT_PATH, routes::LOG_PATH]
             .contains(&request.uri().path());
     let forwarded =
@@ -241,11 +245,16 @@ async fn answer(
     if is_restore && (request.method() == Method::POST || is_read) {
         return backup::restore(service, request, caller).await;
     }
-    if is_handover && request.method() == Method::POST {
-        return handover::answer(service, request.headers(), caller).await;
-    } else if is_handover {
-        let mut answer =
-            json(StatusCode::METHOD_NOT_ALLOWED, &refusal(routes::HANDOVER, "use POST".to_owned()));
+    if let (Some(name), &Method::POST) = (action, request.method()) {
+        return match name {
+            routes::HANDOVER => handover::answer(service, request.headers(), caller).await,
+            routes::CLOSE_SESSION => {
+                close_session::answer(service, request.headers(), caller, &Query::of(&request)).await
+            }
+            _ => shed::answer(service, request, caller).await,
+        };
+    } else if let Some(name) = action {
+        let mut answer = json(StatusCode::METHOD_NOT_ALLOWED, &refusal(name, "use POST".to_owned()));
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
         return answer;
     }
@@ -293,6 +302,7 @@ async fn answer(
     }
     match command {
         Some("") => text(StatusCode::OK, "text/html;charset=utf-8", page::links(&service.commands)),
+        Some(routes::SESSIONS) => sessions::answer(service, request.headers(), caller, &query).await,
         Some("snapshot" | "snap") => {
             let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
             backup::snapshot(service, request.headers(), caller, streaming).await

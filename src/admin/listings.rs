@@ -83,7 +83,11 @@ fn print(
         _ => {
             gather.fill(&mut status);
             // No listing shows the present time.
-            command.answer(&Facts { picture: &status, configuration: "", files, now_ms: 0 })
+            let mut fields = command.answer(&Facts { picture: &status, configuration: "", files, now_ms: 0 });
+            if let Some(notice) = gather.truncation_notice() {
+                fields.insert("error".to_owned(), notice.into());
+            }
+            fields
         }
     };
     Ok((serde_json::to_string_pretty(&fields).unwrap_or_default() + "\n").into_bytes())

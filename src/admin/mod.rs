@@ -5,6 +5,7 @@
 
 pub mod audit;
 mod backup;
+mod close_session;
 mod commands;
 mod console;
 mod content;
@@ -22,6 +23,8 @@ mod query;
 mod recent;
 pub mod restore;
 mod seats;
+mod sessions;
+mod shed;
 mod tree;
 
 use crate::{
@@ -38,6 +41,7 @@ use crate::{
         inquiry::Inquiry,
         memory,
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
+        session_scan::OperatorTask,
     },
 };
 use backup::Paces;
@@ -161,6 +165,8 @@ pub(crate) fn start_in(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(READERS_MAX)
+        // An idle thread never returns its freed memory. After it has ended, other threads can.
+        .thread_keep_alive(Duration::from_millis(50))
         .build()?;
     let (stop, stopped) = oneshot::channel::<()>();
     let service = Arc::new(Service {
@@ -175,6 +181,7 @@ pub(crate) fn start_in(
         probes: Probes::default(),
         export_turn: Arc::new(Semaphore::new(1)),
         recent: Mutex::default(),
+        session_listing: Mutex::default(),
         stranger_lines: RateLimit::new(Duration::from_secs(1)),
     });
     let idle = Duration::from_millis(keys.idle_timeout_ms.into());
@@ -269,6 +276,8 @@ struct Service {
     probes: Probes,
     export_turn: Arc<Semaphore>,
     recent: Mutex<recent::RecentPages>,
+    /// Held while sessions are listed.
+    session_listing: Mutex<()>,
     /// How often a failed handshake or a refused caller is logged.
     stranger_lines: RateLimit,
 }
@@ -329,21 +338,30 @@ impl Service {
     async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
         let asks =
             word.needs() != Needs::Numbers || word.act() == Act::ResetConnections || word == Word::Mntr;
-        let mut gathered = None;
         if asks && self.sources.board.is_serving() {
-            let answered = Arc::new(Notify::new());
-            let wake = Arc::clone(&answered);
-            let inquirer = Inquirer::Thread(Box::new(move || wake.notify_one()));
-            let gather = Arc::new(Gather::new(word, inquirer, self.sources.client_cores));
-            if !(self.sources.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
-                return Err("the server is too busy to answer this".to_owned());
-            }
-            if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
-                return Err(format!("a core of the server has not answered within {} s", TIMEOUT.as_secs()));
-            }
-            gathered = Some(gather);
+            self.ask_cores(word, None).await.map(Some)
+        } else {
+            Ok(None)
         }
-        Ok(gathered)
+    }
+
+    /// Has every client core carry out `task`. It takes the route of `cons`, which reaches all cores and waits for no other listing.
+    async fn run_task(&self, task: OperatorTask) -> Result<(), String> {
+        self.ask_cores(Word::Cons, Some(task)).await.map(drop)
+    }
+
+    async fn ask_cores(&self, word: Word, task: Option<OperatorTask>) -> Result<Arc<Gather>, String> {
+        let answered = Arc::new(Notify::new());
+        let wake = Arc::clone(&answered);
+        let inquirer = Inquirer::Thread(Box::new(move || wake.notify_one()));
+        let gather = Arc::new(Gather::new(word, inquirer, self.sources.client_cores).with_task(task));
+        if !(self.sources.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
+            return Err("the server is too busy to answer this".to_owned());
+        }
+        if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
+            return Err(format!("a core of the server has not answered within {} s", TIMEOUT.as_secs()));
+        }
+        Ok(gather)
     }
 
     /// A read handle on the tree, for this thread or one that it starts.

@@ -1,4 +1,4 @@
-//! `autopurge.*`: removes old snapshots and logs at the start and then every `autopurge.purgeInterval` hours (rows O27,
+//! `autopurge.*`: removes old snapshots and logs at the start and then every `autopurge.purgeInterval` (rows O27,
 //! O123). `storage::purge` selects the files to delete.
 //!
 //! Without these keys Apache never deletes anything, and disks fill up. zkfast does the same in a directory that it did not
@@ -38,8 +38,8 @@ pub fn is_unasked(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
     let is_unasked = is_made_here.unwrap_or(false) && !cfg.is_set.purging;
     if is_unasked {
         log::info!(
-            "zkfast made {}: it keeps the newest {KEPT_MIN} snapshots there and the logs after them, and removes what is \
-             older. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
+            "zkfast created {}, so it keeps the newest {KEPT_MIN} snapshots there and the logs after them, and deletes \
+             older files. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
             dirs.snapshots.display()
         );
     }
@@ -59,7 +59,7 @@ pub fn start(
     let interval = match cfg.purge_interval_hours {
         0 if is_unasked => Duration::MAX,
         0 => return Ok(None),
-        hours => Duration::from_secs(u64::from(hours) * 3600),
+        hours => Duration::from_millis(cfg.purge_interval_ms.unwrap_or(u64::from(hours) * 3_600_000)),
     };
     let (dirs, kept) = (dirs.clone(), cfg.purge_retain_count as usize);
     every(interval, move || purge_once(&dirs, kept, &mark)).map(Some)

@@ -28,6 +28,20 @@ pub struct Restored {
     pub znodes: usize,
 }
 
+/// Fails if the upload's tree does not fit into the memory limit beside the present one. Blocks.
+pub(super) fn check_size(upload: &Path, memory: &crate::metrics::MemoryStatus) -> Result<(), String> {
+    let free = (memory.limit_bytes / 8 * 7).saturating_sub(memory.used_bytes);
+    match (memory.limit_bytes > 0).then(|| zkfast_storage::snapshot_scan::tree_bytes(upload)).flatten() {
+        Some(bytes) if bytes > free.max(memory.limit_bytes / 64) => Err(format!(
+            "its tree takes {} MiB, and the memory limit leaves {} MiB beside the present tree. Raise the limit, or stop the server \
+             and use zkfast restore",
+            bytes >> 20,
+            free >> 20
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Writes the state of the snapshot in `upload` into `dirs`, above `last`, the last transaction of this server. Blocks.
 ///
 /// # Errors

@@ -14,7 +14,11 @@ use crate::runtime::read_handle::{ReadHandle, ReadHandleKind};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{HeaderMap, StatusCode};
 use serde_json::{Value, json as value};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BinaryHeap,
+    time::{Duration, Instant},
+};
+use zkfast_storage::snapshot::CANCELLED;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{Id, Perms, SessionId};
 
@@ -57,7 +61,9 @@ pub(super) async fn visitor(
     let identities =
         service.as_client(headers, caller).map_err(|(status, words)| (status, words.to_owned()))?;
     match service.handle(ReadHandleKind::Reader).await {
-        Ok(ReadHandle::Reader(reader)) => {
+        Ok(ReadHandle::Reader(mut reader)) => {
+            // It may have to wait for a thread.
+            reader.rest();
             Ok(Visitor { reader, identities, skip_acl: service.sources.skip_acl })
         }
         Ok(_) => unreachable!("a reader was asked for"),
@@ -99,9 +105,20 @@ impl Visitor {
         self.skip_acl || acl::allowed(node.acl(), wanted, &self.identities)
     }
 
+    /// Called before the first read, and often after it: the pipeline waits for a reader that seems stalled.
+    pub(super) fn proceed(&mut self) -> Result<(), Denial> {
+        if self.reader.is_cancelled() || !self.reader.rouse() {
+            return Err((StatusCode::SERVICE_UNAVAILABLE, CANCELLED));
+        }
+        self.reader.publish();
+        Ok(())
+    }
+
     fn look(&mut self, look: &Look) -> Result<Fields, Denial> {
+        self.proceed()?;
         let searches = look.is_deep && !look.wanted.is_empty();
         let searched = searches.then(|| self.search(&look.path, &look.wanted, Instant::now() + SEARCH_MAX));
+        self.proceed()?;
         let node = self.reader.node(&look.path).ok_or((StatusCode::NOT_FOUND, "There is no such node."))?;
         let mut fields = Fields::new();
         let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
@@ -142,15 +159,18 @@ impl Visitor {
     /// The page behind `after`, sorted by name; how many children match in all, and whether there are more.
     fn children(&self, node: NodeRef<'_>, look: &Look) -> (Vec<Value>, usize, bool) {
         let is_wanted = |name: &&str| look.wanted.is_empty() || name.to_lowercase().contains(&look.wanted);
-        let mut names: Vec<&str> = node.children().filter(is_wanted).collect();
-        let matching = names.len();
-        names.retain(|name| look.after.is_empty() || *name > look.after.as_str());
-        let is_cut = names.len() > CHILDREN_MAX;
-        if is_cut {
-            names.select_nth_unstable(CHILDREN_MAX);
-            names.truncate(CHILDREN_MAX);
+        let (mut page, mut matching, mut is_cut) = (BinaryHeap::new(), 0, false);
+        for name in node.children().filter(is_wanted) {
+            matching += 1;
+            if name > look.after.as_str() && (!is_cut || page.peek().is_some_and(|last| name < *last)) {
+                page.push(name);
+                if page.len() > CHILDREN_MAX {
+                    page.pop();
+                    is_cut = true;
+                }
+            }
         }
-        names.sort_unstable();
+        let names = page.into_sorted_vec();
         let base = if node.is_root() { "" } else { node.path() };
         let mut left = DESCENDANTS_MAX;
         let child = |name: &&str| {
@@ -176,23 +196,26 @@ impl Visitor {
     /// Paths below `top` whose last name has `wanted` in it, and whether there may be more.
     fn search(&mut self, top: &str, wanted: &str, until: Instant) -> (Vec<String>, bool) {
         let mut found = Vec::new();
-        let mut open = vec![top.to_owned()];
-        while let Some(path) = open.pop() {
-            // Otherwise the pipeline considers this reader stalled and waits for it.
-            self.reader.publish();
-            let Some(node) = self.reader.node(&path).filter(|node| self.may(*node, Perms::READ)) else {
+        self.reader.hold_view(Some(self.reader.view()));
+        // The path from `top` to the current znode, each with its last child that was visited.
+        let mut open = vec![(top.to_owned(), None::<String>)];
+        if !self.reader.node(top).is_some_and(|node| self.may(node, Perms::READ)) {
+            open.clear();
+        }
+        while let Some((parent, last)) = open.last_mut() {
+            if self.proceed().is_err() || found.len() >= FOUND_MAX || Instant::now() >= until {
+                return (found, true);
+            }
+            let Some(child) = self.reader.held_children(parent, last.as_deref()).next() else {
+                open.pop();
                 continue;
             };
-            let base = if node.is_root() { "" } else { node.path() };
-            for name in node.children() {
-                let child = format!("{base}/{name}");
-                if name.to_lowercase().contains(wanted) {
-                    found.push(child.clone());
-                }
-                if found.len() >= FOUND_MAX || Instant::now() >= until {
-                    return (found, true);
-                }
-                open.push(child);
+            *last = Some(child.path().to_owned());
+            if child.name().to_lowercase().contains(wanted) {
+                found.push(child.path().to_owned());
+            }
+            if child.num_children() > 0 && self.may(child, Perms::READ) {
+                open.push((child.path().to_owned(), None));
             }
         }
         found.sort_unstable();

@@ -91,7 +91,7 @@ pub(super) fn put_answer(out: &mut Vec<u8>, op: OpCode, answer: &Answer) {
     }
 }
 
-fn put_multi_answer(out: &mut Vec<u8>, answer: &MultiAnswer) {
+pub(super) fn put_multi_answer(out: &mut Vec<u8>, answer: &MultiAnswer) {
     match answer {
         MultiAnswer::Created { path, stat: None } => multi::put_created(out, path),
         MultiAnswer::Created { path, stat: Some(stat) } => multi::put_created_stat(out, path, stat),

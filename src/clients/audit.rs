@@ -6,13 +6,17 @@
 use super::connection::Connection;
 use crate::runtime::{
     audit::{AuditEvent, AuditResult, AuditSender, Audited, AuditedClient},
-    messages::{ConnectionId, ReplyAddress},
+    messages::{ConnectionId, ReplyAddress, Step},
 };
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 use zkfast_config::limits;
-use zkfast_tree::{Answer, MultiAnswer};
-use zkfast_wire::{Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid, op::AuditAs};
+use zkfast_tree::{Answer, Change, ChangeKind, MultiAnswer};
+use zkfast_wire::{
+    Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid,
+    keeper::{Extension, KeeperRequest},
+    op::AuditAs,
+};
 
 /// A write that is under way.
 #[derive(Debug)]
@@ -22,6 +26,8 @@ struct PendingWrite {
     whole: AuditEvent,
     /// The lines of a multi that succeeds, with the place of each among its answers.
     parts: Vec<(usize, AuditEvent)>,
+    /// Of each operation of a Keeper write, whose answer has other parts than its request. Otherwise empty.
+    extensions: Vec<Extension>,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +51,13 @@ impl AuditNotes {
 
     /// A write goes to the pipeline.
     pub(super) fn note(&mut self, connection: &Connection, xid: Xid, op: OpCode, body: &[u8]) {
-        let Some(operation) = operation(op) else { return };
+        let keeper = (op == OpCode::KEEPER).then(|| KeeperRequest::decode(body).ok()).flatten();
+        let whole_op = match &keeper {
+            Some(KeeperRequest::Alone(only)) => only.request.op(),
+            Some(_) => OpCode::Multi,
+            None => op,
+        };
+        let Some(operation) = operation(whole_op) else { return };
         let mut whole = AuditEvent {
             session: Some(connection.session),
             client: Some(AuditedClient {
@@ -58,8 +70,18 @@ impl AuditNotes {
             acl: None,
             result: AuditResult::Failure,
         };
-        let parts = match Request::decode(op, &mut Decoder::new(body)) {
+        let operations = keeper.as_ref().map_or(&[][..], KeeperRequest::operations);
+        let request = match keeper {
+            Some(_) => {
+                Ok(Request::Multi(operations.iter().map(|operation| operation.request.clone()).collect()))
+            }
+            None => Request::decode(op, &mut Decoder::new(body)),
+        };
+        let parts = match request {
             Ok(Request::Multi(parts)) => {
+                if whole_op != OpCode::Multi {
+                    describe(&mut whole, &parts[0]);
+                }
                 let parts = parts.iter().enumerate().filter_map(|(place, part)| {
                     let mut event = whole.clone();
                     describe(&mut event, part).then_some((place, event))
@@ -73,17 +95,25 @@ impl AuditNotes {
             // The pipeline will reject this request.
             Err(_) => Vec::new(),
         };
-        self.in_flight.entry(connection.id).or_default().noted.push_back(PendingWrite { xid, whole, parts });
+        let extensions = operations.iter().map(|operation| operation.extension).collect();
+        self.in_flight.entry(connection.id).or_default().noted.push_back(PendingWrite {
+            xid,
+            whole,
+            parts,
+            extensions,
+        });
     }
 
-    /// The pipeline has answered.
-    pub(super) fn answered(&mut self, reply_to: ReplyAddress, answer: &Answer) {
+    /// The pipeline has answered. `step` is the transaction, if there is one.
+    pub(super) fn answered(&mut self, reply_to: ReplyAddress, answer: &Answer, step: Option<&Step>) {
         let Some(writes) = self.in_flight.get_mut(&reply_to.connection) else { return };
         // Answers arrive in order. A request that the leader skipped gets none, and its connection is closed.
         let Some(place) = writes.noted.iter().position(|noted| noted.xid == reply_to.xid) else { return };
         writes.noted.drain(..place);
         let noted = writes.noted.pop_front().expect("the one at that place");
-        emit_all(noted, answer, |event| self.sender.tell(event));
+        let own = (!noted.extensions.is_empty()).then(|| answer.for_keeper(noted.extensions.iter().copied()));
+        let changes = step.filter(|_| own.is_some()).map_or(&[][..], |step| &step.changes[..]);
+        emit_all(noted, own.as_ref().unwrap_or(answer), changes, |event| self.sender.tell(event));
     }
 
     /// Records that the connection has closed. Its writes may still commit.
@@ -102,8 +132,8 @@ impl AuditNotes {
     }
 }
 
-/// The lines of a write with this answer.
-fn emit_all(noted: PendingWrite, answer: &Answer, mut emit: impl FnMut(AuditEvent)) {
+/// The lines of a write with this answer. The `changes` of a Keeper write name the descendants that it deleted.
+fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: impl FnMut(AuditEvent)) {
     let done = |mut event: AuditEvent, path: Option<&str>| {
         event.result = AuditResult::Success;
         // A sequential node has another name than was asked for.
@@ -117,9 +147,22 @@ fn emit_all(noted: PendingWrite, answer: &Answer, mut emit: impl FnMut(AuditEven
         Answer::Error(_) => emit(noted.whole),
         Answer::Multi(answers) if answers.iter().any(failed) => emit(noted.whole),
         Answer::Multi(answers) => {
+            let mut deleted = changes
+                .iter()
+                .filter(|change| change.kind == ChangeKind::Deleted)
+                .map(|change| &*change.path);
             for (place, part) in noted.parts {
                 let path = match answers.get(place) {
                     Some(MultiAnswer::Created { path, .. }) => Some(&**path),
+                    Some(MultiAnswer::Deleted) => {
+                        // The znode that a part names is deleted after its descendants.
+                        for path in deleted.by_ref().take_while(|path| part.znode.as_deref() != Some(*path)) {
+                            emit(done(part.clone(), Some(path)));
+                        }
+                        None
+                    }
+                    // A Keeper operation without effect.
+                    Some(MultiAnswer::Checked) => continue,
                     _ => None,
                 };
                 emit(done(part, path));

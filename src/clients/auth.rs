@@ -66,7 +66,7 @@ fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
 }
 
-/// Answers an auth packet at once, ahead of the outstanding requests. Returns whether it was accepted.
+/// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
 pub(super) fn authenticate(
     context: &CoreContext,
     backpressure: &mut Backpressure,
@@ -130,9 +130,13 @@ pub(super) fn authenticate(
             "it has too many identities, or too long ones".to_owned()
         }
         Some(ids) => {
-            connection.prove(ids);
+            // A new identity costs a pass over the queued requests and the withheld changes; a repeated one must not.
+            let is_new = ids.iter().any(|id| !connection.identities.contains(id));
+            if is_new {
+                connection.prove(ids);
+            }
             replies.reply_unordered(connection, xid, ErrorCode::OK, |_| {});
-            return true;
+            return is_new;
         }
         None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
     };

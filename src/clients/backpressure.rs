@@ -2,9 +2,9 @@
 //!
 //! `throttle` decides when a connection is held, and `demand` decides which reads are expensive.
 
-use super::progress::TransferProgress;
+use super::{fair_share::FairShare, progress::TransferProgress};
 use crate::runtime::messages::ConnectionId;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use zkfast_config::limits;
 
 /// The resource that makes a read expensive.
@@ -18,6 +18,8 @@ pub(super) enum Demand {
     Batch,
     /// Time alone.
     Walk,
+    /// Several turns, during which old versions are kept.
+    Count,
 }
 
 /// A large request that is partly read. All of it is counted already, so that it can always be completed.
@@ -76,7 +78,10 @@ pub(super) struct Backpressure {
     /// Bytes of request bodies and of partly read large frames.
     bytes: usize,
     bytes_max: usize,
+    pub(super) share: FairShare,
     held: VecDeque<ConnectionId>,
+    /// Connections that are held until a time, by that time and their slots.
+    delayed: BTreeMap<(u64, u32), ConnectionId>,
     /// Held connections that got something done in this round of releases. They go to the end of the queue.
     served: Vec<ConnectionId>,
     /// A bit for each [`Demand`] for which a read waits, and [`SHORT_READS_ONLY`].
@@ -191,12 +196,45 @@ impl Backpressure {
 
     /// As [`Self::hold`], for a connection that has used up its time slice. That is no overload, so its wait starts again (R8).
     pub(super) fn preempt(&mut self, id: ConnectionId, hold: &mut Hold, now_ns: u64) {
-        hold.since_ns = 0;
+        if !hold.is_held {
+            hold.since_ns = 0;
+        }
         self.hold(id, hold, now_ns);
+    }
+
+    /// Holds a connection's input back until `due_ns`. One that is held already is retried sooner.
+    pub(super) fn delay(&mut self, id: ConnectionId, hold: &mut Hold, due_ns: u64) {
+        if !hold.is_held {
+            // The wait that counts as overload begins then (R8).
+            (hold.is_held, hold.since_ns) = (true, due_ns);
+            self.delayed.insert((due_ns, id.slot), id);
+        }
+    }
+
+    /// Ends the delay of a connection that has closed.
+    pub(super) fn forget_delay(&mut self, id: ConnectionId, hold: &Hold) {
+        self.delayed.remove(&(hold.since_ns, id.slot));
+    }
+
+    /// When the next delay ends, nanoseconds of the server's clock.
+    pub(super) fn next_due_ns(&self) -> Option<u64> {
+        self.delayed.first_key_value().map(|((due_ns, _), _)| *due_ns)
+    }
+
+    /// Queues the connections whose delays have ended for a retry.
+    pub(super) fn end_delays(&mut self, now_ns: u64) {
+        while let Some(first) = self.delayed.first_entry().filter(|first| first.key().0 <= now_ns) {
+            self.held.push_back(first.remove());
+        }
     }
 
     pub(super) fn held_count(&self) -> usize {
         self.held.len()
+    }
+
+    /// Reorders the held connections, smallest key first. Equal keys keep their order.
+    pub(super) fn sort_held(&mut self, mut key: impl FnMut(ConnectionId) -> usize) {
+        self.held.make_contiguous().sort_by_cached_key(|id| key(*id));
     }
 
     /// The next connection to try again: [`Hold::release`], then [`Self::end_release`].

@@ -246,6 +246,12 @@ impl Blocks {
         self.usage[pool as usize].weight > self.pool_bytes
     }
 
+    /// Whether the pool is below twice its bound. Deferrable long replies stop short of that, so the rest is left for replies
+    /// that a socket accepts at once.
+    pub(super) fn has_reserve(&self, pool: Pool) -> bool {
+        self.usage[pool as usize].weight < 2 * self.pool_bytes
+    }
+
     /// Whether output that cannot wait has taken the pool far above its bound.
     pub(super) fn is_overfull(&self, pool: Pool) -> bool {
         self.usage[pool as usize].bytes > self.pool_bytes + limits::OUTPUT_OVERDRAFT_BYTES

@@ -10,14 +10,22 @@ use crate::runtime::expectation::Expectation;
 pub(super) struct BusyPoller {
     /// Waits for the client and waits for the pipeline. They are separate because a client may be fast while the disk is slow.
     expectations: [Expectation; 2],
-    /// Epoll last reported a single connection, and since then only the reply to its request.
+    /// Epoll last reported the same single connection twice, and since then only the reply to its request.
     pub(super) has_single_client: bool,
+    /// The epoll data of the connection that was last reported alone.
+    last_alone: u64,
 }
 
 impl BusyPoller {
     /// Whether a core with this number of unanswered requests should poll.
     pub(super) fn should_poll(&mut self, requests: usize) -> bool {
         self.has_single_client && self.expectation(requests).is_soon()
+    }
+
+    /// Epoll has reported only this connection. Returns whether it was the same one last time: at a moderate load, the requests of
+    /// many clients also arrive one at a time, and polling between them would use the whole CPU.
+    pub(super) const fn is_alone_again(&mut self, connection: u64) -> bool {
+        std::mem::replace(&mut self.last_alone, connection) == connection
     }
 
     /// The history of the waits with this number of unanswered requests.

@@ -1,7 +1,7 @@
 //! The part of the configuration that the client cores use.
 
 use crate::{
-    metrics::environment,
+    metrics::{MetricsRegistry, environment},
     runtime::{audit::AuditSender, clock::Clock, stage_times::StageTimes},
 };
 use std::{sync::Arc, time::Duration};
@@ -51,7 +51,17 @@ pub struct BufferLimits {
     pub request_bytes: usize,
     /// Bytes of replies and events that are not sent yet.
     pub output_bytes: usize,
+    /// The whole server's budget.
+    pub(super) budget: MemoryBudget,
+    /// The fixed charge for a connection.
+    pub(super) connection_bytes: usize,
 }
+
+/// The memory of an idle connection, in this process and in the kernel.
+const CONNECTION_BYTES: usize = 4 << 10;
+
+/// The same on a server that speaks TLS.
+const TLS_CONNECTION_BYTES: usize = 12 << 10;
 
 impl BufferLimits {
     /// One core's share. However many cores there are, each can work on two messages of the default `jute.maxbuffer`.
@@ -60,7 +70,19 @@ impl BufferLimits {
         Self {
             request_bytes: share(budget.request_bytes()).min(limits::OUTSTANDING_BYTES_PER_CORE),
             output_bytes: share(budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES)),
+            budget,
+            connection_bytes: CONNECTION_BYTES,
         }
+    }
+
+    /// The bytes that the server's watches may take beside the present tree. Its connections may take as much again.
+    pub(super) fn client_bytes(&self, registry: &MetricsRegistry) -> usize {
+        self.budget.client_bytes_beside(registry.pipeline().memory.tree_bytes.get())
+    }
+
+    /// The number of connections for which there is memory beside the present tree.
+    pub(super) fn connections_max(&self, registry: &MetricsRegistry) -> usize {
+        self.client_bytes(registry) / self.connection_bytes
     }
 }
 
@@ -130,7 +152,10 @@ impl EdgeConfig {
             tick_ms: cfg.tick_ms,
             frame_bytes_limit: cfg.frame_bytes_limit as usize,
             outstanding_limit: outstanding_limit(cfg, client_cores),
-            buffers: BufferLimits::new(cfg.memory_limit.budget(), client_cores),
+            buffers: BufferLimits {
+                connection_bytes: if cfg.tls.is_on() { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
+                ..BufferLimits::new(cfg.memory_limit.budget(), client_cores)
+            },
             timeouts: ClientTimeouts {
                 session_ms_min: ms(cfg.session_timeout_ms_min),
                 session_ms_max: ms(cfg.session_timeout_ms_max),
@@ -160,6 +185,19 @@ impl EdgeConfig {
                 stage_times: None,
             },
         }
+    }
+
+    /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
+    pub(super) fn keeper_request_bytes(&self) -> usize {
+        (self.buffers.request_bytes / 2).min(limits::KEEPER_READ_REQUEST_BYTES).max(self.frame_bytes_limit)
+    }
+
+    /// The most bytes in the results of one Keeper read.
+    pub(super) fn keeper_reply_bytes(&self) -> usize {
+        self.buffers
+            .output_bytes
+            .min(limits::KEEPER_READ_REPLY_BYTES)
+            .max(limits::multi_read_bytes(self.frame_bytes_limit))
     }
 }
 

@@ -3,14 +3,12 @@
 //! Slots are reused. The generation in a [`ConnectionId`] keeps a late reply from reaching the slot's next connection.
 
 use super::{
-    activity::ConnectionActivity, backpressure::Hold, out_buffer::OutBuffer, outstanding::Outstanding,
+    activity::ConnectionActivity, backpressure::Hold, keeper::client::KeeperClient,
+    keeper_framing::Translator, out_buffer::OutBuffer, outstanding::Outstanding, schedule::SchedulePlace,
+    withheld::Withheld,
 };
 use crate::runtime::messages::{ConnectionId, Touched};
-use std::{
-    collections::{BTreeSet, HashMap},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 use zkfast_sasl::Accepting;
 use zkfast_wire::{Id, SessionId, Zxid};
 
@@ -118,14 +116,20 @@ pub struct Connection {
     pub timeout_ms: i32,
     /// The identities that the client has proved; shared with the writes that are under way (G16).
     pub identities: Arc<[Id<'static>]>,
-    /// Changes that it missed while it was away and may not read: path, and the number of the event. They are sent if it authenticates.
-    pub(super) withheld: BTreeSet<(Box<str>, i32)>,
+    /// Changes that it missed while it was away and may not read.
+    pub(super) withheld: Option<Box<Withheld>>,
+    /// `None` without `maxClientRequestsPerSecond`.
+    pub(super) pace: Option<Box<SchedulePlace>>,
+    /// Present once it has used one of ClickHouse Keeper's extensions.
+    pub(super) keeper: Option<Box<KeeperClient>>,
     /// Its SASL login.
     pub login: LoginStage,
     /// Unhandled input: an incomplete frame, or frames that are held back.
     pub input: Vec<u8>,
     /// Unsent replies and events.
     pub output: OutBuffer,
+    /// Present if the client has chosen one of ClickHouse Keeper's framings.
+    pub(super) translator: Option<Box<Translator>>,
     /// Unanswered requests.
     pub outstanding: Outstanding,
     /// Whether its input is held back (see `throttle`).
@@ -147,10 +151,13 @@ impl Connection {
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),
-            withheld: BTreeSet::new(),
+            withheld: None,
+            keeper: None,
+            pace: None,
             login: LoginStage::Untried,
             input: Vec::new(),
             output: OutBuffer::default(),
+            translator: None,
             outstanding: Outstanding::default(),
             hold: Hold::default(),
             activity: ConnectionActivity::new(now_ms),
@@ -168,6 +175,16 @@ impl Connection {
         }
         self.outstanding.keep_identities(&self.identities);
         self.identities = Arc::from(identities);
+    }
+
+    /// The memory of its input, translator, identities and withheld changes, bytes. Output and large requests have their own budgets.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        let is_reserved = self.hold.large_frame_bytes().is_some();
+        let input = if is_reserved { 0 } else { self.input.capacity() };
+        let translator =
+            self.translator.as_ref().map_or(0, |translator| translator.buffered_bytes(is_reserved));
+        let identities: usize = self.identities.iter().map(|id| size_of::<Id<'_>>() + id.id.len()).sum();
+        input + translator + identities + self.withheld.as_ref().map_or(0, |withheld| withheld.bytes())
     }
 
     /// When its last packet came, for the pipeline.
@@ -310,6 +327,11 @@ impl Connections {
         assert_eq!(id.core, self.core, "a connection of another core");
         let entry = self.slots.get_mut(id.slot as usize)?;
         (entry.generation == id.generation).then_some(entry.connection.as_deref_mut()).flatten()
+    }
+
+    /// The number of slots, used or free.
+    pub(super) fn slot_count(&self) -> usize {
+        self.slots.len()
     }
 
     /// The connection in this slot, if there is one.

@@ -12,7 +12,7 @@ use super::{
     connection::{Connection, Connections, Phase},
     context::CoreContext,
     downlink::Downlink,
-    four_letter,
+    four_letter, keeper_output,
     liveness::Liveness,
     mode::ServingMode,
     reply_writer::ReplyWriter,
@@ -74,7 +74,11 @@ impl Core {
             connections: Connections::new(index),
             liveness: Liveness::new(touches),
             backpressure: Backpressure::new(config.buffers.request_bytes),
-            watches: WatchRegistry::new(index, Arc::clone(&counters)),
+            watches: WatchRegistry::new(
+                index,
+                Arc::clone(&counters),
+                config.protection.client_limits.watches,
+            ),
             replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
             request_log: RequestLog::new(config.reporting.audit.clone()),
             workers: Workers::default(),
@@ -114,7 +118,9 @@ impl Core {
         self.context.clock.refresh();
         self.context.counters.bytes_received.add(bytes.len() as u64);
         self.liveness.touch(&mut connection, self.context.clock.now_ms());
-        if connection.input.is_empty() {
+        if connection.translator.is_some() {
+            self.consume_translated(&mut connection, bytes);
+        } else if connection.input.is_empty() {
             let taken = self.consume(&mut connection, bytes);
             if taken < bytes.len() && !connection.is_ending() {
                 connection.input.extend_from_slice(&bytes[taken..]);
@@ -147,7 +153,7 @@ impl Core {
                 && !matches!(frame::cut(rest, usize::MAX), Ok(Some(_)))
             {
                 log::warn!(
-                    "{} (session {}) ended in the middle of a frame, {} bytes of it had come; closed.",
+                    "{} (session {}) ended in the middle of a frame, after {} of its bytes; closed.",
                     connection.peer,
                     connection.session,
                     rest.len()
@@ -165,6 +171,7 @@ impl Core {
         self.replies.discard(&mut connection);
         self.replies.note_freed(connection.input.capacity());
         self.backpressure.end_large_frame(&mut connection.hold);
+        self.backpressure.forget_delay(id, &connection.hold);
         let now_ms = self.context.clock.now_ms();
         if let Some(audit) = self.request_log.audit() {
             audit.closed(id, now_ms);
@@ -198,6 +205,7 @@ impl Core {
         let connection = self.connections.get(id)?;
         Some(match connection.phase {
             Phase::Dead => (&[], Phase::Dead),
+            _ if connection.translator.is_some() => keeper_output::output(&mut self.replies, connection)?,
             Phase::Finishing => {
                 let piece = self.replies.front(connection);
                 (piece, if piece.len() < connection.output.len() { Phase::Serving } else { Phase::Finishing })
@@ -219,6 +227,10 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         if let Some(connection) = self.connections.get(id) {
             connection.activity.note_io(now_ms);
+            let count = match connection.translator {
+                None => count,
+                Some(_) => keeper_output::sent(&mut self.replies, connection, count),
+            };
             self.replies.sent(connection, count);
             // Pings are not read while a client receives long output, so its progress counts as a heartbeat.
             if count >= limits::LARGE_MESSAGE_BYTES
@@ -254,6 +266,10 @@ impl Core {
     pub fn end_turn(&mut self) {
         self.uplink.pump();
         self.backpressure.begin_releases();
+        if self.backpressure.next_due_ns().is_some() {
+            self.context.clock.refresh();
+            self.backpressure.end_delays(self.context.clock.now_ns());
+        }
         if self.has_held() {
             self.context.clock.refresh();
             self.release_held();
@@ -264,6 +280,9 @@ impl Core {
         }
         if self.watches.has_closing() {
             self.watches.continue_closing(&self.reader, |slot| self.connections.free_slot(slot));
+        }
+        if self.watches.is_review_due() {
+            self.watches.review(&self.context, &mut self.connections, &mut self.replies);
         }
         if self.workers.listings().is_active() {
             self.context.clock.refresh();
@@ -341,11 +360,13 @@ impl Core {
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         stalls::close_stalled(
             &self.context,
+            &self.reader,
             &mut self.connections,
             &mut self.backpressure,
             &mut self.replies,
             idle_from_ms == now_ms,
         );
+        self.watches.review(&self.context, &mut self.connections, &mut self.replies);
         self.replies.trim_lists();
         if let Some(audit) = self.request_log.audit() {
             audit.sweep(now_ms);

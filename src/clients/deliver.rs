@@ -12,7 +12,7 @@ use super::{
     connection::{Connection, Phase},
     core::Core,
     events::EventFanout,
-    four_letter, handshake,
+    four_letter, handshake, keeper,
     mode::ServingMode,
     outstanding::{Outcome, WaitsFor},
     slow,
@@ -90,6 +90,7 @@ impl Core {
                     &mut self.uplink,
                     &mut self.connections,
                     &self.watches,
+                    &mut self.replies,
                     self.workers.listings_mut(),
                     gather,
                 ),
@@ -143,6 +144,7 @@ impl Core {
                     &mut self.uplink,
                     &mut self.connections,
                     &self.watches,
+                    &mut self.replies,
                     self.workers.listings_mut(),
                     gather,
                 ),
@@ -180,6 +182,7 @@ impl Core {
     }
 
     fn deliver_batch(&mut self, batch: &CommitBatch) {
+        self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
         for step in &batch.steps {
             self.reader.set_view(step.zxid);
             if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
@@ -254,7 +257,7 @@ impl Core {
     }
 
     fn close_at_once(&mut self, id: ConnectionId, reason: CloseReason) {
-        if reason == CloseReason::SessionMoved {
+        if matches!(reason, CloseReason::SessionMoved | CloseReason::LeaderDeposed) {
             // Its last touch is out of date: the session may have another timeout where it is now.
             if let Some(connection) = self.connections.get(id) {
                 self.liveness.forget(connection);
@@ -268,6 +271,9 @@ impl Core {
             CloseReason::LocalExpired => "its local session has expired",
             CloseReason::Undecided => "it is not decided yet whether its session goes on",
             CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
+            CloseReason::LeaderDeposed => {
+                "this server was replaced as the leader, and the outcome of its request is unknown"
+            }
             CloseReason::PassedOver => return self.skipped_by_leader(id),
         };
         // `Close` is delivered once for each request in flight.
@@ -310,8 +316,8 @@ impl Core {
 
     /// Writes the pipeline's answer if its request is at the head of the queue. Otherwise stores it in the queue.
     fn complete(&mut self, reply_to: ReplyAddress, completion: Completion<'_>) {
-        if let (Some(audit), Completion::Write(answer, _)) = (self.request_log.audit(), &completion) {
-            audit.answered(reply_to, answer);
+        if let (Some(audit), Completion::Write(answer, step)) = (self.request_log.audit(), &completion) {
+            audit.answered(reply_to, answer, *step);
         }
         let Some(mut connection) = self.connections.borrow(reply_to.connection) else { return };
         if connection.is_ending() {
@@ -384,7 +390,7 @@ impl Core {
     fn answer_write(
         &mut self,
         connection: &mut Connection,
-        op: OpCode,
+        mut op: OpCode,
         xid: Xid,
         read_at_ns: u64,
         answer: &Answer,
@@ -404,6 +410,8 @@ impl Core {
         };
         if op == OpCode::Reconfig && code == ErrorCode::OK {
             answers::answer_reconfig(&self.reader, &mut self.replies, connection, xid);
+        } else if op == OpCode::KEEPER {
+            op = keeper::answer_write(&mut self.replies, connection, self.reader.view(), xid, answer);
         } else {
             self.replies
                 .reply(connection, self.reader.view(), xid, code, |out| answers::put_answer(out, op, answer));

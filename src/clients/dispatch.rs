@@ -10,17 +10,18 @@ use super::{
     core::Core,
     demand, four_letter,
     handshake::{self, Protocol},
+    keeper,
     kerberos::VerifiedToken,
     login,
     mode::ServingMode,
     outstanding::{COST_MAX, Outcome, Waiting, WaitsFor, cost},
-    prefetch,
+    prefetch, rate_limit,
     reads::{self, LocalReads},
     slow, throttle, traffic,
 };
 use crate::runtime::messages::{ReplyAddress, Submission, Write};
 use bytes::Bytes;
-use std::{borrow::Cow, ops::Range};
+use std::{borrow::Cow, num::NonZeroU32, ops::Range};
 use zkfast_config::limits;
 use zkfast_tree::Answer;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid, Zxid, frame};
@@ -104,6 +105,12 @@ impl Core {
                             break;
                         }
                         Ok(Some(payload)) => {
+                            if let Some(rate) =
+                                self.context.config.protection.client_limits.requests_per_second
+                                && self.delays(connection, payload, rate)
+                            {
+                                break;
+                            }
                             let start = taken + frame::LENGTH_BYTES;
                             let is_last = start + payload.len() == bytes.len();
                             if taken >= fetched && !is_last && connection.outstanding.is_empty() {
@@ -112,10 +119,10 @@ impl Core {
                             taken = start + payload.len();
                             self.take_frame(connection, &mut chunk, start..taken);
                         }
-                        Err(error) => {
-                            self.refuse_frame(connection, rest, error);
-                            return bytes.len();
-                        }
+                        Err(_) => match self.take_long_frame(connection, rest) {
+                            0 => break,
+                            consumed => taken += consumed,
+                        },
                     }
                 }
                 // C13: what comes after the ConnectRequest waits for its answer.
@@ -124,6 +131,20 @@ impl Core {
             }
         }
         taken
+    }
+
+    /// Whether the request must wait because its client exceeds `rate`. If so, the connection is held until its turn.
+    #[cold]
+    fn delays(&mut self, connection: &mut Connection, payload: &[u8], rate: NonZeroU32) -> bool {
+        let op = RequestHeader::decode(&mut Decoder::new(payload))
+            .ok()
+            .and_then(|header| OpCode::from_i32(header.op));
+        if !op.is_none_or(may_be_throttled) {
+            return false;
+        }
+        let Some(due_ns) = rate_limit::delay_until(&self.context, connection, rate) else { return false };
+        self.backpressure.delay(connection.id, &mut connection.hold, due_ns);
+        true
     }
 
     /// Looks at the first bytes of a connection; returns how many were taken.
@@ -135,15 +156,7 @@ impl Core {
                 self.hold(connection);
                 0
             }
-            Protocol::ZooKeeper => handshake::read_connect_request(
-                &self.context,
-                self.mode,
-                &self.reader,
-                &mut self.uplink,
-                &mut self.replies,
-                connection,
-                bytes,
-            ),
+            Protocol::ZooKeeper => self.read_handshake(connection, bytes),
             Protocol::FourLetterCommand(word) => {
                 if let Some(gather) = four_letter::answer_command(
                     &self.context,
@@ -166,6 +179,41 @@ impl Core {
                 bytes.len()
             }
         }
+    }
+
+    /// Handles the frame at the start of `bytes`, which exceeds `jute.maxbuffer`. Returns the bytes consumed, 0 if it must wait.
+    #[cold]
+    fn take_long_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+        let payload = match frame::cut(bytes, keeper::frame_bytes_limit(&self.context, connection)) {
+            Ok(Some(payload)) => payload,
+            Ok(None) => {
+                throttle::await_rest(&self.context, &mut self.backpressure, connection, bytes);
+                return 0;
+            }
+            Err(error) => {
+                self.refuse_frame(connection, bytes, error);
+                return bytes.len();
+            }
+        };
+        let protection = &self.context.config.protection;
+        let (rate, is_large) =
+            (protection.client_limits.requests_per_second, protection.is_large(payload.len()));
+        if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
+            return 0;
+        }
+        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the flags were read.
+        self.context.counters.packets_received.increment();
+        connection.stats.received += 1;
+        let header =
+            RequestHeader::decode(&mut Decoder::new(payload)).expect("longer than the request for the flags");
+        if header.op != OpCode::MultiRead.to_i32() {
+            self.refuse_long_keeper_request(connection, header, payload.len());
+        } else if is_large && !throttle::has_room_for_large(&self.context, payload.len()) {
+            throttle::refuse_large(&self.context, connection, payload.len());
+        } else {
+            self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]));
+        }
+        frame::LENGTH_BYTES + payload.len()
     }
 
     /// R1: closes without a reply, as Apache does, but logs the client and the request.
@@ -251,6 +299,12 @@ impl Core {
                     self.continue_login(connection, verified);
                 }
             }
+            Some(OpCode::Multi | OpCode::MultiRead) | None
+                if keeper::takes(&self.context, connection, header.op, &payload[size_of::<Xid>()..]) =>
+            {
+                let request = chunk.share(range.start + size_of::<Xid>()..range.end);
+                self.take_keeper(connection, header, request);
+            }
             Some(op) if op.is_write() => {
                 let body = chunk.share(body_range);
                 self.submit_write(connection, header.xid, op, body);
@@ -262,7 +316,14 @@ impl Core {
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
             Some(op) if op.is_local() => {
                 if connection.outstanding.is_empty()
-                    && !demand::must_wait(&self.reader, &mut self.backpressure, &self.replies, op, body)
+                    && !demand::must_wait(
+                        &self.reader,
+                        &mut self.backpressure,
+                        &self.replies,
+                        connection,
+                        op,
+                        body,
+                    )
                 {
                     self.answer_local(connection, op, header.xid, body, self.context.clock.now_ns());
                 } else {
@@ -273,7 +334,7 @@ impl Core {
             // C25, G37: type 0, a check outside a multi, server-internal operations and unknown opcodes.
             _ => {
                 log::warn!(
-                    "{} asks for operation {}, which no client may; refused.",
+                    "{} asks for operation {}, which is not available to clients; refused.",
                     connection.name(),
                     header.op
                 );
@@ -284,7 +345,13 @@ impl Core {
     }
 
     /// Gives a request its place in the queue.
-    fn enqueue(&mut self, connection: &mut Connection, xid: Xid, body_bytes: usize, waits_for: WaitsFor) {
+    pub(super) fn enqueue(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body_bytes: usize,
+        waits_for: WaitsFor,
+    ) {
         self.enqueue_at_cost(connection, xid, body_bytes, cost(body_bytes), waits_for);
     }
 
@@ -298,6 +365,9 @@ impl Core {
     ) {
         throttle::count_large(&self.context, body_bytes);
         self.backpressure.add_request(body_bytes);
+        if waits_for.is_write() {
+            self.backpressure.share.add_write();
+        }
         self.context.counters.outstanding.increment();
         let body_bytes = u32::try_from(body_bytes).expect("jute.maxbuffer is below 4 GiB");
         connection.outstanding.push(Waiting {
@@ -311,7 +381,7 @@ impl Core {
 
     /// Queues a read that cannot be answered now. An expensive read must stay deferrable, so no write may follow it yet
     /// (S18).
-    fn queue_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
+    pub(super) fn queue_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
         let is_plain = matches!(op, OpCode::GetData | OpCode::Exists)
             && !demand::is_tight(&self.backpressure, &self.replies);
         let is_expensive = !is_plain && demand::of_read(&self.reader, op, &body).is_some();
@@ -322,8 +392,17 @@ impl Core {
         }
     }
 
-    fn submit_write(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        let work = if op == OpCode::Multi { body.len() * limits::MULTI_BYTE_COST } else { body.len() };
+    pub(super) fn submit_write(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
+        let work = match op {
+            OpCode::Multi => body.len() * limits::MULTI_BYTE_COST,
+            OpCode::KEEPER => keeper::work_bytes(&body),
+            _ => body.len(),
+        };
+        // A learner sends the identities with each write.
+        let work = match &*connection.identities {
+            [_address] => work,
+            identities => work + identities.iter().map(|id| id.id.len()).sum::<usize>(),
+        };
         self.enqueue_at_cost(connection, xid, body.len(), cost(work), WaitsFor::Write(op));
         if let Some(audit) = self.request_log.audit() {
             audit.note(connection, xid, op, &body);
@@ -397,7 +476,14 @@ impl Core {
             };
             if let Some((op, body)) = read
                 && (connection.output.len() >= self.replies.blocks().pause_bytes()
-                    || demand::must_wait(&self.reader, &mut self.backpressure, &self.replies, op, body))
+                    || demand::must_wait(
+                        &self.reader,
+                        &mut self.backpressure,
+                        &self.replies,
+                        connection,
+                        op,
+                        body,
+                    ))
             {
                 if connection.output.len() >= limits::OUT_BUFFER_BYTES_MAX
                     || !connection.outstanding.has_write()
@@ -465,12 +551,12 @@ impl Core {
     }
 
     /// Pauses the connection's input until the end of the turn.
-    fn hold(&mut self, connection: &mut Connection) {
+    pub(super) fn hold(&mut self, connection: &mut Connection) {
         self.backpressure.hold(connection.id, &mut connection.hold, self.context.clock.now_ns());
     }
 
     /// As [`Self::hold`], for a connection that has used up its time slice.
-    fn preempt(&mut self, connection: &mut Connection) {
+    pub(super) fn preempt(&mut self, connection: &mut Connection) {
         self.backpressure.preempt(connection.id, &mut connection.hold, self.context.clock.now_ns());
     }
 
@@ -496,6 +582,10 @@ impl Core {
             if !connection.hold.is_held() {
                 self.consume_buffered(&mut connection);
             }
+            // The client's pings wait after its held requests, and it takes their replies as proof that its session is alive.
+            if connection.stats.received != before.0 && connection.phase == Phase::Serving {
+                self.liveness.touch(&mut connection, self.context.clock.now_ms());
+            }
             let was_served = packets(&connection) != before;
             self.backpressure.end_release(id, &mut connection.hold, was_served);
             self.replies.put_back(&mut self.connections, connection);
@@ -505,6 +595,9 @@ impl Core {
 
     /// Handles the connection's buffered input, as far as the limits allow.
     pub(super) fn consume_buffered(&mut self, connection: &mut Connection) {
+        if connection.translator.is_some() {
+            return self.consume_translated(connection, &[]);
+        }
         let large_frame_bytes = connection.hold.large_frame_bytes();
         if connection.input.len() < large_frame_bytes.unwrap_or(1) {
             return;
@@ -531,19 +624,23 @@ impl Core {
     }
 
     /// Answers an operation of `reads` at this core's view.
-    fn answer_local(
+    pub(super) fn answer_local(
         &mut self,
         connection: &mut Connection,
-        op: OpCode,
+        mut op: OpCode,
         xid: Xid,
-        body: &[u8],
+        mut body: &[u8],
         read_at_ns: u64,
     ) {
         let before = connection.output.len();
         if op != OpCode::GetData
             || !reads::serve_plain_get(&self.context, &self.reader, &mut self.replies, connection, xid, body)
         {
-            self.local_reads().answer(connection, op, xid, body);
+            if keeper::may_answer(op, body) && self.answer_keeper_read(connection, op, xid, body) {
+                (op, body) = keeper::counted_as(op, body);
+            } else {
+                self.local_reads().answer(connection, op, xid, body);
+            }
         }
         let reply_bytes = connection.output.len() - before;
         assert!(reply_bytes > 0, "{op:?} was not answered");
@@ -562,9 +659,9 @@ impl Core {
     }
 
     #[inline]
-    fn local_reads(&mut self) -> LocalReads<'_> {
+    pub(super) fn local_reads(&mut self) -> LocalReads<'_> {
         LocalReads {
-            config: &self.context.config,
+            context: &self.context,
             reader: &mut self.reader,
             watches: &mut self.watches,
             replies: &mut self.replies,

@@ -5,6 +5,7 @@ use super::{
     connection::{Connection, Connections, Phase},
     context::CoreContext,
     listings::{Collection, Listings},
+    operator,
     reply_writer::ReplyWriter,
     uplink::Uplink,
     watch_registry::WatchRegistry,
@@ -139,7 +140,12 @@ pub(super) fn continue_listings(
     }
     let complete = listings.collect_piece(|collection| {
         let session = |slot| Some(connections.at(slot)?.session);
-        collection.watches.push(watches.list_piece(&mut collection.left, session));
+        if collection.gather.word() == Word::Wchs {
+            let counts = collection.watches.counts(context.config.client_cores);
+            watches.count_piece(&mut collection.left, counts, session);
+        } else {
+            collection.watches.push(watches.list_piece(&mut collection.left, session));
+        }
     });
     if let Some(Collection { gather, watches, .. }) = complete {
         gather.add_watches(watches);
@@ -152,10 +158,15 @@ pub(super) fn add_rows(
     uplink: &mut Uplink,
     connections: &mut Connections,
     watches: &WatchRegistry,
+    replies: &mut ReplyWriter,
     listings: &mut Listings,
     gather: Arc<Gather>,
 ) {
     let mut rows = Rows::default();
+    if let Some(task) = gather.task() {
+        operator::run_task(connections, watches, replies, task);
+        return complete_rows(uplink, gather, rows);
+    }
     if gather.word().act() == Act::ResetConnections {
         connections.iter().for_each(|connection| connection.stats.reset());
     }
@@ -191,7 +202,9 @@ pub(super) fn answer_gathered(
     let mut print = move |gather: &Gather| {
         let watches = gather.take_watches();
         gather.fill(&mut status);
-        four_letter::render_with(gather.word(), &status, watches.rows(), &whitelist)
+        let mut text = four_letter::render_with(gather.word(), &status, watches.rows(), &whitelist);
+        text.extend(gather.truncation_notice().map(|notice| notice + "\n"));
+        text
     };
     let text =
         if gather.row_count() < MANY_ROWS { Some(print(&gather)) } else { listings.print(id, gather, print) };

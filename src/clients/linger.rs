@@ -1,7 +1,7 @@
 //! Delays replies briefly on a busy core, so that several replies to one connection leave in one send.
 //!
 //! One network round trip costs as much CPU as 30 reads. Without lingering, a client that pipelines reads and writes
-//! receives many small sends and responds with as many, and the kernel takes most of the CPU (docs/design-decisions.md,
+//! receives many small sends and responds with as many, and the kernel takes most of the CPU (docs/internals/design-decisions.md,
 //! "Client cores"). A lightly loaded core sends at once, and events never linger.
 //!
 //! No ordering guarantee depends on this: to the core's state it looks like a slow socket.

@@ -76,7 +76,7 @@ impl ClientAcceptor {
         };
         let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
         let host = peer.ip().to_canonical();
-        if let Err(reason) = self.shared.add_connection(host, self.config.connection_limits) {
+        if let Err(reason) = self.add_connection(host) {
             self.counters.connections_rejected.increment();
             if let Some(suppressed) = self.refusals.allow(now_ms) {
                 log::warn!("Refusing {peer} ({suppressed} more since the last line): {reason}.");
@@ -88,6 +88,18 @@ impl ClientAcceptor {
             log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
         }
         AcceptOutcome::New(NewSocket { socket, peer, host })
+    }
+
+    /// Counts a connection from `host`, or returns why it is refused.
+    fn add_connection(&self, host: IpAddr) -> Result<(), String> {
+        let most = self.config.buffers.connections_max(&self.shared.board);
+        if !self.shared.has_memory_for(host, most) {
+            return Err(format!(
+                "memoryLimit allows {most} connections beside the present tree, and the last of them only from \
+                 addresses that have few. Close idle connections, or raise memoryLimit"
+            ));
+        }
+        self.shared.add_connection(host, self.config.connection_limits).map_err(|refused| refused.to_string())
     }
 }
 

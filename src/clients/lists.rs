@@ -4,7 +4,7 @@
 //! by path, czxid and pzxid (T13), and therefore never stale.
 //!
 //! A very long list is encoded one piece per turn, at the view of its request. Placeholders keep the replies' positions in
-//! the output, so later events follow them (W18).
+//! the output, so later events follow them (W18). The descendants of a large subtree are counted in the same way.
 
 use super::blocks::{BlockId, BlockSegment, Blocks, Pool};
 use crate::runtime::messages::ConnectionId;
@@ -24,6 +24,16 @@ pub(super) fn is_long(node: &NodeRef<'_>) -> bool {
         || estimated_bytes(node) >= limits::SEND_BYTES_PER_TURN
 }
 
+/// Descendants that are counted at once, some 0.1 ms of work.
+pub(super) const SHORT_COUNT_MAX: usize = 2048;
+
+/// The number of descendants of `node`, unless there are too many to count at once.
+pub(super) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
+    let is_short = node.num_children().unsigned_abs() as usize <= SHORT_COUNT_MAX;
+    let count = is_short.then(|| node.descendants().take(SHORT_COUNT_MAX + 1).count());
+    count.filter(|count| *count <= SHORT_COUNT_MAX).map(|count| count as i32)
+}
+
 #[derive(Debug)]
 struct List {
     path: Box<str>,
@@ -33,7 +43,7 @@ struct List {
     names: BlockSegment,
 }
 
-/// A list that is being made in pieces.
+/// A list or a count that is being made in pieces.
 #[derive(Debug)]
 struct Build {
     path: Box<str>,
@@ -41,9 +51,51 @@ struct Build {
     /// Reserved for it, and retained.
     block: BlockId,
     bytes: Vec<u8>,
-    /// The path of the last child in `bytes`.
+    /// For a count: the number so far.
+    count: Option<i32>,
+    /// The path of the last node that was listed or counted.
     last_child: Option<String>,
     waiters: Vec<Waiter>,
+}
+
+impl Build {
+    /// Does one turn's work. Returns whether `bytes` are complete.
+    fn add_piece(&mut self, reader: &Reader) -> bool {
+        let Some(count) = &mut self.count else { return self.add_names(reader) };
+        let first_child = |path: &str| reader.held_children(path, None).next();
+        let top = first_child(&self.path).and_then(|child| child.parent()).expect("it has many descendants");
+        let last = self.last_child.take();
+        let last = last.as_deref().unwrap_or(&self.path);
+        // The walk goes on with the first child of the last node, or the next sibling of that node or of an ancestor.
+        let mut next = first_child(last).or_else(|| {
+            std::iter::successors(Some(last), |path| path.rsplit_once('/').map(|(parent, _)| parent))
+                .take_while(|path| path.len() > self.path.len())
+                .find_map(|path| reader.held_children(path, Some(path)).next())
+        });
+        let piece_end = *count + limits::LIST_PIECE_CHILDREN as i32;
+        while let Some(node) = next {
+            *count += 1;
+            if *count == piece_end {
+                self.last_child = Some(node.path().to_owned());
+                return false;
+            }
+            next = node.next_in_walk(top);
+        }
+        self.bytes.extend(count.to_be_bytes());
+        true
+    }
+
+    fn add_names(&mut self, reader: &Reader) -> bool {
+        let piece_end = self.bytes.len() + limits::LIST_PIECE_BYTES;
+        for (child, count) in reader.held_children(&self.path, self.last_child.as_deref()).zip(1..) {
+            jute::put_text(&mut self.bytes, child.name());
+            if count == limits::LIST_PIECE_CHILDREN || self.bytes.len() >= piece_end {
+                self.last_child = Some(child.path().to_owned());
+                return false;
+            }
+        }
+        true
+    }
 }
 
 /// A connection that waits for a list, and the pending header of its reply.
@@ -60,6 +112,8 @@ pub(super) struct Lists {
     lists: VecDeque<List>,
     /// Oldest view first.
     builds: VecDeque<Build>,
+    /// How many of them are counts.
+    counts: usize,
 }
 
 impl Lists {
@@ -90,15 +144,50 @@ impl Lists {
             blocks.insert(Pool::Lists, bytes)
         } else {
             jute::put_count(&mut bytes, count);
-            let placeholder = blocks.reserve_list(estimate);
-            let (path, block) = (node.path().into(), placeholder.block());
-            blocks.retain(block);
-            self.builds.push_back(Build { path, view, block, bytes, last_child: None, waiters: Vec::new() });
-            placeholder
+            self.begin_build(node, view, (bytes, estimate), None, blocks)
         };
         blocks.set_cached(names.block(), true);
         self.lists.push_back(List { path: node.path().into(), version: version(node), names });
         names
+    }
+
+    /// Starts to count the descendants of `node`, from `first` on. Returns a placeholder, as [`Self::get`] does.
+    pub(super) fn begin_count(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        first: i32,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
+        self.counts += 1;
+        self.begin_build(node, view, (Vec::new(), size_of::<i32>()), Some(first), blocks)
+    }
+
+    pub(super) fn is_counting(&self) -> bool {
+        self.counts > 0
+    }
+
+    fn begin_build(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        (bytes, expected_bytes): (Vec<u8>, usize),
+        count: Option<i32>,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
+        let placeholder = blocks.reserve_list(expected_bytes);
+        let (path, block) = (node.path().into(), placeholder.block());
+        blocks.retain(block);
+        self.builds.push_back(Build {
+            path,
+            view,
+            block,
+            bytes,
+            count,
+            last_child: None,
+            waiters: Vec::new(),
+        });
+        placeholder
     }
 
     /// The connections that wait for these names, if they are still being made.
@@ -119,14 +208,10 @@ impl Lists {
         mut deliver: impl FnMut(Waiter, BlockSegment, &mut Blocks),
     ) {
         let Some(mut build) = self.builds.pop_front() else { return };
-        let piece_end = build.bytes.len() + limits::LIST_PIECE_BYTES;
-        for (child, count) in reader.held_children(&build.path, build.last_child.as_deref()).zip(1..) {
-            jute::put_text(&mut build.bytes, child.name());
-            if count == limits::LIST_PIECE_CHILDREN || build.bytes.len() >= piece_end {
-                build.last_child = Some(child.path().to_owned());
-                return self.builds.push_front(build);
-            }
+        if !build.add_piece(reader) {
+            return self.builds.push_front(build);
         }
+        self.counts -= usize::from(build.count.is_some());
         let names = blocks.fill_list(build.block, build.bytes);
         self.lists
             .iter_mut()
@@ -153,6 +238,7 @@ impl Lists {
     /// Drops all lists. Returns the connections that waited for one, which will never come.
     pub(super) fn clear(&mut self, blocks: &mut Blocks) -> Vec<Waiter> {
         self.lists.drain(..).for_each(|list| blocks.set_cached(list.names.block(), false));
+        self.counts = 0;
         self.builds.iter().for_each(|build| blocks.release(build.block));
         self.builds.drain(..).flat_map(|build| build.waiters).collect()
     }

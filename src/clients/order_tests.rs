@@ -24,9 +24,11 @@ use zkfast_wire::{
 };
 
 mod budgets;
+mod keeper_framing;
 mod lingering;
 mod story;
 mod strain;
+mod tenants;
 mod watching;
 
 use story::*;

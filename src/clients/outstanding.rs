@@ -68,6 +68,11 @@ pub enum AwaitedKind {
 }
 
 impl WaitsFor {
+    /// Whether the request is a write, answered or not.
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, Self::Write(_) | Self::Answered(Outcome::Write(..)))
+    }
+
     fn is(&self, kind: AwaitedKind) -> bool {
         match self {
             Self::Write(_) => kind == AwaitedKind::Write,

@@ -4,7 +4,7 @@
 //! because the view moves only when the lane is drained (W18).
 
 use super::{
-    AccessRules, EdgeConfig, auth::user_name, connection::Connection, context::CoreContext,
+    AccessRules, auth::user_name, connection::Connection, context::CoreContext, lists,
     reply_writer::ReplyWriter, watch_registry::WatchRegistry, watches::Modes,
 };
 use bytes::BufMut;
@@ -19,20 +19,20 @@ use zkfast_wire::{
 };
 
 /// The tree as one connection may see it.
-struct ClientView<'a, 'i> {
+pub(super) struct ClientView<'a, 'i> {
     reader: &'a Reader,
     identities: &'i [Id<'static>],
     access: &'a AccessRules,
 }
 
 impl<'a> ClientView<'a, '_> {
-    fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
+    pub(super) fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
         self.access.allows(node.acl(), wanted, self.identities)
     }
 
     /// The node at `path`, if it exists and the connection has any of `wanted` on it.
     #[inline(always)]
-    fn node(&self, path: &str, wanted: Perms) -> Result<NodeRef<'a>, ErrorCode> {
+    pub(super) fn node(&self, path: &str, wanted: Perms) -> Result<NodeRef<'a>, ErrorCode> {
         let node = self.reader.node(path).ok_or(ErrorCode::NO_NODE)?;
         if self.may(&node, wanted) { Ok(node) } else { Err(ErrorCode::NO_AUTH) }
     }
@@ -63,7 +63,7 @@ pub(super) fn serve_plain_get(
 
 /// The parts of a client core that a read or a watch operation uses.
 pub(super) struct LocalReads<'a> {
-    pub(super) config: &'a EdgeConfig,
+    pub(super) context: &'a CoreContext,
     pub(super) reader: &'a mut Reader,
     pub(super) watches: &'a mut WatchRegistry,
     pub(super) replies: &'a mut ReplyWriter,
@@ -85,6 +85,21 @@ impl LocalReads<'_> {
 
     fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
         match request {
+            Request::GetData(PathWatch { path, watch: true })
+            | Request::GetChildren(PathWatch { path, watch: true })
+            | Request::GetChildren2(PathWatch { path, watch: true })
+                if !self.watches.allows(connection.id, &path) && self.finds(connection, &path) =>
+            {
+                self.refuse_watch(connection, xid);
+            }
+            Request::Exists(PathWatch { path, watch: true })
+                if !self.watches.allows(connection.id, &path) && self.may_read(connection, &path) =>
+            {
+                self.refuse_watch(connection, xid);
+            }
+            Request::AddWatch(path, _) if !self.watches.allows(connection.id, &path) => {
+                self.refuse_watch(connection, xid);
+            }
             Request::GetData(PathWatch { path, watch }) => {
                 let left = self.read(connection, xid, |view, out| {
                     let node = view.node(&path, Perms::READ)?;
@@ -113,18 +128,9 @@ impl LocalReads<'_> {
             Request::GetAcl(path) => {
                 let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
             }
-            Request::GetAllChildrenNumber(path) => {
-                let _ = self.read(connection, xid, |view, out| {
-                    // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
-                    let itself = i32::from(path.is_empty());
-                    let node = view.node(&path, Perms::READ)?;
-                    // By a walk, for the root too: the pipeline's count is of another moment than this core's view.
-                    out.put_i32(itself + node.descendant_count());
-                    Ok(())
-                });
-            }
+            Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
-                let bytes_max = limits::multi_read_bytes(self.config.frame_bytes_limit);
+                let bytes_max = limits::multi_read_bytes(self.context.config.frame_bytes_limit);
                 let _ = self.read(connection, xid, |view, out| put_parts(view, out, &parts, bytes_max));
             }
             // C20: whatever the xid was.
@@ -196,7 +202,7 @@ impl LocalReads<'_> {
         let view = ClientView {
             reader: self.reader,
             identities: &connection.identities,
-            access: &self.config.access,
+            access: &self.context.config.access,
         };
         let node = match view.node(&request.path, Perms::READ) {
             Ok(node) => node,
@@ -210,8 +216,46 @@ impl LocalReads<'_> {
         }
     }
 
+    /// Answers a getAllChildrenNumber. It walks the subtree, the root's too: the pipeline's count is of another view.
+    fn count(&mut self, connection: &mut Connection, xid: Xid, path: &str) {
+        // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
+        let itself = i32::from(path.is_empty());
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let view = ClientView {
+            reader: self.reader,
+            identities: &connection.identities,
+            access: &self.context.config.access,
+        };
+        match view.node(path, Perms::READ).map(|node| (lists::short_count(&node), node)) {
+            Ok((Some(count), _)) => {
+                self.replies.write(connection, header, |out, _| out.put_i32(itself + count))
+            }
+            Ok((None, node)) => {
+                self.replies.write_long_count(connection, header, &node, itself);
+                self.reader.hold_view(self.replies.list_view());
+            }
+            Err(code) => self.replies.reply_code(connection, header.zxid, xid, code),
+        }
+    }
+
+    /// Whether a read of `path` finds a node that the connection may read.
+    fn finds(&self, connection: &Connection, path: &str) -> bool {
+        self.reader.node(path).is_some() && self.may_read(connection, path)
+    }
+
+    /// Fails a request that would set a watch beyond the limits.
+    #[cold]
+    pub(super) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
+        let code = self.watches.refuse(self.context, connection);
+        self.replies.reply_code(connection, self.reader.view(), xid, code);
+    }
+
+    pub(super) fn restore_watch(&mut self, connection: &mut Connection, path: &str, modes: Modes) {
+        self.watches.restore(self.context, self.reader, self.replies, connection, (path, modes));
+    }
+
     /// Replies with the output of `body`. If `body` fails, replies with only its error code.
-    fn read(
+    pub(super) fn read(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
@@ -220,7 +264,7 @@ impl LocalReads<'_> {
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         let mut outcome = Ok(());
         self.replies.write(connection, header, |out, identities| {
-            let view = ClientView { reader: self.reader, identities, access: &self.config.access };
+            let view = ClientView { reader: self.reader, identities, access: &self.context.config.access };
             let start = out.len();
             outcome = body(&view, out);
             if let Err(code) = outcome {
@@ -271,10 +315,10 @@ impl LocalReads<'_> {
             self.notify_or_watch(connection, path, missed, Modes::CHILD);
         }
         for path in &request.persistent {
-            self.add_watch(connection, path, Modes::PERSISTENT);
+            self.restore_watch(connection, path, Modes::PERSISTENT);
         }
         for path in &request.persistent_recursive {
-            self.add_watch(connection, path, Modes::RECURSIVE);
+            self.restore_watch(connection, path, Modes::RECURSIVE);
         }
         let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
         self.replies.reply_code(connection, self.reader.view(), xid, code);
@@ -291,8 +335,10 @@ impl LocalReads<'_> {
             Some(kind) if self.may_read(connection, path) => self.put_missed(connection, path, kind),
             _ => {
                 // With a watch either way, so that checkWatches does not reveal the change.
-                connection.withheld.extend(missed.map(|kind| (path.into(), kind as i32)));
-                self.add_watch(connection, path, modes);
+                if let Some(kind) = missed {
+                    connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
+                }
+                self.restore_watch(connection, path, modes);
             }
         }
     }
@@ -300,9 +346,9 @@ impl LocalReads<'_> {
     /// Sends the missed changes that a connection may read with its new identities. The C client sets its watches again before it
     /// authenticates (W22): without this it would wait for ever.
     pub(super) fn release_withheld(&mut self, connection: &mut Connection) {
-        for (path, number) in std::mem::take(&mut connection.withheld) {
+        for (path, number) in connection.withheld.take().unwrap_or_default().into_changes() {
             if !self.may_read(connection, &path) {
-                connection.withheld.insert((path, number));
+                connection.withheld.get_or_insert_default().insert((path, number));
                 continue;
             }
             let kind = EventKind::from_i32(number).expect("made of one");
@@ -314,9 +360,9 @@ impl LocalReads<'_> {
 
     /// That a node is absent is no secret: `exists` shows it to any client.
     fn may_read(&self, connection: &Connection, path: &str) -> bool {
-        self.reader
-            .node(path)
-            .is_none_or(|node| self.config.access.allows(node.acl(), Perms::READ, &connection.identities))
+        self.reader.node(path).is_none_or(|node| {
+            self.context.config.access.allows(node.acl(), Perms::READ, &connection.identities)
+        })
     }
 
     fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
@@ -358,12 +404,16 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// The size of the result, without its framing.
-    fn bytes(&self) -> usize {
+    /// Subtracts the size of the result, without its framing, from `left`. `None` if it is larger.
+    fn fit_into(&self, left: usize) -> Option<usize> {
         match self {
-            Self::Data(node) => node.data_bytes() + size_of::<Stat>(),
-            Self::Children(node) => node.children().map(|name| name.len() + 4).sum(),
-            Self::Error(_) => size_of::<ErrorCode>(),
+            Self::Data(node) => left.checked_sub(node.data_bytes() + size_of::<Stat>()),
+            // No name is empty, so the number of children often decides without a walk.
+            Self::Children(node) if node.num_children().unsigned_abs() as usize * 5 > left => None,
+            Self::Children(node) => {
+                node.children().try_fold(left, |left, name| left.checked_sub(name.len() + 4))
+            }
+            Self::Error(_) => left.checked_sub(size_of::<ErrorCode>()),
         }
     }
 
@@ -388,7 +438,7 @@ fn put_parts(
     let mut results = Vec::with_capacity(parts.len());
     for part in parts {
         let found = Found::by(view, part);
-        left = left.checked_sub(found.bytes()).ok_or(ErrorCode::MARSHALLING_ERROR)?;
+        left = found.fit_into(left).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         results.push(found);
     }
     out.reserve(bytes_max - left + 64 * parts.len());

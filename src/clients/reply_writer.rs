@@ -107,11 +107,10 @@ impl ReplyWriter {
         node: &NodeRef<'_>,
         stat: Option<Stat>,
     ) {
-        let put_stat = |out: &mut Vec<u8>| stat.iter().for_each(|stat| stat.encode(out));
         if !lists::is_long(node) {
             return self.write(connection, header, |out, _| {
                 reply::put_names(out, node.children());
-                put_stat(out);
+                stat.iter().for_each(|stat| stat.encode(out));
             });
         }
         let counters = &self.counters;
@@ -119,6 +118,35 @@ impl ReplyWriter {
             if self.has_list(node) { &counters.list_cache_hits } else { &counters.list_cache_misses };
         lookups.increment();
         let names = self.lists.get(node, header.zxid, &mut self.blocks);
+        self.write_segment(connection, header, names, stat);
+    }
+
+    /// Writes the reply to a getAllChildrenNumber that is counted in pieces, from `first` on. The core's reader must hold
+    /// [`Self::list_view`] afterwards.
+    pub(super) fn write_long_count(
+        &mut self,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: &NodeRef<'_>,
+        first: i32,
+    ) {
+        let placeholder = self.lists.begin_count(node, header.zxid, first, &mut self.blocks);
+        self.write_segment(connection, header, placeholder, None);
+    }
+
+    /// Whether descendants are being counted in pieces.
+    pub(super) fn is_counting(&self) -> bool {
+        self.lists.is_counting()
+    }
+
+    /// Writes a reply whose body is a segment of [`Lists`], and `stat`.
+    fn write_segment(
+        &mut self,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        names: BlockSegment,
+        stat: Option<Stat>,
+    ) {
         let other_bytes = ReplyHeader::ENCODED_BYTES + stat.map_or(0, |_| Stat::ENCODED_BYTES);
         let put_header = |out: &mut Vec<u8>, frame_bytes: usize| {
             out.put_i32(i32::try_from(frame_bytes).expect("a frame is shorter than 2 GiB"));
@@ -140,7 +168,7 @@ impl ReplyWriter {
                 connection.output.push_shared(names, &mut self.blocks);
             }
         }
-        put_stat(connection.output.tail());
+        stat.iter().for_each(|stat| stat.encode(connection.output.tail()));
         self.count_packet(connection);
         self.counters.response_bytes.note((frame::LENGTH_BYTES + other_bytes + names.len()) as u64);
     }

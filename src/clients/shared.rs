@@ -1,6 +1,6 @@
 //! The state shared by all client cores: connection counts (rows R3, R4), server-wide limits, the lease and the metrics.
 
-use super::{ConnectionLimits, admission::Admission};
+use super::{ConnectionLimits, admission::Admission, schedule::Schedules};
 use crate::{
     metrics::MetricsRegistry,
     runtime::{gather::Gather, lease::Lease},
@@ -18,6 +18,11 @@ use zkfast_config::protection::ConnectionThrottle;
 /// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
 const LISTING_MS_MAX: u64 = 10_000;
 
+/// How many of `most` connections each sweep frees for new clients. This also bounds the rate at which clients displace others.
+fn spare_connections(most: usize) -> usize {
+    (most / 8).min(64)
+}
+
 /// The state shared by the client cores. Ordinary requests do not access it.
 #[derive(Debug)]
 pub struct EdgeShared {
@@ -27,6 +32,8 @@ pub struct EdgeShared {
     pub admission: Admission,
     /// The lease under which this server answers clients.
     pub pulse: Arc<Lease>,
+    /// For `maxClientRequestsPerSecond`.
+    pub(super) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
     counts: Mutex<ConnectionCounts>,
@@ -66,6 +73,7 @@ impl EdgeShared {
             board: registry,
             admission,
             pulse: lease,
+            schedules: Schedules::default(),
             large_bytes: AtomicUsize::new(0),
             counts: Mutex::default(),
             listing: Mutex::default(),
@@ -91,6 +99,38 @@ impl EdgeShared {
     /// Releases the bytes of a large request.
     pub fn give_back_large(&self, bytes: usize) {
         self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether `host` may connect if there is memory for `most` connections. The last of them are kept for hosts
+    /// that have none, or fewer than the average.
+    pub(super) fn has_memory_for(&self, host: IpAddr, most: usize) -> bool {
+        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let (all, own) = (counts.all as usize, counts.by_host.get(&host).map_or(0, |own| *own as usize));
+        all < most - spare_connections(most) / 2 || all < most && own * counts.by_host.len() < all
+    }
+
+    /// If too few of `most` connections are spare: the highest limit per host that would free enough.
+    pub(super) fn host_ceiling(&self, most: usize) -> Option<u32> {
+        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = most - spare_connections(most);
+        if counts.all as usize <= left {
+            return None;
+        }
+        let mut hosts: Vec<u32> = counts.by_host.values().copied().collect();
+        drop(counts);
+        hosts.sort_unstable();
+        hosts.iter().enumerate().find_map(|(index, own)| {
+            let share = left / (hosts.len() - index);
+            left = left.saturating_sub(*own as usize);
+            (*own as usize > share).then_some(share as u32)
+        })
+    }
+
+    /// Whether `host` is still above that ceiling, and too few connections are still spare.
+    pub(super) fn must_give_way(&self, host: IpAddr, ceiling: u32, most: usize) -> bool {
+        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.all as usize > most - spare_connections(most)
+            && counts.by_host.get(&host).is_some_and(|own| *own > ceiling)
     }
 
     /// Counts a connection from `host` in, unless a limit is reached.

@@ -2,14 +2,22 @@
 //!
 //! Nothing is closed while memory is within its limits. Above them, stalled connections are closed, largest first, until
 //! enough is free. `progress` defines when a transfer is stalled.
+//!
+//! The connections that wait for the freed memory may not read either. The smallest demands are therefore served first, and
+//! the timeout is shortened once a read has waited for a full timeout.
 
 use super::{
-    backpressure::Backpressure, blocks::Pool, connection::Connections, context::CoreContext,
+    backpressure::Backpressure,
+    blocks::Pool,
+    connection::{Connection, Connections},
+    context::CoreContext,
+    demand,
     reply_writer::ReplyWriter,
 };
-use crate::runtime::messages::ConnectionId;
+use crate::{metrics::limited::Limited, runtime::messages::ConnectionId};
 use std::cmp::Reverse;
 use zkfast_config::limits;
+use zkfast_tree::Reader;
 
 /// A connection whose transfer is stalled.
 struct Stalled {
@@ -21,6 +29,7 @@ struct Stalled {
 /// At each sweep. `was_paused` if this process did not run for a while before it.
 pub(super) fn close_stalled(
     context: &CoreContext,
+    tree: &Reader,
     connections: &mut Connections,
     backpressure: &mut Backpressure,
     replies: &mut ReplyWriter,
@@ -28,7 +37,8 @@ pub(super) fn close_stalled(
 ) {
     let now_ms = context.clock.now_ms();
     // Events cannot wait, so they go on growing while their watchers are given time.
-    let is_urgent = replies.blocks().is_overfull(Pool::Events);
+    let is_urgent = replies.blocks().is_overfull(Pool::Events)
+        || replies.blocks().is_tight() && connections.iter().any(|connection| is_starved(connection, now_ms));
     let timeout_ms = if is_urgent { limits::STALLED_MS_URGENT } else { limits::STALLED_MS };
     let (mut readers, mut senders) = (Vec::new(), Vec::new());
     for connection in connections.iter() {
@@ -47,12 +57,30 @@ pub(super) fn close_stalled(
             senders.push(Stalled { id, bytes, stalled_ms: progress.stalled_ms(now_ms, bytes) });
         }
     }
-    largest_first(readers, timeout_ms).for_each(|reader| close_reader(connections, replies, &reader));
+    let dropped_before = context.counters.connections_dropped.get();
+    largest_first(readers, timeout_ms)
+        .for_each(|reader| close_reader(context, connections, replies, &reader));
+    if context.counters.connections_dropped.get() != dropped_before && tree.is_awake() {
+        backpressure
+            .sort_held(|id| connections.get(id).map_or(0, |held| demand::requested_bytes(tree, held)));
+    }
     largest_first(senders, limits::STALLED_MS)
-        .for_each(|sender| close_sender(connections, backpressure, replies, &sender));
+        .for_each(|sender| close_sender(context, connections, backpressure, replies, &sender));
 }
 
-fn close_reader(connections: &mut Connections, replies: &mut ReplyWriter, stalled: &Stalled) {
+/// Whether the connection has read all its output, and its next read has been deferred for a full timeout.
+fn is_starved(connection: &Connection, now_ms: u64) -> bool {
+    connection.output.is_empty()
+        && demand::next_read(connection).is_some()
+        && now_ms.saturating_sub(connection.activity.last_io_ms()) >= limits::STALLED_MS
+}
+
+fn close_reader(
+    context: &CoreContext,
+    connections: &mut Connections,
+    replies: &mut ReplyWriter,
+    stalled: &Stalled,
+) {
     let Some(connection) = connections.get(stalled.id) else { return };
     if !connection.output.uses_full_pool(replies.blocks()) {
         return;
@@ -65,10 +93,12 @@ fn close_reader(connections: &mut Connections, replies: &mut ReplyWriter, stalle
         stalled.stalled_ms
     );
     replies.discard(connection);
+    context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
     replies.disconnect(connection);
 }
 
 fn close_sender(
+    context: &CoreContext,
     connections: &mut Connections,
     backpressure: &mut Backpressure,
     replies: &mut ReplyWriter,
@@ -84,6 +114,7 @@ fn close_sender(
         stalled.stalled_ms
     );
     backpressure.end_large_frame(&mut connection.hold);
+    context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
     replies.disconnect(connection);
 }
 

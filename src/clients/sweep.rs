@@ -1,8 +1,10 @@
-//! Closes connections that have been idle for too long, or whose lease has expired. Runs several times per tick.
+//! Closes connections that have been idle for too long, whose lease has expired, or that rely on a leader that is gone.
+//! Runs several times per tick.
 
 use super::{
     connection::{Connections, Phase},
     context::CoreContext,
+    keeper,
     reply_writer::ReplyWriter,
 };
 use crate::runtime::lease::Lease;
@@ -29,11 +31,14 @@ pub(super) fn close_idle(
     for connection in connections.iter() {
         connection.activity.note_io(connection.activity.last_io_ms().max(idle_from_ms));
         let has_lease = connection.phase != Phase::Serving || has_lease(lease, now_ms, connection.timeout_ms);
-        if has_lease && now_ms < connection.idle_until_ms(sessionless_ms) {
+        let is_promise_broken =
+            connection.phase == Phase::Serving && keeper::is_promise_broken(context, connection);
+        if has_lease && !is_promise_broken && now_ms < connection.idle_until_ms(sessionless_ms) {
             continue;
         }
         let why = match connection.phase {
             _ if !has_lease => NO_LEASE,
+            _ if is_promise_broken => keeper::BROKEN_PROMISE,
             Phase::Finishing => "it does not take its last answers",
             Phase::Serving => "nothing came or went for longer than its session's timeout",
             _ => {

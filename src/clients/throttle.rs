@@ -41,7 +41,16 @@ pub(super) fn may_take(
     }
     // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one (O40).
     let own = connection.outstanding.cost();
-    (own == 0 || own < COST_MAX && backpressure.requests() < context.config.outstanding_limit)
+    let limit = context.config.outstanding_limit;
+    (own == 0
+        || own < COST_MAX
+            && backpressure.requests() < limit
+            && backpressure.share.admits(
+                connection.outstanding.len(),
+                connection.stats.last_latency_ns,
+                context.clock.now_ns(),
+                limit,
+            ))
         && (backpressure.has_space() || needs_no_space(connection, bytes))
 }
 
@@ -108,7 +117,7 @@ pub(super) fn refuse_large(context: &CoreContext, connection: &mut Connection, b
     context.counters.large_requests_rejected.increment();
     context.counters.connections_dropped.increment();
     log::warn!(
-        "Closing {}: a request of {bytes} bytes beside the large ones that are in the server would be more than \
+        "Closing {}: with its request of {bytes} bytes, the large requests in progress would exceed \
          largeRequestMaxBytes.",
         connection.name()
     );
@@ -137,10 +146,19 @@ pub(super) fn pop_waiting(
     connection: &mut Connection,
 ) -> Option<Waiting> {
     let waiting = connection.outstanding.pop()?;
-    backpressure.remove_request(waiting.body_bytes as usize);
-    release_large(context, waiting.body_bytes as usize);
+    release(context, backpressure, &waiting);
     context.counters.outstanding.decrement();
     Some(waiting)
+}
+
+/// Releases a request's share of the limits.
+#[inline]
+fn release(context: &CoreContext, backpressure: &mut Backpressure, waiting: &Waiting) {
+    backpressure.remove_request(waiting.body_bytes as usize);
+    if waiting.waits_for.is_write() {
+        backpressure.share.remove_write();
+    }
+    release_large(context, waiting.body_bytes as usize);
 }
 
 /// Drops the unanswered requests of a connection, and releases their share of the limits.
@@ -150,8 +168,7 @@ pub(super) fn forget_outstanding(
     connection: &mut Connection,
 ) {
     for waiting in std::mem::take(&mut connection.outstanding).iter() {
-        backpressure.remove_request(waiting.body_bytes as usize);
-        release_large(context, waiting.body_bytes as usize);
+        release(context, backpressure, waiting);
     }
     context.counters.outstanding.set(backpressure.requests() as u64);
 }

@@ -8,6 +8,7 @@
 //! another client therefore sees it: the write was in the lane before any client saw it, or the lane is marked as
 //! incomplete.
 
+mod buffers;
 mod waiting;
 
 use super::{
@@ -21,6 +22,7 @@ use super::{
     linger::{self, Lingering},
     listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
     socket::Socket,
+    socket_memory::SocketMemory,
     throttle,
     workers::Workers,
 };
@@ -86,6 +88,7 @@ pub struct ClientCore {
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
     lingering: Lingering,
+    memory: SocketMemory,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     has_work_left: bool,
@@ -135,6 +138,7 @@ impl ClientCore {
             buffer: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice(),
             ids: Vec::new(),
             lingering: Lingering::default(),
+            memory: SocketMemory::default(),
             next_sweep_ms,
             has_work_left: false,
             has_unflushed_events: false,
@@ -184,6 +188,8 @@ impl ClientCore {
         self.core.take_verified_tokens();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
+            self.close_excess_connections(now_ms);
+            self.measure_sockets();
             if self.core.has_freed_much() {
                 memory::give_back();
             }
@@ -213,7 +219,10 @@ impl ClientCore {
             let received = socket.stream.receive(&mut self.buffer[..read_bytes]);
             self.core.drain();
             match received {
-                Received::Bytes(count) => self.core.received(id, &self.buffer[..count]),
+                Received::Bytes(count) => {
+                    self.memory.charge(&mut socket.usage, count);
+                    self.core.received(id, &self.buffer[..count]);
+                }
                 // With TLS, a record may contain no application data.
                 Received::Nothing => break,
                 Received::End => {
@@ -249,19 +258,21 @@ impl ClientCore {
         self.has_work_left = true;
     }
 
-    /// Adds an in-process connection. It counts against the connection limits, and is closed if it exceeds them.
+    /// Adds an in-process connection. Unless it is an operator's, it is closed if it exceeds the connection limits.
     fn take_local(&mut self, local: &LocalConnection) {
         let host = local.peer.ip().to_canonical();
         let Ok(socket) = local.socket.try_clone() else { return };
-        if self.core.context.shared.add_connection(host, self.core.context.config.connection_limits).is_err()
-        {
+        let config = &self.core.context.config;
+        let unlimited = super::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
+        let limits = if local.is_operator { unlimited } else { config.connection_limits };
+        if self.core.context.shared.add_connection(host, limits).is_err() {
             return self.core.context.counters.connections_rejected.increment();
         }
+        let mut proved =
+            local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &config.access));
+        let enforced = config.protection.enforced_schemes.first().filter(|_| local.is_operator);
+        proved.extend(enforced.map(|scheme| zkfast_wire::Id::new(scheme, "").into_owned()));
         self.assign_here();
-        let proved = local
-            .subject
-            .clone()
-            .map_or_else(Vec::new, |subject| certified(subject, &self.core.context.config.access));
         self.register(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
     }
 
@@ -342,6 +353,9 @@ impl ClientCore {
 
     /// Sends a connection's output. A closing connection is closed once all of it is sent.
     fn flush(&mut self, id: ConnectionId) {
+        if self.memory.is_measurement_due() {
+            self.measure_sockets();
+        }
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         self.lingering.forget(id);
         // Epoll reports when it is writable, and the connection is flushed again.
@@ -350,6 +364,9 @@ impl ClientCore {
         }
         let Some((unsent, phase)) = self.core.output(id) else { return };
         let is_ending = matches!(phase, Phase::Finishing | Phase::Dead);
+        if phase == Phase::Dead && socket.stream.is_full() {
+            socket.discard_on_close();
+        }
         let stream = &mut socket.stream;
         let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !stream.holds_back()) {
             true
@@ -357,7 +374,7 @@ impl ClientCore {
             return;
         } else {
             let wanted = unsent.len();
-            match stream.send(unsent) {
+            match self.memory.send(&mut socket.usage, stream, unsent) {
                 Sent::Bytes(count) => {
                     let is_all_sent = count == wanted && !stream.holds_back();
                     if count > 0 {

@@ -1,14 +1,23 @@
 //! Keeps a client core's watch table consistent with the tree's interest masks and the watch count metric.
 
-use super::watches::{Interests, Modes, WatchTable};
+use super::{
+    connection::{Connection, Connections},
+    context::CoreContext,
+    reply_writer::ReplyWriter,
+    watch_limits::{self, WatchLimits},
+    watches::{Interests, Modes, WatchTable},
+};
 use crate::{
-    metrics::{CoreCounters, watch_list::WatchPiece},
+    metrics::{
+        CoreCounters,
+        watch_list::{WatchCounts, WatchPiece},
+    },
     runtime::messages::ConnectionId,
 };
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::VecDeque, num::NonZeroU32, ops::Range, sync::Arc};
 use zkfast_config::limits;
 use zkfast_tree::Reader;
-use zkfast_wire::{EventKind, SessionId, Zxid, watch};
+use zkfast_wire::{ErrorCode, EventKind, SessionId, Zxid, watch};
 
 /// Bytes of events after which a run ends.
 const RUN_BYTES: usize = 16 << 10;
@@ -32,6 +41,7 @@ pub(super) struct WatchRegistry {
     core: u16,
     counters: Arc<CoreCounters>,
     table: WatchTable,
+    limits: WatchLimits,
     /// The slots of the connections that watch for the last event.
     watchers: Vec<u32>,
     run: EventRun,
@@ -40,11 +50,12 @@ pub(super) struct WatchRegistry {
 }
 
 impl WatchRegistry {
-    pub(super) fn new(core: u16, counters: Arc<CoreCounters>) -> Self {
+    pub(super) fn new(core: u16, counters: Arc<CoreCounters>, per_session: Option<NonZeroU32>) -> Self {
         Self {
             core,
             counters,
             table: WatchTable::default(),
+            limits: WatchLimits::new(per_session),
             watchers: Vec::new(),
             run: EventRun::default(),
             closing: VecDeque::new(),
@@ -58,6 +69,49 @@ impl WatchRegistry {
     pub(super) fn add(&mut self, reader: &Reader, id: ConnectionId, path: &str, modes: Modes) {
         self.table.add(id.slot, path, modes, &mut TreeInterests { reader, core: self.core });
         self.publish_count();
+    }
+
+    /// Whether the limits allow the connection to watch `path`. If not, call [`Self::refuse`] instead of [`Self::add`].
+    #[inline]
+    pub(super) fn allows(&self, id: ConnectionId, path: &str) -> bool {
+        self.limits.allows(&self.table, id.slot, path)
+    }
+
+    /// Counts and logs a watch that is not allowed. Returns the code for the reply.
+    pub(super) fn refuse(&mut self, context: &CoreContext, connection: &Connection) -> ErrorCode {
+        self.limits.refuse(context, &self.table, connection)
+    }
+
+    /// Adds a watch that a client had before it reconnected. Closes the connection if its watches exhaust the budget.
+    pub(super) fn restore(
+        &mut self,
+        context: &CoreContext,
+        reader: &Reader,
+        replies: &mut ReplyWriter,
+        connection: &mut Connection,
+        (path, modes): (&str, Modes),
+    ) {
+        if connection.is_dead() || self.limits.is_exhausted_by(&self.table, connection.id.slot) {
+            return watch_limits::close(context, &self.table, replies, connection);
+        }
+        self.add(reader, connection.id, path, modes);
+    }
+
+    pub(super) fn is_review_due(&self) -> bool {
+        self.limits.is_review_due(&self.table)
+    }
+
+    /// Compares the watches of all cores with their budget. If it is nearly used up, closes the largest user.
+    #[cold]
+    pub(super) fn review(
+        &mut self,
+        context: &CoreContext,
+        connections: &mut Connections,
+        replies: &mut ReplyWriter,
+    ) {
+        if self.limits.review(context, &self.table) && !self.has_closing() {
+            watch_limits::close_largest(context, &self.table, connections, replies);
+        }
     }
 
     /// Returns whether there was such a watch.
@@ -118,6 +172,11 @@ impl WatchRegistry {
         self.table.contains(id.slot, path, modes)
     }
 
+    /// The number of watches of the connection in this slot.
+    pub(super) fn count_of_slot(&self, slot: u32) -> usize {
+        self.table.count_of(slot)
+    }
+
     /// The initial range for [`Self::list_piece`].
     pub(super) fn path_indices(&self) -> Range<u32> {
         self.table.path_indices()
@@ -139,6 +198,24 @@ impl WatchRegistry {
             }
         }
         piece
+    }
+
+    /// As [`Self::list_piece`], but only adds to `counts`.
+    pub(super) fn count_piece(
+        &self,
+        left: &mut Range<u32>,
+        counts: &mut WatchCounts,
+        mut session: impl FnMut(u32) -> Option<SessionId>,
+    ) {
+        let mut work = 0;
+        while work < limits::WATCHES_PER_TURN
+            && let Some(index) = left.next()
+        {
+            let (path, watchers) = self.table.watchers_at(index);
+            work += 1 + path.len() / 256;
+            let listed = watchers.inspect(|_| work += 1).filter(|(_, modes)| modes.any(Modes::DATA_TABLE));
+            counts.add(path, listed.filter_map(|(slot, _)| session(slot)));
+        }
     }
 
     /// Triggers the watches for one event. Returns whether there are any.

@@ -20,6 +20,12 @@ use zkfast_wire::EventKind;
 /// Index that stands for "none" in chains.
 const NONE: u32 = u32::MAX;
 
+/// The memory of a record, with its share of the indices.
+const WATCH_BYTES: usize = 32;
+
+/// The same for a path, without its text.
+const PATH_BYTES: usize = 48;
+
 /// Where the table registers the paths that are watched.
 pub trait Interests {
     /// The first watch on `path`; `recursive` if it concerns all descendants too.
@@ -81,9 +87,11 @@ struct Watcher {
     first: u32,
     count: u32,
     notified_at: u32,
+    /// The memory of its watches, as if no other connection watched their paths.
+    bytes: usize,
 }
 
-const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, notified_at: 0 };
+const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, notified_at: 0, bytes: 0 };
 
 /// The table.
 #[derive(Debug, Default)]
@@ -108,6 +116,8 @@ pub struct WatchTable {
     by_pair: HashTable<u32>,
     /// See [`WatchTable::total`].
     total: usize,
+    /// The memory of all records and paths.
+    bytes: usize,
     hasher: PrefixHasher<DefaultHashBuilder>,
     /// Number of the event being fired, so that a connection is notified of it once.
     event: u32,
@@ -259,6 +269,16 @@ impl WatchTable {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.count as usize)
     }
 
+    /// The memory of the watches, bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The memory of a connection's watches, as if no other connection watched their paths.
+    pub(super) fn bytes_of(&self, slot: u32) -> usize {
+        self.watchers.get(slot as usize).map_or(0, |watcher| watcher.bytes)
+    }
+
     /// The watches of a connection.
     pub fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&str, Modes)> {
         let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
@@ -312,6 +332,7 @@ impl WatchTable {
     }
 
     fn new_path(&mut self, path: &str) -> u32 {
+        self.bytes += PATH_BYTES + path.len();
         let index = match self.free_paths.pop() {
             Some(index) => {
                 self.paths[index] = path.into();
@@ -361,6 +382,8 @@ impl WatchTable {
         let watcher = &mut self.watchers[slot as usize];
         watcher.first = index;
         watcher.count += 1;
+        watcher.bytes += WATCH_BYTES + PATH_BYTES + self.paths[path].len();
+        self.bytes += WATCH_BYTES;
         if next_of_path != NONE {
             self.index_pair(next_of_path);
             self.index_pair(index);
@@ -466,6 +489,8 @@ impl WatchTable {
         }
         let watcher = &mut self.watchers[watch.slot as usize];
         watcher.count -= 1;
+        watcher.bytes -= WATCH_BYTES + PATH_BYTES + self.paths[watch.path].len();
+        self.bytes -= WATCH_BYTES;
         match watch.previous_of_slot {
             NONE => watcher.first = watch.next_of_slot,
             previous => self.watches[previous].next_of_slot = watch.next_of_slot,
@@ -478,6 +503,7 @@ impl WatchTable {
 
     fn drop_path(&mut self, index: u32) {
         let path = std::mem::take(&mut self.paths[index]);
+        self.bytes -= PATH_BYTES + path.len();
         let hash = self.path_hash(&path);
         self.by_path.find_entry(hash, |found| *found == index).expect("each path is indexed").remove();
         self.free_paths.push(index);

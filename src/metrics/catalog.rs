@@ -312,6 +312,12 @@ fn details(status: &StatusSnapshot, metrics: &mut Metrics) {
             Summary::read(reading, 1.0, Printed::Plain),
         );
     }
+    for ((how, client), count) in &totals.limited {
+        metrics.count_of(how.metric(), client.clone(), *count);
+    }
+    for (name, bytes) in ["memory_watch_bytes", "memory_socket_bytes"].into_iter().zip(totals.client_bytes) {
+        metrics.integer(name, bytes as i64);
+    }
     metrics.integer("resident_bytes", status.resident_bytes as i64);
     metrics.integer("resident_bytes_per_znode", (status.resident_bytes / status.znodes.max(1)) as i64);
     for (index, core) in status.cores.iter().enumerate() {

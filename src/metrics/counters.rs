@@ -11,6 +11,7 @@ pub use super::atomics::{Counter, Gauge};
 use super::{
     activity::Activity,
     histogram::Histogram,
+    limited::LimitedClients,
     namespaces::NamespaceCounters,
     operations::OperationLatencies,
     sampling::{PickedRequests, Picker},
@@ -151,6 +152,12 @@ pub struct CoreCounters {
     pub(crate) list_cache_hits: Counter,
     /// Long lists of children that had to be collected from the tree.
     pub(crate) list_cache_misses: Counter,
+    /// The memory of this core's watches, bytes.
+    pub(crate) watch_memory_bytes: Gauge,
+    /// The memory in the buffers of this core's connections, bytes.
+    pub(crate) socket_memory_bytes: Gauge,
+    /// The clients that this core has limited.
+    pub(crate) limited: LimitedClients,
 }
 
 /// Watch events by what happened.
@@ -221,6 +228,8 @@ pub struct PipelineCounters {
     pub(crate) memory: MemoryCounters,
     /// Requests refused because of a hard quota, by the first name of its path (T42).
     pub quota_refusals: NamedCounters,
+    /// The clients whose ephemerals were refused.
+    pub(crate) limited: LimitedClients,
     /// Sessions that ran out of time.
     pub sessions_expired: Counter,
     /// Transactions and snapshots whose digest was not the tree's (P34).

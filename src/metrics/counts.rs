@@ -33,11 +33,15 @@ pub(super) const COUNTS: &[CountMetric] = &[
     row("bytes_received_count", Cores(|core| core.bytes_received.get()), "bytes of clients' requests"),
     row("response_bytes", Cores(|core| core.bytes_sent.get()), "bytes of answers and events"),
     row("watch_bytes", Cores(|core| core.watch_bytes.get()), "bytes of watch events"),
-    row("connection_request_count", Cores(|core| core.connection_requests.get()), "new sessions asked for"),
+    row(
+        "connection_request_count",
+        Cores(|core| core.connection_requests.get()),
+        "requests for new sessions",
+    ),
     row(
         "connection_revalidate_count",
         Cores(|core| core.session_renewals.get()),
-        "sessions that came back over another connection",
+        "sessions resumed on a new connection",
     ),
     row("connection_rejected", Cores(|core| core.connections_rejected.get()), "connections beyond a limit"),
     row(
@@ -134,7 +138,7 @@ pub(super) const COUNTS: &[CountMetric] = &[
     row(
         "stale_sessions_expired",
         Server(|pipeline, _| pipeline.sessions_expired.get()),
-        "sessions that ran out of time",
+        "sessions that expired",
     ),
     row(
         "digest_mismatches_count",
@@ -185,13 +189,13 @@ pub(super) const COUNTS: &[CountMetric] = &[
     row(
         "snapshot_rate_limited_count",
         Server(|_, backup| backup.snapshots_limited.get()),
-        "snapshots refused because there was one just before",
+        "snapshots refused by the rate limit",
     ),
     row("restore_error_count", Server(|_, backup| backup.restore_errors.get()), "restores that failed"),
     row(
         "restore_rate_limited_count",
         Server(|_, backup| backup.restores_limited.get()),
-        "restores refused because there was one just before",
+        "restores refused by the rate limit",
     ),
     row(
         "snapshot_error_count",

@@ -10,7 +10,7 @@ use zkfast_wire::{OpCode, SessionId, acl::address_text};
 
 use super::{
     catalog::{self, decimal, fractional_ms, whole_ms},
-    environment,
+    environment, keeper,
     snapshot::{ConnectionStatus, StatusSnapshot},
     watch_list::{WatchRow, WatchRows, WatchSummary},
 };
@@ -110,6 +110,12 @@ words! {
     Gtmk = "gtmk", Numbers;
     /// Sets the trace mask.
     Stmk = "stmk", Numbers;
+    /// ClickHouse Keeper's feature flags.
+    Ftfl = "ftfl", Numbers;
+    /// ClickHouse Keeper's API version.
+    Apiv = "apiv", Numbers;
+    /// The position in the log, in ClickHouse Keeper's terms.
+    Lgif = "lgif", Numbers;
 }
 
 impl Word {
@@ -184,6 +190,9 @@ pub(crate) fn render_with(
         Word::Wchp => wchp(watches),
         Word::Dump => dump(status),
         Word::Hash => hash(status),
+        Word::Ftfl => keeper::ftfl(status),
+        Word::Apiv => keeper::apiv(status),
+        Word::Lgif => keeper::lgif(status),
     };
     bounded(out)
 }

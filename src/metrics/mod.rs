@@ -12,6 +12,8 @@ pub mod environment;
 pub(crate) mod events;
 pub mod four_letter;
 pub mod histogram;
+pub(crate) mod keeper;
+pub(crate) mod limited;
 pub mod links;
 mod meanings;
 mod memory;

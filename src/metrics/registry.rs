@@ -16,6 +16,7 @@ use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::events::EnsembleEvents;
 use super::four_letter::Word;
+use super::keeper::KeeperOffer;
 use super::namespaces::NamespaceCounters;
 use super::sampling::Busiest;
 use super::snapshot::{
@@ -43,6 +44,7 @@ pub struct MetricsRegistry {
     client_port: AtomicI32,
     started: Instant,
     serving: AtomicBool,
+    keeper: KeeperOffer,
     start: OnceLock<StartStatus>,
     admin_server: OnceLock<(SocketAddr, Https)>,
     trace_mask: AtomicI64,
@@ -56,7 +58,8 @@ impl MetricsRegistry {
     /// A metrics registry for `client_cores` cores. `client_port` is the port that is really bound, 0 if there is none.
     /// Not serving yet.
     pub fn new(client_cores: usize, cfg: &ZooCfg, client_port: u16) -> Self {
-        let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf()).join("version-2");
+        let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf());
+        let dirs = zkfast_storage::DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         let namespaces = NamespaceCounters::default();
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
@@ -71,8 +74,8 @@ impl MetricsRegistry {
             settings: ConfStatus {
                 client_port,
                 secure_port: cfg.tls.port.map_or(-1, i32::from),
-                data_dir: absolute(&cfg.data_dir),
-                data_log_dir: absolute(&cfg.data_log_dir),
+                data_dir: absolute(&dirs.snapshots),
+                data_log_dir: absolute(&dirs.logs),
                 tick_ms: cfg.tick_ms,
                 connections_per_host_limit: cfg.connections_per_host_limit,
                 session_timeout_ms_min: cfg.session_timeout_ms_min,
@@ -83,6 +86,7 @@ impl MetricsRegistry {
             client_port: AtomicI32::new(client_port),
             started: Instant::now(),
             serving: AtomicBool::new(false),
+            keeper: KeeperOffer::new(cfg),
             start: OnceLock::new(),
             admin_server: OnceLock::new(),
             trace_mask: AtomicI64::new(DEFAULT_TRACE_MASK),
@@ -180,6 +184,11 @@ impl MetricsRegistry {
         self.serving.load(Relaxed)
     }
 
+    /// The features of ClickHouse Keeper that the server offers.
+    pub(crate) const fn keeper(&self) -> &KeeperOffer {
+        &self.keeper
+    }
+
     /// Records the cost of loading the state. Only the first call has an effect.
     pub fn set_start(&self, start: StartStatus) {
         let _ = self.start.set(start);
@@ -231,6 +240,7 @@ impl MetricsRegistry {
             disks,
             leader_changes,
             serving: self.is_serving(),
+            keeper_features: self.keeper.features(),
             mode: quorum.as_ref().map_or(Mode::Standalone, |(mode, _)| *mode),
             quorum: quorum.map(|(_, status)| status),
             last_zxid: Zxid(self.pipeline.last_applied.get() as i64),

@@ -13,6 +13,7 @@ use zkfast_wire::{ServerId, SessionId, Zxid};
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
 use super::counts::{COUNTS, CountedBy};
 use super::histogram::Reading;
+use super::limited::LimitedSeries;
 use super::links::LinkMetrics;
 use super::namespaces::NamespaceTraffic;
 use super::operations::{OPERATIONS, READS};
@@ -125,6 +126,9 @@ pub struct StatusSnapshot {
     pub digests: Vec<(Zxid, i64)>,
     /// The mask last set by `stmk`.
     pub trace_mask: i64,
+    /// The features of ClickHouse Keeper that the server offers at present.
+    #[doc(hidden)]
+    pub keeper_features: zkfast_wire::keeper::Features,
 }
 
 /// The file system of a data directory.
@@ -400,6 +404,10 @@ pub struct Totals {
     pub quota_refusals: BTreeMap<String, u64>,
     /// Reads and writes by the first name of their paths.
     pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
+    /// How often clients were limited.
+    pub(crate) limited: BTreeMap<LimitedSeries, u64>,
+    /// The present memory of watches, and of connections' buffers. `srst` leaves them.
+    pub(crate) client_bytes: [u64; 2],
 }
 
 impl Totals {
@@ -428,8 +436,12 @@ impl Totals {
             quota_refusals: pipeline.quota_refusals.read(),
             ..Self::default()
         };
+        pipeline.limited.add_to(&mut totals.limited);
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
+            core.limited.add_to(&mut totals.limited);
+            totals.client_bytes[0] += core.watch_memory_bytes.get();
+            totals.client_bytes[1] += core.socket_memory_bytes.get();
             for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
                 if let CountedBy::Cores(read) = count.by {
                     *total += read(core);
@@ -468,9 +480,16 @@ impl Totals {
                 .zip(before.as_flattened())
                 .for_each(|(now, then)| *now = now.saturating_sub(*then));
         }
+        let mut limited = self.limited.clone();
+        for (series, count) in &mut limited {
+            // A counter that was dropped meanwhile has begun again.
+            *count = count.checked_sub(earlier.limited.get(series).copied().unwrap_or(0)).unwrap_or(*count);
+        }
         Self {
             counts,
             namespaces,
+            limited,
+            client_bytes: self.client_bytes,
             read_latency: self.read_latency.since(&earlier.read_latency),
             update_latency: self.update_latency.since(&earlier.update_latency),
             flush_latency: self.flush_latency.since(&earlier.flush_latency),

@@ -1,5 +1,7 @@
-//! The rows of `wchs`, `wchc` and `wchp` (row W25), stored compactly: there may be millions.
+//! The rows of `wchs`, `wchc` and `wchp` (row W25), stored compactly: there may be millions. `wchs` only counts.
 
+use hashbrown::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use zkfast_wire::SessionId;
 
 /// A path, and a session that watches it.
@@ -9,6 +11,39 @@ pub(crate) type WatchRow<'a> = (&'a str, SessionId);
 #[derive(Debug, Default)]
 pub(crate) struct WatchListing {
     pieces: Vec<WatchPiece>,
+    /// For `wchs`, in place of the pieces: one for each core.
+    counts: Vec<WatchCounts>,
+}
+
+/// The watches of one core, counted.
+#[derive(Debug)]
+pub(crate) struct WatchCounts {
+    sessions: HashSet<SessionId>,
+    watches: usize,
+    paths: usize,
+    /// With several cores, a hash of each path: a path that is watched on two of them counts once.
+    hashes: Option<Vec<u64>>,
+}
+
+impl WatchCounts {
+    /// Counts a path, unless it has no watchers.
+    pub(crate) fn add(&mut self, path: &str, sessions: impl Iterator<Item = SessionId>) {
+        let before = self.watches;
+        for session in sessions {
+            self.sessions.insert(session);
+            self.watches += 1;
+        }
+        if self.watches > before {
+            match &mut self.hashes {
+                Some(hashes) => hashes.push(BuildHasherDefault::<DefaultHasher>::new().hash_one(path)),
+                None => self.paths += 1,
+            }
+        }
+    }
+
+    fn hashes(&self) -> &[u64] {
+        self.hashes.as_deref().unwrap_or_default()
+    }
 }
 
 /// Some paths with their watchers.
@@ -43,31 +78,62 @@ impl WatchListing {
         self.pieces.push(piece);
     }
 
+    /// The counts of this core, which is one of `cores`.
+    pub(crate) fn counts(&mut self, cores: usize) -> &mut WatchCounts {
+        if self.counts.is_empty() {
+            let hashes = (cores > 1).then(Vec::new);
+            self.counts.push(WatchCounts { sessions: HashSet::new(), watches: 0, paths: 0, hashes });
+        }
+        &mut self.counts[0]
+    }
+
+    fn hash_count(&self) -> usize {
+        self.counts.iter().map(|core| core.hashes().len()).sum()
+    }
+
+    /// The sum of the cores' counts. A session is on one core.
+    fn counted(&self) -> WatchSummary {
+        let mut hashes = self.counts.iter().map(WatchCounts::hashes).collect::<Vec<_>>().concat();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let sum = |of: fn(&WatchCounts) -> usize| self.counts.iter().map(of).sum::<usize>();
+        WatchSummary {
+            connections: sum(|core| core.sessions.len()),
+            paths: hashes.len() + sum(|core| core.paths),
+            watches: sum(|core| core.watches),
+        }
+    }
+
     pub(crate) fn append(&mut self, mut other: Self) {
+        self.counts.append(&mut other.counts);
         self.pieces.append(&mut other.pieces);
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.pieces.iter().map(WatchPiece::bytes).sum()
+        self.pieces.iter().map(WatchPiece::bytes).sum::<usize>() + self.hash_count() * size_of::<u64>()
     }
 
+    /// The number of rows or hashes to sort.
     pub(crate) fn len(&self) -> usize {
-        self.pieces.iter().map(|piece| piece.rows.len()).sum()
+        self.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>() + self.hash_count()
     }
 
     /// In no order. A watch that was set again while the list was made may be there twice.
     pub(crate) fn rows(&self) -> WatchRows<'_> {
+        if !self.counts.is_empty() {
+            return WatchRows(Vec::new(), Some(self.counted()));
+        }
         let mut rows = Vec::with_capacity(self.len());
         for piece in &self.pieces {
             let path = |start: u32, end: u32| &piece.paths[start as usize..end as usize];
             rows.extend(piece.rows.iter().map(|(session, start, end)| (path(*start, *end), *session)));
         }
-        WatchRows(rows)
+        WatchRows(rows, None)
     }
 }
 
-/// Watches that are about to be printed.
-pub(crate) struct WatchRows<'a>(Vec<WatchRow<'a>>);
+/// Watches that are about to be printed, or only their counts.
+pub(crate) struct WatchRows<'a>(Vec<WatchRow<'a>>, Option<WatchSummary>);
 
 /// The counts that `wchs` reports.
 pub(crate) struct WatchSummary {
@@ -84,6 +150,7 @@ impl<'a> WatchRows<'a> {
                 .iter()
                 .flat_map(|(session, paths)| paths.iter().map(|path| (&**path, *session)))
                 .collect(),
+            None,
         )
     }
 
@@ -107,8 +174,11 @@ impl<'a> WatchRows<'a> {
     }
 
     pub(crate) fn summary(mut self) -> WatchSummary {
+        if let Some(counted) = self.1 {
+            return counted;
+        }
         let paths = self.by_path().count();
-        let mut sessions = hashbrown::HashSet::new();
+        let mut sessions = HashSet::new();
         for (_, session) in &self.0 {
             sessions.insert(*session);
         }

@@ -4,10 +4,12 @@
 //! yet is kept. That buffer is bounded by the largest packet allowed, which is small for a learner that is not served
 //! yet.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+use std::{io, net::TcpStream};
+use zkfast_config::limits;
 use zkfast_wire::{
     DecodeError, Packet,
-    quorum::{Direction, HEAD_BYTES, TAIL},
+    quorum::{Batch, Direction, HEAD_BYTES, TAIL},
 };
 
 /// Bytes of a packet's identities, above its data: a connection has a handful.
@@ -23,8 +25,16 @@ pub(super) struct Inbox {
     data_bytes_max: usize,
     /// The other side leads, or is a learner that was sent UPTODATE. Requests and touched sessions come only then.
     is_served: bool,
+    /// Whether consecutive packets of one type are returned as a batch.
+    batches: bool,
     /// The beginning of a packet that is not whole yet.
-    rest: BytesMut,
+    rest: Vec<u8>,
+}
+
+/// A decoded part of the input.
+pub(super) enum Decoded {
+    Packet(Packet),
+    Batch(Batch),
 }
 
 /// Why the input could not be decoded as packets.
@@ -37,9 +47,9 @@ pub(super) enum Garbage {
 }
 
 impl Inbox {
-    pub(super) fn new(direction: Direction, data_bytes_max: usize) -> Self {
+    pub(super) fn new(direction: Direction, data_bytes_max: usize, batches: bool) -> Self {
         let is_served = direction == Direction::ToLearner;
-        Self { direction, data_bytes_max, is_served, rest: BytesMut::new() }
+        Self { direction, data_bytes_max, is_served, batches, rest: Vec::new() }
     }
 
     /// Allows packets up to the full size limit from now on.
@@ -57,21 +67,29 @@ impl Inbox {
         self.kept_bytes() > HEAD_BYTES + 2 * JOINING_BYTES_MAX
     }
 
+    /// Reads straight into the memory that the packets will share, for the next [`feed`](Self::feed). That saves a copy, and costs a
+    /// system call for the length.
+    pub(super) fn read_in_place(&mut self, socket: &TcpStream) -> io::Result<usize> {
+        let available = rustix::io::ioctl_fionread(socket)? as usize;
+        self.rest.reserve(available.clamp(1, limits::LINK_READ_BYTES));
+        Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(&mut self.rest))?)
+    }
+
     /// Decodes received bytes. `take` gets each complete packet and returns whether to continue. If it stops, the bytes after
     /// that packet are returned.
     pub(super) fn feed(
         &mut self,
         read: &[u8],
-        mut take: impl FnMut(Packet) -> bool,
+        mut take: impl FnMut(Decoded) -> bool,
     ) -> Result<Option<Bytes>, Garbage> {
         self.rest.extend_from_slice(read);
         // Decoding looks at whole buffers, so a long packet is decoded once, when it is there, not at each read.
         if self.rest.len() < self.least_bytes() {
             return self.check_length();
         }
-        let mut chunk = self.rest.split().freeze();
-        while let Some((packet, taken)) = Packet::decode(&chunk, self.direction, self.data_bytes_max())? {
-            let go_on = take(packet);
+        let mut chunk = Bytes::from(std::mem::take(&mut self.rest));
+        while let Some((decoded, taken)) = self.decode(&chunk)? {
+            let go_on = take(decoded);
             chunk.advance(taken);
             if !go_on {
                 return Ok(Some(chunk));
@@ -79,6 +97,16 @@ impl Inbox {
         }
         self.rest.extend_from_slice(&chunk);
         self.check_length()
+    }
+
+    fn decode(&self, chunk: &Bytes) -> Result<Option<(Decoded, usize)>, DecodeError> {
+        if self.batches
+            && let Some((batch, taken)) = Batch::decode(chunk, self.data_bytes_max())
+        {
+            return Ok(Some((Decoded::Batch(batch), taken)));
+        }
+        let packet = Packet::decode(chunk, self.direction, self.data_bytes_max())?;
+        Ok(packet.map(|(packet, taken)| (Decoded::Packet(packet), taken)))
     }
 
     /// The minimum size of the partly buffered packet, in bytes.
@@ -147,7 +175,7 @@ mod tests {
 
         for said in [&[][..], &joining] {
             let joined = || {
-                let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20);
+                let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20, true);
                 assert!(inbox.feed(said, |_| true).is_ok() && inbox.kept_bytes() == 0);
                 inbox
             };
@@ -162,7 +190,7 @@ mod tests {
         let mut long = Vec::new();
         let record = vec![7; 2 * JOINING_BYTES_MAX].into();
         Packet::Proposal { zxid: Zxid(1), record }.encode(&mut long);
-        let mut inbox = Inbox::new(Direction::ToLearner, 1 << 20);
+        let mut inbox = Inbox::new(Direction::ToLearner, 1 << 20, true);
         assert!(inbox.feed(&long[..long.len() - 1], |_| true).is_ok(), "a leader is who was dialled");
     }
 }

@@ -90,6 +90,8 @@ pub struct Links {
     tended: Instant,
     /// `observerMasterPort`.
     observer_port: Option<u16>,
+    voters: Vec<ServerId>,
+    leads: bool,
     /// Notified once, when all ports are bound.
     on_listening: Option<Sender<()>>,
 }
@@ -125,6 +127,8 @@ impl Links {
             has_skipped: false,
             tended: Instant::now(),
             observer_port: None,
+            voters: Vec::new(),
+            leads: false,
             on_listening: None,
         })
     }
@@ -142,17 +146,23 @@ impl Links {
         }
     }
 
-    /// Sets the port on which observer masters are dialled. This server listens on it while it is a voter; `votes` is whether it
-    /// is one now.
-    pub(crate) fn set_observer_port(&mut self, port: Option<u16>, votes: bool) {
+    /// Sets the port on which observer masters are dialled, and the present `members`.
+    pub(crate) fn set_observer_port(&mut self, port: Option<u16>, members: &[Member]) {
         self.observer_port = port;
-        self.listen_for_observers(votes);
+        self.set_voters(members);
     }
 
-    /// These listeners are the last of the list.
-    fn listen_for_observers(&mut self, votes: bool) {
+    fn set_voters(&mut self, members: &[Member]) {
+        self.voters = members.iter().filter(|member| !member.observer).map(|member| member.id).collect();
+        self.listen_for_observers();
+    }
+
+    /// A voter listens for observers. A leader leaves the port to its followers, one of which may be on the same host. Without any
+    /// it listens itself, because Apache's observers dial no other port. These listeners are the last of the list.
+    fn listen_for_observers(&mut self) {
         let Some(port) = self.observer_port else { return };
-        if !votes {
+        let has_followers = self.leads && self.voters.len() > 1;
+        if has_followers || !self.voters.contains(&self.context.options.me) {
             while let Some(listener) = self.listeners.pop_if(|listener| listener.port == Port::Observers) {
                 listener.close(&mut self.context);
             }
@@ -342,6 +352,10 @@ impl PeerLinks for Links {
         self.tend(events)
     }
 
+    fn enable_batches(&mut self) {
+        self.quorum.batches = true;
+    }
+
     fn dial(&mut self, leader: ServerId) {
         self.dial_at(leader, None);
     }
@@ -350,15 +364,20 @@ impl PeerLinks for Links {
         self.dial_at(master, self.observer_port);
     }
 
+    fn set_leading(&mut self, leads: bool) {
+        self.leads = leads;
+        self.listen_for_observers();
+    }
+
     fn set_members(&mut self, members: &[Member]) -> Result<(), LinkError> {
         self.context.now = Instant::now();
         let me = self.context.options.me;
         let mut addresses = PeerAddresses::from([(me, self.context.options.addresses[&me].clone())]);
         addresses.extend(members.iter().map(|member| (member.id, member.addresses.clone())));
         self.set_config(addresses)?;
+        self.set_voters(members);
         // A member that was down during the change may know none of the present voters. It learns of them from their votes.
-        let votes = members.iter().any(|member| member.id == me && !member.observer);
-        self.listen_for_observers(votes);
+        let votes = self.voters.contains(&me);
         for member in members.iter().filter(|member| votes && member.id != me) {
             self.election.call(member.id, &mut self.context);
         }
@@ -388,6 +407,17 @@ impl PeerLinks for Links {
     fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
         let head = wire::proposal_head(zxid, record.len());
         self.quorum.put(link, 1, &self.context, |outbox| outbox.put_record(head, record));
+    }
+
+    fn send_proposals(&mut self, link: LinkId, batch: &wire::Proposals) {
+        let count = batch.len() as u64;
+        self.quorum.put(link, count, &self.context, |outbox| {
+            outbox.put_records(count, batch.head(), batch.buffer())
+        });
+    }
+
+    fn send_request(&mut self, link: LinkId, request: wire::BorrowedRequest<'_>) {
+        self.quorum.put(link, 1, &self.context, |outbox| outbox.put(1, |out| request.encode(out)));
     }
 
     fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
@@ -436,6 +466,10 @@ impl PeerLinks for Links {
 
     fn waker(&self) -> Waker {
         self.context.waker.clone()
+    }
+
+    fn take_receiving(&mut self, note: impl FnMut(LinkId)) {
+        self.quorum.take_receiving().for_each(note);
     }
 
     fn queues_above(&self, bytes: usize) -> Vec<(LinkId, usize)> {

@@ -134,15 +134,20 @@ impl Outbox {
 
     /// Appends a packet whose data is a record.
     pub(super) fn put_record(&mut self, head: [u8; quorum::HEAD_BYTES], record: &Bytes) {
+        self.put_records(1, head, record);
+    }
+
+    /// Appends `count` packets. `record` has all their bytes, except for the first head and the last tail.
+    pub(super) fn put_records(&mut self, count: u64, head: [u8; quorum::HEAD_BYTES], record: &Bytes) {
         if record.len() < SHARED_BYTES_MIN {
-            self.put(1, |out| {
+            self.put(count, |out| {
                 out.extend_from_slice(&head);
                 out.extend_from_slice(record);
                 out.extend_from_slice(&quorum::TAIL);
             });
             return;
         }
-        self.put(1, |out| out.extend_from_slice(&head));
+        self.put(count, |out| out.extend_from_slice(&head));
         self.waiting_bytes += record.len();
         self.parts.push_back(Part::Shared(record.clone()));
         self.begin_run(quorum::TAIL.len());
@@ -210,13 +215,9 @@ impl Outbox {
         let first = ready.next()?;
         // Nearly always. A send goes a shorter way through the kernel than a writev, and needs no table.
         let Some(second) = ready.next() else { return Some(stream.write(first)) };
-        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let mut count = 0;
-        for (slice, bytes) in slices.iter_mut().zip([first, second].into_iter().chain(ready)) {
-            *slice = IoSlice::new(bytes);
-            count += 1;
-        }
-        Some(stream.write_vectored(&slices[..count]))
+        let mut slices = Vec::with_capacity(self.parts.len().min(SLICES_MAX));
+        slices.extend([first, second].into_iter().chain(ready).take(SLICES_MAX).map(IoSlice::new));
+        Some(stream.write_vectored(&slices))
     }
 
     /// Consumes marks at the head of the queue and fetches pieces from a stream there. Returns whether that stream has no piece

@@ -7,7 +7,11 @@ use super::{LinkError, SnapshotEnd, SnapshotReader, Source, Waker};
 use crate::metrics::{LinkMetrics, snapshot::LearnerStatus};
 use bytes::Bytes;
 use std::{io, time::Duration};
-use zkfast_wire::{Notification, Packet, ServerId, Zxid, ensemble::Member};
+use zkfast_wire::{
+    Notification, Packet, ServerId, Zxid,
+    ensemble::Member,
+    quorum::{BorrowedRequest, Proposals},
+};
 use zkfast_zab::{Event, LinkId};
 
 /// Every connection between this server and the others.
@@ -26,6 +30,10 @@ pub trait PeerLinks {
     /// If a port cannot be bound for good: the server cannot take part.
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError>;
 
+    /// Allows [`receive`](Self::receive) to return Batch events. Call it before the first link is up.
+    #[doc(hidden)]
+    fn enable_batches(&mut self) {}
+
     /// Connects to a server's quorum port, resolving its names anew. Up or DialFailed follows, unless another dial is
     /// asked for before.
     fn dial(&mut self, leader: ServerId);
@@ -34,6 +42,10 @@ pub trait PeerLinks {
     fn dial_master(&mut self, master: ServerId) {
         self.dial(master);
     }
+
+    /// Whether this server leads now. A leader gives up `observerMasterPort`.
+    #[doc(hidden)]
+    fn set_leading(&mut self, _leads: bool) {}
 
     /// Replaces the set of servers and their addresses. This server listens at the addresses in its entry, or keeps its listeners
     /// if it has no entry.
@@ -57,6 +69,20 @@ pub trait PeerLinks {
 
     /// Queues a PROPOSAL; the record goes by reference (row Q31).
     fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
+
+    /// Queues a PROPOSAL for each transaction.
+    #[doc(hidden)]
+    fn send_proposals(&mut self, link: LinkId, batch: &Proposals) {
+        for (zxid, record) in batch.records() {
+            self.send_proposal(link, zxid, &batch.buffer().slice_ref(record));
+        }
+    }
+
+    /// Queues a REQUEST.
+    #[doc(hidden)]
+    fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>) {
+        self.send(link, &Packet::Request(Box::new(request.into_owned())));
+    }
 
     /// Queues an INFORM; the record goes by reference (row Q37).
     fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
@@ -93,6 +119,10 @@ pub trait PeerLinks {
 
     /// Lets any thread end the pipeline's sleep.
     fn waker(&self) -> Waker;
+
+    /// Calls `note` with each learner link on which bytes have arrived since the last call. Links that carry whole packets only
+    /// need not.
+    fn take_receiving(&mut self, _note: impl FnMut(LinkId)) {}
 
     /// The links for which more than so many bytes are queued, with their bytes.
     fn queues_above(&self, _bytes: usize) -> Vec<(LinkId, usize)> {

@@ -6,7 +6,7 @@ use super::{
     authentication::Opened,
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, hosts_of},
-    inbox::{Garbage, Inbox},
+    inbox::{Decoded, Garbage, Inbox},
     names::Found,
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
@@ -32,7 +32,10 @@ use zkfast_tls::{
     SharedStream,
     quorum::{port::Port, security::Errand},
 };
-use zkfast_wire::{Packet, ServerId, Zxid, quorum, quorum::Direction};
+use zkfast_wire::{
+    Packet, ServerId, Zxid, quorum,
+    quorum::{Batch, Direction},
+};
 use zkfast_zab::{Event, LinkId};
 
 /// Why a link was closed by this side, or by itself.
@@ -82,6 +85,10 @@ struct Link {
     /// It is not read: see [`QuorumPort::pace_observers`].
     is_paused: bool,
     is_dirty: bool,
+    /// The socket was readable since the last [`QuorumPort::take_receiving`].
+    is_receiving: bool,
+    /// The average length of the recent reads.
+    read_bytes: usize,
     traffic: Traffic,
 }
 
@@ -98,6 +105,9 @@ impl Link {
 
 /// The limit on unsent bytes in the kernel's socket buffer. By default it buffers 4 MiB, which no heartbeat can overtake.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
+
+/// From this length on, copying a read takes longer than another system call.
+const IN_PLACE_BYTES_MIN: usize = 8 << 10;
 
 /// While more bytes than these wait for the leader, an observer master reads nothing from its observers.
 const RELAYED_BYTES_MAX: usize = 1 << 20;
@@ -136,6 +146,8 @@ pub(super) struct QuorumPort {
     /// Queue statistics of learners that have sent their server id; kept after their links close.
     queues: BTreeMap<ServerId, Queue>,
     marks: Vec<Zxid>,
+    /// See [`PeerLinks::enable_batches`](super::PeerLinks::enable_batches).
+    pub(super) batches: bool,
 }
 
 impl QuorumPort {
@@ -188,11 +200,13 @@ impl QuorumPort {
             introduced: None,
             up_at: context.now,
             incoming: Incoming::Packets,
-            inbox: Inbox::new(direction, context.options.packet_bytes_max),
+            inbox: Inbox::new(direction, context.options.packet_bytes_max, self.batches),
             outbox: Outbox::default(),
             wants_write: false,
             is_paused: false,
             is_dirty: false,
+            is_receiving: false,
+            read_bytes: 0,
             traffic: Traffic { bytes_received: heard.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
@@ -301,22 +315,40 @@ impl QuorumPort {
         let Some(link) = self.links.get_mut(&id).filter(|link| ready.readable && link.is_watched()) else {
             return;
         };
-        let read = match (&*link.stream).read(&mut context.scratch) {
+        link.is_receiving = true;
+        let is_in_place = link.read_bytes >= IN_PLACE_BYTES_MIN && !link.stream.is_secure();
+        let read = match is_in_place {
+            true => link.inbox.read_in_place(link.stream.socket()),
+            false => (&*link.stream).read(&mut context.scratch),
+        };
+        let read = match read {
             Ok(0) => return self.fall(id, &LinkTrouble::Ended, context, events),
             Ok(read) => read,
             Err(error) if is_transient(&error) => return,
             Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context, events),
         };
         link.traffic.bytes_received += read as u64;
+        link.read_bytes = (7 * link.read_bytes + read) / 8;
         let scratch = std::mem::take(&mut context.scratch);
-        self.feed(id, &scratch[..read], context, events);
+        self.feed(id, if is_in_place { &[] } else { &scratch[..read] }, context, events);
         context.scratch = scratch;
     }
 
     fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext, events: &mut Vec<Event>) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let (traffic, introduced, asker) = (&mut link.traffic, &mut link.introduced, &mut self.asker);
-        let fed = link.inbox.feed(read, |packet| {
+        let fed = link.inbox.feed(read, |decoded| {
+            let packet = match decoded {
+                Decoded::Packet(packet) => packet,
+                Decoded::Batch(batch) => {
+                    traffic.packets_received += batch.packet_count() as u64;
+                    if matches!(batch, Batch::Requests(_)) {
+                        *asker = Some(id);
+                    }
+                    events.push(Event::Batch { link: id, batch });
+                    return true;
+                }
+            };
             traffic.packets_received += 1;
             let is_snap = matches!(packet, Packet::Snap { .. });
             match &packet {
@@ -342,6 +374,10 @@ impl QuorumPort {
             }
             Err(garbage) => self.fall(id, &LinkTrouble::Garbage(garbage), context, events),
         }
+    }
+
+    pub(super) fn take_receiving(&mut self) -> impl Iterator<Item = LinkId> {
+        self.links.iter_mut().filter_map(|(id, link)| std::mem::take(&mut link.is_receiving).then_some(*id))
     }
 
     /// Allows the learner to forward client requests from now on.
@@ -382,7 +418,9 @@ impl QuorumPort {
                 self.overflowed.push(id);
             }
         }
-        self.mark_dirty(id);
+        if !link.is_dirty {
+            self.mark_dirty(id);
+        }
     }
 
     pub(super) fn stream(
@@ -497,6 +535,8 @@ impl QuorumPort {
                 self.starved.insert(id);
                 false
             }
+            // A busy link keeps its buffer, which would otherwise grow by copies for every send.
+            WriteOutcome::All if link.read_bytes >= IN_PLACE_BYTES_MIN => false,
             WriteOutcome::All => {
                 link.outbox.shrink();
                 false

@@ -12,6 +12,9 @@ use zkfast_zab::LinkId;
 /// The overhead charged for a request, or a znode that it changes: roughly its entries in queues and tables.
 pub(super) const ENTRY_BYTES: usize = 256;
 
+/// A longer request ends the group of requests that are admitted together.
+pub(super) const GROUPED_BODY_BYTES_MAX: usize = 4096;
+
 /// From so many ephemerals on, the end of a session is [prepared alone](Tree::prepare_large_close).
 pub(super) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 
@@ -24,7 +27,7 @@ pub(super) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
     const BYTES: usize = limits::FLUSH_BYTES_MAX / limits::SUBMITS_PER_TURN;
     /// A usual part of a multi.
     const PART_BYTES: usize = 128;
-    1 + body_bytes / if matches!(op, OpCode::Multi) { PART_BYTES } else { BYTES }
+    1 + body_bytes / if matches!(op, OpCode::Multi | OpCode::KEEPER) { PART_BYTES } else { BYTES }
 }
 
 /// The bytes charged for a transaction in addition to its record.
@@ -48,6 +51,8 @@ pub(super) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
 #[derive(Debug)]
 pub(super) struct WriteAdmission {
     bytes_max: u64,
+    /// `bytes_max`, or less while writes are slowed.
+    bytes_allowed: u64,
     /// Sums since the start, bytes.
     admitted: u64,
     applied: u64,
@@ -62,6 +67,7 @@ impl WriteAdmission {
     pub(super) fn new(budget: MemoryBudget) -> Self {
         Self {
             bytes_max: budget.in_flight_bytes() as u64,
+            bytes_allowed: budget.in_flight_bytes() as u64,
             admitted: 0,
             applied: 0,
             turns: VecDeque::new(),
@@ -72,7 +78,9 @@ impl WriteAdmission {
 
     /// Whether no more requests should be taken.
     pub(super) fn is_full(&self) -> bool {
-        self.admitted - self.applied >= self.bytes_max || self.is_draining || !self.links.awaited.is_empty()
+        self.admitted - self.applied >= self.bytes_allowed
+            || self.is_draining
+            || !self.links.awaited.is_empty()
     }
 
     /// A transaction was prepared, or a long answer waits for those that are.
@@ -83,6 +91,11 @@ impl WriteAdmission {
             "nothing is prepared after the end of a large session until that is applied"
         );
         self.admitted += (ENTRY_BYTES + bytes) as u64;
+    }
+
+    /// While writes are slowed they are admitted in small portions, so that each pause is short.
+    pub(super) const fn set_slowed(&mut self, is_slowed: bool) {
+        self.bytes_allowed = if is_slowed { self.bytes_max / 16 } else { self.bytes_max };
     }
 
     /// Admits nothing more until everything is applied.

@@ -65,6 +65,13 @@ impl TurnContext {
         }
     }
 
+    /// Tells the client cores whether the leader of the new role takes ClickHouse Keeper's writes.
+    pub(super) fn offer_keeper_writes(&self, has_writes: bool) {
+        if let Some(registry) = &self.registry {
+            registry.keeper().set_writes(has_writes);
+        }
+    }
+
     /// For the log of slow requests: all transactions through this one have reached the milestone.
     pub(super) fn note_milestone(&self, milestone: Milestone, through: Zxid) {
         if let Some(stage_times) = &self.options.trail {

@@ -16,26 +16,13 @@ use super::{
     store::start_snapshot,
 };
 use crate::runtime::messages::Delivery;
-use bytes::Bytes;
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
-use zkfast_wire::{Packet, Zxid};
+use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
 use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Membership, Role, Service, Trouble};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;
-
-/// Whether `next` makes `event` redundant. Apache's protocol has an ACK for each transaction, but ACKs are cumulative.
-/// The ACK of NEWLEADER, with counter 0, is never skipped.
-fn is_covered_by(event: &Event, next: &Event) -> bool {
-    match (event, next) {
-        (
-            Event::Packet { link, packet: Packet::Ack { zxid } },
-            Event::Packet { link: next_link, packet: Packet::Ack { zxid: next } },
-        ) => link == next_link && zxid.counter() != 0 && zxid.next() == Some(*next),
-        _ => false,
-    }
-}
 
 impl<F: LogDisk> Pipeline<F> {
     /// Delivers an event, carries out its effects, then delivers the events that the effects queued.
@@ -92,30 +79,43 @@ impl<F: LogDisk> Pipeline<F> {
     pub(super) fn run_effects(&mut self) {
         while self.owners.store.replication.has_effects() {
             let mut effects = self.owners.store.replication.take_effects();
-            for effect in effects.drain(..) {
-                match effect {
-                    Effect::Append { zxid, record } => self.append(zxid, record),
-                    effect => self.carry_out(effect),
-                }
-            }
+            effects.drain(..).for_each(|effect| self.carry_out(effect));
             self.owners.store.replication.reuse(effects);
         }
     }
 
-    /// The effect of each transaction.
-    #[inline]
-    fn append(&mut self, zxid: Zxid, record: Bytes) {
+    /// Proposes the writes that were [added to the batch](super::store::ReplicatedStore::add_to_batch), if there are any. Nothing
+    /// else may be ordered or delivered between those two steps.
+    pub(super) fn propose_batch(&mut self) {
+        let Self { owners, peers, .. } = self;
+        let Some(batch) = owners.store.state.finish_batch() else { return };
+        owners.store.replication.propose(&owners.context, &batch, |link| {
+            peers.as_mut().expect("only a member has links").send_proposals(link, &batch);
+        });
+        self.append(batch);
+    }
+
+    fn append(&mut self, batch: Proposals) {
+        let Owners { context, log, store, .. } = &mut self.owners;
+        log.append(&batch);
         if let Some(peers) = &mut self.peers {
-            peers.keep_record(
-                &self.owners.context,
-                &mut self.owners.store.state,
-                &self.owners.store.replication,
-                &self.role,
-                zxid,
-                &record,
-            );
+            peers.keep_records(context, &mut store.state, &store.replication, &self.role, batch);
         }
-        self.owners.log.append(zxid, record);
+    }
+
+    /// On a leader: queues a learner's requests, or disconnects the learner if too many are queued.
+    fn queue_requests(&mut self, link: LinkId, requests: impl IntoIterator<Item = BatchedRequest>) {
+        let bytes_max = self.owners.context.budget.learner_request_bytes();
+        if let ServingRole::Leader(leader) = &mut self.role
+            && !requests.into_iter().all(|request| leader.queue_request(link, request, bytes_max))
+        {
+            self.disconnect(link, Trouble::TooMany);
+        }
+    }
+
+    fn disconnect(&mut self, link: LinkId, because: Trouble) {
+        self.with_peers(|peers, _, _| peers.disconnect(link, because));
+        self.owners.store.replication.queue(Event::Down { link });
     }
 
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -128,7 +128,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Self { owners, role, peers, .. } = self;
         match (effect, peers.as_deref_mut()) {
             // The log and the tree. A standalone server has no other effects.
-            (Effect::Append { zxid, record }, _) => self.append(zxid, record),
+            (Effect::Append { zxid, record }, _) => self.append(Proposals::single(zxid, record)),
             (Effect::Commit { through }, _) if role.is_established() => {
                 owners.store.replication.defer_commit(through)
             }
@@ -154,7 +154,7 @@ impl<F: LogDisk> Pipeline<F> {
             }
             (Effect::Install { link, zxid }, Some(peers)) => {
                 role.end_suspension(&owners.context, &mut owners.clients, "the leader sends a snapshot");
-                peers.receive_snapshot(&owners.context, &owners.store.state, link, zxid);
+                peers.receive_snapshot(&owners.context, &owners.store, link, zxid);
             }
 
             // Changes of role.
@@ -177,26 +177,17 @@ impl<F: LogDisk> Pipeline<F> {
             }
 
             // Between a learner's clients and the leader.
-            (Effect::Request { link, request }, Some(peers)) => {
-                let bytes_max = owners.context.budget.learner_request_bytes();
-                let reason = match role {
-                    ServingRole::Leader(leader) => {
-                        (!leader.queue_request(link, request, bytes_max)).then_some(Trouble::TooMany)
+            (Effect::Request { link, request }, Some(_)) => match role {
+                ServingRole::Learner(learner) => {
+                    if !learner.relay_request(&mut owners.store.replication, link, request) {
+                        self.disconnect(link, Trouble::SessionMoved);
                     }
-                    ServingRole::Learner(learner) => {
-                        (!learner.relay_request(&mut owners.store.replication, link, request))
-                            .then_some(Trouble::SessionMoved)
-                    }
-                    _ => None,
-                };
-                if let Some(because) = reason {
-                    peers.disconnect(link, because);
-                    owners.store.replication.queue(Event::Down { link });
                 }
-            }
+                _ => self.queue_requests(link, [(*request).into()]),
+            },
             (Effect::Touched { link, data }, peers) => {
                 if let Some(server) = peers.and_then(|peers| peers.server_at(link)) {
-                    owners.store.memory.note_report(server, &data, owners.context.now_ms);
+                    owners.store.note_report(server, &data);
                 }
                 match role {
                     ServingRole::Leader(leader) => leader.touch_forwarded(
@@ -313,6 +304,17 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
+    /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
+    pub(super) fn watch_capacity(&mut self) {
+        if self.with_peers(|peers, owners, role| {
+            peers.must_stop(&owners.context, &owners.store, role.is_established())
+        }) {
+            self.step_integrity(IntegrityEvent::TooLarge);
+            self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the tree is too large");
+            self.deliver_queued();
+        }
+    }
+
     /// Passes the purge position to `zab`. Called once a tick.
     pub(super) fn note_purged(&mut self) {
         if let Some(floor) = self.peers.as_mut().and_then(|peers| peers.history.newly_purged()) {
@@ -340,6 +342,8 @@ impl<F: LogDisk> Pipeline<F> {
         }) {
             self.step(Event::Cheaper { floor });
         }
+        self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
+        self.deliver_queued();
         self.step(Event::Tick);
         self.role.watch_suspension(&self.owners.context, &mut self.owners.clients);
         self.watch_disk();
@@ -403,7 +407,9 @@ impl<F: LogDisk> Pipeline<F> {
     fn receive_packets(&mut self) -> bool {
         let Some(peers) = &mut self.peers else { return false };
         let Owners { log, clients, context, store } = &self.owners;
-        let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes() || clients.fanout.is_lagging();
+        let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
+            || clients.fanout.is_lagging()
+            || store.state.pauses_writes();
         // Also while it catches up, before it serves.
         if is_behind
             && (self.role.is_learner()
@@ -415,25 +421,32 @@ impl<F: LogDisk> Pipeline<F> {
         }
         let mut received = peers.receive();
         let any = !received.is_empty();
-        self.owners.store.replication.forget_clock_reading();
-        let mut events = received.drain(..).peekable();
-        while let Some(mut event) = events.next() {
+        for mut event in received.drain(..) {
             self.with_peers(|peers, owners, role| peers.inspect(&owners.context, role, &mut event));
             let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
-            if !events.peek().is_some_and(|next| is_covered_by(&event, next)) {
-                self.step_deferred(event);
+            match event {
+                Event::Batch { link, batch } => self.receive_batch(link, batch),
+                event => self.step_deferred(event),
             }
             if is_heartbeat {
                 publish_lease(&self.owners.context, &self.owners.store.replication, &self.role);
             }
         }
-        drop(events);
         self.apply_committed();
         // Applying may have queued a sync for the leader.
         self.deliver_queued();
         self.apply_committed();
         self.with_peers(|peers, _, _| peers.reuse(received));
         any
+    }
+
+    fn receive_batch(&mut self, link: LinkId, batch: Batch) {
+        match (self.owners.store.replication.accept(&self.owners.context, link, &batch), batch) {
+            (true, Batch::Proposals(batch)) => self.append(batch),
+            (true, Batch::Requests(requests)) => self.queue_requests(link, requests),
+            (_, batch) => self.deliver(Event::Batch { link, batch }),
+        }
+        self.deliver_queued();
     }
 
     /// Installs or rejects a leader's snapshot that was read to its end; whether there was one.

@@ -6,7 +6,7 @@
 use crate::runtime::messages::Touched;
 use std::collections::HashMap;
 use zkfast_tree::session::ExpiryQueue;
-use zkfast_wire::{Decoder, OpCode, Request, SessionId, not_a_write, system_write};
+use zkfast_wire::{Decoder, OpCode, Request, SessionId, keeper::KeeperRequest, not_a_write, system_write};
 
 /// Expired sessions taken at a time.
 const EXPIRED_AT_ONCE: usize = 1024;
@@ -86,6 +86,11 @@ impl LocalSessions {
 
 /// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes are none.
 pub(super) fn creates_ephemerals(op: OpCode, body: &[u8]) -> bool {
+    if op == OpCode::KEEPER {
+        return KeeperRequest::decode(body).is_ok_and(|request| {
+            request.operations().iter().any(|operation| is_ephemeral(&operation.request))
+        });
+    }
     op.is_write() && Request::decode(op, &mut Decoder::new(body)).is_ok_and(|request| is_ephemeral(&request))
 }
 

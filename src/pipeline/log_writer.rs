@@ -10,7 +10,7 @@ use zkfast_storage::{
     DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, Reserve, TxnLog, device::IN_PLACE_BYTES_MAX,
     txnlog::LogStart,
 };
-use zkfast_wire::Zxid;
+use zkfast_wire::{Zxid, quorum::Proposals};
 
 /// Bytes of a record that closes a session, besides the paths in it; more than its header and digest take.
 pub(super) const END_BYTES: usize = 512;
@@ -77,14 +77,15 @@ impl<F: LogDisk> LogWriter<F> {
 
     // Appending and flushing
 
-    /// Puts a record into the log's buffer, or keeps it until it fits.
-    #[inline]
-    pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
-        if self.backlog.is_empty() && self.log.room(record.len()) {
-            self.log.append(zxid, &record);
-        } else {
-            self.backlog_bytes += record.len();
-            self.backlog.push_back((zxid, record));
+    /// Puts records into the log's buffer, or keeps them until they fit.
+    pub(super) fn append(&mut self, batch: &Proposals) {
+        for (zxid, record) in batch.records() {
+            if self.backlog.is_empty() && self.log.room(record.len()) {
+                self.log.append(zxid, record);
+            } else {
+                self.backlog_bytes += record.len();
+                self.backlog.push_back((zxid, batch.buffer().slice_ref(record)));
+            }
         }
     }
 

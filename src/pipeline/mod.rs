@@ -14,6 +14,7 @@
 //! finds no free space is retried. Any other error of the log ends the process, and nothing is acknowledged after it.
 
 mod admission;
+mod compaction;
 mod context;
 mod effects;
 mod fanout;
@@ -21,6 +22,7 @@ mod fatal;
 mod file_watch;
 mod handover;
 mod integrity;
+mod keeper;
 mod local_sessions;
 mod log_files;
 mod log_writer;
@@ -28,6 +30,7 @@ mod memory_guard;
 mod options;
 mod owners;
 mod peers;
+mod pending;
 mod readers;
 mod reaper;
 mod reclaim;
@@ -50,6 +53,7 @@ use crate::{
     runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell},
 };
 use admission::WriteAdmission;
+pub(crate) use compaction::compact_during_replays;
 use context::TurnContext;
 use fanout::Fanout;
 use file_watch::FileWatch;

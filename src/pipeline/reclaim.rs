@@ -1,7 +1,18 @@
 //! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
-//! the tree has shrunk, and near the memory limit.
+//! the tree has shrunk, near the memory limit, and after each pass of [compaction](super::compaction).
+//!
+//! This is the only use of the size of the process. It never refuses a write, but it slows a growing tree when
+//! the process is about to reach its limit.
 
-use crate::runtime::{clock::Clock, memory};
+use super::{
+    compaction::{Compactor, Usage},
+    context::TurnContext,
+};
+use crate::runtime::{
+    clock::Clock,
+    memory::{self, ResidentSize},
+};
+use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
@@ -29,6 +40,42 @@ const URGENT_STEPS: usize = 32 * STEPS_PER_TURN;
 /// A busy pipeline spends one part in so many of its time on giving memory back, at most.
 const GIVE_BACK_TIME_DIVISOR: u64 = 20;
 
+/// Between two measurements of the process, milliseconds, unless transactions of a 128th of the limit come sooner.
+const MEASURE_MS: u64 = 250;
+
+/// Far from the limit, memory is given back once in this time at most, milliseconds.
+const TRIM_MS: u64 = 1000;
+
+/// Slows the growth of the tree while the process is close to its limit.
+///
+/// Watches, listings, old versions and fragmentation may use the tree's unused share. They need time and CPU to release it, and
+/// the tree can grow faster than that.
+#[derive(Debug, Default)]
+struct GrowthThrottle {
+    /// The size of the tree at the last measurement.
+    tree_bytes: u64,
+    paused_until_ms: Option<u64>,
+}
+
+impl GrowthThrottle {
+    /// Takes a measurement. A pause is never extended, because a follower answers no heartbeat during it.
+    fn note_usage(&mut self, usage: Usage, budget: MemoryBudget, now_ms: u64) {
+        let growth = usage.tree.saturating_sub(std::mem::replace(&mut self.tree_bytes, usage.tree));
+        let full = budget.resident_full_bytes();
+        if usage.resident >= full && growth >= full / 1024 {
+            self.paused_until_ms.get_or_insert(now_ms + MEASURE_MS);
+        }
+    }
+
+    fn expire(&mut self, now_ms: u64) {
+        self.paused_until_ms.take_if(|until_ms| now_ms >= *until_ms);
+    }
+
+    const fn is_paused(&self) -> bool {
+        self.paused_until_ms.is_some()
+    }
+}
+
 /// Times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
@@ -41,9 +88,106 @@ pub(super) struct Reclaimer {
     /// Memory was given back once since the tree shrank. Readers may have held some of it then, so it is done twice.
     is_half_given_back: bool,
     next_give_back_ms: u64,
+    /// `None` without `/proc`, and in a simulation.
+    resident: Option<ResidentSize>,
+    /// The next measurement is due at this time, or when so many bytes have been applied.
+    next_measurement: (u64, u64),
+    /// The least overhead of the process since memory was given back, and when that was.
+    trimmed: (i64, u64),
+    compactor: Compactor,
+    throttle: GrowthThrottle,
 }
 
 impl Reclaimer {
+    pub(super) fn new(clock: Clock) -> Self {
+        Self { resident: ResidentSize::beside(clock), ..Self::default() }
+    }
+
+    /// The tree was replaced by one that another thread may have built.
+    pub(super) const fn note_new_tree(&mut self) {
+        self.compactor.note_new_tree();
+    }
+
+    /// Whether writes must wait for compaction, or for memory to be released.
+    pub(super) fn is_behind(&self) -> bool {
+        self.compactor.is_behind() || self.throttle.is_paused()
+    }
+
+    /// In every turn. Returns whether it has measured the process, which it does a few times a second.
+    pub(super) fn watch(
+        &mut self,
+        context: &TurnContext,
+        tree: &mut Tree,
+        applied_bytes: u64,
+        is_settled: bool,
+    ) -> bool {
+        if self.compactor.is_running() {
+            self.compact(context, tree, applied_bytes, false);
+        }
+        let (at_ms, at_bytes) = self.next_measurement;
+        let is_due = context.now_ms >= at_ms || applied_bytes >= at_bytes;
+        if is_due {
+            self.measure(context, tree, applied_bytes, is_settled);
+        }
+        self.throttle.expire(context.now_ms);
+        is_due
+    }
+
+    fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
+        let usage = self.resident.as_ref().map_or_else(Usage::default, |resident| Usage::of(resident, tree));
+        context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| usage.resident));
+        usage
+    }
+
+    #[cold]
+    fn measure(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64, is_settled: bool) {
+        let (budget, now_ms) = (context.budget, context.now_ms);
+        let limit = budget.limit_bytes().unwrap_or(u64::MAX);
+        self.next_measurement = (now_ms + MEASURE_MS, applied_bytes + limit / 128);
+        let usage = self.usage(context, tree);
+        self.trimmed.0 = self.trimmed.0.min(usage.overhead());
+        // In a host program, neither the size of the process nor the allocator is the server's.
+        let is_fragmented = !memory::is_left_to_host() && self.compactor.is_due(usage, budget, applied_bytes);
+        if !memory::is_left_to_host() {
+            self.throttle.note_usage(usage, budget, now_ms);
+        }
+        if self.throttle.is_paused() {
+            // Writes wait anyway, so giving memory back need not be rationed.
+            self.next_give_back_ms = 0;
+        }
+        // Each thread's allocator retains freed memory.
+        let has_excess = is_fragmented || usage.overhead() - self.trimmed.0 > (limit / 32) as i64;
+        let is_urgent = has_excess && now_ms >= self.trimmed.1 + TRIM_MS
+            || usage.resident >= budget.resident_high_bytes();
+        if self.give_back(tree, is_urgent, is_settled, context.clock) {
+            let usage = self.usage(context, tree);
+            self.trimmed = (usage.overhead(), now_ms);
+            if is_fragmented && self.compactor.is_due(usage, budget, applied_bytes) {
+                self.compactor.begin(usage, budget, applied_bytes);
+            }
+        } else if is_fragmented && is_urgent {
+            self.compactor.begin(usage, budget, applied_bytes);
+        }
+    }
+
+    /// A turn's share of compaction; whether there was progress.
+    pub(super) fn compact(
+        &mut self,
+        context: &TurnContext,
+        tree: &mut Tree,
+        applied_bytes: u64,
+        is_idle: bool,
+    ) -> bool {
+        let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
+        if is_pass_over {
+            memory::give_back_everywhere();
+            self.compactor.end_pass(self.usage(context, tree), context.budget);
+            // The last originals are given back when the server is idle.
+            self.freed_bytes = GIVE_BACK_BYTES;
+        }
+        has_progress
+    }
+
     /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. `is_settled`: no
     /// transaction is pending. Returns whether there is more to free at once.
     pub(super) fn work(
@@ -83,13 +227,7 @@ impl Reclaimer {
 
     /// A few times a second, busy or not. Gives memory back if the process has too much (`is_urgent`), or the tree has lost an
     /// eighth and that is freed. Returns whether it did.
-    pub(super) fn give_back(
-        &mut self,
-        tree: &mut Tree,
-        is_urgent: bool,
-        is_settled: bool,
-        clock: Clock,
-    ) -> bool {
+    fn give_back(&mut self, tree: &mut Tree, is_urgent: bool, is_settled: bool, clock: Clock) -> bool {
         let tree_bytes = tree.memory_bytes();
         self.tree_bytes_peak = self.tree_bytes_peak.max(tree_bytes);
         let has_shrunk = self.tree_bytes_peak - tree_bytes
@@ -124,6 +262,22 @@ fn release(tree: &mut Tree, is_settled: bool) {
 mod tests {
     use super::*;
     use crate::pipeline::tests::fixture::{author, write_record, zxid};
+
+    /// Danger: the tree grows into memory that others still hold, and the kernel kills the server; or writes stop for good.
+    #[test]
+    fn only_growth_near_the_limit_pauses_writes() {
+        let mut throttle = GrowthThrottle::default();
+        let mut is_paused = |resident_mib: u64, tree_mib: u64, now_ms| {
+            let usage = Usage { resident: resident_mib << 20, tree: tree_mib << 20, is_pinned: false };
+            throttle.note_usage(usage, MemoryBudget::of(256 << 20), now_ms);
+            throttle.expire(now_ms);
+            throttle.is_paused()
+        };
+        assert!(!is_paused(210, 150, 0), "there is room");
+        assert!(!is_paused(240, 150, 10) && !is_paused(240, 149, 20), "the tree does not grow");
+        assert!(is_paused(240, 150, 30) && is_paused(241, 151, 40));
+        assert!(!is_paused(242, 152, 30 + MEASURE_MS), "the pause is not extended");
+    }
 
     /// Danger: what a reader held back stays in memory until more transactions come, or is freed in one long turn.
     #[test]

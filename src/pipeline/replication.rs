@@ -3,11 +3,16 @@
 use super::context::TurnContext;
 use crate::runtime::stage_times::Milestone;
 use std::collections::VecDeque;
-use zkfast_wire::{Epoch, Packet, Zxid};
-use zkfast_zab::{Effect, Event, Extensions, IntegrityEvent, Node, ObserverMasters};
+use zkfast_wire::{
+    Epoch, Zxid,
+    quorum::{Batch, Proposals},
+};
+use zkfast_zab::{Effect, Event, Extensions, IntegrityEvent, LinkId, Node, ObserverMasters};
 
-/// Further broadcast events that reuse one clock reading. A reading costs 2 % of a setData on three servers.
-const EVENTS_PER_CLOCK_READING: u32 = 31;
+/// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
+fn now_ms(context: &TurnContext) -> u64 {
+    if context.is_member() { context.clock.now_ms() } else { context.now_ms }
+}
 
 /// Owns the order of transactions.
 pub(super) struct Replication {
@@ -18,8 +23,6 @@ pub(super) struct Replication {
     queued: VecDeque<Event>,
     /// A commit that is deferred until the current events are delivered, or an effect needs the tree.
     committed: Option<Zxid>,
-    /// The last reading of the server's clock, milliseconds, and how many more events it may serve.
-    clock_reading: (u64, u32),
     /// The last transaction whose ordering was noted for the log of slow requests.
     traced: Zxid,
 }
@@ -28,7 +31,7 @@ impl Replication {
     /// `effects` are the node's initial effects.
     pub(super) fn new(node: Node, effects: Vec<Effect>) -> Self {
         let traced = node.appended();
-        Self { node, effects, queued: VecDeque::new(), committed: None, clock_reading: (0, 0), traced }
+        Self { node, effects, queued: VecDeque::new(), committed: None, traced }
     }
 
     pub(super) const fn node(&self) -> &Node {
@@ -45,47 +48,27 @@ impl Replication {
 
     /// Delivers an event now. Its effects wait for the effect loop.
     pub(super) fn deliver(&mut self, context: &TurnContext, event: Event) {
-        // On a standalone server time decides nothing.
-        let now_ms = if context.is_member() { self.time_of(context, &event) } else { context.now_ms };
-        self.node.step(now_ms, event, &mut self.effects);
+        self.node.step(now_ms(context), event, &mut self.effects);
+    }
+
+    /// See [`Node::propose`].
+    pub(super) fn propose(&mut self, context: &TurnContext, batch: &Proposals, send: impl FnMut(LinkId)) {
+        assert!(self.effects.is_empty(), "a batch must not overtake an effect");
+        self.node.propose(now_ms(context), batch, send);
+    }
+
+    /// See [`Node::accept`].
+    pub(super) fn accept(&mut self, context: &TurnContext, link: LinkId, batch: &Batch) -> bool {
+        self.effects.is_empty() && self.node.accept(now_ms(context), link, batch)
     }
 
     /// As [`deliver`](Self::deliver).
     pub(super) fn deliver_integrity(&mut self, context: &TurnContext, event: IntegrityEvent) {
         self.node.step_integrity(context.clock.now_ms(), event, &mut self.effects);
-        self.forget_clock_reading();
     }
 
     pub(super) fn enable_repairs(&mut self) {
         self.node.enable_repairs();
-    }
-
-    fn time_of(&mut self, context: &TurnContext, event: &Event) -> u64 {
-        let (read_ms, more) = &mut self.clock_reading;
-        let is_broadcast = matches!(
-            event,
-            Event::Packet {
-                packet: Packet::Proposal { .. }
-                    | Packet::Commit { .. }
-                    | Packet::Inform { .. }
-                    | Packet::Ack { .. }
-                    | Packet::Request(_),
-                ..
-            } | Event::Submit { .. }
-        );
-        if is_broadcast && *more > 0 {
-            *more -= 1;
-        } else {
-            *read_ms = context.clock.now_ms();
-            // Any other event may take long.
-            *more = if is_broadcast { EVENTS_PER_CLOCK_READING } else { 0 };
-        }
-        *read_ms
-    }
-
-    /// Time may have passed: the next event reads the clock.
-    pub(super) const fn forget_clock_reading(&mut self) {
-        self.clock_reading.1 = 0;
     }
 
     /// Queues an event for delivery after the current effects.

@@ -5,7 +5,16 @@
 
 use crate::runtime::messages::{ConnectionId, ReplyAddress, Write};
 use bytes::{BufMut, BytesMut};
-use zkfast_wire::{ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute, quorum::ForwardedRequest};
+use zkfast_wire::{
+    ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute,
+    quorum::{BorrowedRequest, ForwardedRequest},
+};
+
+/// A write as the leader receives it.
+pub(super) fn request_of(write: &Write) -> BorrowedRequest<'_> {
+    let Write { asker: reply_to, session, op, body, identities, .. } = write;
+    BorrowedRequest { session: *session, cxid: reply_to.xid.0, op: op.to_i32(), body, identities }
+}
 
 /// An unanswered client request.
 #[derive(Clone, Debug)]
@@ -63,13 +72,7 @@ impl PendingRequest {
     /// As the leader gets it.
     pub(super) fn to_request(&self) -> Box<ForwardedRequest> {
         Box::new(match self {
-            Self::Write(write) => ForwardedRequest {
-                session: write.session,
-                cxid: write.asker.xid.0,
-                op: write.op.to_i32(),
-                body: write.body.clone(),
-                identities: write.identities.to_vec(),
-            },
+            Self::Write(write) => request_of(write).into_owned(),
             Self::Open { session, timeout_ms, .. } | Self::Upgrade { session, timeout_ms } => {
                 let mut body = BytesMut::with_capacity(4);
                 body.put_i32(*timeout_ms);

@@ -10,11 +10,13 @@ use super::{
 };
 use crate::runtime::{
     audit::{AuditEvent, AuditResult, Audited},
+    gather::Gather,
     messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
+    session_scan::{OperatorTask, ScannedSession},
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 use zkfast_mutation::Mutation;
-use zkfast_tree::{Answer, Applied, Changes};
+use zkfast_tree::{Answer, Applied, Changes, Tree};
 use zkfast_wire::{OpCode, SessionId};
 
 /// The owners that are used together to answer or disconnect a client.
@@ -60,6 +62,27 @@ impl ServedClients {
 
     pub(super) fn publish_local_count(&self, context: &TurnContext) {
         context.counters.local_sessions.set(self.local.as_ref().map_or(0, LocalSessions::len) as u64);
+    }
+
+    /// Returns a collector that has the rows of all cores to its inquirer. A listing of sessions first gets the sessions without a
+    /// connection to this server, and the ephemerals of all. A reservation takes effect.
+    pub(super) fn return_gathered(&mut self, tree: &Tree, gather: Arc<Gather>) {
+        if let Some(OperatorTask::Scan(piece)) = gather.task() {
+            let range = piece.claim_range(tree.sessions().len());
+            let global = tree.sessions().iter().skip(range.start).take(range.len());
+            let elsewhere = global.filter(|(id, _)| self.sessions.connection(*id).is_none());
+            let mut rows = piece.rows();
+            rows.extend(elsewhere.map(|(id, timeout_ms)| ScannedSession {
+                id,
+                timeout_ms,
+                ephemerals: 0,
+                connection: None,
+            }));
+            rows.iter_mut().for_each(|row| row.ephemerals = tree.ephemerals_count_of(row.id));
+        } else if let Some(OperatorTask::Reserve(reservation)) = gather.task() {
+            self.sessions.reserve(reservation.clone());
+        }
+        self.fanout.return_gathered(gather);
     }
 
     /// Has all connections closed, and forgets their sessions.

@@ -3,8 +3,15 @@
 //! This table is not replicated. The sessions themselves are replicated state in the tree.
 
 use super::options::PipelineOptions;
-use crate::runtime::messages::{ConnectionId, Touched};
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use crate::runtime::{
+    messages::{ConnectionId, Touched},
+    session_scan::SessionReservation,
+};
+use hashbrown::{HashMap, HashSet};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Weak,
+};
 use zkfast_mutation::Mutation;
 use zkfast_tree::{
     Tree,
@@ -37,6 +44,8 @@ pub(super) struct SessionTable {
     closing: HashSet<SessionId>,
     /// The last sessions whose end was applied here, oldest first.
     ended: VecDeque<SessionId>,
+    /// Sessions that an operator is closing.
+    reservations: Vec<Weak<SessionReservation>>,
     next_id: SessionId,
     tick_ms: i64,
     /// When sessions were last looked at, milliseconds of the server's clock.
@@ -59,6 +68,7 @@ impl SessionTable {
             spared: HashMap::new(),
             closing: HashSet::new(),
             ended: VecDeque::new(),
+            reservations: Vec::new(),
             next_id: session::first_id(options.server_id, machine_ms),
             tick_ms: i64::from(options.tick_ms),
             expired_at_ms: 0,
@@ -78,6 +88,7 @@ impl SessionTable {
             spared: HashMap::new(),
             closing: HashSet::new(),
             ended: std::mem::take(&mut self.ended),
+            reservations: std::mem::take(&mut self.reservations),
             next_id: self.next_id,
             expired_at_ms: 0,
             was_postponed: false,
@@ -283,6 +294,17 @@ impl SessionTable {
             Some(current) => *current == touch.connection,
             None => !self.has_left(touch.connection),
         }
+    }
+
+    pub(super) fn reserve(&mut self, reservation: Weak<SessionReservation>) {
+        self.reservations.retain(|earlier| earlier.strong_count() > 0);
+        self.reservations.push(reservation);
+    }
+
+    /// The password of the session's oldest reservation, if an operator is closing the session.
+    pub(super) fn reserved_password(&self, session: SessionId) -> Option<[u8; 16]> {
+        let mut live = self.reservations.iter().filter_map(Weak::upgrade);
+        live.find(|reservation| reservation.session == session).map(|reservation| reservation.password)
     }
 
     /// Whether the session exists and will go on existing.

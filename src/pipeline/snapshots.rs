@@ -156,9 +156,9 @@ impl Snapshots {
         self.log_bytes = 0;
     }
 
-    /// Notes one more transaction of `bytes`.
-    pub(super) fn count(&mut self, bytes: usize) {
-        self.transactions += 1;
+    /// Counts transactions that were appended to the log.
+    pub(super) fn count(&mut self, transactions: usize, bytes: usize) {
+        self.transactions += transactions as u64;
         self.log_bytes += bytes as u64;
     }
 
@@ -376,7 +376,7 @@ mod tests {
                 let mut count = 0;
                 while !snapshots.is_due() {
                     count += 1;
-                    snapshots.count(100);
+                    snapshots.count(1, 100);
                 }
                 thresholds.push(count);
                 snapshots.draw();
@@ -426,7 +426,7 @@ mod tests {
         let policy = SnapshotPolicy { transactions: 1000, replayed: 990, ..SnapshotPolicy::default() };
         let dirs = DataDirs::new(data.path(), None);
         let mut snapshots = Snapshots::new(policy, dirs, Zxid(990), Arc::default(), Clock::start());
-        (0..10).for_each(|_| snapshots.count(100));
+        (0..10).for_each(|_| snapshots.count(1, 100));
         assert!(snapshots.is_due());
     }
 
@@ -443,7 +443,7 @@ mod tests {
             };
             let dirs = DataDirs::new(data.path(), None);
             let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), Clock::start());
-            (0..transactions).for_each(|_| snapshots.count(record_bytes));
+            (0..transactions).for_each(|_| snapshots.count(1, record_bytes));
             assert_eq!(snapshots.is_due(), is_due, "{loaded_bytes} {transactions} {record_bytes}");
         };
         check(0, 1000, 200, true);

@@ -1,9 +1,10 @@
 //! The pipeline's two threads: one runs the turns, and the other takes over if the disk hangs.
 //!
 //! The active thread performs short log writes itself, because passing them to another thread costs more than most
-//! writes (docs/design-decisions.md, "Log writes"). But a disk can hang for seconds, so the thread parks the pipeline
+//! writes (docs/internals/design-decisions.md, "Log writes"). But a disk can hang for seconds, so the thread parks the pipeline
 //! in the [`Handoff`] before each write or io_uring submission. Usually it takes the pipeline back afterwards. If the
-//! standby thread has taken over, the two swap roles.
+//! standby thread has taken over, it returns the pipeline at one of its own writes: only the thread that allocated the tree's
+//! memory can use it again.
 //!
 //! Without the standby: 1. A follower's disk hangs, and blocks its pipeline. 2. Its client cores still answer pings.
 //! 3. The leader receives no touches and expires the sessions, so a second client gets a lock while the first is still
@@ -28,8 +29,8 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Where the pipeline waits while its thread writes.
 struct Handoff<T> {
     place: Mutex<Place<T>>,
-    /// Rung once, at the end.
-    ended: Condvar,
+    /// Rung at the end, and when the standby thread leaves the pipeline.
+    changed: Condvar,
 }
 
 enum Place<T> {
@@ -55,7 +56,7 @@ impl<T> Place<T> {
 
 impl<T> Handoff<T> {
     fn new() -> Self {
-        Self { place: Mutex::new(Place::Taken), ended: Condvar::new() }
+        Self { place: Mutex::new(Place::Taken), changed: Condvar::new() }
     }
 
     fn place(&self) -> MutexGuard<'_, Place<T>> {
@@ -83,13 +84,14 @@ impl<T> Handoff<T> {
                 Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }
-            drop(self.ended.wait_timeout(place, timeout).expect("nobody panics here"));
+            let poll = if timeout.is_zero() { TAKEOVER_TIMEOUT } else { timeout };
+            drop(self.changed.wait_timeout(place, poll).expect("nobody panics here"));
         }
     }
 
     fn end(&self) {
         *self.place() = Place::Ended;
-        self.ended.notify_all();
+        self.changed.notify_all();
     }
 }
 
@@ -100,7 +102,7 @@ struct Shift {
     stop: Arc<StopFlag>,
 }
 
-/// One of the pipeline's two threads. Either may take the first turn.
+/// One of the pipeline's two threads. The first one takes the turns whenever it can.
 pub struct PipelineThread {
     handoff: Arc<Handoff<Box<Shift>>>,
     first: Option<Box<Shift>>,
@@ -120,6 +122,7 @@ impl PipelineThread {
     /// If the log failed: the process must end, for nothing may be acknowledged any more.
     pub fn run(self) -> Result<(), LogFailure> {
         let Self { handoff, mut first } = self;
+        let is_standby = first.is_none();
         match &mut first {
             Some(shift) => shift.pipeline.begin(),
             None => memory::stay_small(),
@@ -127,7 +130,8 @@ impl PipelineThread {
         loop {
             let shift = match first.take() {
                 Some(shift) => shift,
-                None => match handoff.stand_by(TAKEOVER_TIMEOUT) {
+                None => match handoff.stand_by(if is_standby { TAKEOVER_TIMEOUT } else { Duration::ZERO }) {
+                    Some(shift) if !is_standby => shift,
                     Some(shift) => {
                         log::warn!(
                             "a write to the transaction log has taken more than {} ms. Writes wait for it, and none is acknowledged \
@@ -139,7 +143,7 @@ impl PipelineThread {
                     None => return Ok(()),
                 },
             };
-            if let Some(shift) = take_turns(&handoff, shift)? {
+            if let Some(shift) = take_turns(&handoff, shift, is_standby)? {
                 handoff.end();
                 return shift.pipeline.end();
             }
@@ -151,12 +155,16 @@ impl PipelineThread {
 fn take_turns(
     handoff: &Handoff<Box<Shift>>,
     mut shift: Box<Shift>,
+    is_standby: bool,
 ) -> Result<Option<Box<Shift>>, LogFailure> {
     loop {
         let work = shift.pipeline.work(&shift.stop)?;
         if let Some(due) = shift.pipeline.owners.log.take_due() {
             shift.pipeline.owners.context.counters.activity.go_on(Doing::Writing);
             handoff.leave(shift);
+            if is_standby {
+                handoff.changed.notify_all();
+            }
             due.make();
             // The other thread may have parked the pipeline for a write of its own. That thread then becomes the
             // standby.

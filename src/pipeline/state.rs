@@ -5,20 +5,26 @@
 use super::{
     context::TurnContext,
     fatal::end_process,
-    readers::{HelperWatch, kept_bytes, kept_for_changes},
+    pending::PendingTransactions,
+    readers::{HelperWatch, PinWatch, kept_bytes, kept_for_changes},
     reclaim::Reclaimer,
     snapshots::Snapshots,
 };
 use crate::{
-    metrics::PipelineCounters,
-    runtime::{clock::Clock, messages::ReplyAddress},
+    metrics::{PipelineCounters, limited::Limited},
+    runtime::messages::ReplyAddress,
 };
 use bytes::{Bytes, BytesMut};
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 use zkfast_config::limits;
-use zkfast_tree::{Answer, Applied, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, quota::Exceeded};
+use zkfast_tree::{
+    Answer, Applied, ApplyError, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, quota::Exceeded,
+};
 use zkfast_wire::{
-    Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid, jute::leading_buffer,
+    Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
+    jute::leading_buffer,
+    keeper::KeeperOperation,
+    quorum::{Proposals, ProposalsBuilder},
 };
 
 /// Bytes of one piece of the arena. At 200 bytes a record some 300 share one allocation.
@@ -58,24 +64,23 @@ impl<'a> Proposal<'a> {
     }
 }
 
-/// A transaction that is in the log, or on its way there, and not applied yet.
-#[derive(Debug)]
-struct Proposed {
-    zxid: Zxid,
-    record: Bytes,
-    reply_to: Option<ReplyAddress>,
+/// Ends the process, whose state would be wrong from here on.
+fn unappliable(zxid: Zxid, error: &ApplyError) -> ! {
+    end_process("a transaction cannot be applied", format_args!("{zxid}: {error}"))
 }
 
 /// Owns the tree.
 pub(super) struct StateMachine {
     tree: Tree,
-    /// Oldest first.
-    pending: VecDeque<Proposed>,
-    /// Records are cut from this, so that a record costs no allocation of its own.
+    pending: PendingTransactions,
+    /// Drafted writes that are prepared, and not pending yet. Empty between two groups of requests.
+    batch: ProposalsBuilder,
+    /// Single records are cut from this, so that a record costs no allocation of its own.
     arena: BytesMut,
     snapshots: Snapshots,
     reclaimer: Reclaimer,
     helpers: HelperWatch,
+    pins: PinWatch,
     /// Memory that the transactions applied since the start took, bytes ([`kept_bytes`]).
     applied_bytes: u64,
     /// The header times of recently applied transactions, run-length encoded as (time, count).
@@ -92,9 +97,11 @@ impl StateMachine {
         let this = Self {
             snapshots: Snapshots::new(policy, dirs, tree.last_applied(), Arc::clone(counters), context.clock),
             tree,
-            pending: VecDeque::new(),
+            pending: PendingTransactions::default(),
+            batch: ProposalsBuilder::default(),
             arena: BytesMut::new(),
-            reclaimer: Reclaimer::default(),
+            reclaimer: Reclaimer::new(context.clock),
+            pins: PinWatch::default(),
             helpers: HelperWatch::default(),
             applied_bytes: 0,
             applied_times: Vec::new(),
@@ -115,7 +122,13 @@ impl StateMachine {
         self.tree.last_applied()
     }
 
+    /// A reader for an operator's request. It is cancelled if it retains too much.
     pub(super) fn reader(&mut self) -> Reader {
+        self.tree.pinned_reader()
+    }
+
+    #[cfg(test)]
+    pub(super) fn moving_reader(&mut self) -> Reader {
         self.tree.reader()
     }
 
@@ -131,7 +144,7 @@ impl StateMachine {
 
     /// Validates a request against the state with all pending transactions on top; returns its record, which is pending now.
     pub(super) fn prepare(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
-        let Proposal { reply_to, session, cxid: Xid(cxid), op, request, identities } = *proposal;
+        let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
         self.reserve(0);
         match request {
             Ok(request) => {
@@ -144,7 +157,7 @@ impl StateMachine {
                 self.arena.extend_from_slice(&record);
             }
         }
-        self.propose(zxid, reply_to)
+        self.propose(zxid, proposal)
     }
 
     /// Prepares a reconfig: see [`Tree::prepare_reconfig`].
@@ -156,29 +169,60 @@ impl StateMachine {
         zxid: Zxid,
         time_ms: i64,
     ) -> Bytes {
-        let Proposal { reply_to, session, cxid: Xid(cxid), op, request, identities } = *proposal;
+        let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
         let request = request.expect("it was decoded as a reconfig");
         self.tree.prepare_reconfig(
             &Ask { session, cxid, zxid, time_ms, op, request, identities },
             decided,
             &mut self.arena,
         );
-        self.propose(zxid, reply_to)
+        self.propose(zxid, proposal)
     }
 
-    /// Prepares a write that its client core has drafted.
-    #[inline]
+    /// Prepares one of ClickHouse Keeper's writes. Also returns the number of steps: see [`Tree::prepare_keeper`].
+    #[cold]
+    pub(super) fn prepare_keeper(
+        &mut self,
+        header: &TxnHeader,
+        operations: &[KeeperOperation<'_>],
+        proposal: &Proposal<'_>,
+    ) -> (Bytes, usize) {
+        self.reserve(0);
+        let (_, steps) = self.tree.prepare_keeper(header, operations, proposal.identities, &mut self.arena);
+        (self.propose(header.zxid, proposal), steps)
+    }
+
+    /// Prepares a drafted write as the next transaction of the batch, and returns the length of its record.
+    #[inline(always)]
     pub(super) fn prepare_draft(
         &mut self,
         header: &TxnHeader,
         draft: Draft,
         body: &[u8],
         identities: &[Id<'static>],
-        reply_to: ReplyAddress,
-    ) -> Bytes {
-        self.reserve(body.len());
-        self.tree.prepare_draft(header, draft, body, identities, &mut self.arena);
-        self.propose(header.zxid, Some(reply_to))
+        reply_to: Option<ReplyAddress>,
+    ) -> usize {
+        self.pending.await_reply(header.zxid, header.session, reply_to);
+        self.batch.push(
+            header.zxid,
+            body.len() + RECORD_EXTRA_BYTES,
+            #[inline(always)]
+            |out| {
+                self.tree.prepare_draft(header, draft, body, identities, out);
+            },
+        )
+    }
+
+    pub(super) const fn batch(&self) -> &ProposalsBuilder {
+        &self.batch
+    }
+
+    /// Takes the batch, if one has begun. It is pending from now on.
+    pub(super) fn finish_batch(&mut self) -> Option<Proposals> {
+        let batch = self.batch.finish()?;
+        self.counters.appended.add(batch.len() as u64);
+        self.push_pending(batch.clone());
+        Some(batch)
     }
 
     /// Makes space in the arena for the record of a request of so many bytes. A record that outgrows it is moved.
@@ -191,11 +235,15 @@ impl StateMachine {
     }
 
     /// The record in the arena is pending from now on.
-    #[inline(always)]
-    fn propose(&mut self, zxid: Zxid, reply_to: Option<ReplyAddress>) -> Bytes {
+    fn propose(&mut self, zxid: Zxid, proposal: &Proposal<'_>) -> Bytes {
         let record = self.arena.split().freeze();
+        self.propose_record(zxid, proposal, record)
+    }
+
+    fn propose_record(&mut self, zxid: Zxid, proposal: &Proposal<'_>, record: Bytes) -> Bytes {
         self.counters.appended.increment();
-        self.push_pending(Proposed { zxid, record: record.clone(), reply_to });
+        self.pending.await_reply(zxid, proposal.session, proposal.reply_to);
+        self.push_pending(Proposals::single(zxid, record.clone()));
         record
     }
 
@@ -204,27 +252,23 @@ impl StateMachine {
     pub(super) fn prepare_large_close(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
         let mut record = Vec::new();
         self.tree.prepare_large_close(proposal.session, proposal.cxid.0, zxid, time_ms, &mut record);
-        let record = Bytes::from(record);
-        self.counters.appended.increment();
-        self.push_pending(Proposed { zxid, record: record.clone(), reply_to: proposal.reply_to });
-        record
+        self.propose_record(zxid, proposal, record.into())
     }
 
-    /// Keeps a record of the log until it is applied. False if this server prepared it, and has it already.
-    pub(super) fn receive(&mut self, zxid: Zxid, record: &Bytes) -> bool {
-        let is_new = self.pending.back().is_none_or(|last| last.zxid < zxid);
+    /// Keeps records of the log until they are applied. False if this server prepared them, and has them already.
+    pub(super) fn receive(&mut self, batch: &Proposals) -> bool {
+        let is_new = self.pending.last().is_none_or(|last| last < batch.first());
         if is_new {
-            self.counters.learner_proposals.increment();
-            self.push_pending(Proposed { zxid, record: record.clone(), reply_to: None });
+            self.counters.learner_proposals.add(batch.len() as u64);
+            self.push_pending(batch.clone());
         }
         is_new
     }
 
-    #[inline]
-    fn push_pending(&mut self, proposed: Proposed) {
-        self.snapshots.count(proposed.record.len());
-        self.counters.record_bytes.note(proposed.record.len() as u64);
-        self.pending.push_back(proposed);
+    fn push_pending(&mut self, batch: Proposals) {
+        self.snapshots.count(batch.len(), batch.record_bytes());
+        batch.records().for_each(|(_, record)| self.counters.record_bytes.note(record.len() as u64));
+        self.pending.push(batch);
     }
 
     pub(super) fn pending_count(&self) -> usize {
@@ -233,14 +277,14 @@ impl StateMachine {
 
     /// The last transaction that is pending or applied.
     pub(super) fn last_ordered(&self) -> Zxid {
-        self.pending.back().map_or_else(|| self.tree.last_applied(), |last| last.zxid)
+        self.pending.last().unwrap_or_else(|| self.tree.last_applied())
     }
 
     /// Whether any transaction of this session is pending.
     pub(super) fn has_pending_of(&self, session: SessionId) -> bool {
         // A record begins with its session.
         let begin = session.0.to_be_bytes();
-        self.pending.iter().any(|pending| pending.record.starts_with(&begin))
+        self.pending.records().any(|(_, record)| record.starts_with(&begin))
     }
 
     /// A role begins or ends: pending transactions stay, but nothing is prepared on top of them any more.
@@ -248,58 +292,87 @@ impl StateMachine {
         self.tree.discard_pending();
     }
 
+    /// The sessions and reply addresses of the pending transactions that were prepared for this server's clients.
+    pub(super) fn pending_replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
+        self.pending.replies()
+    }
+
     /// No client waits for a pending transaction any more.
     pub(super) fn clear_reply_addresses(&mut self) {
-        self.pending.iter_mut().for_each(|pending| pending.reply_to = None);
+        self.pending.clear_replies();
     }
 
     // Applying
 
     /// The oldest pending transaction, if it is not after `through`.
     pub(super) fn next_through(&self, through: Zxid) -> Option<Zxid> {
-        self.pending.front().map(|oldest| oldest.zxid).filter(|zxid| *zxid <= through)
+        self.pending.oldest().map(Proposals::first).filter(|zxid| *zxid <= through)
+    }
+
+    /// The header of the oldest pending transaction.
+    #[inline]
+    pub(super) fn next_header(&self) -> Option<TxnHeader> {
+        TxnHeader::leading(self.pending.oldest()?.first_record())
     }
 
     /// Prefetches the znodes of the next [`limits::PREFETCHED`] pending transactions. The tree does this itself for
     /// transactions that it prepared.
     pub(super) fn prefetch_pending(&self) {
-        if self.pending.front().is_some_and(|oldest| self.tree.has_plan(oldest.zxid)) {
+        if self.pending.oldest().is_some_and(|oldest| self.tree.has_plan(oldest.first())) {
             return;
         }
-        let records = self.pending.iter().take(limits::PREFETCHED).map(|pending| &pending.record[..]);
+        let records = self.pending.records().take(limits::PREFETCHED).map(|(_, record)| record);
         self.tree
             .prefetch(records.filter_map(|record| leading_buffer(record.get(TxnHeader::ENCODED_BYTES..)?)));
     }
 
-    /// Applies the oldest pending transaction, which is committed. Returns its reply address if it was prepared here.
-    ///
-    /// # Panics
-    /// If there is none, or it cannot be applied: the state would be wrong from here on.
-    #[inline]
-    pub(super) fn apply_next(&mut self) -> (Applied, Option<ReplyAddress>) {
-        let pending = self.pending.pop_front().expect("what is committed was proposed");
-        let applied = match self.tree.apply(&pending.record) {
-            Ok(applied) => applied,
-            Err(error) => panic!("transaction {} cannot be applied: {error}", pending.zxid),
-        };
-        assert_eq!(applied.header.zxid, pending.zxid, "applied out of order");
-        self.applied_bytes += kept_bytes(pending.record.len(), &applied);
-        self.note_applied_time(applied.header.time_ms);
-        (applied, pending.reply_to)
-    }
-
-    /// The reply address of the oldest pending transaction.
-    pub(super) fn next_reply_address(&self) -> Option<ReplyAddress> {
-        self.pending.front().and_then(|oldest| oldest.reply_to)
-    }
-
-    /// Applies the oldest pending transaction, which is committed, [by its plan](Tree::apply_plan).
+    /// Applies the oldest pending transaction, which is committed.
     #[inline(always)]
-    pub(super) fn apply_next_plan(&mut self, answer: Option<&mut Answer>, changes: &mut Changes) {
-        let Proposed { zxid, record, .. } = self.pending.pop_front().expect("what is committed was proposed");
-        let header = self.tree.apply_plan(&record, answer, changes);
+    pub(super) fn apply_next(&mut self) -> Applied {
+        let applied = self.apply_oldest();
+        self.note_applied_time(applied.header.time_ms);
+        applied
+    }
+
+    #[inline(always)]
+    fn apply_oldest(&mut self) -> Applied {
+        let batch = self.pending.oldest().expect("what is committed was proposed");
+        let (zxid, record) = (batch.first(), batch.first_record());
+        let applied =
+            self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| unappliable(zxid, &error));
+        assert!(applied.header.zxid == zxid, "applied out of order");
+        self.applied_bytes += kept_bytes(record.len(), &applied);
+        self.pending.remove_oldest();
+        applied
+    }
+
+    /// Takes the reply address of the oldest pending transaction, which is `zxid`, if it was prepared for a client of this server.
+    #[inline]
+    pub(super) fn take_reply_address(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
+        self.pending.take_reply(zxid)
+    }
+
+    /// Applies the oldest pending transaction, which is committed, and creates, deletes or sets znodes. The outcome is written in
+    /// place. A transaction that was prepared here is applied [by its plan](Tree::apply_plan).
+    #[inline(always)]
+    pub(super) fn apply_next_write(
+        &mut self,
+        has_plan: bool,
+        answer: Option<&mut Answer>,
+        changes: &mut Changes,
+    ) {
+        let batch = self.pending.oldest().expect("what is committed was proposed");
+        let (zxid, record) = (batch.first(), batch.first_record());
+        let header = match has_plan {
+            true => self.tree.apply_plan(record, answer, changes),
+            false => self
+                .tree
+                .apply_into(batch.buffer(), record, answer, changes)
+                .unwrap_or_else(|error| unappliable(zxid, &error)),
+        };
         assert!(header.zxid == zxid, "applied out of order");
         self.applied_bytes += kept_for_changes(record.len(), changes.len());
+        self.pending.remove_oldest();
         self.note_applied_time(header.time_ms);
     }
 
@@ -313,12 +386,7 @@ impl StateMachine {
 
     /// Applies the oldest pending transaction, if it is not after `through`, as recovery does.
     pub(super) fn replay_next(&mut self, through: Zxid) -> Option<Applied> {
-        let oldest = self.pending.pop_front_if(|oldest| oldest.zxid <= through)?;
-        let applied = self.tree.apply(&oldest.record).unwrap_or_else(|error| {
-            end_process("a transaction cannot be applied", format_args!("{}: {error}", oldest.zxid))
-        });
-        self.applied_bytes += kept_bytes(oldest.record.len(), &applied);
-        Some(applied)
+        self.next_through(through).map(|_| self.apply_oldest())
     }
 
     /// Takes the header times of the transactions applied since the last call, as (time, count).
@@ -330,12 +398,13 @@ impl StateMachine {
 
     /// The log was truncated after `zxid`.
     pub(super) fn truncate_pending(&mut self, zxid: Zxid) {
-        while self.pending.pop_back_if(|last| last.zxid > zxid).is_some() {}
+        self.pending.truncate(zxid);
     }
 
     /// From here on `tree` is the state. Pending transactions stay. Returns the tree that it replaces.
     pub(super) fn replace(&mut self, tree: Tree) -> Tree {
         self.earlier_mismatches += self.tree.digest_mismatches().0;
+        self.reclaimer.note_new_tree();
         std::mem::replace(&mut self.tree, tree)
     }
 
@@ -387,13 +456,25 @@ impl StateMachine {
     }
 
     /// In an idle turn; whether there is more to free at once.
-    pub(super) fn reclaim(&mut self, now_ms: u64) -> bool {
+    pub(super) fn reclaim(&mut self, context: &TurnContext, now_ms: u64) -> bool {
         self.reclaimer.work(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
+            || self.reclaimer.compact(context, &mut self.tree, self.applied_bytes, true)
     }
 
-    /// See [`Reclaimer::give_back`].
-    pub(super) fn give_back(&mut self, is_urgent: bool, clock: Clock) -> bool {
-        self.reclaimer.give_back(&mut self.tree, is_urgent, self.pending.is_empty(), clock)
+    /// Once a turn: limits the memory around the tree. Returns true a few times a second.
+    pub(super) fn watch_memory(&mut self, context: &TurnContext) -> bool {
+        self.pins.watch(&mut self.tree, context.budget, self.applied_bytes, context.now_ms);
+        self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
+    }
+
+    /// Whether writes must wait for a moment, for a snapshot or for compaction.
+    pub(super) fn pauses_writes(&self) -> bool {
+        self.pins.is_paused() || self.reclaimer.is_behind()
+    }
+
+    /// Whether a snapshot retains so much that writes are slowed.
+    pub(super) const fn slows_writes(&self) -> bool {
+        self.pins.is_over_budget()
     }
 
     /// Checks for stalled helper threads. Called once a turn.
@@ -412,6 +493,16 @@ impl StateMachine {
 
     /// T42: logs the last limit that was exceeded. Once a tick.
     pub(super) fn report_quota(&mut self) {
+        for refused in self.tree.take_refused_ephemerals() {
+            let client =
+                self.counters.limited.add(Limited::EphemeralRefused, &refused.identities, refused.count);
+            log::warn!(
+                "Refused {} ephemeral znodes of session {}, client {client}: it has as many as maxSessionEphemerals allows. Its \
+                 present ones stay. Check that client for a leak, or raise maxSessionEphemerals.",
+                refused.count,
+                refused.session
+            );
+        }
         if let Some(exceeded) = self.tree.take_quota_exceeded() {
             let Exceeded { path, what, wanted, limit, is_hard } = exceeded;
             let kind = if is_hard { "hard" } else { "soft" };
@@ -450,13 +541,8 @@ impl StateMachine {
 
     /// Asserts the invariants that hold between turns.
     pub(super) fn check(&self) {
-        let zxids = self.pending.iter().map(|pending| pending.zxid);
-        assert!(
-            [self.tree.last_applied()]
-                .into_iter()
-                .chain(zxids)
-                .is_sorted_by(|earlier, later| earlier < later)
-        );
+        self.pending.check(self.tree.last_applied());
+        assert!(self.batch.next_zxid().is_none(), "a batch is proposed in its turn");
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
 use crate::runtime::messages::ReplyAddress;
 use bytes::Bytes;
 use zkfast_tree::Draft;
-use zkfast_wire::{Ensemble, Id, OpCode, Request, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
 /// The owners that every proposal uses together.
@@ -35,21 +35,22 @@ impl ReplicatedStore {
         self.replication.deliver(context, Event::Submit { zxid, record });
     }
 
-    /// Proposes a write that its client core has drafted from `body`.
+    /// Prepares a write from its [accepted](Self::accepts) draft, and adds the transaction to the batch that is proposed next.
     #[inline(always)]
-    pub(super) fn propose_draft(
+    pub(super) fn add_to_batch(
         &mut self,
         context: &TurnContext,
-        (reply_to, session, kind): (ReplyAddress, SessionId, OpCode),
+        (session, cxid, kind): (SessionId, i32, OpCode),
         draft: Draft,
-        body: &[u8],
-        identities: &[Id<'static>],
+        (body, identities): (&[u8], &[Id<'static>]),
+        reply_to: Option<ReplyAddress>,
     ) {
-        let zxid =
-            self.replication.node().next_zxid().expect("no request is taken once the counter is used up");
-        let header = TxnHeader { session, cxid: reply_to.xid.0, zxid, time_ms: context.wall_ms, kind };
-        let record = self.prepare_draft(&header, draft, body, identities, reply_to);
-        self.replication.deliver(context, Event::Submit { zxid, record });
+        let zxid = self.state.batch().next_zxid().or_else(|| self.replication.node().next_zxid());
+        let zxid = zxid.expect("no request is taken once the counter is used up");
+        let header = TxnHeader { session, cxid, zxid, time_ms: context.wall_ms, kind };
+        let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
+        let record_bytes = self.state.prepare_draft(&header, draft, body, identities, reply_to);
+        self.admission.admit(record_bytes + overhead);
     }
 
     /// Prepares a transaction within the budgets, and returns its record. A write for which there is no memory becomes an error.
@@ -66,6 +67,7 @@ impl ReplicatedStore {
             {
                 self.admission.admit(0);
                 self.admission.drain();
+                self.replication.deliver(context, Event::LongWork { zxid });
                 return self.state.prepare_large_close(proposal, zxid, time_ms);
             }
             Ok(Request::Reconfig(change))
@@ -100,36 +102,23 @@ impl ReplicatedStore {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// The same as [`prepare`](Self::prepare) for a draft that is [accepted](Self::accepts).
-    #[inline(always)]
-    fn prepare_draft(
-        &mut self,
-        header: &TxnHeader,
-        draft: Draft,
-        body: &[u8],
-        identities: &[Id<'static>],
-        reply_to: ReplyAddress,
-    ) -> Bytes {
-        let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
-        let record = self.state.prepare_draft(header, draft, body, identities, reply_to);
-        self.admission.admit(record.len() + overhead);
-        record
-    }
-
     /// Once a turn, before requests are taken: brings the budgets up to date.
     pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) {
         let Self { state, memory, admission, replication, .. } = self;
-        crate::runtime::memory::adopt_recovered();
         admission.release(state.last_ordered(), state.last_applied());
-        if memory.is_measurement_due(state.applied_bytes(), context.now_ms) {
-            if !is_leader && replication.node().learners().connected == 0 {
-                memory.forget_learners();
-            }
-            memory.measure(state.applied_bytes(), context.now_ms, |is_urgent| {
-                state.give_back(is_urgent, context.clock)
-            });
+        if state.watch_memory(context) {
+            let is_voter = !context.is_member() || votes(replication, context.options.server_id);
+            memory.note_voters(is_voter, |server| is_leader && votes(replication, server));
         }
+        admission.set_slowed(state.slows_writes());
         memory.watch_tree(state.tree().memory_bytes());
+    }
+
+    /// Takes the memory limit from the touches of a learner's PING, if the learner votes.
+    pub(super) fn note_report(&mut self, learner: ServerId, data: &[u8]) {
+        if votes(&self.replication, learner) {
+            self.memory.note_report(learner, data);
+        }
     }
 
     /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has made it.
@@ -145,6 +134,15 @@ impl ReplicatedStore {
             self.state.show_members(&members, context.clock.wall_ms());
         }
     }
+}
+
+/// Whether a server votes in the committed or in the pending configuration.
+pub(super) fn votes(replication: &Replication, server: ServerId) -> bool {
+    let votes_in = |ensemble: &Ensemble| ensemble.member(server).is_some_and(|member| !member.observer);
+    replication
+        .node()
+        .membership()
+        .is_some_and(|members| votes_in(members.committed()) || members.pending().is_some_and(votes_in))
 }
 
 /// Starts a snapshot, and a new log file with it.

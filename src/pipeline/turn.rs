@@ -17,8 +17,9 @@
 
 use super::{
     Pipeline,
-    admission::{list_bytes, work_of},
+    admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     options::{LogDisk, StopFlag},
+    owners::Owners,
     roles::ServingRole,
     store::start_snapshot,
 };
@@ -36,7 +37,7 @@ use zkfast_config::limits;
 use zkfast_mutation::Mutation;
 use zkfast_storage::LogFailure;
 use zkfast_tree::{Draft, Tree};
-use zkfast_wire::{OpCode, Zxid};
+use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
 /// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
@@ -79,6 +80,8 @@ pub(super) struct Schedule {
     /// This server was the leader, and hands over before it stops.
     hands_over: bool,
     expectation: Expectation,
+    /// The session of the last write. The pipeline busy-polls only while a single client writes.
+    last_writer: SessionId,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
     /// Whether the own clients come before the learners. It changes when there was space for only one of them.
@@ -94,6 +97,7 @@ impl Schedule {
             stop_by_ms: None,
             hands_over: false,
             expectation: Expectation::default(),
+            last_writer: SessionId(0),
             first_core: 0,
             is_own_first: false,
             group: Vec::new(),
@@ -110,9 +114,9 @@ fn draft_of(submission: &Submission) -> Option<&Draft> {
 
 /// Whether the group must end after this submission. A group is submitted whole, so it must fit into the log's
 /// reserve: short requests and one of the default `jute.maxbuffer`. Also, nothing may be admitted after the close of a
-/// large session, or after a reconfig that deposes the leader.
+/// large session, or after a reconfig that deposes the leader. A short Keeper write may have a long record.
 fn ends_group(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() > 4096 || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig))
+    matches!(submission, Submission::Write(write) if write.body.len() > GROUPED_BODY_BYTES_MAX || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig | OpCode::KEEPER))
 }
 
 fn work_of_submission(tree: &Tree, submission: &Submission) -> usize {
@@ -159,7 +163,7 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(Work::Over);
         }
         let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
-        if is_busy && !are_reads_paused || self.owners.store.state.reclaim(now_ms) {
+        if is_busy && !are_reads_paused || self.owners.store.state.reclaim(&self.owners.context, now_ms) {
             return Ok(Work::Done);
         }
         self.owners.log.arm_wake(!self.awaits_reader())?;
@@ -192,6 +196,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.watch_integrity();
         self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms);
         self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader());
+        self.watch_capacity();
         self.watch_link_queues();
         if !self.is_backed_up() {
             // A server that stops begins nothing more by itself, either.
@@ -297,6 +302,7 @@ impl<F: LogDisk> Pipeline<F> {
     pub(super) fn is_backed_up(&self) -> bool {
         self.owners.log.is_backed_up()
             || self.awaits_reader()
+            || self.owners.store.state.pauses_writes()
             || self.owners.clients.fanout.is_lagging()
             || self.role.is_backed_up(&self.owners.context, &self.owners.store)
             || self.owners.clients.fanout.has_overflow() && !Mutation::OverflowUnbounded.is_on()
@@ -324,9 +330,7 @@ impl<F: LogDisk> Pipeline<F> {
         if !self.owners.clients.held.is_empty() {
             return left < limits::SUBMITS_PER_TURN;
         }
-        // A group is submitted whole: near the end of an epoch's counter only one more zxid may be left.
-        let counter = self.owners.store.replication.node().next_zxid().map_or(u32::MAX, Zxid::counter);
-        let group_max = if counter > u32::MAX - ROLLOVER_MARGIN { 1 } else { limits::PREFETCHED };
+        let group_max = self.group_work_max();
         // A share for each core, so that a busy one cannot keep the others waiting.
         let (cores, first) = (self.owners.clients.fanout.core_count(), self.schedule.first_core);
         let share = left.div_ceil(cores);
@@ -344,6 +348,16 @@ impl<F: LogDisk> Pipeline<F> {
         any
     }
 
+    /// A group is submitted whole, and near the end of an epoch's counter only one more zxid may be left.
+    fn group_work_max(&self) -> usize {
+        let next = self.owners.store.replication.node().next_zxid();
+        if next.is_some_and(|next| next.counter() > u32::MAX - ROLLOVER_MARGIN) {
+            1
+        } else {
+            limits::PREFETCHED
+        }
+    }
+
     /// Submits some of a core's submissions, whose znodes are prefetched together, until they make `work_max`; returns their work.
     fn submit_group(&mut self, core: usize, work_max: usize) -> usize {
         let (mut group, mut work) = (std::mem::take(&mut self.schedule.group), 0);
@@ -354,17 +368,22 @@ impl<F: LogDisk> Pipeline<F> {
             work += work_of_submission(self.state(), &submission);
             group.push(submission);
         }
+        if let Some(Submission::Write(write)) = group.last()
+            && std::mem::replace(&mut self.schedule.last_writer, write.session) != write.session
+        {
+            self.schedule.expectation = Expectation::default();
+        }
         self.state().prefetch_drafts(group.iter().filter_map(draft_of));
         for submission in &mut group {
-            if let Submission::Write(write) = submission
-                && self.role.order_in_place(&mut self.owners, core, write)
-            {
-                self.settle();
-            } else {
+            if !self.role.submit_usual(&mut self.owners, core, submission, |link, request| {
+                self.peers.as_mut().expect("only a member has links").send_request(link, request);
+            }) {
+                self.propose_batch();
                 // Any other will do in its place.
                 self.submit(core, std::mem::replace(submission, Submission::Quiet));
             }
         }
+        self.propose_batch();
         group.clear();
         self.schedule.group = group;
         work
@@ -378,20 +397,23 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Orders a bounded amount of the learners' requests. Returns whether there were any.
     fn order_forwarded(&mut self) -> bool {
-        let mut work = 0;
+        let (mut work, group_max) = (0, self.group_work_max());
         while work < limits::SUBMITS_PER_TURN
             && !self.is_backed_up()
             && let ServingRole::Leader(leader) = &mut self.role
-            && let Some(more) = leader.order_next_forwarded(
-                &self.owners.context,
-                &mut self.owners.log,
-                &mut self.owners.store,
-                &mut self.owners.clients.sessions,
-                &self.owners.clients.local,
-            )
         {
-            self.settle();
-            work += more;
+            let Owners { context, log, store, clients } = &mut self.owners;
+            if let more @ 1.. = leader.batch_forwarded(context, log, store, &clients.local, group_max) {
+                self.propose_batch();
+                work += more;
+            } else if let Some(more) =
+                leader.order_next_forwarded(context, log, store, &mut clients.sessions, &clients.local)
+            {
+                self.settle();
+                work += more;
+            } else {
+                break;
+            }
         }
         work > 0
     }
@@ -505,7 +527,8 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
-        if self.owners.clients.fanout.is_lagging() || self.owners.store.state.awaits_helper() {
+        let state = &self.owners.store.state;
+        if self.owners.clients.fanout.is_lagging() || state.awaits_helper() || state.pauses_writes() {
             return READER_POLL;
         }
         let Some(peers) = &self.peers else { return SLEEP_MAX };

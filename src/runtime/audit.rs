@@ -48,6 +48,10 @@ pub enum Audited {
     Restore,
     /// Its command `handover`.
     Handover,
+    /// Its command `close_session`.
+    CloseSession,
+    /// Its command `shed_connections`.
+    ShedConnections,
 }
 
 impl Audited {
@@ -66,6 +70,8 @@ impl Audited {
             Self::Snapshot => "snapshot",
             Self::Restore => "restore",
             Self::Handover => "handover",
+            Self::CloseSession => "close_session",
+            Self::ShedConnections => "shed_connections",
         }
     }
 }

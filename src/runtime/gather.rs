@@ -5,7 +5,7 @@
 //! over HTTP, which gives it to a client core. The pipeline adds its own data and hands it to every core, each adds its rows, and
 //! the core that finds that none is missing sends it back. No core ever reads another's tables.
 
-use super::reply_address::ConnectionId;
+use super::{reply_address::ConnectionId, session_scan::OperatorTask};
 use crate::metrics::{
     four_letter::Word,
     snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
@@ -55,7 +55,9 @@ impl fmt::Debug for Inquirer {
 pub struct Gather {
     word: Word,
     inquirer: Inquirer,
+    task: Option<OperatorTask>,
     missing: AtomicUsize,
+    omitted_ephemerals: AtomicUsize,
     rows: Mutex<Rows>,
     watches: Mutex<WatchListing>,
 }
@@ -70,10 +72,21 @@ impl Gather {
         Self {
             word,
             inquirer: inquirer.into(),
+            task: None,
             missing: AtomicUsize::new(cores),
+            omitted_ephemerals: AtomicUsize::new(0),
             rows: Mutex::default(),
             watches: Mutex::default(),
         }
+    }
+
+    /// Has the cores carry out `task` in place of the word.
+    pub(crate) fn with_task(self, task: Option<OperatorTask>) -> Self {
+        Self { task, ..self }
+    }
+
+    pub(crate) fn task(&self) -> Option<&OperatorTask> {
+        self.task.as_ref()
     }
 
     /// The requested word.
@@ -89,6 +102,22 @@ impl Gather {
     /// Adds what the pipeline knows of sessions, for `dump`, before it hands the collector round.
     pub fn add_sessions(&self, dump: SessionsDump) {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner).sessions_dump = dump;
+    }
+
+    /// Records how many ephemerals did not fit into the memory for `dump`.
+    pub(crate) fn set_omitted_ephemerals(&self, count: usize) {
+        self.omitted_ephemerals.store(count, Ordering::Relaxed);
+    }
+
+    /// The notice for an incomplete listing.
+    pub(crate) fn truncation_notice(&self) -> Option<String> {
+        let count = self.omitted_ephemerals.load(Ordering::Relaxed);
+        (count > 0).then(|| {
+            format!(
+                "Truncated: {count} ephemeral znodes are omitted to stay within memoryLimit. Run `zkfast sessions list` for \
+                 the number in each session."
+            )
+        })
     }
 
     /// Adds quota limits and usage for `mntr`, as seen by the core that received the command.

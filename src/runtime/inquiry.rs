@@ -23,4 +23,6 @@ pub struct LocalConnection {
     pub peer: SocketAddr,
     /// The subject of the client's certificate.
     pub subject: Option<String>,
+    /// Whether the AdminServer has authorized the caller as an operator. Connection limits and `enforce.auth.schemes` do not apply then.
+    pub is_operator: bool,
 }

@@ -15,7 +15,7 @@ use super::placement::Everywhere;
 use rustix::mm::{Advice, madvise};
 use std::{
     cell::Cell,
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     ffi::c_void,
     fs::File,
     io,
@@ -27,7 +27,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_tree::GrowthListener;
+use zkfast_tree::{Block, GrowthListener};
 
 /// Stretches that are made ready ahead of the newest node at most: 4 MiB, 15,000 znodes of the usual size. With twice as many
 /// creates are no faster, and a million znodes take 10 MB more.
@@ -36,11 +36,8 @@ const AHEAD_MAX: usize = 2;
 /// A tree that enters so many stretches within this time grows fast.
 const RECENTLY: Duration = Duration::from_secs(1);
 
-/// Stretches that are remembered as done.
-const DONE_MAX: usize = 4 * AHEAD_MAX;
-
 /// How long freed memory is kept; mimalloc's default is 10. While a tree grew by 200,000 znodes a second, pages came
-/// and went 25 times as often with that (docs/design-decisions.md, "Memory").
+/// and went 25 times as often with that (docs/internals/design-decisions.md, "Memory").
 const KEPT_MS: std::ffi::c_long = 1000;
 
 /// `mi_option_purge_delay` of mimalloc 2, for which libmimalloc-sys has no name: the option behind this one.
@@ -68,8 +65,8 @@ pub fn keep_freed() {
     }
 }
 
-/// Starts the thread; the tree is to be told of the listener. The thread lives as long as the process: it sleeps until
-/// the tree grows.
+/// Starts the thread; the tree is to be told of the listener. The thread sleeps until the tree grows.
+/// It ends at once if huge pages are disabled.
 ///
 /// # Errors
 /// If the system has no thread to give.
@@ -84,9 +81,14 @@ pub fn ready_ahead() -> io::Result<GrowthListener> {
 }
 
 fn work(newest: &AtomicUsize) {
+    // Small pages fault quickly, and a server without huge pages has no memory to spare.
+    if rustix::thread::transparent_huge_pages_are_disabled() == Ok(true) {
+        return;
+    }
     stay_small();
     let mut seen = 0;
-    let mut done = VecDeque::new();
+    // No stretch is touched twice. The allocator may have returned it to the kernel since, and would not return it again.
+    let mut done = BTreeSet::new();
     let mut entered = VecDeque::new();
     loop {
         let at = newest.load(Ordering::Relaxed);
@@ -100,7 +102,7 @@ fn work(newest: &AtomicUsize) {
         while entered.len() > AHEAD_MAX || entered.front().is_some_and(|&then| now - then > RECENTLY) {
             entered.pop_front();
         }
-        done.push_back(at);
+        done.insert(at);
         for stretch in at + 1..=at + entered.len() {
             if done.contains(&stretch) {
                 continue;
@@ -108,13 +110,10 @@ fn work(newest: &AtomicUsize) {
             if !touch(stretch) {
                 break;
             }
-            done.push_back(stretch);
+            done.insert(stretch);
             if newest.load(Ordering::Relaxed) != at {
                 break;
             }
-        }
-        while done.len() > DONE_MAX {
-            done.pop_front();
         }
     }
 }
@@ -149,7 +148,7 @@ pub fn stay_small() {
 }
 
 /// Gives the kernel back what this thread has freed. The allocator does so by itself only when the thread goes on
-/// allocating; told to do so always, it costs sets a quarter of their rate (docs/design-decisions.md, "Memory").
+/// allocating; told to do so always, it costs sets a quarter of their rate (docs/internals/design-decisions.md, "Memory").
 pub fn give_back() {
     // SAFETY: it takes no pointer and works on the calling thread's own heap, which no other thread touches: pages without
     // a block that is given out go back to the kernel, and no block that is given out moves or ends.
@@ -175,61 +174,48 @@ pub(crate) fn give_back_if_asked() {
     }
 }
 
-/// Runs `work` on a thread that ends with it. Its memory then belongs to no thread until [`adopt_recovered`].
-///
-/// The allocator would hand it out in segments of 32 MiB to the threads that start next. Most of them then sleep, and what the
-/// pipeline frees in their segments would be neither used again nor given back.
-pub(crate) fn on_passing_thread<T: Send>(name: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
-    set_adoption_percent(0);
-    thread::scope(|scope| {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, work)?;
-        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
-}
-
-/// Whether the memory of recovery waits for the pipeline. Like the allocator, it belongs to the process.
-static IS_RECOVERED_OFFERED: AtomicBool = AtomicBool::new(false);
-
-/// All threads that live long have started, so the pipeline may adopt the memory of recovery.
-pub(crate) fn offer_recovered() {
-    IS_RECOVERED_OFFERED.store(true, Ordering::Relaxed);
-}
-
-/// Once a turn of the pipeline: makes the recovered tree's memory this thread's, the first time after it was offered.
-#[inline]
-pub(crate) fn adopt_recovered() {
-    #[cold]
-    fn adopt() {
-        // mimalloc has no call for this. A thread that needs a new segment looks at those without an owner, and takes each that it
-        // has passed over three times. These blocks need a dozen segments, and are never touched.
-        const BLOCK_BYTES: usize = 15 << 20;
-        const BLOCKS: usize = 24;
-        /// mimalloc's default.
-        const USUAL_PERCENT: std::ffi::c_long = 10;
-        IS_RECOVERED_OFFERED.store(false, Ordering::Relaxed);
-        set_adoption_percent(100);
-        let reserve = |_| {
-            let mut block = Vec::<u8>::new();
-            // Where address space is limited, fewer segments are adopted now.
-            let _ = block.try_reserve_exact(BLOCK_BYTES);
-            block
-        };
-        drop(std::hint::black_box(std::array::from_fn::<_, BLOCKS, _>(reserve)));
-        set_adoption_percent(USUAL_PERCENT);
-        give_back();
-    }
-    if IS_RECOVERED_OFFERED.load(Ordering::Relaxed) {
-        adopt();
+/// For a helper thread that has made a buffer of so many bytes, which another thread will free. The allocator would not use up to
+/// 100 such buffers again.
+pub(crate) fn note_handed_over(bytes: usize) {
+    thread_local!(static BYTES: Cell<usize> = const { Cell::new(0) });
+    BYTES.set(BYTES.get() + bytes);
+    if BYTES.get() >= 2 << 20 {
+        BYTES.set(0);
+        // SAFETY: as in `give_back`.
+        unsafe { libmimalloc_sys::mi_collect(false) }
     }
 }
 
-/// Sets how many of the segments without an owner a thread may take when it needs a new one.
-fn set_adoption_percent(percent: std::ffi::c_long) {
-    if is_left_to_host() {
-        return;
+/// Where the allocator has put a block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PageUse {
+    /// In a well-used page of this thread, or in memory of another allocator.
+    Dense,
+    /// In a page of this thread that is at most 85 % used.
+    Sparse,
+    /// In a page of another thread, or of one that has ended. This thread cannot use the gaps there.
+    Foreign,
+}
+
+impl PageUse {
+    pub(crate) fn of(block: Block<'_>) -> Self {
+        let start = block.as_ptr().cast::<c_void>();
+        // SAFETY: the first call accepts any address. If it is mimalloc's, `Block` says that it is the start of a live block, which
+        // keeps its segment and its page alive. The page's heap is read atomically. Its counters are read only if that heap is this
+        // thread's, and no other thread writes them then.
+        unsafe {
+            let heap = libmimalloc_sys::mi_heap_get_default();
+            if !libmimalloc_sys::mi_is_in_heap_region(start) {
+                Self::Dense
+            } else if !libmimalloc_sys::mi_heap_contains_block(heap, start) {
+                Self::Foreign
+            } else if libmimalloc_sys::mi_unsafe_heap_page_is_under_utilized(heap, start.cast_mut(), 85) {
+                Self::Sparse
+            } else {
+                Self::Dense
+            }
+        }
     }
-    // SAFETY: as in `keep_freed`.
-    unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, percent) }
 }
 
 /// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.
@@ -237,6 +223,10 @@ const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
 /// Suits the process to its memory limit, before it allocates much.
 pub(crate) fn fit_into(limit_bytes: Option<u64>) {
+    // No thread takes over the pages of one that has ended, such as those of a recovered tree. A sleeping thread would never give
+    // them back; without an owner, `give_back` frees them once they are empty.
+    // SAFETY: as in `keep_freed`.
+    unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
     if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN) {
         // Where the kernel refuses, the limit is reached a little sooner.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
@@ -251,6 +241,11 @@ impl ResidentSize {
     /// `None` without `/proc`.
     pub(crate) fn open() -> Option<Self> {
         File::open("/proc/self/statm").ok().map(Self)
+    }
+
+    /// `None` also in a simulation, which must not depend on the process that runs it.
+    pub(crate) fn beside(clock: super::clock::Clock) -> Option<Self> {
+        Self::open().filter(|_| clock.manual_time().is_none())
     }
 
     /// One system call of some microseconds.

@@ -207,6 +207,8 @@ pub enum CloseReason {
     /// The leader has not ordered the connection's request and never will: the session moved to another server (C28), or the
     /// leader skipped the request. Earlier replies are still sent.
     PassedOver,
+    /// This server was deposed as the leader before the connection's request was committed. Answered by [`Submission::Closed`].
+    LeaderDeposed,
 }
 
 /// Whether a write was refused because its session moved to another server; Apache's leader refuses a multi part by part.

@@ -15,4 +15,5 @@ pub mod messages;
 pub mod placement;
 pub mod read_handle;
 pub mod reply_address;
+pub(crate) mod session_scan;
 pub mod stage_times;

@@ -1,8 +1,8 @@
 //! Checks resource limits and data directories before the server starts.
 
-use super::ring_check::{raise_to_hard, ring_works};
+use super::ring_check::raise_to_hard;
 use rustix::process::Resource;
-use zkfast_config::{StartError, log_writes::LogWay};
+use zkfast_config::StartError;
 use zkfast_tools::{
     check,
     launch::{
@@ -11,7 +11,7 @@ use zkfast_tools::{
     },
 };
 
-/// Checks limits, io_uring if the log must use it, and both data directories; raises the soft limits on open files and locked memory.
+/// Checks limits and both data directories; raises the soft limits on open files and locked memory.
 /// Logs the warnings of `zkfast check`.
 ///
 /// # Errors
@@ -24,9 +24,6 @@ pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
 
 /// The part of [`before_start`] that leaves the limits of the process unchanged.
 pub(super) fn storage(options: &ServeOptions) -> Result<(), StartError> {
-    if options.cfg.log_writes.way == Some(LogWay::Ring) {
-        ring_works()?;
-    }
     let cfg = &options.cfg;
     let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
     if cfg.data_log_dir != cfg.data_dir {

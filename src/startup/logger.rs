@@ -81,7 +81,7 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
     log::set_max_level(level.unwrap_or(LevelFilter::Info));
     if let (None, Some(wanted)) = (level, wanted) {
         log::warn!(
-            "ZKFAST_LOG={wanted:?} is no level; info is used. Write error, warn, info, debug or trace."
+            "ZKFAST_LOG={wanted:?} is not a log level; using info. Set it to error, warn, info, debug or trace."
         );
     }
     if let Some(wanted) = wanted_shape.filter(|wanted| !["json", "text"].contains(&wanted.as_str())) {

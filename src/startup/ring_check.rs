@@ -3,15 +3,17 @@
 use io_uring::{IoUring, Probe, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{fs, io, path::Path};
-use zkfast_config::{StartError, limits};
+use zkfast_config::{StartError, limits, log_writes::LogWay};
 
-/// Checks that the ring for `txnLogWriter=io_uring` can be created.
-///
-/// # Errors
-/// The reason why io_uring is unavailable.
-pub(super) fn ring_works() -> Result<(), StartError> {
-    check_memlock(raise_to_hard(Resource::Memlock))?;
-    io_uring_works()
+/// The way to write the log: the `wanted` one, or threads with a warning if that is io_uring and no ring can be created.
+pub(super) fn usable_way(wanted: LogWay) -> LogWay {
+    if wanted == LogWay::Ring
+        && let Err(error) = check_memlock(raise_to_hard(Resource::Memlock)).and_then(|()| io_uring_works())
+    {
+        log::warn!("txnLogWriter=io_uring has no effect; threads write the log, just as safely: {error}");
+        return LogWay::Threads;
+    }
+    wanted
 }
 
 /// Raises the soft limit to the hard one where the kernel lets us. Gives the soft limit then in force.

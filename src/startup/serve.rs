@@ -69,9 +69,9 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     checks::before_start(options)?;
     memory::fit_into(options.cfg.memory_limit.bytes());
     memory::keep_freed();
+    crate::pipeline::compact_during_replays(options.cfg.memory_limit.budget());
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
     let mut server = RunningServer::start(options, started, is_restored, signals.stopper(), Some(&signals))?;
-    memory::offer_recovered();
     let readiness = match server.cores.listening.take() {
         Some(listening) if !options.detached => Readiness::report(&server.cores.registry, listening),
         listening => {
@@ -113,7 +113,7 @@ impl RunningServer {
         let authentication = Authentication::load(cfg)?;
         check::warn_of_certificate(cfg, &authentication.between_servers);
         let (dirs, locks) = directories::claim(cfg)?;
-        let mut audit = open_audit(options)?;
+        let mut audit = open_audit(options);
         let audit_sender = audit.as_ref().map(AuditLog::sender);
         if let Some(signals) = signals {
             signals.reopen(audit_sender.clone());
@@ -343,6 +343,9 @@ impl Cores {
     fn announce(&self, options: &ServeOptions, dirs: &DataDirs, started: Instant) {
         let Self { placement, recovered, log_device, .. } = self;
         log::info!(
+            "To respond to a log message, search docs/runbooks.md for its text. The package has it in /usr/share/doc/zkfast"
+        );
+        log::info!(
             "{} on {}: {} cores {placement}, data in {}, {recovered}, started in {} ms, log written by {log_device}",
             if options.ensemble.is_some() { "looking for a leader; clients" } else { "serving" },
             self.ports.current().iter().map(client_ports::shown).collect::<Vec<_>>().join(" and "),
@@ -370,17 +373,19 @@ impl Drop for Cores {
     }
 }
 
-/// Opens the audit log if `zoo.cfg` enables it (O107).
-fn open_audit(options: &ServeOptions) -> Result<Option<AuditLog>, StartError> {
-    let Some(file) = &options.cfg.reports.audit else { return Ok(None) };
+/// Opens the audit log if `zoo.cfg` enables it (O107). As in Apache, the server goes on without one that cannot be written.
+fn open_audit(options: &ServeOptions) -> Option<AuditLog> {
+    let file = options.cfg.reports.audit.as_ref()?;
     let path = options.log_dir.as_ref().unwrap_or(&options.cfg.data_dir).join(file);
     let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    let audit = made.and_then(|()| AuditLog::start(path.clone())).map_err(|error| {
-        StartError::new(
-            format!("cannot write the audit log {}: {error}", path.display()),
-            "auditlog.file names another one, audit.enable=false asks for none.",
+    let audit = made.and_then(|()| AuditLog::start(path.clone())).inspect_err(|error| {
+        log::error!(
+            "cannot write the audit log {}: {error}. Requests are served, but not audited. Correct auditlog.file or its \
+             permissions, and restart",
+            path.display()
         )
-    })?;
+    });
+    let audit = audit.ok()?;
     log::info!("audit log: {}", path.display());
-    Ok(Some(audit))
+    Some(audit)
 }

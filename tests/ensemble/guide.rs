@@ -1,4 +1,4 @@
-//! The guide of docs/ensemble.md, "Three hosts", step by step: three directories, one zoo.cfg, three myids, and the verbs.
+//! The guide of docs/deploy.md, "Set up three hosts by hand", step by step: three directories, one zoo.cfg, three myids, and the verbs.
 
 use std::{
     fs,

@@ -268,7 +268,7 @@ fn admin_address(cluster: &Cluster, index: usize) -> String {
 }
 
 /// `zkfast handover`: whether it succeeded, and what it printed.
-fn hand_over(servers: &str, digest: &str) -> (bool, String) {
+pub fn hand_over(servers: &str, digest: &str) -> (bool, String) {
     let mut command = Command::new(support::program());
     let output = script::run(command.args(["handover", "--server", servers]).env("ZKFAST_DIGEST", digest));
     (output.status.success(), script::text(&output.stdout) + &script::text(&output.stderr))

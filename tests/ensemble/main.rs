@@ -4,7 +4,7 @@
 //! them are Apache's: a test that fails then is wrong about ZooKeeper. Two ensembles run beside one another, but for tests
 //! about times.
 //!
-//! `ZKFAST_ENSEMBLE_ROUNDS=50` makes the tests that repeat a fault repeat it so often (docs/testing.md, "Longer
+//! `ZKFAST_ENSEMBLE_ROUNDS=50` makes the tests that repeat a fault repeat it so often (docs/internals/testing.md, "Longer
 //! runs").
 
 mod apaches_hole;
@@ -16,6 +16,7 @@ mod diverged;
 mod failover;
 mod guide;
 mod history;
+mod keeper;
 mod leader_changes;
 mod leases;
 mod lifetimes;
@@ -43,6 +44,7 @@ mod secured;
 mod session_carryover;
 mod sessions;
 mod shapes;
+mod silent_leader;
 mod start;
 mod traced;
 mod wiped;

@@ -2,7 +2,7 @@
 
 use crate::{
     history::Syncs,
-    leader_changes::await_that,
+    leader_changes::{await_that, hand_over, unnoticed},
     load::{Load, Plan},
     reconfig, secured,
 };
@@ -13,6 +13,7 @@ use std::{
 use support::{
     Client, Kind, client,
     cluster::{Cluster, Shape},
+    proxy::Way,
     server,
 };
 use zkfast_wire::OpCode;
@@ -52,7 +53,7 @@ fn await_master(cluster: &Cluster, master: usize) {
 fn behind_one_master(kinds: &[Kind; 5], shape: Shape) -> Cluster {
     let Shape { lines, hosts, observers, .. } = with_masters(shape.clone(), server::free_port());
     let mut cluster = Cluster::new(kinds, Shape { hosts, observers, ..shape });
-    // A leader of ours would take Apache's observers too, if it had the port.
+    // Only the follower has the port.
     cluster.launch(1);
     cluster.set_lines(lines);
     cluster.launch(0);
@@ -197,6 +198,83 @@ fn connections_outlive_the_leader_unless_their_sessions_have_moved() {
     moved.create("/moved", b"", 0).expect("the same connection");
 }
 
+/// Danger: after a handover an observer waits `syncLimit` for a frozen master, and disconnects its clients.
+#[test]
+fn observer_skips_a_frozen_master_after_a_handover() {
+    let lines = vec![
+        format!("observerMasterPort={}", server::free_port()),
+        "admin.enableServer=true".to_owned(),
+        "admin.serverPort=0".to_owned(),
+    ];
+    let hosts = (1..=6).map(|host| Ipv4Addr::new(127, 0, 0, host)).collect();
+    let shape = Shape {
+        lines,
+        hosts,
+        observers: 1,
+        lists_client_ports: true,
+        sync_limit_ticks: Some(50),
+        ..Shape::default()
+    };
+    let mut cluster = Cluster::start(&[OURS; 6], shape);
+    let (mut leader, master) = (cluster.leader(), master_of(&cluster, 5));
+    let frozen = (0..5).find(|index| *index != leader && Some(*index) != master).expect("a follower");
+    cluster.server(frozen).freeze(true);
+    // The observer takes the masters in turn, so it meets the frozen one.
+    for round in 0..4 {
+        unnoticed(&mut cluster, &[5], &format!("round{round}"), |cluster| {
+            let (is_done, printed) = hand_over(&cluster.address(leader).to_string(), "");
+            assert!(is_done, "{printed}");
+            leader = printed.split(' ').nth(1).and_then(|id| id.parse::<usize>().ok()).expect("an id") - 1;
+        });
+    }
+    cluster.server(frozen).freeze(false);
+}
+
+/// Danger: an observer that is far behind at a leader change disconnects its clients, although it catches up without a snapshot.
+#[test]
+fn observer_that_is_20000_writes_behind_keeps_its_clients() {
+    let shape =
+        Shape { observers: 1, proxied: true, sync_limit_ticks: Some(300), alone: true, ..Shape::default() };
+    let mut cluster =
+        Cluster::start(&[OURS; 4], Shape { lines: vec!["maxSessionTimeout=120000".into()], ..shape });
+    let leader = cluster.leader();
+    let mut waiting = cluster.server(3).client(120_000);
+    waiting.create("/counted", b"", 0).expect("a node");
+    cluster.set_way(leader, 3, Way::Hold);
+    let mut writer = cluster.server(leader).client(TIMEOUT_MS);
+    for _ in 0..20 {
+        let set = client::set("/counted", Some(b"value"), -1);
+        let xids: Vec<_> = (0..1000).map(|_| writer.submit(OpCode::SetData, &set)).collect();
+        writer.flush().expect("an open connection");
+        xids.into_iter().for_each(|xid| drop(writer.reply(xid).expect("a set")));
+    }
+    cluster.stop(leader);
+    cluster.break_links(leader);
+    assert_eq!(waiting.set("/counted", b"", -1).expect("the same connection").version, 20_001);
+}
+
+/// Danger: a promoted observer disconnects its clients when it leaves its master for the leader.
+#[test]
+fn promotion_behind_a_master_disconnects_nobody() {
+    let mut cluster = start(&[OURS; 5], reconfig::shape());
+    await_that("the observer has a master", || master_of(&cluster, 3).is_some());
+    unnoticed(&mut cluster, &[0, 1, 2, 3, 4], "promoted", |cluster| {
+        let line = cluster.server_line(3, 3).replace(":observer", ":participant");
+        reconfig::change(cluster, cluster.leader(), &line, &[]);
+        cluster.await_modes("a fourth voter", |modes| modes[3].as_deref() == Some("follower"));
+    });
+}
+
+/// Danger: the leader records the move under the id of Apache's master, and the observer takes its own client for gone.
+#[test]
+fn session_resumed_behind_apaches_master_can_write() {
+    let cluster = behind_one_master(&[Kind::Apache, OURS, OURS, OURS, OURS], Shape::default());
+    let mut first = cluster.server(1).client(TIMEOUT_MS);
+    first.create("/value", b"", 0).expect("a node");
+    let mut resumed = cluster.resume(3, &first.ticket()).expect("the same session");
+    assert_eq!(resumed.set("/value", b"new", -1).expect("the same connection").version, 1);
+}
+
 /// Danger: an observer that reads nothing holds up its master, and with it the quorum.
 #[test]
 fn a_frozen_observer_is_closed_and_comes_back() {
@@ -230,6 +308,27 @@ fn without_a_master_observers_learn_from_the_leader() {
     cluster.server(0).await_log(&["for observers", "observerMasterPort"]);
 }
 
+/// Danger: the leader holds the port without using it, so that the follower on its host cannot be a master.
+#[test]
+fn on_one_host_the_leader_leaves_the_port_to_a_follower() {
+    let lines = vec![format!("observerMasterPort={}", server::free_port())];
+    let mut cluster = Cluster::new(&[OURS; 4], Shape { observers: 1, lines, ..Shape::default() });
+    // The server that will lead binds the port first.
+    cluster.launch(1);
+    await_that("the port is bound", || cluster.log_text(1).contains("for observers"));
+    cluster.launch(0);
+    cluster.await_all();
+    assert_eq!(cluster.leader(), 1);
+    let has_port = |line: &str| line.contains("listening on") && line.contains("for observers");
+    await_that("the follower has the port", || cluster.log_text(0).lines().any(has_port));
+    cluster.launch(3);
+    // All voters have the same address for observers, so the observer cannot tell which of them it has reached.
+    await_that("the follower serves the observer", || number(&cluster, 0, "zk_synced_observers") == Some(1));
+    cluster.await_all();
+    cluster.server(3).client(TIMEOUT_MS).create("/through", b"", 0).expect("a relayed write");
+    assert_eq!(number(&cluster, 1, "zk_learners"), Some(1));
+}
+
 /// Danger: a demoted master goes on serving, a promoted observer stays behind its master, or does not become one.
 #[test]
 fn masters_follow_the_members() {
@@ -240,6 +339,9 @@ fn masters_follow_the_members() {
     reconfig::change(&cluster, leader, &line(3).replace(":observer", ":participant"), &[]);
     cluster.await_modes("a fourth voter", |modes| modes[3].as_deref() == Some("follower"));
     load.await_writes(100);
+    // The promotion of an observer behind a master ends the epoch, and one of the first three voters leads the next.
+    let leader = cluster.leader();
+    assert_ne!(leader, 3);
     for demoted in (0..3).filter(|index| *index != leader) {
         reconfig::change(&cluster, leader, &line(demoted).replace(";", ":observer;"), &[]);
         cluster.await_modes("one more observer", |modes| modes[demoted].as_deref() == Some("observer"));

@@ -1,10 +1,19 @@
 //! Servers that do not have the same members in their configurations.
 
-use crate::catch_up::same_state;
-use std::time::{Duration, Instant};
+use crate::{
+    catch_up::same_state,
+    history::Syncs,
+    leader_changes::await_that,
+    load::{Load, Plan},
+};
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
 use support::{
     DEADLINE, Kind,
     cluster::{Cluster, Shape},
+    script, server,
 };
 use zkfast_wire::{OpCode, Request, request::ReconfigRequest};
 
@@ -108,4 +117,66 @@ fn two_of_three_are_no_quorum_of_five() {
         cluster.launch(index);
     }
     cluster.await_all();
+}
+
+/// Starts or restarts a server with the lines of the first `count` servers, and waits for `/readyz` as Kubernetes does.
+fn replace_pod(cluster: &mut Cluster, index: usize, count: usize) {
+    if cluster.is_running(index) {
+        cluster.stop(index);
+    }
+    let port = server::free_port();
+    let admin = ["enableServer=true", "serverAddress=127.0.0.1", &format!("serverPort={port}")];
+    cluster.set_lines(admin.map(|line| format!("admin.{line}")).to_vec());
+    cluster.launch_knowing(index, &Vec::from_iter(0..count));
+    let url = format!("http://127.0.0.1:{port}/readyz");
+    await_that(&format!("server {} of {count} is ready", index + 1), || {
+        script::run(Command::new("curl").args(["--noproxy", "*", "-fsS", &url])).status.success()
+    });
+}
+
+/// Danger: a chart changes its number of replicas without reconfig, and the rolling update sticks or loses a write. Or the old
+/// lines count for ever, so that the ensemble has less failure tolerance than its new size.
+#[test]
+fn rolling_updates_grow_to_five_and_shrink_to_three() {
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 5], Shape::default());
+    (0..3).for_each(|index| cluster.launch_knowing(index, &[0, 1, 2]));
+    cluster.await_all();
+    let load = Load::start(&cluster, Plan::default());
+    // A StatefulSet is scaled first, and then updated from the highest ordinal down.
+    for (count, replaced, spared) in [(5, &[3, 4, 2, 1, 0][..], &[0, 1][..]), (3, &[2, 1, 0], &[0])] {
+        (count..5).rev().for_each(|index| cluster.stop(index));
+        for index in replaced {
+            replace_pod(&mut cluster, *index, count);
+            load.await_write_after(load.now());
+        }
+        for index in 0..count {
+            cluster.server(index).await_log(&["the change of the server lines is complete"]);
+        }
+        // The rest is a majority of the new lines only.
+        spared.iter().for_each(|index| cluster.kill(*index));
+        cluster.await_all();
+        load.await_write_after(load.now());
+        spared.iter().for_each(|index| replace_pod(&mut cluster, *index, count));
+    }
+    let syncs = Syncs::after_a_cut(&cluster);
+    load.finish(&cluster, syncs);
+}
+
+/// Danger: `reconfigEnabled` is turned on server by server. A zkfast follower without the key sends its leader's version in its
+/// votes, and an Apache member without the key restarts its election on each of them.
+#[test]
+fn apache_without_reconfig_joins_while_the_key_is_being_enabled() {
+    let shape = Shape { lines: vec!["reconfigEnabled=true".to_owned()], ..Shape::default() };
+    let mut cluster = Cluster::new(&[Kind::Apache, Kind::Zkfast, Kind::Zkfast], shape);
+    cluster.launch(2);
+    cluster.set_lines(Vec::new());
+    cluster.launch(1);
+    assert_eq!(cluster.leader(), 2);
+    cluster.await_all();
+    cluster.server(1).client(20_000).create("/before", b"", 0).expect("a node");
+    cluster.launch(0);
+    // The next server to be restarted is the leader, so the two without the key must elect.
+    cluster.stop(2);
+    cluster.await_all();
+    cluster.server(0).client(20_000).exists("/before", false).expect("the data");
 }

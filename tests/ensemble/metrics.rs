@@ -42,7 +42,7 @@ const ABSENT: &[(&str, &str)] = &[
     ("Java's garbage collector and Netty", "jvm_pause_time_ms netty_queued_buffer_capacity"),
     ("its cache of replies to getData", "response_packet_cache_hits response_packet_cache_misses"),
     (
-        "no TLS, no SASL, no admin server (docs/differences.md, Missing)",
+        "no TLS, no SASL, no admin server (docs/reference/differences.md, Missing features)",
         "insecure_admin_count tls_handshake_exceeded",
     ),
     (

@@ -267,7 +267,7 @@ fn codes_replies_and_files_are_apaches() {
     cluster.server(follower).freeze(false);
     assert_eq!(xids.map(|xid| admin.reply(xid).err()), [None, Some(-14)]);
 
-    // A removed server serves on, and does not start again.
+    // A removed server serves on. Apache's does not start again.
     admin.call(OpCode::Reconfig, &body("", &ids(&[follower]), "", -1)).expect("a change");
     await_that("its files are new", || {
         !dynamic_file(&cluster, follower).contains(&format!("server.{}=", follower + 1))
@@ -275,11 +275,10 @@ fn codes_replies_and_files_are_apaches() {
     stranger.create("/still", b"", 0).expect("a node");
     cluster.stop(follower);
     cluster.relaunch(follower);
-    assert!(!cluster.await_end(follower).success());
-    assert!(
-        cluster.kind(follower) == Kind::Apache
-            || cluster.log_text(follower).contains("a reconfig has removed")
-    );
+    match cluster.kind(follower) {
+        Kind::Apache => assert!(!cluster.await_end(follower).success()),
+        Kind::Zkfast => cluster.server(follower).await_log(&["a reconfig has removed"]),
+    }
 }
 
 /// Danger: a full list without client ports is accepted, and the servers, whose zoo.cfg has none either, cannot start again.
@@ -389,7 +388,7 @@ fn a_leader_that_dies_with_an_unseen_change_comes_back() {
 /// Danger: three grow to five by a rolling restart. The first that is restarted elects a leader with the two new ones, beside the
 /// leader of the other two.
 #[test]
-fn growth_by_rolling_restart_is_refused() {
+fn growth_by_rolling_restart_makes_no_second_majority() {
     let mut cluster = start(&[Kind::Zkfast; 5], 3, Shape::default());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let old: Vec<usize> = (0..3).filter(|index| *index != follower).collect();
@@ -398,16 +397,69 @@ fn growth_by_rolling_restart_is_refused() {
     // The old ones are out of sight at first, and a second restart does not help either.
     old.iter().for_each(|index| cluster.server(*index).freeze(true));
     [3, 4, follower].into_iter().for_each(|index| cluster.launch(index));
-    cluster.server(follower).await_log(&["rolling restart", "reconfig"]);
+    cluster.server(follower).await_log(&["leads only with a majority of both"]);
     cluster.stop(follower);
     cluster.launch(follower);
     stay_without_leader(&cluster, &[3, 4, follower]);
     old.iter().for_each(|index| cluster.server(*index).freeze(false));
-    cluster.await_modes("the old leader", |modes| old.iter().all(|index| modes[*index].is_some()));
-    stay_without_leader(&cluster, &[follower]);
-    // Once all are stopped, the new lines work.
-    old.iter().for_each(|index| cluster.stop(*index));
-    old.iter().for_each(|index| cluster.launch(*index));
     cluster.await_all();
     cluster.server(4).client(TIMEOUT_MS).exists("/before", false).expect("the data");
+}
+
+/// Danger: the leader dies while it promotes an observer that the new quorum needs, and the survivors hold elections for ever.
+#[test]
+fn survivors_complete_the_promotion_of_an_observer() {
+    let mut cluster = start(&[Kind::Zkfast; 4], 4, Shape { observers: 1, ..shape() });
+    let leader = cluster.leader();
+    let (logs_it, misses_it) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut client = cluster.server(leader).client(TIMEOUT_MS);
+    cluster.server(misses_it).freeze(true);
+    client.submit(OpCode::Reconfig, &body(&lines(&cluster, &[3]).replace(":observer", ""), "", "", -1));
+    client.flush().expect("an open connection");
+    cluster.server(logs_it).await_log(&["these members are proposed"]);
+    [leader, misses_it].into_iter().for_each(|index| cluster.kill(index));
+    cluster.relaunch(misses_it);
+    cluster.await_modes("the observer's promotion", |modes| {
+        modes.iter().flatten().filter(|mode| ["leader", "follower"].contains(&mode.as_str())).count() == 3
+    });
+    assert_eq!(members_at(&cluster, 3), [0, 1, 2, 3]);
+}
+
+/// Danger: a removed server is killed while it is being added again. The leader needs it, and it refuses to start.
+#[test]
+fn a_server_that_is_killed_while_it_is_added_again_starts() {
+    let mut cluster = start(&[Kind::Zkfast; 2], 1, shape());
+    grow(&mut cluster, &mut vec![0], &[1], &[]);
+    change(&cluster, 0, "", &[1]);
+    await_that("its files are new", || !dynamic_file(&cluster, 1).contains("server.2="));
+    let mut client = cluster.server(0).client(TIMEOUT_MS);
+    cluster.server(1).freeze(true);
+    client.submit(OpCode::Reconfig, &body(&lines(&cluster, &[1]), "", "", -1));
+    client.flush().expect("an open connection");
+    cluster.server(0).await_log(&["these members are proposed", "server.2="]);
+    await_that("it is proposed", || cluster.zoo_cfg(0).with_added_extension("dynamic.next").exists());
+    cluster.kill(1);
+    cluster.relaunch(1);
+    cluster.server(1).await_log(&["a reconfig has removed"]);
+    cluster.await_all();
+    assert_eq!(members_at(&cluster, 1), [0, 1]);
+    await_that("its files list it again", || dynamic_file(&cluster, 1).contains("server.2="));
+}
+
+/// Danger: empty servers that start while the only member is paused form a second ensemble.
+#[test]
+fn empty_joiners_wait_for_a_paused_member() {
+    for shape in [shape(), Shape { lines: vec!["standaloneEnabled=false".to_owned()], ..Shape::default() }] {
+        let mut cluster = start(&[Kind::Zkfast; 3], 1, shape);
+        cluster.server(0).client(TIMEOUT_MS).create("/before", b"", 0).expect("a node");
+        cluster.server(0).freeze(true);
+        [1, 2].into_iter().for_each(|index| cluster.launch(index));
+        for index in [1, 2] {
+            cluster.server(index).await_log(&["server 1 accepts connections but sends no vote"]);
+        }
+        cluster.server(0).freeze(false);
+        cluster.await_all();
+        assert_eq!(cluster.leader(), 0);
+        cluster.server(2).client(TIMEOUT_MS).exists("/before", false).expect("the data");
+    }
 }

@@ -22,7 +22,7 @@ QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_
 QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="hidden-word"; };
 "#;
 
-/// The three rounds of docs/security-ensemble.md, and what a server says of itself after each.
+/// The three rounds of docs/security.md, "Secure a running ensemble", and what a server says of itself after each.
 pub const ROUNDS: [(&str, &str); 3] = [
     ("portUnification=true\nquorum.auth.enableSasl=true", "plain text, TLS accepted; SASL accepted"),
     (

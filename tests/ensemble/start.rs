@@ -1,5 +1,6 @@
 //! Starts of a member that cannot succeed, and one that must.
 
+use crate::reconfig;
 use std::{fs, net::TcpListener};
 use support::{
     Kind, Settings,
@@ -37,14 +38,7 @@ fn misconfigured_member_fails_with_a_reason() {
     check(None, "", 2, &["data/myid is missing", "the N of its own server.N line"]);
     check(Some("nobody\n"), "", 2, &["myid:1: ", "'nobody' is not a server id"]);
     check(Some("9\n"), "", 2, &["myid says 9", "there are: 1, 2, 3"]);
-    check(Some("1\n"), "server.2=127.0.0.1:1:2", 2, &["server.2 is listed twice"]);
     check(Some("1\n"), "server.4=127.0.0.1:1:1", 2, &["must be different"]);
-    check(
-        Some("1\n"),
-        &line(1).replace("server.1", "server.4"),
-        2,
-        &["server.1 and server.4", "same address"],
-    );
     check(Some("1\n"), "group.1=1:2", 2, &["server.3 votes but is in no group"]);
     for (which, place) in [(0, "the first port"), (1, "the second port")] {
         let taken = TcpListener::bind(("127.0.0.1", ports[which])).expect("a free port");
@@ -56,6 +50,45 @@ fn misconfigured_member_fails_with_a_reason() {
         }
         drop(taken);
     }
+}
+
+/// Danger: members stay down for lines on which Apache's would run, or a server that is reached under two ids is counted twice.
+#[test]
+fn members_serve_in_spite_of_harmless_mistakes() {
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
+    let line = |index: usize| cluster.server_line(index, index);
+    let lines = vec![
+        format!("{}:;", line(1)),
+        line(0).replace("server.1", "server.4"),
+        "autopurge.purgeInterval=12h".to_owned(),
+    ];
+    cluster.set_lines(lines);
+    (0..3).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    cluster.server(0).await_log(&["server.1 and server.4 have the same address"]);
+    cluster.server(0).client(10_000).create("/a", b"", 0).expect("three of four voters serve");
+    cluster.kill(2);
+    cluster.await_modes("two of four voters do not serve", |modes| modes.iter().all(Option::is_none));
+}
+
+/// Q68. Danger: another spelling of the leader's host deposes it.
+#[test]
+fn a_leader_stays_when_its_host_is_respelt() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], reconfig::shape());
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let epoch = |cluster: &Cluster, path: &str| {
+        let mut client = cluster.server(leader).client(10_000);
+        client.create(path, b"", 0).expect("a node");
+        client.exists(path, false).expect("its stat").czxid.epoch()
+    };
+    let before = epoch(&cluster, "/before");
+    let line = cluster.server_line(leader, leader).replacen("127.0.0.1", "localhost", 1);
+    reconfig::change(&cluster, leader, &line, &[]);
+    // Its ports still take a follower.
+    cluster.kill(follower);
+    cluster.relaunch(follower);
+    cluster.await_all();
+    assert_eq!((cluster.leader(), epoch(&cluster, "/after")), (leader, before));
 }
 
 /// Danger: one name that does not resolve yet, as in a cluster whose pods start one by one, keeps the others from

@@ -96,6 +96,27 @@ fn requests(frames: &mut Vec<Vec<u8>>) {
         reads.extend_from_slice(&path_flag);
     }
     MultiHeader::END.encode(&mut reads);
+    // ClickHouse Keeper's operations, from their number on: alone, and as the part of a multi or multiRead.
+    let (list, stat) = ([&path_flag[..], &[2, 1, 1]].concat(), [&path_number[..], &[0; 68]].concat());
+    let bodies = [
+        &list[..list.len() - 2],
+        &path_number,
+        &create,
+        &path_number,
+        &stat,
+        &path_number,
+        &list,
+        &path_number,
+    ];
+    for (kind, body) in (500_i32..).zip(bodies) {
+        frames.push([&kind.to_be_bytes(), body].concat());
+        let whole = if (501..=505).contains(&kind) { OpCode::Multi } else { OpCode::MultiRead };
+        let mut parts = whole.to_i32().to_be_bytes().to_vec();
+        MultiHeader { kind, done: false, err: -1 }.encode(&mut parts);
+        parts.extend_from_slice(body);
+        MultiHeader::END.encode(&mut parts);
+        frames.push(parts);
+    }
     for op in OpCode::ALL {
         let body: &[u8] = match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => &create,
@@ -126,6 +147,15 @@ fn requests(frames: &mut Vec<Vec<u8>>) {
 fn replies(frames: &mut Vec<Vec<u8>>) {
     let stat = Stat { version: 3, num_children: 2, ..Stat::default() };
     let names = || vec!["a".into(), "b".into(), "ccc".into()];
+    // The result of Keeper's operation 506 in a multiRead.
+    let mut listing = Vec::new();
+    MultiHeader { kind: 506, done: false, err: 0 }.encode(&mut listing);
+    Reply::NamesStat(vec!["a".into()], stat).encode(&mut listing);
+    listing.put_i32(1);
+    stat.encode(&mut listing);
+    jute::put_names(&mut listing, ["data"].into_iter());
+    MultiHeader::END.encode(&mut listing);
+    frames.push(listing);
     let results = vec![
         MultiResult::Created(PATH.into()),
         MultiResult::CreatedStat(PATH.into(), stat),

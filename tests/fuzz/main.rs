@@ -6,6 +6,7 @@
 
 mod allocation;
 mod corpus;
+mod keeper_framing;
 
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,6 +14,7 @@ use support::dice::Dice;
 use zkfast_wire::{
     Acl, Decoder, Id, OpCode, Request, Stat, StatPersisted, Txn, frame,
     handshake::{ConnectRequest, ConnectResponse},
+    keeper::KeeperRequest,
     multi::MultiResult,
     quorum::{self, Direction, Packet},
     reply::{Reply, ReplyHeader},
@@ -27,7 +29,7 @@ const ALLOCATED_PER_BYTE: usize = 100;
 /// What errors, empty vectors and shared handles cost at most.
 const ALLOCATED_FIXED: usize = 4_096;
 
-/// Feeds `bytes` to every decoder. Results do not matter, only that there are some.
+/// Feeds `bytes` to every decoder. Results matter only where two decoders must agree.
 fn decode_all(bytes: &[u8]) {
     for op in OpCode::ALL {
         let _ = Request::decode(*op, &mut Decoder::new(bytes));
@@ -40,13 +42,16 @@ fn decode_all(bytes: &[u8]) {
     {
         let _ = Request::decode(op, &mut decoder);
     }
+    let _ = KeeperRequest::decode(bytes);
+    let _ = KeeperRequest::MultiRead(Vec::new()).decode_reply(&mut Decoder::new(bytes));
     let _ = ReplyHeader::decode(&mut Decoder::new(bytes));
     let _ = MultiHeader::decode(&mut Decoder::new(bytes));
     let _ = MultiResult::decode_list(&mut Decoder::new(bytes));
     let _ = ConnectRequest::decode(&mut Decoder::new(bytes));
     let _ = ConnectResponse::decode(&mut Decoder::new(bytes));
     let _ = WatcherEvent::decode(&mut Decoder::new(bytes));
-    let _ = Txn::decode_record(bytes);
+    // A follower logs a record that is valid, and must be able to apply it.
+    assert_eq!(Txn::validate_record(bytes), Txn::decode_record(bytes).map(|(header, ..)| header.zxid));
     let _ = Acl::decode_list(&mut Decoder::new(bytes));
     let _ = Id::decode(&mut Decoder::new(bytes));
     let _ = Stat::decode(&mut Decoder::new(bytes));
@@ -59,6 +64,17 @@ fn decode_all(bytes: &[u8]) {
     let _ = Notification::decode(&shared);
     for direction in [Direction::ToLeader, Direction::ToLearner] {
         let _ = Packet::decode(&shared, direction, 1_048_575);
+    }
+    if let Some((batch, taken)) = quorum::Batch::decode(&shared, 1_048_575) {
+        let mut at = 0;
+        let compared = batch.try_for_each(|packet| {
+            let (single, length) =
+                Packet::decode(&shared.slice(at..), Direction::ToLeader, 1_048_575)?.expect("whole");
+            assert_eq!(packet, single);
+            at += length;
+            Ok::<_, zkfast_wire::DecodeError>(())
+        });
+        assert_eq!((compared, at), (Ok(()), taken));
     }
     let _ = quorum::touches(bytes).count();
 }
@@ -92,6 +108,8 @@ fn no_bytes_make_a_decoder_panic_or_allocate_without_bound() {
         }
         check(&bytes, seed, count);
     }
+    // In the same test, because allocations are measured for the whole process.
+    keeper_framing::fuzz(frames / 10, &corpus, &mut dice, seed);
 }
 
 fn check(bytes: &[u8], seed: u64, count: u64) {

@@ -9,8 +9,5 @@ mod order;
 mod protection;
 mod protocol;
 mod scenes;
-#[path = "../simulators/simulated/mod.rs"]
-#[allow(dead_code, reason = "the simulators use more of it")]
-mod simulated;
 mod storage;
 mod upkeep;

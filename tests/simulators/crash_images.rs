@@ -2,8 +2,8 @@
 //! starts again.
 //!
 //! The real log (`TxnLog`, `Preparer`) runs over a simulated disk that remembers what was synced. At random moments the
-//! power fails; directory images are built from the synced bytes, a random subset of the 512-byte sectors of up to 8
-//! writes in flight, and a random prefix of the unsynced changes of names and sizes. Each image is recovered by the real
+//! power fails; directory images are built from the synced bytes, a random subset of the 512-byte sectors of the
+//! write in flight, and a random prefix of the unsynced changes of names and sizes. Each image is recovered by the real
 //! recovery, part of which is interrupted once; one image of each crash is carried on with, so that torn tails, cuts
 //! and reused zxids of several generations pile up in one directory.
 //!
@@ -18,18 +18,17 @@ use crate::simulated::{
 };
 use std::{collections::BTreeMap, fs, io, path::Path, time::Instant};
 use zkfast_storage::{
-    LogFailure, Overlap,
+    LogFailure,
     data_dirs::DataDirs,
-    disk::LogWrite,
     records::Records,
     replay::{ReplayError, repair, replay},
-    segment::{ProgressMark, SECTOR_BYTES, is_zero},
+    segment::{BLOCK_BYTES, MARK_BYTES, ProgressMark, SECTOR_BYTES, is_zero},
     tail,
 };
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
 const SIZES: Sizes = Sizes { segment: 64 * 1024, half: 16 * 1024 };
-/// With room for 8 writes in flight.
+/// With room for long batches.
 const WIDE: Sizes = Sizes { segment: 256 * 1024, half: 64 * 1024 };
 
 /// What was appended, and how much of it was acknowledged.
@@ -37,37 +36,19 @@ const WIDE: Sizes = Sizes { segment: 256 * 1024, half: 64 * 1024 };
 struct Truth {
     appended: BTreeMap<i64, Vec<u8>>,
     acknowledged: i64,
-    /// By the number of each progress mark of this life: what was acknowledged when it was started, and what appended.
-    marks: BTreeMap<u64, (i64, i64)>,
-}
-
-impl Truth {
-    /// The last record of which a durable progress mark knows that it was acknowledged.
-    fn vouched(&self) -> i64 {
-        self.marks.values().rfind(|(_, appended)| *appended <= self.acknowledged).map_or(0, |mark| mark.0)
-    }
 }
 
 /// What was checked.
 #[derive(Default, Debug)]
 struct Tally {
     /// Images, by the batches that were in flight.
-    images: [u64; 9],
+    images: [u64; 2],
     flipped_bits: u64,
-    zeroed_sectors: u64,
 }
 
-fn is_mark<F>(write: &LogWrite<F>) -> bool {
-    ProgressMark::decode(write.bytes().last_chunk().unwrap(), write.offset + write.length as u64).is_some()
-}
-
-/// A log with one batch in flight, or several.
+/// A log with small or large buffers.
 fn open_any(image: &Image, last: i64, random: &mut Random) -> SimulatedLog {
-    let (in_flight_max, sizes) =
-        [(1, SIZES), (2, SIZES), (8, SIZES), (4, WIDE), (8, WIDE), (8, WIDE)][random.below(6) as usize];
-    let mut life = SimulatedLog::open(Disk::new(image), Zxid(last), sizes);
-    life.log.allow(Overlap { in_flight_max, from_bytes: 0 }).unwrap();
-    life
+    SimulatedLog::open(Disk::new(image), Zxid(last), [SIZES, WIDE][random.below(2) as usize])
 }
 
 /// The log of one life of a server, between two power cuts.
@@ -94,15 +75,7 @@ impl SimulatedLog {
                 self.disk.complete_any(random);
                 self.poll(truth)?;
             }
-            self.flush(truth)?;
-        }
-        Ok(())
-    }
-
-    fn flush(&mut self, truth: &mut Truth) -> Result<(), LogFailure> {
-        self.log.flush()?;
-        for number in self.disk.under_way(is_mark) {
-            truth.marks.entry(number).or_insert((truth.acknowledged, self.log.appended().0));
+            self.log.flush()?;
         }
         Ok(())
     }
@@ -128,7 +101,7 @@ impl SimulatedLog {
     fn turn_at_random(&mut self, random: &mut Random, truth: &mut Truth) -> Result<(), LogFailure> {
         match random.below(16) {
             0..=5 => self.append_at_random(random, truth),
-            6..=8 => self.flush(truth)?,
+            6..=8 => self.log.flush()?,
             9..=10 => _ = self.disk.complete_any(random),
             11..=12 => self.poll(truth)?,
             13..=14 => self.help(Instant::now()),
@@ -225,35 +198,26 @@ fn damage(
     random: &mut Random,
     tally: &mut Tally,
 ) {
-    let flips = random.below(2) == 0;
-    let zxid = Zxid(if flips { truth.acknowledged } else { truth.vouched() } - random.below(3) as i64);
+    let zxid = Zxid(truth.acknowledged - random.below(3) as i64);
     let Some(log) = dirs.logs().unwrap().into_iter().rfind(|log| before < log.zxid.0 && log.zxid <= zxid)
     else {
         return;
     };
     let good = &image[log.path.file_name().unwrap().to_str().unwrap()];
     let record = Records::new(good).find(|record| record.zxid == zxid).expect("it was acknowledged");
-    let has_progress = tail::progress(good).is_some();
     let mut bad = good.clone();
-    if flips {
-        let bytes = [12, record.end - record.offset][random.below(2) as usize];
-        let at = random.below(bytes as u64) as usize;
-        bad[record.offset + at] ^= 1 << random.below(8);
-        let head = &bad[record.offset + 4..(record.offset + 5).next_multiple_of(SECTOR_BYTES)];
-        let has_zeros = is_zero(head) || record.transaction.ends_with(&[0; 400]);
-        if has_zeros || (8..12).contains(&at) && !has_progress {
-            return;
-        }
-        tally.flipped_bits += 1;
-    } else if has_progress {
-        bad[(record.end - 1) / SECTOR_BYTES * SECTOR_BYTES..][..SECTOR_BYTES].fill(0);
-        tally.zeroed_sectors += 1;
-    } else {
+    let bytes = [12, record.end - record.offset][random.below(2) as usize];
+    let at = random.below(bytes as u64) as usize;
+    bad[record.offset + at] ^= 1 << random.below(8);
+    let head = &bad[record.offset + 4..(record.offset + 5).next_multiple_of(SECTOR_BYTES)];
+    let has_zeros = is_zero(head) || record.transaction.ends_with(&[0; 400]);
+    if has_zeros || (8..12).contains(&at) {
         return;
     }
+    tally.flipped_bits += 1;
     fs::write(&log.path, bad).unwrap();
     let outcome = replay::<ReplayError>(dirs, Zxid(log.zxid.0 - 1), |_| Ok(()));
-    assert!(outcome.is_err(), "a start though {zxid} is damaged (by a flipped bit: {flips}): {outcome:?}");
+    assert!(outcome.is_err(), "a start though {zxid} has a flipped bit: {outcome:?}");
     fs::write(&log.path, good).unwrap();
 }
 
@@ -286,7 +250,6 @@ fn run(seed: u64, root: &Path, tally: &mut Tally) {
     let dirs = DataDirs::new(root, None);
     for _ in 0..1 + random.below(5) {
         let (mut life, before) = (open_any(&image, last, &mut random), last);
-        truth.marks.clear();
         for _ in 0..random.below(400) {
             life.turn_at_random(&mut random, &mut truth).unwrap();
         }
@@ -299,13 +262,9 @@ fn run(seed: u64, root: &Path, tally: &mut Tally) {
             write_image(&image, &dirs.logs);
             damage(&image, &dirs, before, &truth, &mut random, tally);
             last = recover(&dirs, &truth, &mut random);
-            tally.images[life.disk.under_way(|write| !is_mark(write)).len()] += 1;
+            tally.images[life.disk.writes_in_flight()] += 1;
         }
         image = read_image(&dirs.logs);
-        assert!(
-            image.iter().all(|(name, file)| !name.starts_with("log.") || tail::progress(file).is_none()),
-            "a mark stays"
-        );
         // What was not recovered never happened; its zxids are given out again.
         truth.appended.split_off(&(last + 1));
         truth.acknowledged = last;
@@ -334,14 +293,49 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
         }
     }
     println!("{seed} seeds in {:.1} s: {tally:?}", begun.elapsed().as_secs_f64());
-    let is_much = !tally.images.contains(&0) && tally.flipped_bits > 0 && tally.zeroed_sectors > 0;
+    let is_much = !tally.images.contains(&0) && tally.flipped_bits > 0;
     assert!(is_much || wanted < 2000, "nothing much happened");
 }
 
-/// Danger: the records reach into the block of the progress mark, and the repair leaves the mark. One image in 30,000 is like that.
+/// Earlier releases had several writes in flight. Their active log ends with a progress mark, and any sector after the mark's offset
+/// may be missing. Danger: such a log is rejected, it keeps its mark, or a hole before the offset is accepted.
 #[test]
-fn a_progress_mark_right_behind_the_records_is_removed() {
-    run(2414, tempfile::tempdir().unwrap().path(), &mut Tally::default());
+fn log_with_a_progress_mark_is_recovered() {
+    let home = tempfile::tempdir().unwrap();
+    let dirs = DataDirs::new(home.path(), None);
+    for seed in 0..100 {
+        let (mut random, mut truth) = (Random::new(seed), Truth::default());
+        let mut life = SimulatedLog::open(Disk::new(&Image::new()), Zxid::ZERO, WIDE);
+        for _ in 0..30 {
+            life.append_with(600 + random.below(1000), false, &mut random, &mut truth);
+        }
+        life.log.flush().unwrap();
+        life.disk.complete();
+        while life.serve() {}
+        let mut file = life.disk.contents().remove("log.1").unwrap();
+        let ends: Vec<usize> = Records::new(&file).map(|record| record.end).collect();
+        // The mark is in the last block of the records, or in a later one.
+        let length = (ends[29] + 2 * MARK_BYTES).next_multiple_of(BLOCK_BYTES)
+            + random.below(3) as usize * BLOCK_BYTES;
+        file.truncate(ends[29]);
+        file.resize(length, 0);
+        truth.acknowledged = 5 + random.below(20) as i64;
+        let durable = ends[truth.acknowledged as usize - 1];
+        let mark = ProgressMark { durable: durable as u64, previous: Zxid::ZERO };
+        *file.last_chunk_mut().unwrap() = mark.encode(length as u64);
+        let write_without = |sectors: &[usize]| {
+            let mut file = file.clone();
+            sectors.iter().for_each(|sector| file[sector * SECTOR_BYTES..][..SECTOR_BYTES].fill(0));
+            write_image(&Image::from([("log.1".to_owned(), file)]), &dirs.logs);
+        };
+
+        write_without(&[(durable - 1) / SECTOR_BYTES]);
+        assert!(replay::<ReplayError>(&dirs, Zxid::ZERO, |_| Ok(())).is_err(), "seed {seed}");
+        let unsynced = durable.div_ceil(SECTOR_BYTES)..ends[29] / SECTOR_BYTES;
+        write_without(&unsynced.filter(|_| random.below(30) == 0).collect::<Vec<_>>());
+        recover(&dirs, &truth, &mut random);
+        assert_eq!(tail::progress(&read_image(&dirs.logs)["log.1"]), None, "seed {seed}");
+    }
 }
 
 /// After a failed or a short write nothing more may be reported, ever: what the disk holds is unknown (ATC'20).

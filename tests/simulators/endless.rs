@@ -26,6 +26,7 @@ Runs fault schedules of a simulated ensemble until one breaks an invariant.
   sim                      seeds 0, 1, 2 ... without end
   sim --seeds N            so many seeds
   sim --from S             starting there
+  sim --failures N         list up to N failing seeds before the one that ends the run
   sim --seed S             one seed, with the last events before its end
   sim --lines N            so many events of it (100)
   sim --mutation NAME      with a fault in the protocol, to see it caught
@@ -37,13 +38,15 @@ static AT: AtomicU64 = AtomicU64::new(0);
 struct Options {
     from: u64,
     seeds: u64,
+    failures: u64,
     replay: bool,
     lines: usize,
     mutation: Option<Mutation>,
 }
 
 fn options() -> Result<Options, String> {
-    let mut options = Options { from: 0, seeds: u64::MAX, replay: false, lines: 100, mutation: None };
+    let mut options =
+        Options { from: 0, seeds: u64::MAX, failures: 0, replay: false, lines: 100, mutation: None };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         if word == "--help" {
@@ -53,6 +56,7 @@ fn options() -> Result<Options, String> {
         let number = || value.parse::<u64>().map_err(|_| format!("{word} {value}: not a number"));
         match word.as_str() {
             "--seeds" => options.seeds = number()?,
+            "--failures" => options.failures = number()?,
             "--from" => options.from = number()?,
             "--lines" => options.lines = number()? as usize,
             "--seed" => (options.from, options.seeds, options.replay) = (number()?, 1, true),
@@ -83,13 +87,17 @@ fn main() -> ExitCode {
     }));
     zkfast::runtime::memory::keep_freed();
     let started = Instant::now();
-    let mut total = Figures::default();
+    let (mut total, mut failures) = (Figures::default(), 0);
     for count in 0..options.seeds {
         let seed = options.from + count;
         AT.store(seed, Ordering::Relaxed);
         let plan = Plan { mutation: options.mutation, ..Plan::from_seed(seed) };
         match schedule::run(&plan) {
             Ok(figures) => total.add(figures),
+            Err(violation) if failures < options.failures => {
+                failures += 1;
+                println!("seed {seed}: {}: {}", violation.invariant, violation.story);
+            }
             Err(violation) => {
                 println!("{}", schedule::retell(&plan, options.lines));
                 println!("seed {seed} after {count} others: {}: {}", violation.invariant, violation.story);
@@ -102,7 +110,7 @@ fn main() -> ExitCode {
         if (count + 1) % 10_000 == 0 || count + 1 == options.seeds {
             let elapsed = started.elapsed().as_secs_f64();
             println!(
-                "{} schedules in {elapsed:.1} s ({:.0}/s), {} events, {} commits, {} elections, {} reconfigs, {:.1} h simulated: no violation",
+                "{} schedules in {elapsed:.1} s ({:.0}/s), {} events, {} commits, {} elections, {} reconfigs, {:.1} h simulated: {failures} violations",
                 count + 1,
                 (count + 1) as f64 / elapsed,
                 total.steps,
@@ -113,5 +121,5 @@ fn main() -> ExitCode {
             );
         }
     }
-    ExitCode::SUCCESS
+    ExitCode::from(u8::from(failures > 0))
 }

@@ -10,6 +10,8 @@ pub mod client;
 pub mod cluster;
 pub mod dice;
 pub mod kdc;
+pub mod keeper;
+pub mod keeper_framing;
 pub mod naive_log;
 pub mod network;
 pub mod proxy;

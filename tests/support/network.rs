@@ -51,17 +51,21 @@ impl Namespace {
 
     /// Runs `ip` in it.
     fn ip(&self, words: &str) -> Result<(), String> {
+        self.run("ip", words)
+    }
+
+    fn run(&self, program: &str, words: &str) -> Result<(), String> {
         let launcher = self.launcher();
         let output = Command::new(&launcher[0])
             .args(&launcher[1..])
-            .arg("ip")
+            .arg(program)
             .args(words.split(' '))
             .output()
-            .map_err(|error| format!("ip: {error}"))?;
+            .map_err(|error| format!("{program}: {error}"))?;
         if output.status.success() {
             Ok(())
         } else {
-            Err(format!("ip {words}: {}", script::text(&output.stderr)))
+            Err(format!("{program} {words}: {}", script::text(&output.stderr)))
         }
     }
 
@@ -108,6 +112,17 @@ impl Network {
     pub fn link(&self, index: usize, is_up: bool) {
         let state = if is_up { "up" } else { "down" };
         self.hub.ip(&format!("link set port{index} {state}")).expect("a link");
+    }
+
+    /// From now on host `to` drops this share of the packets from the hosts `from`, and no others. No sender is notified.
+    pub fn lose(&self, from: &[usize], to: usize, percent: u32) {
+        let senders = from.iter().map(|index| address(*index).to_string()).collect::<Vec<_>>().join(", ");
+        let rule = percent.checked_sub(1).map_or_else(String::new, |last| {
+            format!("ip saddr {{ {senders} }} numgen random mod 100 <= {last} drop;")
+        });
+        let table =
+            format!("table ip loss {{ chain input {{ type filter hook input priority 0; {rule} }}; }}");
+        self.hosts[to].run("nft", &format!("flush ruleset; {table}")).expect("nftables");
     }
 }
 

@@ -26,7 +26,11 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_sasl::Initiator;
-use zkfast_wire::{ConnectResponse, OpCode, Request, Zxid, watch::WatcherKind};
+use zkfast_wire::{
+    ConnectResponse, OpCode, Request, Zxid,
+    keeper::{Features, KeeperOperation, KeeperRequest},
+    watch::WatcherKind,
+};
 
 /// The pause after a round over all servers has failed doubles from the first of these to the second.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -69,6 +73,8 @@ pub struct Client {
     buffer: Vec<u8>,
     retry_at: Instant,
     retry_pause: Duration,
+    /// The feature flags of the current connection, once they are read.
+    pub(crate) keeper_features: Option<Features>,
 }
 
 impl Client {
@@ -85,6 +91,7 @@ impl Client {
             buffer: vec![0; READ_BYTES_MIN],
             retry_at: now,
             retry_pause: RETRY_PAUSE_MIN,
+            keeper_features: None,
         }
     }
 
@@ -159,6 +166,18 @@ impl Client {
     pub fn submit_verbatim(&mut self, request: &Request<'_>) -> PendingReply {
         match self.wait_connected(Duration::ZERO) {
             Ok(()) => self.session.submit(request, Instant::now()),
+            Err(error) => PendingReply::failed(error),
+        }
+    }
+
+    /// As [`Client::submit`], for an operation that the current connection offers. It never reconnects, because the next server
+    /// may lack the operation.
+    pub(crate) fn submit_keeper(&mut self, mut operation: KeeperOperation<'_>) -> PendingReply {
+        match to_server_paths(&mut operation.request, &self.chroot) {
+            Ok(()) => {
+                let (op, request) = (operation.request.op(), KeeperRequest::Alone(operation));
+                self.session.enqueue_encoded(op, None, |out| request.encode(out), Instant::now())
+            }
             Err(error) => PendingReply::failed(error),
         }
     }
@@ -310,7 +329,7 @@ impl Client {
             self.options.sasl_service.as_deref().unwrap_or("zookeeper/_HOST").replace("_HOST", &sasl_host);
         let login = self.options.sasl.as_ref().map(|initiator| SaslLogin::begin(initiator, &service));
         let login = login.transpose().inspect_err(|error| self.session.disconnect(error))?;
-        self.stream = Some(stream);
+        (self.stream, self.keeper_features) = (Some(stream), None);
         self.session.connect(login, Instant::now());
         while !self.state().is_connected() {
             self.turn(Duration::MAX)?;

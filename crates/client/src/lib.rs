@@ -33,6 +33,7 @@ mod connect_string;
 mod error;
 mod event;
 mod four_letter;
+mod keeper;
 mod login;
 mod operations;
 pub mod path;

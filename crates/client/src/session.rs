@@ -18,8 +18,8 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_wire::{
-    ConnectRequest, ConnectResponse, Decoder, ErrorCode, OpCode, Reply, ReplyHeader, Request, RequestHeader,
-    WatcherEvent, Xid, Zxid, frame, request::AuthRequest, watch::WatcherKind,
+    ConnectRequest, ConnectResponse, Decoder, ErrorCode, OpCode, Reply, ReplyHeader, Request, WatcherEvent,
+    Xid, Zxid, frame, request::AuthRequest, watch::WatcherKind,
 };
 
 /// The longest reply: the names of some millions of children.
@@ -369,6 +369,21 @@ impl ClientSession {
         body: impl FnOnce(&mut Vec<u8>),
         now: Instant,
     ) -> PendingReply {
+        let request = |out: &mut Vec<u8>| {
+            out.extend(op.to_i32().to_be_bytes());
+            body(out);
+        };
+        self.enqueue_encoded(op, watch, request, now)
+    }
+
+    /// `request` writes the operation's number and its body. The number may be that of an extension of `op`.
+    pub(crate) fn enqueue_encoded(
+        &mut self,
+        op: OpCode,
+        watch: Option<WatchChange>,
+        request: impl FnOnce(&mut Vec<u8>),
+        now: Instant,
+    ) -> PendingReply {
         if !self.state.is_connected() {
             return PendingReply::failed(ClientError::NotConnected);
         }
@@ -379,8 +394,8 @@ impl ClientSession {
             _ => self.take_xid(),
         };
         frame::write(&mut self.output, |out| {
-            RequestHeader { xid, op: op.to_i32() }.encode(out);
-            body(out);
+            out.extend(xid.0.to_be_bytes());
+            request(out);
         });
         let slot = Arc::default();
         let reply = PendingReply(Arc::clone(&slot));

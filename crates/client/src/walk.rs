@@ -2,8 +2,11 @@
 //!
 //! Memory holds the names of the children along the current path and a bounded number of replies. The walk is no snapshot: each
 //! node is as it was when it was read, and one that is deleted before that is left out.
+//!
+//! If Keeper's operations are enabled, a node is listed with the stats of its children, and a child that has no children itself
+//! needs no list of its own.
 
-use crate::{blocking::Client, error::ClientError, path, session::PendingReply};
+use crate::{blocking::Client, error::ClientError, keeper, path, session::PendingReply};
 use std::{collections::VecDeque, vec};
 use zkfast_wire::{Acl, ErrorCode, Request, Stat, request::PathWatch};
 
@@ -51,10 +54,39 @@ pub struct Visit {
     pub node: Result<WalkedNode, ClientError>,
 }
 
+/// A child's name, and its stat if its parent's list had that.
+type Child = (String, Option<Stat>);
+
+/// The source of a node's stat and children.
+#[derive(Debug)]
+enum Listing {
+    Names(PendingReply),
+    WithStats(PendingReply),
+    /// Its parent's list shows that it has no children.
+    Leaf(Stat),
+}
+
+impl Listing {
+    fn wait(self, client: &mut Client, path: &str) -> Result<(Vec<Child>, Stat), ClientError> {
+        let (names, stat) = match self {
+            Self::Leaf(stat) => return Ok((Vec::new(), stat)),
+            Self::Names(pending) => client.wait(pending)?.children()?,
+            Self::WithStats(pending) => match keeper::children_with_stats(&client.wait(pending)?) {
+                Some((children, stat)) => {
+                    return Ok((children.into_iter().map(|(name, stat)| (name, Some(stat))).collect(), stat));
+                }
+                // A child may be unreadable, or the list too long.
+                None => client.children(path, false)?,
+            },
+        };
+        Ok((names.into_iter().map(|name| (name, None)).collect(), stat))
+    }
+}
+
 #[derive(Debug)]
 struct Requested {
     path: String,
-    children: PendingReply,
+    children: Listing,
     data: Option<PendingReply>,
     acl: Option<PendingReply>,
 }
@@ -64,7 +96,7 @@ struct Requested {
 struct Siblings {
     parent: String,
     requested: VecDeque<Requested>,
-    names: vec::IntoIter<String>,
+    names: vec::IntoIter<Child>,
 }
 
 /// A walk in progress. It does not borrow the client, which may do other work between steps.
@@ -85,7 +117,7 @@ impl Walk {
     /// The next node; `None` after the last. A missing root is a [`Visit`] with an error.
     pub fn next(&mut self, client: &mut Client) -> Option<Visit> {
         if let Some(root) = self.root.take() {
-            let requested = request(client, root, &self.options);
+            let requested = request(client, root, None, &self.options);
             return Some(self.visit(client, requested, true));
         }
         loop {
@@ -93,10 +125,11 @@ impl Walk {
             if level.requested.len() <= SIBLINGS_AHEAD / 2 {
                 let wanted =
                     (SIBLINGS_AHEAD - level.requested.len()).min(NODES_AHEAD.saturating_sub(self.ahead));
-                for name in level.names.by_ref().take(wanted.max(level.requested.is_empty().into())) {
+                for (name, stat) in level.names.by_ref().take(wanted.max(level.requested.is_empty().into())) {
                     level.requested.push_back(request(
                         client,
                         path::child(&level.parent, &name),
+                        stat,
                         &self.options,
                     ));
                     self.ahead += 1;
@@ -127,27 +160,31 @@ impl Walk {
     fn visit(&mut self, client: &mut Client, requested: Requested, is_last: bool) -> Visit {
         let Requested { path, children, data, acl } = requested;
         let depth = self.levels.len();
-        let node = client.wait(children).and_then(|reply| {
-            let (children, stat) = reply.children()?;
+        let node = children.wait(client, &path).and_then(|(children, stat)| {
             let data = data.map(|data| client.wait(data)?.data()).transpose()?;
             let acl = acl.map(|acl| client.wait(acl)?.acl()).transpose()?;
             let (data, stat) = data.unwrap_or((None, stat));
-            Ok(WalkedNode { stat, children, data, acl: acl.map(|(acl, _)| acl).unwrap_or_default() })
+            let names = children.iter().map(|(name, _)| name.clone()).collect();
+            if !children.is_empty() && self.options.depth_max.is_none_or(|depth_max| depth < depth_max) {
+                let names = children.into_iter();
+                self.levels.push(Siblings { parent: path.clone(), requested: VecDeque::new(), names });
+            }
+            Ok(WalkedNode { stat, children: names, data, acl: acl.map(|(acl, _)| acl).unwrap_or_default() })
         });
-        if let Ok(node) = &node
-            && !node.children.is_empty()
-            && self.options.depth_max.is_none_or(|depth_max| depth < depth_max)
-        {
-            let names = node.children.clone().into_iter();
-            self.levels.push(Siblings { parent: path.clone(), requested: VecDeque::new(), names });
-        }
         Visit { path, depth, is_last, node }
     }
 }
 
-fn request(client: &mut Client, path: String, options: &WalkOptions) -> Requested {
+fn request(client: &mut Client, path: String, stat: Option<Stat>, options: &WalkOptions) -> Requested {
     let read = |watch| PathWatch { path: path.as_str().into(), watch };
-    let children = client.submit(Request::GetChildren2(read(options.watch)));
+    let children = match stat {
+        Some(stat) if stat.num_children == 0 => Listing::Leaf(stat),
+        // A watch needs a request for each node.
+        _ if !options.watch && client.offers(keeper::LIST_WITH_STATS) => {
+            Listing::WithStats(client.submit_keeper(keeper::list_with_stats(&path)))
+        }
+        _ => Listing::Names(client.submit(Request::GetChildren2(read(options.watch)))),
+    };
     let data = options.data.then(|| client.submit(Request::GetData(read(false))));
     let acl = options.acl.then(|| client.submit(Request::GetAcl(path.as_str().into())));
     Requested { path, children, data, acl }

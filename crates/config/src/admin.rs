@@ -85,7 +85,7 @@ pub struct AdminKeys {
 }
 
 impl AdminKeys {
-    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &mut Settings) -> Self {
         let most = i64::from(i32::MAX);
         let host = set.text("admin.serverAddress").map(str::to_owned);
         let port = set.property_number("admin.serverPort", PORT.into(), 0, u16::MAX.into()) as u16;
@@ -110,9 +110,9 @@ impl AdminKeys {
                 "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
             );
         }
-        let (metrics, secure_metrics) = metrics(set)?;
+        let (metrics, secure_metrics) = metrics(set);
         let allowed_hosts = set.text("admin.allowedHosts").unwrap_or_default().split([',', ' ']);
-        Ok(Self {
+        Self {
             allowed_hosts: allowed_hosts.filter(|name| !name.is_empty()).map(str::to_owned).collect(),
             uses_forwarded_for: set.property_switch("IPAuthenticationProvider.usexforwardedfor", false),
             https,
@@ -128,24 +128,27 @@ impl AdminKeys {
                 as u32,
             metrics,
             secure_metrics,
-        })
+        }
     }
 }
 
 /// The plain port and the HTTPS port of the metrics provider.
 type MetricsPorts = (Option<HttpAddress>, Option<SecureMetrics>);
 
-fn metrics(set: &mut Settings) -> Result<MetricsPorts, ConfigError> {
+fn metrics(set: &mut Settings) -> MetricsPorts {
     let key = "metricsProvider.className";
     match set.text(key) {
-        Some(PROMETHEUS) => prometheus_ports(set),
+        Some(PROMETHEUS) => prometheus_ports(set).unwrap_or_else(|ConfigError { what, cure, .. }| {
+            set.warnings.push(format!("{what}; the ports of metricsProvider stay closed. {cure}"));
+            (None, None)
+        }),
         Some(name) if !SILENT.contains(&name) => {
             set.warnings.push(format!(
                 "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
             ));
-            Ok((None, None))
+            (None, None)
         }
-        _ => Ok((None, None)),
+        _ => (None, None),
     }
 }
 

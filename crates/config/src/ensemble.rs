@@ -7,6 +7,7 @@ use std::fmt;
 pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
 
 pub mod files;
+pub(crate) mod lines;
 pub mod reconfig;
 mod security;
 
@@ -14,7 +15,7 @@ pub use security::{QuorumSasl, QuorumTls, SaslStage};
 
 use crate::{error::ConfigError, limits, settings::Settings};
 use zkfast_wire::ServerId;
-use zkfast_zab::{Extensions, ObserverMasters, ProtocolKeys};
+use zkfast_zab::{Extensions, LEADER_TIMEOUT_MS_MIN, ObserverMasters, ProtocolKeys};
 
 const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>[:participant|:observer]\
                           [;[<client host>:]<client port>] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
@@ -72,9 +73,9 @@ pub struct EnsembleSettings {
 /// An ensemble member's settings other than the member lines. A standalone server parses them but does not use them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberKeys {
-    /// The settings for `zab`. Without initLimit and syncLimit these are 0, which a member refuses.
+    /// The settings for `zab`. Without initLimit and syncLimit these are 0, except on a member, which has defaults.
     pub protocol: ProtocolKeys,
-    /// zkfast's extensions to Apache's protocol: `keepClientConnections`, `linearizableSync`.
+    /// zkfast's extensions to Apache's protocol: `keepClientConnections`, `linearizableSync`, `leaderTimeout`, `keeperExtensions`.
     pub extensions: Extensions,
     /// `observerMasterPort`: followers serve observers there (Q77).
     pub observer_master_port: Option<u16>,
@@ -112,12 +113,14 @@ pub struct MemberKeys {
 }
 
 impl MemberKeys {
-    pub(crate) fn read(set: &mut Settings, tick_ms: u32) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &mut Settings, tick_ms: u32, is_distributed: bool) -> Result<Self, ConfigError> {
         let most = i64::from(i32::MAX);
-        let protocol = protocol(set, tick_ms)?;
+        let protocol = protocol(set, tick_ms, is_distributed);
         let mut extensions = Extensions::ALL;
-        extensions.keeps_connections = set.switch("keepClientConnections", true)?;
-        extensions.confirms_syncs = set.switch("linearizableSync", true)?;
+        extensions.keeps_connections = set.or_warn("keepClientConnections", true, Settings::switch);
+        extensions.confirms_syncs = set.or_warn("linearizableSync", true, Settings::switch);
+        extensions.leader_timeout_ms = leader_timeout_ms(set);
+        extensions.keeper_writes = set.switch("keeperExtensions", true)?;
         let mut observer_masters = ObserverMasters::default();
         for (key, delay_ms) in [
             ("observer.reconnectDelayMs", &mut observer_masters.reconnect_delay_ms),
@@ -127,11 +130,11 @@ impl MemberKeys {
         }
         Ok(Self {
             extensions,
-            observer_master_port: set.port("observerMasterPort")?.filter(|port| *port != 0),
+            observer_master_port: set.optional_port("observerMasterPort").filter(|port| *port != 0),
             observer_masters,
             reconfig_enabled: set.switch("reconfigEnabled", false)?,
-            multi_address: set.switch("multiAddress.enabled", false)?,
-            listens_on_all: set.switch("quorumListenOnAllIPs", false)?,
+            multi_address: set.or_warn("multiAddress.enabled", false, Settings::switch),
+            listens_on_all: set.or_warn("quorumListenOnAllIPs", false, Settings::switch),
             bind_tries: set.property_number("electionPortBindRetry", 3, 0, most) as u32,
             election_dial_timeout_ms: set.property_number("cnxTimeout", 5000, 1, most) as u32,
             election_keep_alive: set.property_switch("tcpKeepAlive", false),
@@ -139,12 +142,12 @@ impl MemberKeys {
                 -1 | 0 => tick_ms.saturating_mul(protocol.sync_limit_ticks as u32),
                 set => set as u32,
             },
-            local_sessions: set.switch("localSessionsEnabled", false)?,
-            upgrades_local_sessions: set.switch("localSessionsUpgradingEnabled", false)?,
+            local_sessions: set.or_warn("localSessionsEnabled", false, Settings::switch),
+            upgrades_local_sessions: set.or_warn("localSessionsUpgradingEnabled", false, Settings::switch),
             read_only_mode: set.property_switch("readonlymode.enabled", false),
             leader_serves: set.text("leaderServes") != Some("no"),
             snapshot_size_factor: snapshot_size_factor(set),
-            tls: QuorumTls::read(set)?,
+            tls: QuorumTls::read(set, is_distributed)?,
             sasl: QuorumSasl::read(set)?,
             protocol,
         })
@@ -152,7 +155,7 @@ impl MemberKeys {
 }
 
 /// Reads the protocol settings, using the protocol's own defaults.
-fn protocol(set: &mut Settings, tick_ms: u32) -> Result<ProtocolKeys, ConfigError> {
+fn protocol(set: &mut Settings, tick_ms: u32, is_distributed: bool) -> ProtocolKeys {
     let most = i64::from(i32::MAX);
     let default = ProtocolKeys::default();
     let mut number = |key: &str, default: u64, least: i64| {
@@ -171,15 +174,15 @@ fn protocol(set: &mut Settings, tick_ms: u32) -> Result<ProtocolKeys, ConfigErro
     let logged = default.diff_records_max as i64;
     let diff_records_max =
         set.property_number("commitLogCount", logged, 0, limits::COMMIT_LOG_COUNT_MAX).max(logged);
-    let init_limit_ticks = set.count("initLimit", 0)?.into();
-    Ok(ProtocolKeys {
+    let init_limit_ticks = limit_ticks(set, "initLimit", is_distributed.then_some(10));
+    ProtocolKeys {
         tick_ms: tick_ms.into(),
         init_limit_ticks,
-        connect_limit_ticks: match set.count("connectToLearnerMasterLimit", 0)? {
+        connect_limit_ticks: match limit_ticks(set, "connectToLearnerMasterLimit", None) {
             0 => init_limit_ticks,
-            ticks => ticks.into(),
+            ticks => ticks,
         },
-        sync_limit_ticks: set.count("syncLimit", 0)?.into(),
+        sync_limit_ticks: limit_ticks(set, "syncLimit", is_distributed.then_some(5)),
         notification_interval_ms_min,
         notification_interval_ms_max: notification_interval_ms_max.max(notification_interval_ms_min),
         dial_retry_ms,
@@ -189,7 +192,36 @@ fn protocol(set: &mut Settings, tick_ms: u32) -> Result<ProtocolKeys, ConfigErro
         image_transfers_max: image_transfers_max as usize,
         history_transfers_max: history_transfers_max as usize,
         first_counter,
-    })
+    }
+}
+
+/// A timeout in ticks; 0 if it is unset. Where one is needed, `usual` replaces that: the value in Apache's sample file.
+fn limit_ticks(set: &mut Settings, key: &str, usual: Option<i32>) -> u64 {
+    let ticks = set.or_warn(key, usual.unwrap_or(0), |set, key, default| {
+        let cure = format!("Write {key}={default}, or another number of ticks above 0.");
+        match set.text(key) {
+            None if usual.is_some() => Err(set.missing(key, &cure)),
+            _ => match set.number(key, default)? {
+                few @ ..=0 if usual.is_some() => {
+                    Err(ConfigError::new(format!("{key}={few} is below 1"), cure))
+                }
+                ticks => Ok(ticks),
+            },
+        }
+    });
+    u64::try_from(ticks).unwrap_or(0)
+}
+
+fn leader_timeout_ms(set: &mut Settings) -> u64 {
+    let default_ms = Extensions::ALL.leader_timeout_ms.cast_signed();
+    let timeout_ms = set.property_number("leaderTimeout", default_ms, 0, i32::MAX.into()).cast_unsigned();
+    if !(1..LEADER_TIMEOUT_MS_MIN).contains(&timeout_ms) {
+        return timeout_ms;
+    }
+    set.warnings.push(format!(
+        "leaderTimeout={timeout_ms} is too short; the minimum of {LEADER_TIMEOUT_MS_MIN} ms is used instead. The unit is milliseconds, and 0 turns it off."
+    ));
+    LEADER_TIMEOUT_MS_MIN
 }
 
 fn snapshot_size_factor(set: &mut Settings) -> f64 {
@@ -209,17 +241,19 @@ pub(crate) fn is_member_key(key: &str) -> bool {
     key.starts_with("server.") || key.starts_with("group") || key.starts_with("weight")
 }
 
-/// Takes one member line. `key` must satisfy [`is_member_key`].
+/// Takes one member line; a server replaces an earlier one with its id. `key` must satisfy [`is_member_key`].
 pub(crate) fn take(
     ensemble: &mut Ensemble,
     key: &str,
     value: &str,
     multi_address: bool,
 ) -> Result<(), ConfigError> {
+    let id = key.strip_prefix("server.").and_then(|id| id.trim().parse().ok()).map(ServerId);
+    ensemble.members.retain(|member| Some(member.id) != id);
     ensemble
         .take(key, value)
         .map_err(|reason| ConfigError::new(format!("{key}={value}: {reason}"), LINE_FORMS))?;
-    let is_crowded = |member: &Member| format!("server.{}", member.id) == key && member.addresses.len() > 1;
+    let is_crowded = |member: &Member| Some(member.id) == id && member.addresses.len() > 1;
     if !multi_address && ensemble.members.iter().any(is_crowded) {
         return Err(ConfigError::new(
             format!("{key}={value}: several addresses, but multiAddress.enabled is not true"),
@@ -245,12 +279,6 @@ pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
             "Observers need an ensemble: add participants, or set standaloneEnabled=false for one participant.",
         ));
     }
-    if let Some((one, other, address)) = shared_address(ensemble) {
-        return Err(ConfigError::new(
-            format!("server.{one} and server.{other} have the same address {address}"),
-            "Give each server a host or a port of its own.",
-        ));
-    }
     if ensemble.is_hierarchical() {
         if let Some(lost) = voters.iter().find(|id| !ensemble.groups.contains_key(id)) {
             return Err(ConfigError::new(
@@ -260,6 +288,13 @@ pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
         }
         for id in &voters {
             ensemble.weights.entry(*id).or_insert(1);
+        }
+        // Apache adds weights as signed 64-bit numbers.
+        if ensemble.weights.values().map(|weight| u128::from(*weight)).sum::<u128>() > i64::MAX as u128 {
+            return Err(ConfigError::new(
+                "the weights add up to more than a quorum can count",
+                "Write small weights, such as 1 and 2.",
+            ));
         }
         if voters.iter().all(|id| ensemble.weights.get(id) == Some(&0)) {
             return Err(ConfigError::new(
@@ -271,15 +306,24 @@ pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
     Ok(())
 }
 
-/// Two servers that name one host and port, which at most one of them can have.
-fn shared_address(ensemble: &Ensemble) -> Option<(ServerId, ServerId, HostPort)> {
+/// The servers in a group of a [settled](settle) ensemble that neither vote nor have a weight. Apache's parser fails on them.
+fn weightless_outsiders(ensemble: &Ensemble) -> Vec<ServerId> {
+    ensemble.groups.keys().filter(|id| !ensemble.weights.contains_key(id)).copied().collect()
+}
+
+/// Describes two servers that name one host and port, which at most one of them can have.
+fn shared_address(ensemble: &Ensemble) -> Option<String> {
     let mut owners = BTreeMap::new();
     for member in &ensemble.members {
         for address in &member.addresses {
             for port in [address.quorum_port, address.election_port] {
-                let owner = *owners.entry((address.host.as_str(), port)).or_insert(member.id);
+                let owner = *owners.entry((address.canonical_host(), port)).or_insert(member.id);
                 if owner != member.id {
-                    return Some((owner, member.id, HostPort { host: address.host.clone(), port }));
+                    let shared = HostPort { host: address.host.clone(), port };
+                    return Some(format!(
+                        "server.{owner} and server.{} have the same address {shared}",
+                        member.id
+                    ));
                 }
             }
         }
@@ -337,9 +381,8 @@ mod tests {
             assert!(error.contains(word), "{error:?} without {word:?}");
         };
         check(&[("server.x", "a:1:2")], "number");
-        check(&[("groups", "1")], "unknown key");
+        check(&[("groups", "1")], "number");
         check(&[("server.1", "a:1:2|b:1:2")], "multiAddress.enabled");
-        check(&[("server.1", "a:1:2"), ("server.2", "a:1:3"), ("server.3", "c:1:2")], "same address a:1");
         let weightless = [("server.1", "a:1:2"), ("group.1", "1"), ("weight.1", "0")];
         check(&weightless, "weighs 0");
     }

@@ -20,7 +20,7 @@ pub const COMMIT_LANE_SLOTS: usize = 4096;
 
 /// Small submissions that the pipeline takes from the lanes in one turn (a long one counts as several), so that no core starves the others, and so that the
 /// first of a thousand requests are on their way to the disk while the last are still prepared
-/// (docs/design-decisions.md, "Pipeline").
+/// (docs/internals/design-decisions.md, "Pipeline").
 pub const SUBMITS_PER_TURN: usize = 256;
 
 /// Submissions after which a client core wakes the pipeline in the middle of its turn. With fewer the pipeline writes
@@ -104,7 +104,7 @@ pub const OUTPUT_OVERDRAFT_BYTES: usize = 2 * OUT_BUFFER_BYTES_MAX;
 /// collector are shorter, and the clients that wait for the memory give up after two thirds of a session timeout.
 pub const STALLED_MS: u64 = 2000;
 
-/// The same while events exceed their overdraft.
+/// The same while events exceed their overdraft, or once a read has waited for memory for [`STALLED_MS`].
 pub const STALLED_MS_URGENT: u64 = 500;
 
 /// Bytes of a long output that one connection is sent in a turn, some 0.1 ms, and that its socket may hold unsent
@@ -138,6 +138,14 @@ pub const fn multi_read_bytes(frame_bytes: usize) -> usize {
     let four = frame_bytes.saturating_mul(4);
     if four > MULTI_READ_BYTES { four } else { MULTI_READ_BYTES }
 }
+
+/// Bytes of a multiRead request from ClickHouse, or less under a memory limit: its default block of 65,409 rows, with paths of 240
+/// bytes. More: ClickHouse fails the query without sending the request.
+pub const KEEPER_READ_REQUEST_BYTES: usize = 16 << 20;
+
+/// Bytes of the results of one Keeper read, or less under a memory limit. A client core copies them in one turn. More:
+/// MarshallingError (-5), and a warning.
+pub const KEEPER_READ_REPLY_BYTES: usize = 128 << 20;
 
 /// Bytes read from one socket at a time while many connections are held back, each of which keeps what was read last. A record
 /// of TLS must fit.
@@ -210,7 +218,7 @@ pub const FILES_RESERVED: u64 = 128;
 pub const TIME_PER_CONNECTION_NS: u64 = 1_000_000;
 
 /// Minimum number of children for which a client core caches the encoded list. Shorter lists are as fast to build as to copy
-/// (docs/design-decisions.md, "Lists, counts and watches").
+/// (docs/internals/design-decisions.md, "Lists, counts and watches").
 pub const LIST_KEPT_MIN: usize = 1_000;
 /// Children that a client core encodes in one turn, a millisecond or two. A longer list is made in pieces.
 pub const LIST_PIECE_CHILDREN: usize = 16_384;
@@ -251,8 +259,8 @@ pub const FORWARDED_REQUESTS: usize = 65_536;
 /// Their bytes, and those of the transactions that a leader has proposed and not applied. Full: as above.
 pub const FORWARDED_BYTES: usize = 8 << 20;
 
-/// Transactions that are applied between two epochs while clients wait for the second one (S25). More: their connections
-/// are closed. As many as may be under way at the end of an epoch.
+/// Unused: transactions that are applied during a leader change are bounded in bytes.
+#[deprecated = "use `MemoryBudget::old_version_bytes`"]
 pub const SUSPENDED_STEPS: usize = PENDING_TRANSACTIONS;
 
 /// Short requests of all learners that fit into [`LEARNERS_REQUEST_BYTES`].
@@ -315,7 +323,7 @@ pub const STREAM_PIECE_BYTES: usize = 256 << 10;
 pub const HISTORY_PIECE_BYTES: usize = 16 << 10;
 
 /// Bytes of history that a learner is sent in a second while clients write: 1,000,000 transactions of 100 bytes take
-/// less than four seconds. docs/design-decisions.md, "Learners that catch up".
+/// less than four seconds. docs/internals/design-decisions.md, "Learners that catch up".
 pub const HISTORY_BYTES_PER_SECOND: u64 = 72 << 20;
 
 /// Such pieces that wait in memory for one learner. Full: its thread waits.

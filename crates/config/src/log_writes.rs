@@ -2,7 +2,8 @@
 
 use crate::settings::Settings;
 
-/// Most batches of the log that are on their way to the disk at once.
+/// The largest `txnLogWritesInFlight` of earlier releases.
+#[doc(hidden)]
 pub const WRITES_IN_FLIGHT_MAX: usize = 8;
 
 /// The method used to write the log.
@@ -19,7 +20,8 @@ pub enum LogWay {
 pub struct LogWriteKeys {
     /// `txnLogWriter`.
     pub way: Option<LogWay>,
-    /// `txnLogWritesInFlight`: 1 to [`WRITES_IN_FLIGHT_MAX`].
+    /// Has no effect: the log has 1 write in flight.
+    #[doc(hidden)]
     pub in_flight: Option<usize>,
 }
 
@@ -37,9 +39,7 @@ impl LogWriteKeys {
                 None
             }
         };
-        let in_flight =
-            set.property_number("txnLogWritesInFlight", 0, 0, WRITES_IN_FLIGHT_MAX as i64) as usize;
-        Self { way, in_flight: (in_flight > 0).then_some(in_flight) }
+        Self { way, in_flight: None }
     }
 }
 
@@ -76,22 +76,22 @@ mod tests {
     use super::*;
     use crate::{JavaFlags, ZooCfg};
 
-    /// Danger: a misspelt way is passed over in silence, or more writes are in flight than the log has room for.
+    /// Danger: a misspelt way is passed over in silence, or the obsolete `txnLogWritesInFlight` is rejected.
     #[test]
     fn write_method_is_forced_or_invalid_value_warns() {
-        let check = |lines: &str, way, in_flight, warnings| {
+        let check = |lines: &str, way, warnings| {
             let text = format!("dataDir=/d\nclientPort=1\n{lines}");
             let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
             assert_eq!(
                 (cfg.log_writes, cfg.warnings.len()),
-                (LogWriteKeys { way, in_flight }, warnings),
+                (LogWriteKeys { way, in_flight: None }, warnings),
                 "{lines}"
             );
         };
-        check("", None, None, 0);
-        check("txnLogWriter=auto\ntxnLogWritesInFlight=0", None, None, 0);
-        check("txnLogWriter=IO_URING\ntxnLogWritesInFlight=4", Some(LogWay::Ring), Some(4), 0);
-        check("txnLogWriter=threads", Some(LogWay::Threads), None, 0);
-        check("txnLogWriter=aio\ntxnLogWritesInFlight=64", None, Some(8), 2);
+        check("", None, 0);
+        check("txnLogWriter=auto\ntxnLogWritesInFlight=0", None, 0);
+        check("txnLogWriter=IO_URING\ntxnLogWritesInFlight=4", Some(LogWay::Ring), 0);
+        check("txnLogWriter=threads", Some(LogWay::Threads), 0);
+        check("txnLogWriter=aio\ntxnLogWritesInFlight=64", None, 1);
     }
 }

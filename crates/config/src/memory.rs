@@ -1,6 +1,7 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
-//! Every large buffer of the server is a share of the limit, between a floor and a ceiling. The tree gets what is left.
+//! Every large buffer of the server is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
+//! earlier releases. Watches and sockets get what is left.
 
 use crate::{cgroup, error::ConfigError, limits, settings::Settings};
 use std::{fmt, path::Path};
@@ -13,7 +14,7 @@ const MIB: u64 = 1 << 20;
 const LIMIT_BYTES_MIN: u64 = 64 * MIB;
 
 /// The memory used by a server without znodes and clients: code, stacks, lanes, and the log's write buffers.
-const BASE_BYTES: u64 = 16 * MIB;
+const BASE_BYTES: u64 = 12 * MIB;
 
 /// How much memory the process may use, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -143,7 +144,32 @@ impl MemoryBudget {
     /// Replies and events that wait in the buffers of all client connections together.
     #[inline]
     pub const fn connection_buffer_bytes(self) -> usize {
-        self.share(16, 4, 1 << 30)
+        self.share(32, 4, 1 << 30)
+    }
+
+    /// The watches of all clients together, beside a full tree. `usize::MAX` without a limit.
+    #[inline]
+    pub const fn watch_bytes(self) -> usize {
+        self.client_bytes_beside(u64::MAX)
+    }
+
+    /// The kernel's socket buffers, the connection state and the TLS state of all clients together, beside a full tree.
+    /// `usize::MAX` without a limit.
+    #[inline]
+    pub const fn socket_bytes(self) -> usize {
+        self.client_bytes_beside(u64::MAX)
+    }
+
+    /// What watches, and sockets too, may take beside a tree of this size: their own share, and a third of the space that the
+    /// tree does not use. The result falls as the tree grows.
+    #[inline]
+    pub const fn client_bytes_beside(self, tree_bytes: u64) -> usize {
+        if self.limit == u64::MAX {
+            return usize::MAX;
+        }
+        let own = self.limit.saturating_sub(self.tree_bytes() + self.buffer_bytes()) / 2;
+        let own = if own < MIB { MIB } else { own };
+        (own + self.tree_bytes().saturating_sub(tree_bytes) / 3) as usize
     }
 
     /// Requests that all client cores together have read and not answered.
@@ -205,19 +231,49 @@ impl MemoryBudget {
         self.share(16, 8, 256 << 20)
     }
 
-    /// Whether the log may have several writes in flight by default. Their buffers take 9 MiB more.
+    /// Old versions that are kept for snapshots, backups and exports beside a tree of this size. Beyond it an optional reader is
+    /// cancelled, and any other slows the writes.
+    #[inline]
+    pub const fn pinned_bytes_beside(self, tree_bytes: u64) -> u64 {
+        self.pinned_grace_bytes() + self.tree_bytes().saturating_sub(tree_bytes) / 3
+    }
+
+    /// How much more a snapshot may pin while it slows the writes. Then it is cancelled, too.
+    #[inline]
+    pub const fn pinned_grace_bytes(self) -> u64 {
+        let (least, share) = (self.old_version_bytes() as u64, self.limit / 32);
+        if share > least { share } else { least }
+    }
+
+    /// The size of the tree at which an observer stops serving. Its limit refuses no write, so the tree can pass its share.
+    #[inline]
+    pub const fn observed_tree_bytes(self) -> u64 {
+        self.tree_bytes().saturating_add(self.limit / 8)
+    }
+
+    /// Whether earlier releases had several log writes in flight with this budget.
+    #[doc(hidden)]
     #[inline]
     pub const fn overlaps_log_writes(self) -> bool {
         self.in_flight_bytes() == limits::FORWARDED_BYTES
     }
 
-    /// The memory reserved for everything but the tree. The history shares its records with the queues of the links, and a
-    /// server has either those queues or unwritten transactions. A leader also holds the forwarded requests of two followers.
+    /// The memory for everything but the tree, watches and sockets. The history and the transactions in flight share their
+    /// records with the queues of the links, and a server has either those queues or unwritten transactions. A leader also
+    /// holds the forwarded requests of two followers.
+    #[inline]
+    const fn buffer_bytes(self) -> u64 {
+        let clients = self.connection_buffer_bytes() + self.request_bytes();
+        let replication = 2 * self.in_flight_bytes() + 2 * self.link_pause_bytes();
+        BASE_BYTES + (clients + replication + self.old_version_bytes()) as u64
+    }
+
+    /// The memory that the tree does not get. It must never rise: a tree that was full under an earlier release has to fit.
     #[inline]
     const fn reserved_bytes(self) -> u64 {
-        let clients = self.connection_buffer_bytes() + self.request_bytes();
+        let clients = self.share(16, 4, 1 << 30) + self.request_bytes();
         let replication = 3 * self.in_flight_bytes() + 2 * self.link_pause_bytes();
-        BASE_BYTES + (clients + replication + self.old_version_bytes()) as u64
+        16 * MIB + (clients + replication + self.old_version_bytes()) as u64
     }
 
     /// The size of the tree at which writes that grow it are refused. A quarter of any limit is left for buffers, watches,
@@ -243,13 +299,14 @@ impl MemoryBudget {
         self.limit / 100 * 75
     }
 
-    /// The memory of the process at which writes that grow the tree are refused, whatever takes that memory.
+    /// The memory of the process from which the tree is compacted again and again while it changes.
     #[inline]
     pub const fn resident_full_bytes(self) -> u64 {
         self.limit / 100 * 85
     }
 
-    /// The memory of the process at which every write that stores something is refused.
+    /// Unused: the size of the process refuses no write.
+    #[doc(hidden)]
     #[inline]
     pub const fn resident_critical_bytes(self) -> u64 {
         self.limit / 100 * 92
@@ -273,7 +330,10 @@ impl MemoryBudget {
             self.learner_request_bytes() >= 2 * (limits::FORWARDED_BYTES + frame),
             "two followers of any size"
         );
-        assert!(self.limit == u64::MAX || self.tree_bytes() + self.reserved_bytes() <= self.limit);
+        if self.limit != u64::MAX {
+            let clients = (self.watch_bytes() + self.socket_bytes()) as u64;
+            assert!(self.tree_bytes() + self.buffer_bytes() + clients <= self.limit);
+        }
     }
 }
 
@@ -324,10 +384,12 @@ mod tests {
         assert_eq!(MemoryLimit::of_system(Some(5), Some(9)), MemoryLimit::Cgroup(5));
     }
 
-    /// The table in docs/operations.md.
+    /// The table in docs/reference/limits.md, "Memory budgets".
     #[test]
     fn the_tree_gets_most_of_the_limit() {
         let tree_mib = |limit_mib| MemoryBudget::of(limit_mib * MIB).tree_bytes() / MIB;
         assert_eq!([64, 128, 256, 512, 1024, 2048].map(tree_mib), [20, 78, 172, 360, 760, 1536]);
+        let watch_mib = |limit_mib| MemoryBudget::of(limit_mib * MIB).watch_bytes() >> 20;
+        assert_eq!([64, 128, 256, 512, 1024].map(watch_mib), [3, 5, 8, 14, 22]);
     }
 }

@@ -1,5 +1,6 @@
 //! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
 
+pub use crate::client_limits::ClientLimits;
 use crate::{
     ConfigError,
     sasl::{self, SASL_PROVIDER},
@@ -145,6 +146,9 @@ pub struct Protection {
     pub drops_stale: bool,
     /// The throttle of new connections.
     pub connection_throttle: ConnectionThrottle,
+    /// The limits for each client.
+    #[doc(hidden)]
+    pub client_limits: ClientLimits,
 }
 
 impl Protection {
@@ -187,6 +191,7 @@ impl Protection {
             requests_max: (requests_max > 0).then_some(requests_max as usize),
             throttled_wait_ms: (throttled_wait_ms > 0).then_some(throttled_wait_ms as u64),
             drops_stale: drops_stale(set),
+            client_limits: ClientLimits::read(set),
             connection_throttle: connection_throttle(set),
         })
     }
@@ -223,8 +228,9 @@ fn ensemble_names(set: &mut Settings) -> EnsembleNames {
     }
 }
 
-/// A18: a scheme that does not exist would lock everybody out, so it stops the start, as in Apache.
-fn enforced_schemes(set: &Settings, digest_enabled: bool) -> Result<Vec<String>, ConfigError> {
+/// A18: a client must prove one of these schemes. One that does not exist is left out, which admits nobody more; if none is left,
+/// the start fails.
+fn enforced_schemes(set: &mut Settings, digest_enabled: bool) -> Result<Vec<String>, ConfigError> {
     // It takes the place of the other two keys (`AuthenticationHelper`).
     if set.property_switch("sessionRequireClientSASLAuth", false) {
         sasl::require_jaas(set, "sessionRequireClientSASLAuth")?;
@@ -241,20 +247,30 @@ fn enforced_schemes(set: &Settings, digest_enabled: bool) -> Result<Vec<String>,
         let what = "enforce.auth.enabled=true without enforce.auth.schemes would reject every client";
         return Err(set.error("enforce.auth.enabled", what, cure));
     }
-    for scheme in &schemes {
-        let exists = match scheme.as_str() {
-            "ip" => true,
-            "digest" => digest_enabled,
-            "sasl" => sasl::require_jaas(set, "enforce.auth.schemes").map(|()| true)?,
-            "x509" => tls::has_x509(set),
-            _ => false,
-        };
-        if !exists {
+    let check = |scheme: &String| match scheme.as_str() {
+        "ip" => Ok(()),
+        "digest" if digest_enabled => Ok(()),
+        "sasl" => sasl::require_jaas(set, "enforce.auth.schemes"),
+        "x509" if tls::has_x509(set) => Ok(()),
+        _ => {
             let what = format!("enforce.auth.schemes={text}: there is no scheme {scheme} here");
-            return Err(set.error("enforce.auth.schemes", what, cure));
+            Err(set.error("enforce.auth.schemes", what, cure))
         }
+    };
+    let errors: Vec<ConfigError> = schemes.iter().filter_map(|scheme| check(scheme).err()).collect();
+    let usable: Vec<String> = schemes.iter().filter(|scheme| check(scheme).is_ok()).cloned().collect();
+    for error in errors {
+        if usable.is_empty() {
+            return Err(error);
+        }
+        set.warnings.push(format!(
+            "{}; clients must prove {}. {}",
+            error.what,
+            usable.join(" or "),
+            error.cure
+        ));
     }
-    Ok(schemes)
+    Ok(usable)
 }
 
 fn drops_stale(set: &Settings) -> bool {

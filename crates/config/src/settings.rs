@@ -1,8 +1,8 @@
 //! Every setting, whichever way it came: the lines of one configuration file and the Java flags beside it, as one table,
 //! with typed look-ups and errors that name the place.
 //!
-//! Invalid values are handled in two ways, as in Apache: a key that its parser reads must be well-formed or the server does not
-//! start (rows O4, O5); an invalid system property falls back to its default, here with a warning.
+//! An invalid value stops the start only where a guess could do harm (rows O4, O5). Otherwise the default is used, with a warning:
+//! see [`Settings::or_warn`] and the `property_` lookups.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -53,13 +53,6 @@ pub(crate) struct Setting {
     pub(crate) treatment: Option<Treatment>,
 }
 
-impl Setting {
-    /// Does it stand in the configuration file?
-    pub(crate) fn is_line(&self) -> bool {
-        matches!(self.origin, Origin::Line(_))
-    }
-}
-
 impl fmt::Display for Setting {
     /// `key=value (place)`, without secrets: it goes into the log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,8 +68,6 @@ pub(crate) struct Settings {
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.
     pub(crate) idle: Vec<(Setting, Way)>,
-    /// Keys that are set twice to different values, and the line of the first.
-    twice: Vec<(String, usize)>,
     pub(crate) warnings: Vec<String>,
     /// The result of the first lookup of each number and switch, defaults included: `effective` shows it.
     pub(crate) used: Rc<RefCell<BTreeMap<String, String>>>,
@@ -87,8 +78,8 @@ impl Settings {
     /// Apache reads.
     pub(crate) fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
         let file = file.map(Path::to_path_buf);
-        let (by_key, idle, twice, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut set = Self { file, by_key, idle, twice, warnings, used: Rc::default() };
+        let (by_key, idle, warnings) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut set = Self { file, by_key, idle, warnings, used: Rc::default() };
         let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
             key: key.to_owned(),
             value: value.trim().to_owned(),
@@ -136,9 +127,6 @@ impl Settings {
         if old.value == new.value {
             return;
         }
-        if let (Origin::Line(line), Origin::Line(_)) = (&old.origin, &new.origin) {
-            self.twice.push((key.clone(), *line));
-        }
         let place = |origin: &Origin| match origin {
             Origin::Line(line) => format!("on line {line}"),
             Origin::Flag { .. } => format!("by {origin}"),
@@ -161,11 +149,6 @@ impl Settings {
     /// All effective settings, ordered by key.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Setting> {
         self.by_key.values()
-    }
-
-    /// The first key that is set twice to different values and satisfies `wanted`, with its first line number.
-    pub(crate) fn set_twice(&self, wanted: impl Fn(&str) -> bool) -> Option<(&str, usize)> {
-        self.twice.iter().find(|(key, _)| wanted(key)).map(|(key, line)| (key.as_str(), *line))
     }
 
     /// The value of a key, whichever way it is set.
@@ -266,6 +249,27 @@ impl Settings {
                 format!("Write {key}=true or {key}=false."),
             )),
         }
+    }
+
+    /// The value that `read` finds for `key`. If it is invalid: `default`, and a warning.
+    pub(crate) fn or_warn<T: fmt::Display + Copy>(
+        &mut self,
+        key: &str,
+        default: T,
+        read: impl FnOnce(&Self, &str, T) -> Result<T, ConfigError>,
+    ) -> T {
+        read(self, key, default).unwrap_or_else(|ConfigError { what, cure, .. }| {
+            self.warnings.push(format!("{what}; {default} is used instead. {cure}"));
+            self.using(key, default)
+        })
+    }
+
+    /// A port that the server can do without. If it is invalid: `None`, and a warning.
+    pub(crate) fn optional_port(&mut self, key: &str) -> Option<u16> {
+        self.port(key).unwrap_or_else(|ConfigError { what, cure, .. }| {
+            self.warnings.push(format!("{what}; the line has no effect. {cure}"));
+            None
+        })
     }
 
     /// A number from a property, as `Long.getLong` reads it, kept within `least..=most`.

@@ -63,7 +63,7 @@ impl StartError {
     /// An eventfd or an epoll instance cannot be created.
     pub fn descriptors(error: io::Error) -> Self {
         Self::new(
-            format!("cannot open what wakes the cores: {error}"),
+            format!("cannot create an eventfd or epoll instance: {error}"),
             "Raise the limit on open files (ulimit -n, or LimitNOFILE= of its service).",
         )
     }
@@ -72,7 +72,7 @@ impl StartError {
     pub fn thread(error: impl fmt::Display) -> Self {
         Self::new(
             format!("a thread failed: {error}"),
-            "If it speaks of resources, raise the limit on processes (ulimit -u, or TasksMax= of its service).",
+            "If resources are unavailable, raise the limit on processes (ulimit -u, or TasksMax= of its service).",
         )
     }
 
@@ -85,7 +85,7 @@ impl StartError {
         };
         let what = match error.kind() {
             io::ErrorKind::AddrInUse => format!("port {port} is taken: something else listens on {address}"),
-            io::ErrorKind::AddrNotAvailable => format!("{} is no address of this machine", address.ip()),
+            io::ErrorKind::AddrNotAvailable => format!("{} is not an address of this machine", address.ip()),
             io::ErrorKind::PermissionDenied => format!("not allowed to listen on {address}"),
             _ => format!("cannot listen on {address}: {error}"),
         };
@@ -144,7 +144,8 @@ mod tests {
                 && taken.contains("--client-port")
         );
         assert!(
-            listen(io::ErrorKind::AddrNotAvailable, "10.1.2.3:2181").contains("no address of this machine")
+            listen(io::ErrorKind::AddrNotAvailable, "10.1.2.3:2181")
+                .contains("not an address of this machine")
         );
         assert!(listen(io::ErrorKind::PermissionDenied, "127.0.0.1:80").contains("CAP_NET_BIND_SERVICE"));
         let config = ConfigError::new("dataDir is not set", "Add it.").at(Some("zoo.cfg".as_ref()), Some(3));

@@ -137,14 +137,12 @@ impl ClientTls {
         let port = set.port("secureClientPort")?.filter(|port| *port != 0);
         let host = set.text("secureClientPortAddress").filter(|host| !host.is_empty()).map(str::to_owned);
         if host.is_some() && port.is_none() {
-            return Err(set.error(
-                "secureClientPortAddress",
-                "secureClientPortAddress is set but secureClientPort is not",
-                "Add secureClientPort=2281.",
-            ));
+            set.warnings.push(
+                "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.".to_owned(),
+            );
         }
         let is_unified = set.property_switch("client.portUnification", false);
-        let keys = TlsKeys::read(set, "ssl.")?;
+        let keys = TlsKeys::read(set, "ssl.");
         let is_on = port.is_some() || is_unified;
         if is_on {
             keys.check_for_clients(set)?;
@@ -175,18 +173,21 @@ pub(crate) fn has_x509(set: &Settings) -> bool {
 
 impl TlsKeys {
     /// `prefix` ends with a dot.
-    pub(crate) fn read(set: &mut Settings, prefix: &'static str) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &mut Settings, prefix: &'static str) -> Self {
         let key = |name: &str| format!("{prefix}{name}");
         let client_auth = match set.text(&key("clientAuth")).map(str::to_ascii_lowercase).as_deref() {
             None | Some("" | "need") => ClientAuth::Need,
             Some("want") => ClientAuth::Want,
             Some("none") => ClientAuth::None,
             Some(other) => {
-                let what = format!("{}={other} is unknown", key("clientAuth"));
-                return Err(set.error(&key("clientAuth"), what, "Write need, want or none."));
+                let key = key("clientAuth");
+                set.warnings.push(format!(
+                    "{key}={other} is unknown; need is used instead. Write need, want or none."
+                ));
+                ClientAuth::Need
             }
         };
-        let (speaks_1_2, speaks_1_3) = versions(set, prefix)?;
+        let (speaks_1_2, speaks_1_3) = versions(set, prefix);
         let cipher_suites = cipher_suites(set, prefix);
         let detection_timeout_ms =
             set.property_number(&key("handshakeDetectionTimeoutMillis"), 5000, 1, i32::MAX.into()) as u32;
@@ -195,18 +196,18 @@ impl TlsKeys {
         if !set.property_switch(&key("crl"), false) && revocations.take().is_some() {
             set.warnings.push(format!("{prefix}crl.location has no effect without {prefix}crl=true."));
         }
-        Ok(Self {
+        Self {
             prefix,
             hosts: HostChecks::read(set, prefix),
             revocations,
-            key_store: store(set, &key("keyStore"))?,
-            trust_store: store(set, &key("trustStore"))?,
+            key_store: store(set, &key("keyStore")),
+            trust_store: store(set, &key("trustStore")),
             client_auth,
             speaks_1_2,
             speaks_1_3,
             cipher_suites,
             detection_timeout_ms,
-        })
+        }
     }
 
     /// The keys `metricsProvider.ssl.*` (`PrometheusMetricsProvider`).
@@ -218,11 +219,11 @@ impl TlsKeys {
             [false, true] => ClientAuth::Want,
             [false, false] => ClientAuth::None,
         };
-        let (speaks_1_2, speaks_1_3) = versions(set, prefix)?;
+        let (speaks_1_2, speaks_1_3) = versions(set, prefix);
         let keys = Self {
             prefix,
-            key_store: store(set, &format!("{prefix}keyStore"))?,
-            trust_store: store(set, &format!("{prefix}trustStore"))?,
+            key_store: store(set, &format!("{prefix}keyStore")),
+            trust_store: store(set, &format!("{prefix}trustStore")),
             client_auth,
             speaks_1_2,
             speaks_1_3,
@@ -284,18 +285,20 @@ impl TlsKeys {
     }
 
     /// Checks the settings that TLS for clients requires.
-    fn check_for_clients(&self, set: &Settings) -> Result<(), ConfigError> {
+    fn check_for_clients(&self, set: &mut Settings) -> Result<(), ConfigError> {
         let key = |name: &str| format!("{}{name}", self.prefix);
         let asker = ["secureClientPort", "client.portUnification"];
         let asker = asker.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
         self.check_key_store(asker).map_err(|error| set.blame(asker, error))?;
         if self.client_auth != ClientAuth::None && self.trust_store.is_none() {
             let (name, auth) = (key("trustStore.location"), key("clientAuth"));
-            return Err(set.error(
-                asker,
-                format!("clients are asked for certificates, and {name} does not say whose are trusted"),
-                format!("Set {name}, or {auth}=none if clients need no certificate."),
-            ));
+            let what =
+                format!("clients are asked for certificates, and {name} does not say whose are trusted");
+            let cure = format!("Set {name}, or {auth}=none if clients need no certificate.");
+            if self.client_auth == ClientAuth::Need {
+                return Err(set.error(asker, what, cure));
+            }
+            set.warnings.push(format!("{what}; no certificate counts. {cure}"));
         }
         self.check_wishes(set)?;
         let provider = set.text(&key("authProvider")).unwrap_or("x509");
@@ -319,14 +322,14 @@ fn cipher_suites(set: &Settings, prefix: &str) -> Option<Vec<String>> {
 
 /// Whether TLS 1.2 and 1.3 are enabled: by `ssl.enabledProtocols`, else by `ssl.protocol`, else both, as in Apache 3.8 and the
 /// newest 3.9. Between servers Apache uses Java's own sockets, for which the protocol TLSv1.3 includes 1.2.
-fn versions(set: &mut Settings, prefix: &str) -> Result<(bool, bool), ConfigError> {
+fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
     let named = ["enabledProtocols", "protocol"].map(|name| format!("{prefix}{name}"));
     let named = named.into_iter().find_map(|key| {
         let names = set.text(&key).filter(|names| !names.is_empty())?.to_owned();
         Some((key, names))
     });
     let is_quorum = prefix == QUORUM_PREFIX;
-    let Some((key, names)) = named else { return Ok((true, true)) };
+    let Some((key, names)) = named else { return (true, true) };
     let mut versions = (false, false);
     for name in names.split(',').map(str::trim) {
         match name {
@@ -341,34 +344,31 @@ fn versions(set: &mut Settings, prefix: &str) -> Result<(bool, bool), ConfigErro
         }
     }
     if versions == (false, false) {
-        let what = format!("{key}={names} leaves no version of TLS that zkfast speaks");
-        return Err(set.error(&key, what, format!("Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3.")));
+        set.warnings.push(format!(
+            "{key}={names} leaves no version of TLS; TLSv1.2 and TLSv1.3 are used. Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3."
+        ));
+        return (true, true);
     }
-    Ok(versions)
+    versions
 }
 
 /// The store whose keys begin with `name`, if there is one.
-fn store(set: &Settings, name: &str) -> Result<Option<StoreKeys>, ConfigError> {
+fn store(set: &mut Settings, name: &str) -> Option<StoreKeys> {
     let text = |part: &str| set.text(&format!("{name}.{part}")).filter(|text| !text.is_empty());
-    let Some(location) = text("location") else { return Ok(None) };
-    // The store type is detected from the file's content, but an unknown type name is still an error.
+    let keys = StoreKeys {
+        name: name.to_owned(),
+        location: text("location")?.into(),
+        password: Password(text("password").unwrap_or_default().to_owned()),
+        password_path: text("passwordPath").map(PathBuf::from),
+    };
     if let Some(kind) =
         text("type").filter(|kind| !["JKS", "PEM", "PKCS12"].contains(&kind.to_ascii_uppercase().as_str()))
     {
-        let key = format!("{name}.type");
-        let what = format!("{key}={kind} is no kind of store that zkfast reads");
-        return Err(set.error(
-            &key,
-            what,
-            "Write JKS, PEM or PKCS12; keytool -importkeystore makes one of another.",
+        set.warnings.push(format!(
+            "{name}.type={kind} has no effect: the file is read as JKS, PEM or PKCS12. keytool -importkeystore converts other stores."
         ));
     }
-    Ok(Some(StoreKeys {
-        name: name.to_owned(),
-        location: location.into(),
-        password: Password(text("password").unwrap_or_default().to_owned()),
-        password_path: text("passwordPath").map(PathBuf::from),
-    }))
+    Some(keys)
 }
 
 #[cfg(test)]
@@ -418,15 +418,28 @@ mod tests {
         };
         check("secureClientPort=2281", &["ssl.keyStore.location"]);
         check("client.portUnification=true", &["client.portUnification", "ssl.keyStore.location"]);
-        check("secureClientPortAddress=127.0.0.1", &["secureClientPort is not"]);
         check(SECURE, &["ssl.trustStore.location", "ssl.clientAuth=none"]);
-        check(&format!("{SECURE}ssl.clientAuth=maybe"), &["ssl.clientAuth=maybe"]);
         let open = format!("{SECURE}ssl.clientAuth=none\n");
-        check(&format!("{open}ssl.enabledProtocols=TLSv1.1"), &["TLSv1.1", "TLSv1.2,TLSv1.3"]);
-        check(&format!("{open}ssl.keyStore.type=BCFKS"), &["BCFKS", "PKCS12"]);
         check(&format!("{open}ssl.crl=true"), &["ssl.crl=true", "revoked"]);
         check(&format!("{open}ssl.ocsp=true"), &["ssl.ocsp=true", "ssl.crl.location"]);
         check(&format!("{open}ssl.authProvider=own"), &["ssl.authProvider=own"]);
+    }
+
+    /// Danger: a server stays down for a mistake that has a safe reading, or takes the unsafe one.
+    #[test]
+    fn harmless_mistakes_warn_and_take_the_strict_reading() {
+        let check = |lines: &str, word: &str| {
+            let cfg = read(lines, "").expect(lines);
+            assert!(cfg.warnings.iter().any(|warning| warning.contains(word)), "{lines}: {:?}", cfg.warnings);
+            cfg.tls.keys
+        };
+        let trusting = format!("{SECURE}ssl.trustStore.location=/t\n");
+        check("secureClientPortAddress=127.0.0.1", "without secureClientPort");
+        check(&format!("{SECURE}ssl.clientAuth=want"), "no certificate counts");
+        assert!(check(&format!("{trusting}ssl.keyStore.type=BCFKS"), "BCFKS").key_store.is_some());
+        assert_eq!(check(&format!("{trusting}ssl.clientAuth=maybe"), "=maybe").client_auth, ClientAuth::Need);
+        let keys = check(&format!("{trusting}ssl.enabledProtocols=TLSv1.1"), "leaves no version");
+        assert!(keys.speaks_1_2 && keys.speaks_1_3);
     }
 
     /// Danger: a password stands in a log.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-/// Every four-letter command of Apache. Listing an unknown word is allowed and has no effect.
+/// Every four-letter command of Apache, and three of ClickHouse Keeper. Listing an unknown word is allowed and has no effect.
 const KNOWN: &[&str] = &[
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
-    "stat", "stmk", "wchc", "wchp", "wchs",
+    "stat", "stmk", "wchc", "wchp", "wchs", "apiv", "ftfl", "lgif",
 ];
 
 /// The words that the server answers.

@@ -1,7 +1,7 @@
 //! `zoo.cfg`, read as Apache ZooKeeper 3.9 reads it (`QuorumPeerConfig`), as one plain value.
 //!
-//! Errors that are fatal in Apache are fatal here, with file and line (rows O4, O5); settings that Apache silently
-//! ignores are listed in [`ZooCfg::warnings`]. Host names are not resolved here.
+//! A mistake stops the start, with file and line, only if going on could lose data, allow two leaders or admit a stranger, or if
+//! there is nothing to go on with (rows O4, O5). All others are listed in [`ZooCfg::warnings`]. Host names are not resolved here.
 
 use std::fs;
 use std::net::IpAddr;
@@ -14,12 +14,14 @@ use crate::{
     ensemble::{self, Ensemble, EnsembleSettings, HostPort, MemberKeys, PeerType},
     error::ConfigError,
     java_flags::JavaFlags,
+    keeper::KeeperKeys,
     keys::{self, Treatment, Way},
     limits,
     log_writes::{LogWriteKeys, SnapshotMethod},
     memory::MemoryLimit,
     my_id, properties,
     protection::Protection,
+    purging::{self, HOUR_MS},
     reports::ReportKeys,
     sasl::SaslKeys,
     settings::{Setting, Settings},
@@ -73,8 +75,11 @@ pub struct ZooCfg {
     pub is_set: FilesSet,
     /// `autopurge.snapRetainCount`, at least 3.
     pub purge_retain_count: u32,
-    /// `autopurge.purgeInterval` in hours; 0 is off.
+    /// `autopurge.purgeInterval` in hours, rounded up; 0 is off.
     pub purge_interval_hours: u32,
+    /// The same in milliseconds, if it is no whole number of hours.
+    #[doc(hidden)]
+    pub purge_interval_ms: Option<u64>,
     /// `snapCount`: transactions between two snapshots.
     pub snap_count: u32,
     /// `snapSizeLimitInKb`: KiB of log between two snapshots; 0 or less is off.
@@ -119,6 +124,9 @@ pub struct ZooCfg {
     pub admin: AdminKeys,
     /// The settings for request reporting.
     pub reports: ReportKeys,
+    /// ClickHouse Keeper's protocol extensions.
+    #[doc(hidden)]
+    pub keeper: KeeperKeys,
     /// Where clients speak TLS, and how.
     pub tls: ClientTls,
     /// SASL for clients, and the JAAS file.
@@ -159,7 +167,12 @@ impl ZooCfg {
     /// `dataLogDir` that is not set).
     pub fn load(path: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
         let mut cfg = Self::read(path, flags, data_dir)?;
-        cfg.server_id = my_id::read(&cfg.data_dir)?;
+        match my_id::read(&cfg.data_dir) {
+            Ok(id) => cfg.server_id = id,
+            Err(error) if cfg.is_distributed() => return Err(error),
+            Err(error) => cfg.warnings.push(format!("{error} A standalone server does not need the file.")),
+        }
+        ensemble::files::keep_removed_server(&mut cfg, path);
         cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.warnings))?;
         Ok(cfg)
     }
@@ -206,8 +219,7 @@ impl ZooCfg {
 
     /// Is this one server of several? Else it runs alone (row Q3).
     pub fn is_distributed(&self) -> bool {
-        let voters = self.ensemble.voters().count();
-        voters > 1 || (voters > 0 && !self.standalone_enabled)
+        is_distributed(&self.ensemble, self.standalone_enabled)
     }
 
     /// This member's ensemble settings; `None` for a standalone server.
@@ -247,27 +259,20 @@ impl ZooCfg {
         let (data_dir, data_log_dir) = directories(&mut set, data_dir)?;
         check_treatments(&mut set);
 
-        let (client_port, client_host) = client_address(&set)?;
+        let (client_port, client_host) = client_address(&mut set)?;
         let tick_ms = tick_ms(&set)?;
         let (session_timeout_ms_min, session_timeout_ms_max) = session_timeouts_ms(&set, tick_ms)?;
-        check_election_algorithm(&set)?;
-        let peer_type = match set.text("peerType") {
-            None => PeerType::Participant,
-            Some(text) => PeerType::parse(text).ok_or_else(|| {
-                set.error("peerType", format!("peerType={text} is unknown"), "Write participant or observer.")
-            })?,
-        };
+        check_election_algorithm(&mut set);
+        let peer_type = set.or_warn("peerType", PeerType::Participant, |set, key, default| {
+            let Some(text) = set.text(key) else { return Ok(default) };
+            let unknown =
+                || ConfigError::new(format!("{key}={text} is unknown"), "Write participant or observer.");
+            PeerType::parse(text).ok_or_else(unknown)
+        });
         let standalone_enabled = set.switch("standaloneEnabled", true)?;
-        let ensemble = read_ensemble(&set, standalone_enabled)?;
-        let purge_retain_count = match set.number("autopurge.snapRetainCount", 3)? {
-            few if few < 3 => {
-                set.warnings
-                    .push(format!("autopurge.snapRetainCount={few} is below 3; 3 snapshots are kept."));
-                3
-            }
-            count => count.unsigned_abs(),
-        };
-        let member = MemberKeys::read(&mut set, tick_ms)?;
+        let ensemble = ensemble::lines::read(&mut set, standalone_enabled)?;
+        let (purge_retain_count, purge_interval_ms) = purging::read(&mut set);
+        let member = MemberKeys::read(&mut set, tick_ms, is_distributed(&ensemble, standalone_enabled))?;
         let frame_bytes_limit = frame_bytes_limit(&mut set);
         let whitelist = whitelist(&mut set, &member);
         let container = |set: &mut Settings, name: &str, default: i64, least: i64| {
@@ -283,11 +288,14 @@ impl ZooCfg {
             client_host_too: None,
             ipv4_only: set.property_switch("java.net.preferIPv4Stack", false),
             prefers_ipv6: set.property_switch("java.net.preferIPv6Addresses", false),
-            client_listen_backlog: set.number("clientPortListenBacklog", -1)?,
+            client_listen_backlog: set.or_warn("clientPortListenBacklog", -1, Settings::number),
             tick_ms,
             session_timeout_ms_min,
             session_timeout_ms_max,
-            connections_per_host_limit: set.number("maxClientCnxns", 60)?.max(0).unsigned_abs(),
+            connections_per_host_limit: set
+                .or_warn("maxClientCnxns", 60, Settings::number)
+                .max(0)
+                .unsigned_abs(),
             connections_limit: set.property_number("maxCnxns", 0, 0, most) as u32,
             ensemble,
             server_id: None,
@@ -303,7 +311,8 @@ impl ZooCfg {
                 prealloc: set.text("preAllocSize").is_some(),
             },
             purge_retain_count,
-            purge_interval_hours: set.number("autopurge.purgeInterval", 0)?.max(0).unsigned_abs(),
+            purge_interval_hours: u32::try_from(purge_interval_ms.div_ceil(HOUR_MS)).unwrap_or(u32::MAX),
+            purge_interval_ms: Some(purge_interval_ms).filter(|ms| !ms.is_multiple_of(HOUR_MS)),
             snap_count: set.property_number("snapCount", 100_000, 2, most) as u32,
             snap_log_kib: set.property_number("snapSizeLimitInKb", 4_194_304, i64::MIN, i64::MAX / 1024),
             prealloc_kib: set.property_number("preAllocSize", 65_536, 0, limits::PREALLOC_KIB_MAX) as u32,
@@ -314,7 +323,7 @@ impl ZooCfg {
             trust_empty_snapshot: set.property_switch("snapshot.trust.empty", false),
             snapshot_method: SnapshotMethod::read(&mut set),
             digest_enabled: set.property_switch("digest.enabled", true),
-            auto_repair: set.switch("autoRepair", true)?,
+            auto_repair: set.or_warn("autoRepair", true, Settings::switch),
             create_data_dir: set.property_switch("datadir.autocreate", true),
             create_database: set.property_switch("db.autocreate", true),
             outstanding_limit: outstanding_limit(&mut set),
@@ -322,7 +331,8 @@ impl ZooCfg {
             whitelist,
             memory_limit: MemoryLimit::read(&mut set)?,
             protection: Protection::read(&mut set)?,
-            admin: AdminKeys::read(&mut set)?,
+            admin: AdminKeys::read(&mut set),
+            keeper: KeeperKeys::read(&set)?,
             reports: ReportKeys::read(&mut set),
             tls: ClientTls::read(&mut set)?,
             sasl: SaslKeys::read(&mut set, flags),
@@ -338,7 +348,6 @@ impl ZooCfg {
             container_never_used_ms_max: container(&mut set, "znode.container.maxNeverUsedIntervalMs", 0, 0),
             warnings: Vec::new(),
         };
-        check_ensemble_limits(&set, &cfg)?;
         warn_of_ignored_values(&mut set);
         cfg.warnings = set.warnings;
         Ok(cfg)
@@ -406,12 +415,18 @@ impl ZooCfg {
             let own_host = self.client_host.take().filter(|own| !is_any(own) && own != host);
             let (own, line) = (own_host.as_deref().and_then(literal), literal(host));
             let other_host = own.is_some() && line.is_some() && own != line;
-            if other_port || other_host {
+            // The line's host may open the port to more callers than `clientPortAddress` does.
+            if other_host {
                 return Err(ConfigError::new(
                     format!(
                         "server.{id} says clients connect to {host}:{port}, clientPort and clientPortAddress differ"
                     ),
                     "Remove clientPort and clientPortAddress, or make them equal.",
+                ));
+            }
+            if other_port {
+                self.warnings.push(format!(
+                    "server.{id} says clients connect to port {port}, and clientPort differs; the server line counts. Remove clientPort."
                 ));
             }
             self.client_port = Some(*port);
@@ -421,6 +436,11 @@ impl ZooCfg {
         }
         Ok(())
     }
+}
+
+fn is_distributed(ensemble: &Ensemble, standalone_enabled: bool) -> bool {
+    let voters = ensemble.voters().count();
+    voters > 1 || (voters > 0 && !standalone_enabled)
 }
 
 /// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
@@ -443,19 +463,19 @@ fn directories(set: &mut Settings, data_dir: Option<&Path>) -> Result<(PathBuf, 
 }
 
 /// `clientPort` and `clientPortAddress`.
-fn client_address(set: &Settings) -> Result<(Option<u16>, Option<String>), ConfigError> {
+fn client_address(set: &mut Settings) -> Result<(Option<u16>, Option<String>), ConfigError> {
     let client_port = set.port("clientPort")?;
     let client_host = set.text("clientPortAddress").filter(|text| !text.is_empty()).map(str::to_owned);
     if client_host.is_some() && client_port.is_none() {
-        return Err(set.error(
-            "clientPortAddress",
-            "clientPortAddress is set but clientPort is not",
-            "Add clientPort=2181.",
-        ));
+        set.warnings.push(
+            "clientPortAddress is set but clientPort is not. Add clientPort=2181, or remove the line."
+                .to_owned(),
+        );
     }
     Ok((client_port, client_host))
 }
 
+/// Leases rest on the session timeouts, which follow from the tick, so none of the three is guessed.
 fn tick_ms(set: &Settings) -> Result<u32, ConfigError> {
     let tick_ms = set.count("tickTime", 3000)?;
     if tick_ms == 0 || tick_ms > limits::TICK_MS_MAX {
@@ -472,8 +492,8 @@ fn tick_ms(set: &Settings) -> Result<u32, ConfigError> {
 fn session_timeouts_ms(set: &Settings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
     let timeout = |key: &str, ticks: u32| -> Result<u32, ConfigError> {
         match set.number(key, -1)? {
-            -1 => Ok(tick_ms * ticks),
-            _ => set.count(key, -1),
+            ..0 => Ok(tick_ms * ticks),
+            timeout_ms => Ok(timeout_ms.unsigned_abs()),
         }
     };
     let session_timeout_ms_min = timeout("minSessionTimeout", 2)?;
@@ -493,16 +513,14 @@ fn session_timeouts_ms(set: &Settings, tick_ms: u32) -> Result<(u32, u32), Confi
     Ok((session_timeout_ms_min, session_timeout_ms_max))
 }
 
-fn check_election_algorithm(set: &Settings) -> Result<(), ConfigError> {
-    let algorithm = set.number("electionAlg", 3)?;
-    if algorithm != 3 {
-        return Err(set.error(
-            "electionAlg",
-            format!("electionAlg={algorithm} is not supported"),
+fn check_election_algorithm(set: &mut Settings) {
+    set.or_warn("electionAlg", 3, |set, key, default| match set.number(key, default)? {
+        3 => Ok(3),
+        other => Err(ConfigError::new(
+            format!("{key}={other} is not supported"),
             "Only 3, fast leader election, exists. Remove the line.",
-        ));
-    }
-    Ok(())
+        )),
+    });
 }
 
 fn frame_bytes_limit(set: &mut Settings) -> u32 {
@@ -533,18 +551,6 @@ fn whitelist(set: &mut Settings, member: &MemberKeys) -> Whitelist {
             ));
     }
     whitelist
-}
-
-/// An ensemble has no default for `initLimit` and `syncLimit`.
-fn check_ensemble_limits(set: &Settings, cfg: &ZooCfg) -> Result<(), ConfigError> {
-    let protocol = &cfg.member.protocol;
-    for (key, ticks) in [("initLimit", protocol.init_limit_ticks), ("syncLimit", protocol.sync_limit_ticks)] {
-        if cfg.is_distributed() && ticks == 0 {
-            let cure = "An ensemble needs it: add the line, such as initLimit=10 and syncLimit=5.";
-            return Err(set.missing(key, cure));
-        }
-    }
-    Ok(())
 }
 
 /// Apache compares these keys with one exact word.
@@ -580,7 +586,7 @@ pub fn is_any(host: &str) -> bool {
 }
 
 /// Whether a value was UTF-8 before it was read as ISO 8859-1, or has signs outside ASCII that are no letters.
-fn is_misread(value: &str) -> bool {
+pub(crate) fn is_misread(value: &str) -> bool {
     let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
     !value.is_ascii() && bytes.is_ok_and(|bytes| str::from_utf8(&bytes).is_ok())
         || value.chars().any(|char| !char.is_ascii() && !char.is_alphanumeric())
@@ -637,64 +643,6 @@ fn check_treatments(set: &mut Settings) {
         warnings.push("enforce.auth.schemes has no effect without enforce.auth.enabled=true.".to_owned());
     }
     set.warnings.extend(warnings);
-}
-
-/// The member lines, from this file or from the dynamic file that it names (row Q67).
-fn read_ensemble(set: &Settings, standalone_enabled: bool) -> Result<Ensemble, ConfigError> {
-    let multi_address = set.switch("multiAddress.enabled", false)?;
-    let mut members = Ensemble::default();
-    let dynamic = set.text("dynamicConfigFile");
-    // Apache takes the last of them. But one of the two servers would then be no member, which no operator means.
-    if let Some((key, line)) = set.set_twice(ensemble::is_member_key) {
-        return Err(set.error(
-            key,
-            format!("{key} is listed twice, first on line {line} with another value"),
-            "Give every server an id of its own, and remove the line that is wrong.",
-        ));
-    }
-    let is_member = |setting: &&Setting| setting.is_line() && ensemble::is_member_key(&setting.key);
-    for Setting { key, value, .. } in set.all().filter(is_member) {
-        if dynamic.is_some() {
-            return Err(set.error(
-                key,
-                format!("{key} is set together with dynamicConfigFile"),
-                "Move the server, group and weight lines into the dynamic file.",
-            ));
-        }
-        ensemble::take(&mut members, key, value, multi_address).map_err(|error| set.blame(key, error))?;
-    }
-    if let Some(dynamic) = dynamic {
-        let path = Path::new(dynamic);
-        let bytes = fs::read(path).map_err(|error| {
-            set.error(
-                "dynamicConfigFile",
-                format!("cannot read the dynamic configuration file {dynamic}: {error}"),
-                if is_misread(dynamic) {
-                    "zoo.cfg is ISO 8859-1, not UTF-8: write the letters outside ASCII in this path as \\uXXXX."
-                } else {
-                    "Check the path and its permissions."
-                },
-            )
-        })?;
-        let properties = properties::parse(&bytes).map_err(|malformed| {
-            ConfigError::new("\\u without four hexadecimal digits", "Write \\uXXXX.")
-                .at(Some(path), Some(malformed.line))
-        })?;
-        for property in &properties {
-            let blame = |error: ConfigError| error.at(Some(path), Some(property.line));
-            if !ensemble::is_member_key(&property.key) {
-                return Err(blame(ConfigError::new(
-                    format!("{} does not belong into a dynamic file", property.key),
-                    "Only server, group and weight lines do; the version is the end of the file's name.",
-                )));
-            }
-            ensemble::take(&mut members, &property.key, &property.value, multi_address).map_err(blame)?;
-        }
-        let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
-        members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
-    }
-    ensemble::settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
-    Ok(members)
 }
 
 #[cfg(test)]

@@ -70,18 +70,18 @@ fn fatal_errors_include_file_line_and_hint() {
     check("dataDir=/d\ntickTime=-5\n", &["zoo.cfg:2: ", "negative"]);
     check("dataDir=/d\nclientPort=66000\n", &["zoo.cfg:2: ", "not a port"]);
     check("dataDir=/d\nstandaloneEnabled=yes\n", &["zoo.cfg:2: ", "neither true nor false"]);
-    check("dataDir=/d\nelectionAlg=1\n", &["zoo.cfg:2: ", "electionAlg=1"]);
-    check("dataDir=/d\npeerType=boss\n", &["zoo.cfg:2: ", "peerType=boss"]);
-    check("dataDir=/d\nclientPortAddress=127.0.0.1\n", &["zoo.cfg:2: ", "clientPort is not"]);
     check("dataDir=/d\nminSessionTimeout=9\nmaxSessionTimeout=8\n", &["zoo.cfg:2: ", "9 ms", "8 ms"]);
     check("dataDir=/d\nmaxSessionTimeout=8\n", &["zoo.cfg:2: ", "6000 ms", "8 ms"]);
     check("dataDir=/d\nserver.1=here:2888\n", &["zoo.cfg:2: ", "needed", "Write server.<id>"]);
-    check("dataDir=/d\nsslQuorum=true\n", &["zoo.cfg:2: ", "ssl.quorum.keyStore.location"]);
+    check(
+        "dataDir=/d\nsslQuorum=true\ninitLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\n",
+        &["zoo.cfg:2: ", "ssl.quorum.keyStore.location"],
+    );
     check("dataDir=/d\nsessionRequireClientSASLAuth=TRUE\n", &["zoo.cfg:2: ", "no JAAS file"]);
     // A18: what would reject every client stops the start, as in Apache.
     check("dataDir=/d\nenforce.auth.enabled=TRUE\n", &["zoo.cfg:2: ", "enforce.auth.schemes"]);
     let enforced = "dataDir=/d\nenforce.auth.enabled=true\nenforce.auth.schemes";
-    check(&format!("{enforced}=digest, sasl\n"), &["zoo.cfg:3: ", "no JAAS file"]);
+    check(&format!("{enforced}=sasl\n"), &["zoo.cfg:3: ", "no JAAS file"]);
     check(&format!("{enforced}=digest\nDigestAuthenticationProvider.enabled=false\n"), &["no scheme digest"]);
     check("dataDir=/d\nDigestAuthenticationProvider.digestAlg=MD2\n", &["zoo.cfg:2: ", "SHA-256"]);
     check("dataDir=\\u00\n", &["zoo.cfg:1: ", "\\u"]);
@@ -150,25 +150,23 @@ fn one_server_line_is_a_standalone_server_with_that_line_s_client_port() {
         assert!(!cfg.is_distributed());
     }
     let distributed = with_my_id("server.1=localhost:2888:3888;2181\nstandaloneEnabled=false\n", Some("1"));
-    assert!(distributed.expect_err("limits are missing").what.contains("initLimit"));
+    assert!(distributed.expect("good").is_distributed());
 }
 
 /// Q2, Q4, Q5. Danger: a server runs with zero timeouts, uses another server's id, or votes although it is an observer.
 #[test]
-fn an_ensemble_needs_limits_and_a_matching_my_id() {
+fn an_ensemble_needs_a_matching_my_id() {
     let servers = "server.1=a:1:2;2181\nserver.2=b:1:2;2181\nserver.3=c:1:2:observer;2182\n";
     let limits = "initLimit=10\nsyncLimit=5\n";
     let check = |text: &str, my_id: Option<&str>, word: &str| {
         let error = with_my_id(text, my_id).expect_err(word).to_string();
         assert!(error.contains(word), "{error:?} without {word:?}");
     };
-    check(servers, Some("1"), "initLimit is not set");
-    check(&format!("{servers}initLimit=1"), Some("1"), "syncLimit is not set");
     check(&format!("{servers}{limits}"), None, "myid is missing");
     check(&format!("{servers}{limits}"), Some("one"), "'one' is not a server id");
     check(&format!("{servers}{limits}"), Some("\n1"), "'' is not a server id");
     check(&format!("{servers}{limits}"), Some("7"), "no server.7 line");
-    check(&format!("{servers}{limits}clientPort=5"), Some("1"), "differ");
+    check(&format!("{servers}{limits}clientPort=2181\nclientPortAddress=127.0.0.1"), Some("1"), "differ");
     let cfg = with_my_id(&format!("{servers}{limits}"), Some("3\nthe observer")).expect("good");
     assert!(cfg.is_distributed());
     assert_eq!((cfg.peer_type, cfg.client_port), (PeerType::Observer, Some(2182)));
@@ -233,8 +231,6 @@ fn invalid_server_ids_are_rejected() {
     assert!(with_my_id(base, Some("300")).is_ok());
     let error = with_my_id(&format!("{base}extendedTypesEnabled=true\n"), Some("300"));
     assert!(error.expect_err("row T19").to_string().contains("0 to 254"));
-    let error = with_my_id(&format!("{base}server.1=c:1:2\n"), Some("1")).expect_err("twice").to_string();
-    assert!(error.contains("server.1 is listed twice, first on line 2"), "{error}");
 }
 
 /// Q67. Danger: part of an operator's configuration is ignored.
@@ -256,12 +252,69 @@ fn dynamic_file_must_hold_all_member_lines() {
     fs::write(&dynamic, "server.1=a:1:2\nserver.2=b:1:2\n").expect("dynamic file");
     let cfg = parse(&text("")).expect("good");
     assert_eq!((cfg.ensemble.members.len(), cfg.ensemble.version), (2, 0x1_0000_001a));
-    assert!(
-        parse(&text("server.3=c:1:2\n"))
-            .expect_err("both")
-            .to_string()
-            .contains("together with dynamicConfigFile")
+    let both = parse(&text("server.3=c:1:2\n")).expect("the agreed members count");
+    assert!(both.ensemble == cfg.ensemble && both.warnings.concat().contains("server.3 has no effect"));
+    let unversioned =
+        parse("dataDir=/d\ndynamicConfigFile=/zoo.cfg.dynamic\nserver.3=c:1:2").expect_err("both");
+    assert!(unversioned.to_string().contains("together with dynamicConfigFile"));
+    // A container script has appended its own line to the output of `config`.
+    fs::write(&dynamic, "server.1=a:1:2\nserver.2=b:1:2\nversion=5\nserver.1=0.0.0.0:1:2:;2181;\n")
+        .expect("dynamic file");
+    let cfg = parse(&text("")).expect("a server twice");
+    assert_eq!(
+        cfg.ensemble.to_string(),
+        "server.1=0.0.0.0:1:2:participant;0.0.0.0:2181\nserver.2=b:1:2:participant\nversion=10000001a"
     );
+    assert!(cfg.warnings.concat().contains("server.1 is set on line 1"), "{:?}", cfg.warnings);
     fs::write(&dynamic, "server.1=a:1:2\nclientPort=2181\n").expect("dynamic file");
     assert!(parse(&text("")).expect_err("foreign key").to_string().contains("10000001a:2: clientPort"));
+}
+
+/// Danger: a member stays down for a mistake that cannot lose data, elect a second leader or admit a stranger.
+#[test]
+fn harmless_mistakes_warn_and_the_server_goes_on() {
+    let servers = "server.1=a:1:2;2181\nserver.2=b:1:2\nserver.3=c:1:2\n";
+    let check = |more: &str, word: &str| {
+        let cfg = with_my_id(&format!("{servers}{more}"), Some("1")).expect(more);
+        assert!(cfg.warnings.concat().contains(word), "{more}: {:?}", cfg.warnings);
+        cfg
+    };
+    for (more, word) in [("", "syncLimit is not set"), ("initLimit=ten\nsyncLimit=-1", "initLimit=ten")] {
+        let limits = check(more, word).member.protocol;
+        assert_eq!((limits.init_limit_ticks, limits.sync_limit_ticks), (10, 5));
+    }
+    assert_eq!(check("server.2=d:1:2", "the last one counts").ensemble.members[1].addresses[0].host, "d");
+    assert_eq!(check("server.4=a:1:3", "same address a:1").ensemble.members.len(), 4);
+    assert_eq!(check("server.2=b:1:2;;2281", "secureClientPort").ensemble.members[1].client, None);
+    assert_eq!(check("group.1=1:2:3:4", "server 4 is in a group").ensemble.groups.len(), 3);
+    assert_eq!(check("clientPort=5", "the server line counts").client_port, Some(2181));
+    assert_eq!(check("maxClientCnxns=many", "60 is used").connections_per_host_limit, 60);
+    assert_eq!(check("observerMasterPort=-1", "no effect").member.observer_master_port, None);
+    assert!(check("linearizableSync=maybe", "true is used").member.extensions.confirms_syncs);
+    let enforced = check("enforce.auth.enabled=true\nenforce.auth.schemes=own,digest", "no scheme own");
+    assert_eq!(enforced.protection.enforced_schemes, ["digest"]);
+    check("electionAlg=0", "electionAlg=0");
+    check("peerType=boss", "peerType=boss");
+    let alone = with_my_id("clientPort=2181", Some("")).expect("a standalone server");
+    assert!(alone.server_id.is_none() && alone.warnings.concat().contains("myid"));
+}
+
+/// O27. Danger: `30m` is taken for hours, or a typing error deletes snapshots that were to be kept.
+#[test]
+fn purge_interval_takes_apaches_units() {
+    for (value, hours, ms, warnings) in [
+        ("2", 2, None, 0),
+        ("12h", 12, None, 0),
+        ("1D", 24, None, 0),
+        ("30m", 1, Some(1_800_000), 0),
+        ("90s", 1, Some(90_000), 0),
+        ("500ms", 1, Some(500), 0),
+        ("-1", 0, None, 0),
+        ("1w", 0, None, 1),
+        ("1\nautopurge.snapRetainCount=1,000", 0, None, 1),
+    ] {
+        let cfg = good(&format!("autopurge.purgeInterval={value}"));
+        let found = (cfg.purge_interval_hours, cfg.purge_interval_ms, cfg.warnings.len());
+        assert!(found == (hours, ms, warnings) && cfg.is_set.purging, "{value}: {found:?}");
+    }
 }

@@ -110,8 +110,18 @@ mutations! {
         AbandonedChangeStands,
         /// Lines that were changed by hand are used at once, as Apache's server does.
         HandEditTrusted,
+        /// The former lines stop counting once a majority of their voters runs with the new ones.
+        TransitionEndsEarly,
+        /// A server that connected as an observer does not count towards the pending configuration that promotes it.
+        PromotedObserverIgnored,
         /// An observer master answers a sync itself.
         SyncAnsweredByMaster,
+        /// A follower that misses its leader deposes it without a quorum.
+        LeaderMissedAlone,
+        /// A server counts the time of its own stall as its peer's silence.
+        OwnStallCounted,
+        /// A follower keeps a leader that sends heartbeats and receives nothing.
+        UnheardIgnored,
     }
     server {
         /// What comes over a connection that its client has left is done (C12).

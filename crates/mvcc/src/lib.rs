@@ -7,7 +7,8 @@
 //! reader, and every method that lets memory be freed takes `&mut`. Misuse panics or returns the wrong node, but cannot
 //! corrupt memory. The crate is internal to zkfast: only the items that `zkfast-tree` exports are stable.
 //!
-//! `records` has the memory layout, `table` maps paths to slots, `protocol` tracks the readers, and `retired` frees memory.
+//! `records` has the memory layout, `table` maps paths to slots, `protocol` tracks the readers, `retired` frees memory, and
+//! `compact` moves records.
 //!
 //! A general-purpose map is too slow: a set costs 6-12 us in a persistent map and 2-3 us in a lock-free map with a chain per
 //! key. The goal here is well below 1.5 us.
@@ -15,6 +16,7 @@
 #![doc(hidden)]
 
 mod acl;
+mod compact;
 mod growth;
 mod lookup;
 mod node;
@@ -25,15 +27,21 @@ mod reader;
 mod records;
 mod retired;
 mod table;
+mod text;
 
 pub use acl::{AclList, NodeAcl, OPEN_LIST};
+pub use compact::{Block, Compacted};
 pub use growth::GrowthListener;
 pub use lookup::{Key, PathHasher};
 pub use node::NodeRef;
 pub use owner::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
+pub use protocol::Pin;
 pub use reader::ZnodeReader;
 pub use table::Bookmark;
+pub use text::share_text;
 
+use acl::AclBytes;
+use compact::Cursor;
 use growth::Growth;
 use records::{ALL_VIEWS, Changed, ChildStat, NEWEST, Slot, Version};
 use retired::{Leftovers, Retirement};
@@ -69,6 +77,12 @@ impl Shared {
     #[inline]
     fn hash(&self, path: &[u8]) -> u64 {
         self.hasher.hash(path)
+    }
+
+    /// For the writer, which alone advances it.
+    #[inline]
+    fn current_epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
     }
 
     /// Takes a slot out of the table.
@@ -112,7 +126,9 @@ pub struct Znodes {
     newest: Zxid,
     last_change: Zxid,
     count: usize,
+    acl_bytes: AclBytes,
     growth: Growth,
+    cursor: Cursor,
 }
 
 // SAFETY: the writer's raw pointers lead to records that it alone changes; nothing in them is bound to a thread.
@@ -137,7 +153,9 @@ impl Znodes {
             newest: Zxid::ZERO,
             last_change: Zxid::ZERO,
             count: 0,
+            acl_bytes: AclBytes::default(),
             growth: Growth::new(growth),
+            cursor: Cursor::default(),
         };
         let key = znodes.key(ROOT);
         let head = Version::allocate(ALL_VIEWS, None, None, Some(&[]));
@@ -151,6 +169,17 @@ impl Znodes {
     #[inline]
     pub fn count(&self) -> usize {
         self.count
+    }
+
+    /// The memory of the ACLs that znodes have in the newest state.
+    #[inline]
+    pub fn acl_bytes(&self) -> u64 {
+        self.acl_bytes.0
+    }
+
+    /// The pinned readers that have neither ended nor been cancelled.
+    pub fn pins(&self) -> impl Iterator<Item = Pin<'_>> {
+        self.retirement.readers.pins()
     }
 
     /// The root.
@@ -319,6 +348,8 @@ impl<'a> NodeMut<'a> {
     /// Replaces the ACL, from `zxid` on.
     pub fn set_acl(&mut self, zxid: Zxid, aversion: i32, acl: NodeAcl) {
         self.znodes.begin_change(zxid);
+        self.uncount_acl();
+        self.znodes.acl_bytes.add(acl.as_deref());
         let slot = self.slot();
         let head = slot.head();
         // SAFETY: the head of a chain is valid, and stays so until the new one is in front of it.
@@ -332,6 +363,12 @@ impl<'a> NodeMut<'a> {
             Version::allocate(zxid.0, acl, Some(Changed { aversion, ..changed }), Version::data(head))
         };
         self.push_version(version);
+    }
+
+    #[inline]
+    fn uncount_acl(&mut self) {
+        // SAFETY: the head of a chain is valid.
+        self.znodes.acl_bytes.remove(unsafe { Version::acl_list(self.slot().head()) });
     }
 
     #[inline(always)]
@@ -371,6 +408,7 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(new_node.czxid);
         let zxid = new_node.czxid;
         self.znodes.retirement.note_allocated(key.path.len() + new_node.data.map_or(0, <[u8]>::len));
+        self.znodes.acl_bytes.add(new_node.acl.as_deref());
         let head = Version::allocate(zxid.0, new_node.acl, None, new_node.data);
         let parent = self.slot.as_ptr();
         let child = Slot::allocate(key.path, parent, zxid, false, new_node.ctime_ms, new_node.owner, head);
@@ -392,6 +430,7 @@ impl<'a> NodeMut<'a> {
         data: Option<&[u8]>,
     ) -> NodeMut<'_> {
         self.count_loaded_child();
+        self.znodes.acl_bytes.add(acl.as_deref());
         let head = Version::allocate(ALL_VIEWS, acl, changed_of(stat), data);
         let parent = self.slot.as_ptr();
         let child = Slot::allocate(key.path, parent, stat.czxid, true, stat.ctime_ms, owner, head);
@@ -426,7 +465,9 @@ impl<'a> NodeMut<'a> {
     }
 
     /// Replaces the root with a snapshot's. Panics unless the store is empty and has no readers.
-    pub fn load_root(self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
+    pub fn load_root(mut self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
+        self.uncount_acl();
+        self.znodes.acl_bytes.add(acl.as_deref());
         let znodes = self.znodes;
         assert!(znodes.count == 1, "the root comes first");
         assert!(znodes.waiting() == 0, "no retired record refers to the old root");
@@ -464,6 +505,7 @@ impl<'a> NodeMut<'a> {
         // SAFETY: a parent is valid while its child is linked.
         let count = unsafe { NodeRef::new(parent, NEWEST) }.child_count() - 1;
         self.push_child_stat(parent, zxid.0, parent_children, count);
+        self.uncount_acl();
         self.slot().mark_deleted(zxid);
         self.znodes.count -= 1;
         let is_in_table = self.slot().visible_from() != zxid.0;

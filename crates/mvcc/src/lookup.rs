@@ -66,10 +66,10 @@ impl Znodes {
         bookmark: Option<Bookmark>,
     ) -> Option<(NodeRef<'_>, Bookmark)> {
         // A valid bookmark is returned unchanged: only a look-up proves that the slot is in the shard of `key`.
-        let (slot, bookmark) = self
-            .marked(bookmark)
-            .zip(bookmark)
-            .or_else(|| self.slot(key, None).map(|slot| (slot, Bookmark::new(&self.fill, key.hash, slot))))?;
+        let (slot, bookmark) = match self.marked(bookmark).zip(bookmark) {
+            Some(marked) => marked,
+            None => self.slot(key, None).map(|slot| (slot, Bookmark::new(&self.fill, key.hash, slot)))?,
+        };
         // SAFETY: as in `node_at`.
         Some((unsafe { NodeRef::new(slot, NEWEST) }, bookmark))
     }
@@ -94,8 +94,10 @@ impl Znodes {
 
     #[inline(always)]
     fn slot(&self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NonNull<Slot>> {
-        let marked = self.marked(bookmark);
+        if let Some(slot) = self.marked(bookmark) {
+            return Some(slot);
+        }
         // SAFETY: this is the writer.
-        marked.or_else(|| unsafe { self.shared.table.find(key.hash, key.path.as_bytes(), NEWEST) })
+        unsafe { self.shared.table.find(key.hash, key.path.as_bytes(), NEWEST) }
     }
 }

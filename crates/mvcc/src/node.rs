@@ -229,7 +229,7 @@ impl<'a> NodeRef<'a> {
         unsafe {
             loop {
                 let mut next = first_visible(at.as_ref().first_child(), view);
-                while next.is_none() && at != self.slot {
+                while next.is_none() && at.as_ref().is_below(self.slot()) {
                     next = first_visible(at.as_ref().next(), view);
                     if next.is_none() {
                         at = NonNull::new(at.as_ref().parent()).expect("a descendant has a parent");
@@ -254,7 +254,7 @@ impl<'a> NodeRef<'a> {
             if let Some(child) = first_visible(at.as_ref().first_child(), view) {
                 return Some(Self::new(child, view));
             }
-            while at != top.slot {
+            while at.as_ref().is_below(top.slot()) {
                 if let Some(sibling) = first_visible(at.as_ref().next(), view) {
                     return Some(Self::new(sibling, view));
                 }

@@ -7,6 +7,8 @@
 //! An *idle* reader holds no references, so a snapshot that waits for a hung disk does not delay the freeing of unlinked
 //! records. The writer can *evict* an idle reader. Its view then retains nothing, and it can never be activated again.
 //!
+//! The writer counts the bytes that it keeps for each pinned reader, and can *cancel* a reader that costs too much.
+//!
 //! `tests/loom.rs` compiles this file with loom's atomics, so it must import nothing else from the crate.
 
 use crate::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering, fence};
@@ -24,6 +26,10 @@ pub(crate) struct ReaderCell {
     epoch: AtomicU64,
     is_dropped: AtomicBool,
     is_pinned: bool,
+    /// The bytes of the old records that this pin sees. Only the writer changes it.
+    retained_bytes: AtomicU64,
+    is_optional: AtomicBool,
+    is_cancelled: AtomicBool,
     /// The client core that owns the reader, if any.
     core: Option<u16>,
 }
@@ -66,12 +72,52 @@ impl ReaderCell {
         self.is_pinned
     }
 
+    pub(crate) fn make_optional(&self) {
+        self.is_optional.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Returns false if the reader is active.
+    fn evict(&self) -> bool {
+        self.epoch.compare_exchange(IDLE, EVICTED, Ordering::SeqCst, Ordering::Relaxed).is_ok()
+    }
+
     fn may_read(&self) -> bool {
         !self.is_dropped.load(Ordering::Acquire) && self.epoch.load(Ordering::Acquire) != EVICTED
     }
 
     fn active_epoch(&self) -> Option<u64> {
         Some(self.epoch.load(Ordering::Acquire)).filter(|epoch| !matches!(*epoch, IDLE | EVICTED))
+    }
+}
+
+/// The writer's view of a pinned reader.
+#[derive(Clone, Copy)]
+pub struct Pin<'a>(&'a ReaderCell);
+
+impl Pin<'_> {
+    /// The zxid at which the reader is pinned.
+    pub fn view(self) -> i64 {
+        self.0.view.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the old records that are kept for this reader. A record that two pins see counts for both.
+    pub fn retained_bytes(self) -> u64 {
+        self.0.retained_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the reader has declared that the server can do without it.
+    pub fn is_optional(self) -> bool {
+        self.0.is_optional.load(Ordering::Relaxed)
+    }
+
+    /// Tells the reader to stop. It is evicted as soon as the writer finds it idle.
+    pub fn cancel(self) {
+        self.0.is_cancelled.store(true, Ordering::Relaxed);
     }
 }
 
@@ -102,6 +148,9 @@ impl ReaderList {
             epoch: AtomicU64::new(epoch.load(Ordering::Relaxed)),
             is_dropped: AtomicBool::new(false),
             is_pinned,
+            retained_bytes: AtomicU64::new(0),
+            is_optional: AtomicBool::new(false),
+            is_cancelled: AtomicBool::new(false),
             core,
         });
         self.pins.extend(is_pinned.then_some(newest));
@@ -113,8 +162,7 @@ impl ReaderList {
     pub(crate) fn evict(&self, core: u16) -> bool {
         let mut are_all_evicted = true;
         for cell in self.cells.iter().filter(|cell| cell.core == Some(core) && cell.may_read()) {
-            are_all_evicted &=
-                cell.epoch.compare_exchange(IDLE, EVICTED, Ordering::SeqCst, Ordering::Relaxed).is_ok();
+            are_all_evicted &= cell.evict();
         }
         are_all_evicted
     }
@@ -128,6 +176,9 @@ impl ReaderList {
         self.pins.clear();
         self.view_floor = newest;
         self.cells.retain(|cell| {
+            if cell.is_cancelled() {
+                cell.evict();
+            }
             let (may_read, view) = (cell.may_read(), cell.view.load(Ordering::Acquire));
             match (may_read, cell.is_pinned) {
                 (true, true) => self.pins.push(view),
@@ -163,6 +214,25 @@ impl ReaderList {
     #[inline]
     pub(crate) fn pin_below(&self, view: i64) -> Option<i64> {
         self.pins.iter().copied().rfind(|pin| *pin < view)
+    }
+
+    /// The pinned readers that have neither ended nor been cancelled.
+    pub(crate) fn pins(&self) -> impl Iterator<Item = Pin<'_>> {
+        self.cells
+            .iter()
+            .filter(|cell| cell.is_pinned && cell.may_read() && !cell.is_cancelled())
+            .map(|cell| Pin(cell))
+    }
+
+    /// Adds `bytes` to the count of each pin at one of these views.
+    pub(crate) fn charge(&self, views: std::ops::Range<i64>, bytes: i64) {
+        for pin in self.cells.iter().filter(|cell| cell.is_pinned).map(|cell| Pin(cell)) {
+            if views.contains(&pin.view()) {
+                pin.0
+                    .retained_bytes
+                    .store(pin.retained_bytes().saturating_add_signed(bytes), Ordering::Relaxed);
+            }
+        }
     }
 
     /// The oldest epoch of the active readers that belong to no client core.

@@ -76,6 +76,17 @@ impl ZnodeReader {
         self.is_active
     }
 
+    /// Declares that the server can do without this pinned reader: see [`Pin::is_optional`](crate::Pin::is_optional).
+    pub fn make_optional(&self) {
+        self.cell.make_optional();
+    }
+
+    /// Whether the writer has [cancelled](crate::Pin::cancel) this reader. An active reader may still read, but should stop.
+    #[inline]
+    pub fn is_cancelled(&self) -> bool {
+        self.cell.is_cancelled()
+    }
+
     /// Lets the writer free what is older than the view and what was unlinked.
     #[inline]
     pub fn publish(&mut self) {

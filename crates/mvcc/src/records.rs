@@ -65,7 +65,7 @@ pub(crate) struct Slot {
     /// Only the writer uses it.
     previous: UnsafeCell<*mut Slot>,
     /// Null for the root. A parent outlives its children: see the order rule in [`crate::retired`].
-    parent: *mut Slot,
+    parent: AtomicPtr<Slot>,
     ctime_ms: i64,
     /// The node's term in the tree's digest. Only the writer uses it.
     crc: AtomicU32,
@@ -185,7 +185,7 @@ impl Slot {
             first_child: AtomicPtr::new(ptr::null_mut()),
             next: AtomicPtr::new(ptr::null_mut()),
             previous: UnsafeCell::new(ptr::null_mut()),
-            parent,
+            parent: AtomicPtr::new(parent),
             ctime_ms,
             crc: AtomicU32::new(0),
         };
@@ -214,8 +214,99 @@ impl Slot {
             if !child_stat.is_null() {
                 drop(Box::from_raw(child_stat));
             }
-            let layout = Self::layout((*slot).path_bytes as usize, (*slot).name_offset_and_flags);
-            dealloc(slot.cast(), layout);
+            Self::free_moved(slot);
+        }
+    }
+
+    /// Frees a slot without its records, which belong to its copy.
+    ///
+    /// # Safety
+    /// `slot` came from [`Slot::allocate`], is freed once, and nobody can reach it any more.
+    #[inline]
+    pub(crate) unsafe fn free_moved(slot: *mut Self) {
+        // SAFETY: guaranteed by the caller; this is the layout that it was allocated with.
+        unsafe {
+            dealloc(slot.cast(), Self::layout((*slot).path_bytes as usize, (*slot).name_offset_and_flags))
+        }
+    }
+
+    /// The size of the slot's block.
+    pub(crate) fn bytes(&self) -> usize {
+        Self::layout(self.path_bytes as usize, self.name_offset_and_flags).size()
+    }
+
+    /// Whether this slot, which is `top` or lies below it, lies below it. Addresses cannot tell: either may have been moved.
+    #[inline]
+    pub(crate) fn is_below(&self, top: &Self) -> bool {
+        self.path_bytes > top.path_bytes
+    }
+
+    /// All children in the list, whichever views see them.
+    ///
+    /// # Safety
+    /// Called by the writer, which frees no slot while the iterator lives.
+    pub(crate) unsafe fn linked_children(&self) -> impl Iterator<Item = &Self> {
+        // SAFETY: a linked slot is valid.
+        std::iter::successors(unsafe { self.first_child().as_ref() }, |child| unsafe {
+            child.next().as_ref()
+        })
+    }
+
+    /// Replaces the newest version by a copy. Returns the original, and its size.
+    ///
+    /// # Safety
+    /// Called by the writer on a linked slot. Only the slot points to that version.
+    pub(crate) unsafe fn move_version(&self) -> (*mut Version, usize) {
+        let head = self.head();
+        // SAFETY: the head of a chain is valid, and the copy is not shared before the last store.
+        unsafe {
+            let (acl, changed) = (Version::node_acl(head), Version::changed(head));
+            let copy = Version::allocate((*head).zxid, acl, changed, Version::data(head));
+            copy.as_ref().older.store((*head).older.load(Ordering::Relaxed), Ordering::Relaxed);
+            self.head.store(copy.as_ptr(), Ordering::Release);
+            (head, (*head).bytes())
+        }
+    }
+
+    /// The same for the newest child stat.
+    ///
+    /// # Safety
+    /// As for [`Slot::move_version`], and the slot has a child stat.
+    pub(crate) unsafe fn move_child_stat(&self) -> (*mut ChildStat, usize) {
+        let head = self.child_stat_head();
+        // SAFETY: the head of a chain is valid.
+        let original = unsafe { &*head };
+        let older = AtomicPtr::new(original.older.load(Ordering::Relaxed));
+        self.child_stat.store(Box::into_raw(Box::new(ChildStat { older, ..*original })), Ordering::Release);
+        (head, size_of::<ChildStat>())
+    }
+
+    /// Replaces a slot by a copy in the links of its parent, siblings and children. The copy takes over its records.
+    ///
+    /// # Safety
+    /// Called by the writer. The slot is linked, not deleted and not the root. The caller replaces it in the table.
+    pub(crate) unsafe fn move_linked(slot: NonNull<Self>) -> NonNull<Self> {
+        // SAFETY: a linked slot, its parent, its neighbours and its children are valid, and `previous` is the writer's own. The
+        // copy is complete before the first Release store shares it.
+        unsafe {
+            let (old, path, owner) = (slot.as_ref(), Self::path(slot.as_ptr()), Self::owner(slot.as_ptr()));
+            let (head, is_loaded) =
+                (NonNull::new_unchecked(old.head()), old.name_offset_and_flags & LOADED != 0);
+            let copy = Self::allocate(path, old.parent(), old.czxid(), is_loaded, old.ctime_ms, owner, head);
+            let (new, previous) = (copy.as_ref(), *old.previous.get());
+            new.set_crc(old.crc());
+            new.child_stat.store(old.child_stat_head(), Ordering::Relaxed);
+            new.first_child.store(old.first_child(), Ordering::Relaxed);
+            new.next.store(old.next(), Ordering::Relaxed);
+            *new.previous.get() = previous;
+
+            let link = previous.as_ref().map_or(&(*old.parent()).first_child, |previous| &previous.next);
+            link.store(copy.as_ptr(), Ordering::Release);
+            if let Some(next) = old.next().as_ref() {
+                *next.previous.get() = copy.as_ptr();
+            }
+            old.linked_children().for_each(|child| child.parent.store(copy.as_ptr(), Ordering::Release));
+            copy
         }
     }
 
@@ -303,7 +394,7 @@ impl Slot {
 
     #[inline]
     pub(crate) fn parent(&self) -> *mut Self {
-        self.parent
+        self.parent.load(Ordering::Acquire)
     }
 
     #[inline]
@@ -383,7 +474,7 @@ impl Slot {
         unsafe {
             let previous = *self.previous.get();
             if previous.is_null() {
-                (*self.parent).first_child.store(next, Ordering::Release);
+                (*self.parent()).first_child.store(next, Ordering::Release);
             } else {
                 (*previous).next.store(next, Ordering::Release);
             }
@@ -511,6 +602,11 @@ impl Version {
     #[inline]
     pub(crate) fn zxid(&self) -> i64 {
         self.zxid
+    }
+
+    /// The size of the version's block.
+    pub(crate) fn bytes(&self) -> usize {
+        Self::layout(self.length_and_flags).size()
     }
 
     #[inline]

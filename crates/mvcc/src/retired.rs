@@ -88,17 +88,38 @@ impl<T: Chained> Superseded<T> {
 }
 
 impl Retired {
+    /// The first view that sees the record.
     #[inline]
-    fn is_pinned(&self, readers: &ReaderList) -> bool {
+    fn first_view(&self) -> i64 {
         // SAFETY: the record has not been released.
-        let from = || unsafe {
+        unsafe {
             match &self.record {
                 Record::Version(version) => (*version.record).zxid(),
                 Record::ChildStat(child_stat) => (*child_stat.record).zxid,
                 Record::Slot { .. } => self.slot.as_ref().visible_from(),
             }
+        }
+    }
+
+    #[inline]
+    fn is_pinned(&self, readers: &ReaderList) -> bool {
+        readers.pin_below(self.until).is_some_and(|pin| self.first_view() <= pin)
+    }
+
+    /// Adds the record's memory to the pins that see it if `sign` is 1, or subtracts it if `sign` is -1.
+    fn charge(&self, readers: &ReaderList, sign: i64) {
+        // SAFETY: the record has not been released, and a deleted slot owns its newest version.
+        let bytes = unsafe {
+            let of_version = |version: *const Version| {
+                (*version).bytes() + Version::acl_list(version).map_or(0, |list| list.unused_bytes() as usize)
+            };
+            match &self.record {
+                Record::Version(version) => of_version(version.record),
+                Record::ChildStat(_) => size_of::<ChildStat>(),
+                Record::Slot { .. } => self.slot.as_ref().bytes() + of_version(self.slot.as_ref().head()),
+            }
         };
-        readers.pin_below(self.until).is_some_and(|pin| from() <= pin)
+        readers.charge(self.first_view()..self.until, sign * (bytes + size_of::<Self>()) as i64);
     }
 
     fn without_successor(mut self) -> Self {
@@ -121,10 +142,12 @@ impl Retired {
 }
 
 /// A record that is unlinked and waits for the readers' next quiescent point.
-enum Unlinked {
+pub(crate) enum Unlinked {
     Version(*mut Version),
     ChildStat(*mut ChildStat),
     Slot(NonNull<Slot>),
+    /// The original of a slot that compaction has copied. It owns no records.
+    MovedSlot(NonNull<Slot>),
     Run(OldRun),
 }
 
@@ -230,7 +253,34 @@ impl Retirement {
             unsafe { Table::free(run) };
             return;
         }
-        self.unlinked.push_back((shared.epoch.load(Ordering::Relaxed), Unlinked::Run(run)));
+        self.retire_unlinked(Unlinked::Run(run), shared);
+    }
+
+    /// Frees a record that no link leads to any more, after the readers' next quiescent point.
+    #[inline]
+    pub(crate) fn retire_unlinked(&mut self, record: Unlinked, shared: &Shared) {
+        self.unlinked.push_back((shared.current_epoch(), record));
+    }
+
+    /// Whether all records that were unlinked through this epoch are freed.
+    pub(crate) fn has_freed(&self, epoch: u64) -> bool {
+        self.unlinked.front().is_none_or(|(oldest, _)| *oldest > epoch)
+    }
+
+    /// Whether no retired record belongs to the chains of this linked slot. May be false although there is none.
+    ///
+    /// An older record is reachable from the head until it is released, and its `until` is at most the head's zxid + 1. The queues
+    /// are in the order of `until`.
+    pub(crate) fn has_released_history_of(&self, slot: &Slot) -> bool {
+        let oldest = self.kept.front().or(self.retired.front()).map(|oldest| oldest.until);
+        let is_alone = |has_older: bool, zxid: i64| {
+            !has_older || oldest.is_none_or(|until| zxid.saturating_add(1) < until)
+        };
+        // SAFETY: the heads of a linked slot's chains are valid.
+        let (version, child_stat) = unsafe { (&*slot.head(), slot.child_stat_head().as_ref()) };
+        is_alone(!version.older().load(Ordering::Relaxed).is_null(), version.zxid())
+            && child_stat
+                .is_none_or(|head| is_alone(!head.older().load(Ordering::Relaxed).is_null(), head.zxid))
     }
 
     /// Called after each transaction: frees in proportion to what it retired. `newest` is its zxid.
@@ -303,6 +353,7 @@ impl Retirement {
                 break;
             };
             left -= 1;
+            last.charge(&self.readers, -1);
             self.retired.push_front(last);
         }
         while left > 0
@@ -313,6 +364,7 @@ impl Retirement {
                 ahead.prefetch();
             }
             if next.is_pinned(&self.readers) {
+                next.charge(&self.readers, 1);
                 self.kept.push_back(next.without_successor());
             } else {
                 self.release(next, shared, fill);
@@ -361,7 +413,7 @@ impl Retirement {
                 Unlinked::Slot(slot)
             }
         };
-        self.unlinked.push_back((shared.epoch.load(Ordering::Relaxed), unlinked));
+        self.retire_unlinked(unlinked, shared);
     }
 
     /// Removes all garbage, except slots that will be freed with the table.
@@ -409,6 +461,7 @@ impl Unlinked {
                 Self::Version(version) => Version::free(version),
                 Self::ChildStat(child_stat) => drop(Box::from_raw(child_stat)),
                 Self::Slot(slot) => Slot::free(slot.as_ptr()),
+                Self::MovedSlot(slot) => Slot::free_moved(slot.as_ptr()),
                 Self::Run(run) => Table::free(run),
             }
         }

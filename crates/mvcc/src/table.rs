@@ -17,7 +17,7 @@ use std::{
 };
 
 const SHARD_BITS: u32 = 10;
-const SHARDS: usize = 1 << SHARD_BITS;
+pub(crate) const SHARDS: usize = 1 << SHARD_BITS;
 /// Bits of the hash that an entry keeps. They are spread over the run in order, so a run of up to 2^20 entries works.
 const TAG_BITS: u32 = 20;
 /// Runs are this many entries long or a multiple of it: two cache lines.
@@ -48,6 +48,14 @@ pub(crate) struct Fill {
     used: u32,
     /// Changes whenever a slot leaves the shard. No other table ever has the same value.
     generation: u64,
+}
+
+impl Fill {
+    #[inline]
+    fn invalidate_bookmarks(&mut self) {
+        let next = self.generation + 1;
+        self.generation = if next.is_multiple_of(GENERATION_BLOCK) { reserve_generations() } else { next };
+    }
 }
 
 /// Generations that a shard reserves at once.
@@ -297,8 +305,7 @@ impl Table {
             at = if at + 1 == entries.len() { 0 } else { at + 1 };
         }
         fill.live -= 1;
-        let next = fill.generation + 1;
-        fill.generation = if next.is_multiple_of(GENERATION_BLOCK) { reserve_generations() } else { next };
+        fill.invalidate_bookmarks();
         let following = if at + 1 == entries.len() { 0 } else { at + 1 };
         if entries[following].load(Ordering::Relaxed) != EMPTY {
             entries[at].store(TOMBSTONE, Ordering::Release);
@@ -321,15 +328,58 @@ impl Table {
     /// Called by the writer, with its `fill`.
     pub(crate) unsafe fn shrink_if_sparse(&self, fill: &mut [Fill], hash: u64) -> Option<OldRun> {
         let shard = place(hash).shard;
+        let units = self.run_of(shard).len() / UNIT;
+        let is_sparse = units > UNITS_KEPT && fill[shard].live as usize * 8 <= units * UNIT;
+        // SAFETY: guaranteed by the caller; the shard has a run.
+        is_sparse.then(|| unsafe { self.renew(fill, shard) })
+    }
+
+    /// Replaces a shard's run by a new one of the right size. Returns the run to free later.
+    ///
+    /// # Safety
+    /// Called by the writer, with its `fill`; the shard has a run.
+    pub(crate) unsafe fn renew(&self, fill: &mut [Fill], shard: usize) -> OldRun {
         let (fill, run) = (&mut fill[shard], self.runs[shard].load(Ordering::Relaxed));
-        let (_, units) = run_parts(run);
-        if units <= UNITS_KEPT || fill.live as usize * 8 > units * UNIT {
-            return None;
-        }
         // SAFETY: the writer alone replaces runs, and the current one is valid.
         self.runs[shard].store(unsafe { Self::grow(run, fill.live as usize) }, Ordering::Release);
         fill.used = fill.live;
-        Some(OldRun(run))
+        OldRun(run)
+    }
+
+    /// The current run of a shard; empty if there is none.
+    #[inline]
+    pub(crate) fn run_of(&self, shard: usize) -> *const [AtomicU64] {
+        let (start, units) = run_parts(self.runs[shard].load(Ordering::Relaxed));
+        ptr::slice_from_raw_parts(start, units * UNIT)
+    }
+
+    /// The slot at an entry of a shard, if that holds one. `None` past the end of the shard.
+    ///
+    /// # Safety
+    /// Called by the writer.
+    pub(crate) unsafe fn slot_at(&self, shard: usize, index: usize) -> Option<Option<NonNull<Slot>>> {
+        let run = self.run_of(shard);
+        // SAFETY: a run that is not empty is valid until the writer replaces it.
+        let entry = (index < run.len()).then(|| unsafe { (*run)[index].load(Ordering::Relaxed) })?;
+        // The address bits of an empty entry and of a tombstone are 0.
+        Some(NonNull::new(slot_of(entry)))
+    }
+
+    /// Puts `copy` in the place of the slot at an entry.
+    ///
+    /// # Safety
+    /// Called by the writer, with its `fill`; the entry holds a slot with the same path.
+    pub(crate) unsafe fn replace_at(
+        &self,
+        fill: &mut [Fill],
+        shard: usize,
+        index: usize,
+        copy: NonNull<Slot>,
+    ) {
+        // SAFETY: the shard has an entry, so it has a valid run.
+        let entry = unsafe { &(*self.run_of(shard))[index] };
+        entry.store(entry_of(copy, tag_of(entry.load(Ordering::Relaxed))), Ordering::Release);
+        fill[shard].invalidate_bookmarks();
     }
 
     /// A new run with the live entries of `run` and room for a third more.

@@ -53,6 +53,8 @@ fn compare<'a>(model: &Model, find: impl Fn(&str) -> Option<NodeRef<'a>>) {
     for node in nodes {
         let expected = children(model, node.path());
         assert_eq!(compared(node.child_nodes(), model), expected);
+        let below = |path: &&&str| path.strip_prefix(node.path()).is_some_and(|rest| !rest.is_empty());
+        assert_eq!(node.descendants().count(), model.keys().filter(below).count());
         assert_eq!(node.num_children() as usize, expected.len());
         assert_eq!(node.parent().map(|parent| parent.path()), parent(node.path()));
     }
@@ -67,6 +69,7 @@ struct Writer {
     rewrites: Vec<Zxid>,
     /// Never invalidated here: the store must recognise stale ones.
     bookmarks: BTreeMap<&'static str, Bookmark>,
+    moved_slots: usize,
 }
 
 impl Writer {
@@ -78,6 +81,7 @@ impl Writer {
             history: vec![Model::from([("/", Arc::new(root))])],
             rewrites: Vec::new(),
             bookmarks: BTreeMap::new(),
+            moved_slots: 0,
         }
     }
 
@@ -105,7 +109,7 @@ impl Writer {
         let (zxid, key, time_ms) = (self.newest(), self.store.key(path), self.random.i64(1..));
         let data = (self.random.u8(..8) > 0).then(|| vec![self.random.u8(1..); self.random.usize(..100)]);
         let id = self.random.bool().then_some(time_ms);
-        let acl = id.map(|id| Arc::new(AclList { id, entries: Arc::new([Acl::READ_ONLY]), is_public: true }));
+        let acl = id.map(|id| Arc::new(AclList::new(id, Arc::new([Acl::READ_ONLY]), true, 1)));
         if !self.at(zxid).contains_key(path) {
             let parent = parent(path).unwrap();
             if !self.at(zxid).contains_key(parent) {
@@ -169,6 +173,17 @@ impl Writer {
         });
         // Small limits interrupt the collection at every point.
         self.store.reclaim([0, 1, 3, 10, 1000][self.random.usize(..5)]);
+        if self.random.u8(..8) == 0 {
+            self.compact();
+        }
+        let with_acl = self.at(self.newest()).values().filter(|node| node.acl.is_some()).count();
+        assert_eq!(self.store.acl_bytes(), with_acl as u64, "each znode has a list of its own");
+    }
+
+    /// Moves some or all records in a part of the store, or in all of it.
+    fn compact(&mut self) {
+        let (steps, percent) = ([300, 5000][self.random.usize(..2)], self.random.u8(30..150));
+        self.store.compact(steps, |_| self.random.u8(..100) < percent, |_| self.moved_slots += 1);
     }
 
     /// Changes the root at the finished zxid, as the server changes `/zookeeper/config`.
@@ -275,6 +290,7 @@ fn run(seed: u64) {
         readers.clear();
         check_garbage(&mut writer, &mut readers);
     }
+    assert!(writer.moved_slots > 0);
     drop(writer.store);
     readers.iter_mut().for_each(|reader| reader.compare(&writer.history));
 }
@@ -336,6 +352,51 @@ fn change_at_a_readers_view_keeps_its_references_valid() {
         assert_eq!(Node::of(root), before);
         assert_eq!(writer.store.waiting(), 1);
     }
+}
+
+/// Danger: a walk does not recognise its start after that has moved, or compaction skips records or copies without a bound.
+#[test]
+fn compaction_moves_every_record_under_a_pinned_reader() {
+    let mut writer = Writer::new(1);
+    writer.transaction(|writer| PATHS.into_iter().rev().for_each(|path| writer.put(path)));
+    writer.store.settle();
+    let mut pin = writer.store.reading(true, None);
+    let top = pin.node(pin.key("/b")).unwrap();
+    let mut pass = || writer.store.compact(usize::MAX, |_| true, |_| writer.moved_slots += 1);
+    assert!(pass().is_pass_over);
+    assert_eq!(Vec::from_iter(top.descendants().map(|node| node.path())), ["/b/a", "/b/a/a"]);
+    assert_eq!(top.descendant_count(), 2);
+    assert!((0..1000).any(|_| pass().steps == 0), "originals pile up for an active reader");
+    assert!(writer.moved_slots > 100 * (PATHS.len() - 1));
+
+    pin.idle();
+    writer.store.settle();
+    assert_eq!(writer.store.waiting(), 0, "an idle pin retains no original");
+    assert!(writer.store.compact(usize::MAX, |_| true, |_| {}).is_pass_over);
+    assert!(pin.activate());
+    compare(writer.at(pin.view()), |path| pin.node(pin.key(path)));
+}
+
+#[test]
+fn each_pin_is_charged_for_what_it_retains_and_can_be_cancelled() {
+    let mut store = Znodes::new(1, None);
+    let mut pins = Vec::new();
+    for (zxid, kib) in (1..).map(Zxid).zip([10, 200, 30]) {
+        store.root_mut().rewrite_data(zxid, &vec![7; kib << 10]);
+        store.finish(zxid);
+        pins.push(store.reading(true, None));
+    }
+    let retained_kib = |store: &mut Znodes| {
+        store.settle();
+        Vec::from_iter(store.pins().map(|pin| pin.retained_bytes() >> 10))
+    };
+    assert_eq!(retained_kib(&mut store), [10, 200, 0]);
+    store.pins().next().unwrap().cancel();
+    assert_eq!(retained_kib(&mut store), [200, 0]);
+    assert!(pins[0].is_cancelled() && pins[0].root().data_bytes() == 10 << 10, "an active reader stays safe");
+    pins[0].idle();
+    assert_eq!((retained_kib(&mut store), store.waiting()), (vec![200, 0], 1));
+    assert!(!pins[0].activate());
 }
 
 #[test]

@@ -218,13 +218,24 @@ impl BackupReader {
         {
             return Err(self.damaged("a frame with a wrong checksum begins"));
         }
+        // Checksums do not prove a length: it is checked against the file before anything is allocated for it.
+        if let Some(found) = self.file.metadata().ok().map(|facts| facts.len()).filter(|found| *found < end) {
+            return Err(BackupError {
+                path: self.path.clone(),
+                fault: BackupFault::Truncated { found, expected: self.length },
+            });
+        }
         let mut packed = vec![0; bytes as usize];
         self.read_at(&mut packed, self.offset + FRAME_HEADER_BYTES as u64)?;
-        let unpacked =
-            (crc32fast::hash(&packed) == sum).then(|| snap::raw::Decoder::new().decompress_vec(&packed));
-        let Some(Ok(payload)) = unpacked else {
+        if crc32fast::hash(&packed) != sum {
             return Err(self.damaged("a frame with a wrong checksum begins"));
-        };
+        }
+        // Snappy compresses by a factor of 21 at most.
+        if !snap::raw::decompress_len(&packed).is_ok_and(|plain| plain <= 24 * packed.len()) {
+            return Err(self.damaged("a frame that claims an impossible length begins"));
+        }
+        let unpacked = snap::raw::Decoder::new().decompress_vec(&packed);
+        let payload = unpacked.map_err(|_| self.damaged("a frame that cannot be unpacked begins"))?;
         (self.offset, self.kind, self.payload, self.at) = (end, kind, payload, 0);
         Ok(())
     }

@@ -34,6 +34,11 @@ impl LogDirectory {
 
 #[doc(hidden)]
 impl<F: Flusher> TxnLog<F> {
+    #[deprecated = "has no effect: the log has 1 write in flight"]
+    pub fn allow(&mut self, _overlap: Overlap) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether the disk has no space for the next segment. Blocks for up to 2 s until that is known.
     #[deprecated = "use `reserve`, which does not block"]
     #[must_use]
@@ -48,6 +53,19 @@ impl<F: Flusher> TxnLog<F> {
             }
         }
     }
+}
+
+/// The argument of `TxnLog::allow`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Overlap {
+    pub in_flight_max: usize,
+    pub from_bytes: u64,
+}
+
+impl Overlap {
+    /// One batch at a time.
+    pub const NONE: Self = Self { in_flight_max: 1, from_bytes: 0 };
 }
 
 /// `zkfast::storage::ring::Ring`: a [`LogDevice`] with a fixed writer and 1 write in flight.

@@ -10,6 +10,9 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
+/// The folder in which a restore writes.
+pub(crate) const RESTORING: &str = "restoring";
+
 /// The two directories of one server. They may be the same.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DataDirs {
@@ -59,11 +62,27 @@ pub enum DirsError {
 
 impl DataDirs {
     /// The `version-2` directories below `dataDir` and `dataLogDir` (`dataDir` if unset).
+    ///
+    /// A key may name a `version-2` by mistake. If the data lies right there, and none below, that directory is used. Apache
+    /// would serve an empty tree beside the data.
     pub fn new(data_dir: &Path, data_log_dir: Option<&Path>) -> Self {
-        Self {
-            snapshots: data_dir.join("version-2"),
-            logs: data_log_dir.unwrap_or(data_dir).join("version-2"),
-        }
+        let data_log_dir = data_log_dir.unwrap_or(data_dir);
+        let is_inner = |dir: &Path| dir.ends_with("version-2");
+        let has =
+            |dir: &Path, zxid: fn(&str) -> Option<Zxid>| list(dir, zxid).is_ok_and(|files| !files.is_empty());
+        let has_snapshots = |dir: &Path| has(dir, snapshot_zxid) || dir.join(RESTORING).is_dir();
+        let has_data_below = |dir: &Path| {
+            let below = dir.join("version-2");
+            is_inner(dir) && (has_snapshots(&below) || has(&below, log_zxid))
+        };
+        // One decision for both, or old logs could be replayed onto a new snapshot.
+        let is_data_here = (is_inner(data_dir) && has_snapshots(data_dir)
+            || is_inner(data_log_dir) && has(data_log_dir, log_zxid))
+            && !has_data_below(data_dir)
+            && !has_data_below(data_log_dir);
+        let inner =
+            |dir: &Path| if is_data_here && is_inner(dir) { dir.to_owned() } else { dir.join("version-2") };
+        Self { snapshots: inner(data_dir), logs: inner(data_log_dir) }
     }
 
     /// Makes what is missing (if `may_create`, P4) and refuses a mix-up (P1).

@@ -1,13 +1,13 @@
-//! The real disk under the log: the write method and the number of concurrent writes. Chosen when the log is opened.
+//! The real disk under the log: the write method. Chosen when the log is opened.
 //!
-//! | device | pipeline | who writes | in flight |
-//! |---|---|---|---|
-//! | writes through, or has FUA | any | the ring, with O_DSYNC | 8 |
-//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself | 1 |
-//! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync | 1 |
+//! | device | pipeline | who writes |
+//! |---|---|---|
+//! | writes through, or has FUA | any | the ring, with O_DSYNC |
+//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself |
+//! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync |
 //!
 //! Threads perform the writes if io_uring is unavailable; under a seccomp filter io_uring is not tried. Configuration keys can
-//! force either method. The measurements are in docs/design-decisions.md, "Log writes".
+//! force either method. The measurements are in docs/internals/design-decisions.md, "Log writes".
 
 use crate::{
     disk::{Durability, EndedWrite, Flusher, LogWrite, SegmentFile, writes_through},
@@ -22,7 +22,7 @@ use std::{
     os::fd::{OwnedFd, RawFd},
     sync::Arc,
 };
-use zkfast_config::log_writes::{LogWay, WRITES_IN_FLIGHT_MAX};
+use zkfast_config::log_writes::LogWay;
 
 /// Up to so many bytes, some 80 records of 200 bytes, a pipeline with its own thread makes a write itself rather than wake a log
 /// thread. A longer one comes with many requests behind it: then there is work to do meanwhile.
@@ -37,7 +37,6 @@ pub struct LogDevice {
     refusal: Option<io::Error>,
     pub(crate) wake: Arc<OwnedFd>,
     pub(crate) durability: Durability,
-    pub(crate) in_flight_max: usize,
 }
 
 enum Engine {
@@ -70,14 +69,9 @@ fn is_filtered() -> bool {
 }
 
 /// The table above.
-fn choose(config: &LogConfig, writes_through: bool, is_filtered: bool) -> (LogWay, usize) {
-    let (way, in_flight) = match (writes_through && config.force_sync, config.writes_in_place) {
-        (true, _) => (LogWay::Ring, WRITES_IN_FLIGHT_MAX),
-        (false, true) => (LogWay::Threads, 1),
-        (false, false) => (LogWay::Ring, 1),
-    };
-    let way = if is_filtered { LogWay::Threads } else { way };
-    (config.writes.way.unwrap_or(way), config.writes.in_flight.unwrap_or(in_flight))
+fn choose(config: &LogConfig, writes_through: bool, is_filtered: bool) -> LogWay {
+    let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
+    config.writes.way.unwrap_or(if suits_ring && !is_filtered { LogWay::Ring } else { LogWay::Threads })
 }
 
 impl LogDevice {
@@ -88,15 +82,13 @@ impl LogDevice {
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         let wake = duplicate(wake)?;
         let writes_through = writes_through(&config.log_dir);
-        let (way, in_flight_max) = choose(config, writes_through, is_filtered());
+        let way = choose(config, writes_through, is_filtered());
         let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
             Some(Ok(ring)) => (Engine::Ring(ring), None),
             Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
             refused => {
-                // One more for the progress mark.
-                let threads = in_flight_max + usize::from(in_flight_max > 1);
-                let writer = Writer::start(Arc::clone(&wake), threads)
-                    .map_err(|source| LogError::Helper { source })?;
+                let writer =
+                    Writer::start(Arc::clone(&wake)).map_err(|source| LogError::Helper { source })?;
                 (Engine::Threads(writer), refused.and_then(Result::err))
             }
         };
@@ -106,7 +98,7 @@ impl LogDevice {
             // No worker of the kernel's takes part in these.
             Engine::Ring(_) | Engine::Threads(_) => Durability::Dsync,
         };
-        Ok(Self { engine, is_in_place: config.writes_in_place, refusal, wake, durability, in_flight_max })
+        Ok(Self { engine, is_in_place: config.writes_in_place, refusal, wake, durability })
     }
 
     pub fn take_due(&mut self) -> Option<DueWrite> {
@@ -133,10 +125,7 @@ impl fmt::Display for LogDevice {
             (Engine::Threads(_), None) => write!(f, "threads")?,
             (Engine::Threads(_), Some(why)) => write!(f, "threads (no io_uring: {})", why.kind())?,
         }
-        match self.in_flight_max {
-            1 => write!(f, " with 1 write in flight"),
-            most => write!(f, " with up to {most} writes in flight"),
-        }
+        write!(f, " with 1 write in flight")
     }
 }
 
@@ -196,10 +185,10 @@ mod tests {
             let config = LogConfig { writes_in_place, ..LogConfig::new("") };
             assert_eq!(choose(&config, writes_through, is_filtered), expected);
         };
-        check(true, true, false, (LogWay::Ring, 8));
-        check(true, true, true, (LogWay::Threads, 8));
-        check(false, true, false, (LogWay::Threads, 1));
-        check(false, false, false, (LogWay::Ring, 1));
-        check(false, false, true, (LogWay::Threads, 1));
+        check(true, true, false, LogWay::Ring);
+        check(true, true, true, LogWay::Threads);
+        check(false, true, false, LogWay::Threads);
+        check(false, false, false, LogWay::Ring);
+        check(false, false, true, LogWay::Threads);
     }
 }

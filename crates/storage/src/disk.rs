@@ -143,7 +143,7 @@ pub struct SegmentFile {
 /// O_DSYNC is one request to a device that writes through its cache on demand (FUA) or has none to write back. To any
 /// other the kernel has to send a flush when the write is done, and does so from a worker that is bound to the CPU of
 /// the interrupt; if that is the pipeline's and busy, the flush waits for the end of a time slice: 4 ms measured
-/// (docs/design-decisions.md, "Log writes"). There a linked fsync takes its place, which runs on whichever CPU is free.
+/// (docs/internals/design-decisions.md, "Log writes"). There a linked fsync takes its place, which runs on whichever CPU is free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
     /// `forceSync=no`: batches are not synced.

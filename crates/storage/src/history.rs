@@ -23,7 +23,7 @@ use zkfast_wire::Zxid;
 
 /// Bytes read at a time; more for a longer record. A flush of the log waits behind what the disk is busy with, so it is
 /// little, and the kernel is told not to read ahead: left to itself it asks for megabytes at once
-/// (docs/design-decisions.md, "Learners that catch up").
+/// (docs/internals/design-decisions.md, "Learners that catch up").
 const READ_BYTES: usize = 128 << 10;
 
 /// Checksum and length in front of a transaction; one byte stands after it.

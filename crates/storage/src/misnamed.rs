@@ -1,15 +1,15 @@
 //! Finds files that hold a snapshot, a log or a backup where no server reads them.
 //!
 //! Recovery takes exact names only (`data_dirs`). Beside `snapshot.0x300000007` it would start empty, and an ensemble would
-//! replicate that. So such a file stops the start. A copy of history that the directory has anyway (`log.1.bak`) does not.
+//! replicate that. So such a file stops the start. A copy of history that the directory has anyway (`log.1.bak`) does not,
+//! nor does a backup beside the server's own data.
 
 use crate::{
     backup_file,
-    data_dirs::{DataDirs, NamedFile, hex, log_zxid, snapshot_zxid},
+    data_dirs::{DataDirs, NamedFile, RESTORING, hex, log_zxid, snapshot_zxid},
     disk::PREPARED_PREFIX,
     log_scan::Finding,
     records,
-    restore::RESTORING,
     segment::{LOG_HEADER, log_name},
     snapshot_scan,
 };
@@ -70,7 +70,10 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
             fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.sort();
         found.extend(
-            paths.iter().filter(|path| path.is_file()).filter_map(|path| judge(path, &snapshots, &logs)),
+            paths
+                .iter()
+                .filter(|path| path.is_file())
+                .filter_map(|path| judge(path, &snapshots, &logs, is_empty)),
         );
         if is_empty {
             // Copied one level too high or too low.
@@ -89,7 +92,7 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
     Ok(found)
 }
 
-fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile]) -> Option<Finding> {
+fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: bool) -> Option<Finding> {
     let name = path.file_name()?.to_string_lossy();
     if log_zxid(&name).or(snapshot_zxid(&name)).is_some()
         || TEMPORARY.iter().any(|prefix| name.starts_with(prefix))
@@ -108,7 +111,17 @@ fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile]) -> Option<Fin
     };
     let message = match kind {
         FileKind::Log if is_covered("log.", logs) => return None,
+        FileKind::Log if first_zxid(path).zip(logs.last()).is_some_and(|(first, newest)| first <= newest.zxid) => return None,
         FileKind::Snapshot if is_covered("snapshot.", snapshots) => return None,
+        // A name such as `monday` does not claim to be part of this server's history.
+        FileKind::Snapshot | FileKind::Backup if !is_empty && !name.to_ascii_lowercase().starts_with("snapshot.") => {
+            log::warn!(
+                "{} is a backup or a snapshot under a name that no server reads. The server keeps its own data. Move the file \
+                 elsewhere, or give it to zkfast restore",
+                path.display()
+            );
+            return None;
+        }
         // What Apache was writing when it was killed (`AtomicFileOutputStream`).
         FileKind::Snapshot if copy_of("snapshot.").is_some() && name.ends_with(".tmp") && !snapshots.is_empty() => return None,
         FileKind::Log => format!(

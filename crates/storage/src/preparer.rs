@@ -1,7 +1,7 @@
 //! Makes segments ahead of need, gives them their names, and trims them when they are full.
 //!
 //! Lives on a helper thread, so that none of it delays a flush: `fallocate` at once, zeros ahead of use (a write into
-//! zero-written space needs no journal commit: 65 us against 99 us for 4 KiB on ext4; docs/design-decisions.md, "Log
+//! zero-written space needs no journal commit: 65 us against 99 us for 4 KiB on ext4; docs/internals/design-decisions.md, "Log
 //! writes"). A prepared file already holds its durable file header, so that once it has its name it is a valid, empty log for
 //! every reader. Zeros go out in small chunks at a quarter of the disk's time; a segment that is wanted before it is
 //! zeroed is handed over as it is: the writer does not wait for zeros, it only writes a little slower without them,
@@ -398,14 +398,13 @@ impl<D: Directory> Preparer<D> {
         Ok(file)
     }
 
-    /// Recreates a deleted segment, if there is one, with its records and its last block, which holds the progress mark.
+    /// Recreates a deleted segment, if there is one, with its records.
     fn copy_deleted(&mut self) -> io::Result<()> {
         let Some((source, bytes)) = self.to_copy.clone() else { return Ok(()) };
         let (name, end) = (prepared_name(source.sequence), source.reserved_bytes);
         let file = self.create_file(source.sequence, end)?;
-        [0..bytes, end - BLOCK_BYTES as u64..end]
-            .into_iter()
-            .try_for_each(|range| self.directory.copy(&source.file, &file, range))
+        self.directory
+            .copy(&source.file, &file, 0..bytes)
             .and_then(|()| self.directory.sync(&file))
             .inspect_err(|_| drop(self.directory.remove(&name)))?;
         log::warn!(

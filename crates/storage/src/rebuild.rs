@@ -45,7 +45,9 @@ impl Rebuild {
 
     pub fn load(mut self, config: TreeConfig) -> io::Result<Tree> {
         let mut tree = self.snapshot.load(config, self.zxid).map_err(io::Error::other)?;
+        let mut upkeep = crate::upkeep::Upkeep::default();
         while let Some((_, record)) = self.log.next_record().map_err(io::Error::other)? {
+            upkeep.note(&mut tree, record.len());
             tree.apply(&Bytes::copy_from_slice(record)).map_err(io::Error::other)?;
         }
         tree.settle_digest();

@@ -250,6 +250,7 @@ fn recover_from_newest(
     {
         (floor, history) = told;
     }
+    let mut upkeep = crate::upkeep::Upkeep::default();
     let mut replayed = replay::replay::<RecoveryError>(dirs, after, |place| {
         if place.is_behind_hole {
             // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
@@ -260,6 +261,7 @@ fn recover_from_newest(
         }
         // Copied: the tree may keep parts of a record, and must not keep the whole log mapped by them.
         let record = Bytes::copy_from_slice(place.transaction);
+        upkeep.note(&mut tree, record.len());
         match tree.apply(&record) {
             Ok(_) => Ok(()),
             Err(source) => Err(RecoveryError::Transaction {

@@ -5,7 +5,7 @@
 //! itself stays: it may be a mount point or a link.
 
 use crate::{
-    data_dirs::{DataDirs, create_aside, give_to_owner_of, sync_names},
+    data_dirs::{DataDirs, RESTORING, create_aside, give_to_owner_of, sync_names},
     epochs::{self, EpochFile},
     lock::{DirectoryLock, LOCK_NAME},
     member_lines, origin, proven,
@@ -18,9 +18,6 @@ use std::{
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Epoch, OpCode, ServerId, SessionId, Txn, TxnHeader, Zxid};
-
-/// The folder in which a restore writes.
-pub(crate) const RESTORING: &str = "restoring";
 
 /// Begins the names of the folders with what a restore has replaced.
 const REPLACED: &str = "before-restore";

@@ -22,10 +22,9 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
-use zkfast_config::log_writes::WRITES_IN_FLIGHT_MAX;
 
-/// Each batch and a progress mark, each with its fsync.
-const ENTRIES: u32 = (2 * (WRITES_IN_FLIGHT_MAX as u32 + 1)).next_power_of_two();
+/// The log needs 2 entries, a write and its fsync. Other users of the public `LogDevice` may start several writes.
+const ENTRIES: u32 = 32;
 
 /// In the user data of an fsync, beside the number of its write.
 const SYNC: u64 = 1 << 63;

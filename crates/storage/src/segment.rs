@@ -15,7 +15,7 @@
 //! - which transaction was the last in the log before this file: that tells a lost file from a zxid that no transaction
 //!   ever had.
 //!
-//! Writes that are in flight together have no space for flush marks (`txnlog/overlap`). The last 32 bytes of the file hold a
+//! Earlier releases had several writes in flight, with no space for flush marks. The last 32 bytes of such a file hold a
 //! *progress mark* for them, which records how far the file was durable when they began. It is removed when the file is
 //! trimmed.
 //!

@@ -142,10 +142,17 @@ fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: Snapshot
     Ok(bytes)
 }
 
-/// Call this after the last chunk, and before sealing it. Damaged memory must not reach a file, a backup or another server.
+/// The error of a reader that the server has cancelled.
+#[doc(hidden)]
+pub const CANCELLED: &str = "the server cancelled this read, because the znodes that changed during it took too much memory. \
+                             Try again with fewer writes or a faster connection, or raise the server's memory limit";
+
+/// Call this after the last chunk, and before sealing it. Damaged memory must not reach a file, a backup or another server, and a
+/// cancelled snapshot is incomplete.
 pub fn verify_content(snapshot: &SnapshotWriter) -> io::Result<()> {
     match snapshot.digest_agrees() {
         true => Ok(()),
+        false if snapshot.is_cancelled() => Err(io::Error::other(CANCELLED)),
         false => Err(io::Error::other("the znodes in memory do not match the running digest")),
     }
 }
@@ -265,6 +272,12 @@ impl StoredSnapshot {
     /// [`InvalidSnapshot`].
     pub fn load(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
         self.open()?.load(config, self.writing.zxid)
+    }
+
+    /// The file under its temporary name.
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
+        &self.writing.path
     }
 
     /// Maps the file, its checksum verified.
@@ -400,15 +413,21 @@ impl Export {
     /// What the system says.
     pub fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
         let mut chunk = Vec::with_capacity(EXPORT_BYTES);
-        Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(&mut chunk)?;
+        self.fill(&mut chunk).map(|()| chunk)
+    }
+
+    /// The same into an empty buffer.
+    #[doc(hidden)]
+    pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
+        Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {
-            self.sum.write(&chunk);
+            self.sum.write(chunk);
         } else if let Some(zxid) = self.zxid.take() {
             chunk.extend_from_slice(&zxid.0.to_be_bytes());
-            self.sum.write(&chunk);
+            self.sum.write(chunk);
             chunk.extend_from_slice(&seal_of(&self.sum));
         }
-        Ok(chunk)
+        Ok(())
     }
 }
 
@@ -423,19 +442,24 @@ impl SnapshotStream {
         Self { snapshot: Some(snapshot), sum: None }
     }
 
-    /// The next bytes, which may be none; `None` at the end. The stream of a damaged tree ends early, without its seal.
-    pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
-        let snapshot = self.snapshot.as_mut()?;
-        let mut chunk = if self.sum.is_none() { SNAPSHOT_HEADER.to_vec() } else { Vec::new() };
-        let has_more = snapshot.next_chunk(&mut chunk);
+    /// Puts the next bytes into an empty buffer; none at the end. Fails before the seal if the snapshot is damaged or cancelled.
+    pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
+        let Some(snapshot) = &mut self.snapshot else { return Ok(()) };
+        if self.sum.is_none() {
+            chunk.extend_from_slice(&SNAPSHOT_HEADER);
+        }
+        let mut has_more = snapshot.next_chunk(chunk);
+        while has_more && chunk.is_empty() {
+            has_more = snapshot.next_chunk(chunk);
+        }
         let sum = self.sum.get_or_insert_with(Adler32::new);
-        sum.write(&chunk);
+        sum.write(chunk);
         if !has_more {
-            verify_content(snapshot).inspect_err(|error| log::error!("Aborting a backup: {error}")).ok()?;
+            verify_content(snapshot)?;
             chunk.extend_from_slice(&seal_of(sum));
             self.snapshot = None;
         }
-        Some(chunk)
+        Ok(())
     }
 }
 

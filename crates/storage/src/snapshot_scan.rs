@@ -12,12 +12,13 @@ use crate::{
 };
 use simd_adler32::Adler32;
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fs::File,
     io::{self, BufRead, BufReader, Read},
     path::Path,
     sync::Arc,
 };
+use zkfast_tree::{TreeCounts, owned::Owner};
 use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted, Zxid, jute::Reason};
 
 /// The number of the open ACL, which is in no map.
@@ -65,6 +66,28 @@ pub fn is_whole(path: &Path) -> bool {
         Compression::Plain => SnapshotFile::open(path).is_ok(),
         packed => File::open(path).is_ok_and(|file| check(packed.unpacker(BufReader::new(file))).is_ok()),
     }
+}
+
+/// The memory that the tree of a snapshot file would take, as [`zkfast_tree::Tree::memory_bytes`] estimates it. `None` if the file
+/// cannot be read.
+pub fn tree_bytes(path: &Path) -> Option<u64> {
+    let (mut counts, mut acl_bytes, mut seen) = (TreeCounts::default(), 0, HashSet::new());
+    let scanned = scan::<InvalidSnapshot>(plain(File::open(path).ok()?).ok()?, |entry| {
+        if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry {
+            let owner = Owner::decode(stat.ephemeral_owner, true);
+            let is_owned = u64::from(owner != Owner::Nobody);
+            counts.owned += is_owned;
+            counts.ephemerals += u64::from(matches!(owner, Owner::Session(_)));
+            counts.content_bytes += (1 + is_owned) * path.len() as u64 + data.map_or(0, <[u8]>::len) as u64;
+            // The scan keeps each list until its end, so the address identifies it.
+            if !acl.is_empty() && seen.insert(acl.as_ptr()) {
+                acl_bytes += TreeCounts::acl_bytes(&acl);
+            }
+        }
+        Ok(())
+    });
+    let SnapshotFacts { sessions, znodes, .. } = scanned.ok()?;
+    Some(TreeCounts { sessions, znodes, ..counts }.memory_bytes() + acl_bytes)
 }
 
 /// Verifies the plain bytes of a snapshot.

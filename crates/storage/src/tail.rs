@@ -9,7 +9,7 @@
 //! flush lost sectors can be recognised: they still have their previous content, zeros or an older mark. A record may
 //! hold zeros of its own; how many portions of the flush do is in the mark, so a lost one makes more than that.
 //!
-//! Writes that are in flight together (`txnlog/overlap`) leave a progress mark in place of theirs. A hole before the offset that it
+//! The concurrent writes of earlier releases left a progress mark in place of theirs. A hole before the offset that it
 //! names is damage (0). After it they are checked as one flush without a mark (8): they are no longer than one, and have no
 //! sector of zeros of their own.
 //!

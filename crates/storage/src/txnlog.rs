@@ -1,8 +1,7 @@
 //! The append side of the transaction log (ARCHITECTURE.md, "Integrity").
 //!
 //! The log lives on the pipeline core. Records are appended to a buffer, and [`TxnLog::flush`] writes that buffer if no write is
-//! in flight. The records that arrive during a write form the next batch, which gives group commit without a timer. Under load
-//! several batches may be in flight ([`Overlap`]).
+//! in flight. The records that arrive during a write form the next batch, which gives group commit without a timer.
 //!
 //! Guarantees: records are reported durable in zxid order, and only when the name of their file is durable too. After the first
 //! failure every call fails. The log does not interpret transactions.
@@ -16,12 +15,12 @@ mod current;
 mod deleted;
 mod helper;
 mod open;
-mod overlap;
 mod rotation;
 mod watermarks;
 mod writer;
 
-pub use overlap::Overlap;
+#[doc(hidden)]
+pub use crate::compat::Overlap;
 pub use rotation::LogStart;
 pub use watermarks::Flushed;
 
@@ -30,16 +29,14 @@ use crate::{
     disk::{Flusher, LogWrite},
     failure::LogFailure,
     gauges::LogGauges,
-    in_flight::Cargo,
     preparer::{Answer, Request, Segment, Shared},
     segment::BLOCK_BYTES,
     window::Half,
 };
-use buffers::{LogBuffers, WriteBatch};
+use buffers::LogBuffers;
 use current::CurrentFile;
 use deleted::Replacement;
 use helper::HelperLink;
-use overlap::OverlapPolicy;
 use rotation::FileRotation;
 use std::{
     io,
@@ -74,7 +71,6 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     writer: SegmentWriter<F>,
     helper: HelperLink<F::File>,
     buffers: LogBuffers,
-    overlap: OverlapPolicy,
     current: CurrentFile<F::File>,
     rotation: FileRotation<F::File>,
     replacement: Replacement,
@@ -100,7 +96,6 @@ impl<F: Flusher> TxnLog<F> {
             writer: SegmentWriter::new(flusher),
             helper: HelperLink::new(shared, requests),
             buffers: LogBuffers::new(halves),
-            overlap: OverlapPolicy::new(),
             rotation: FileRotation::new(first.sequence, size_limit_kib),
             current: CurrentFile::new(first, 0),
             replacement: Replacement::Unneeded,
@@ -108,14 +103,6 @@ impl<F: Flusher> TxnLog<F> {
             gauges: Arc::default(),
             failed: None,
         }
-    }
-
-    /// Allows several batches in flight. Call it once, before the first record.
-    ///
-    /// # Errors
-    /// There is no memory for their buffers.
-    pub fn allow(&mut self, overlap: Overlap) -> io::Result<()> {
-        self.overlap.allow(overlap, &mut self.buffers)
     }
 
     /// Last zxid appended.
@@ -142,9 +129,7 @@ impl<F: Flusher> TxnLog<F> {
     ///
     /// A record larger than the window is taken when nothing else is pending.
     pub fn room(&self, transaction_bytes: usize) -> bool {
-        // An open write may have taken the start of the batch's first record, which still counts towards the batch's length.
-        let taken_bytes = self.current.base().saturating_sub(self.current.written()) as usize;
-        self.buffers.has_room(transaction_bytes.saturating_add(taken_bytes))
+        self.buffers.has_room(transaction_bytes)
     }
 
     /// Whether the disk had no space for the next segment, or for the write under way: refuse writes, keep serving reads. The
@@ -294,8 +279,7 @@ impl<F: Flusher> TxnLog<F> {
         }
     }
 
-    /// Starts one write of everything appended, if none is in flight; or of most of it, where writes may overlap. Cheap when there is
-    /// nothing to do.
+    /// Starts one write of everything appended, if none is in flight. Cheap when there is nothing to do.
     ///
     /// # Errors
     /// [`LogFailure`]: end the process.
@@ -308,38 +292,16 @@ impl<F: Flusher> TxnLog<F> {
         if self.buffers.pending().records == 0 || self.replacement.blocks_writes() {
             return Ok(());
         }
-        if self.overlap.may_write_open(&self.buffers, &self.current, self.writer.in_flight())
-            && !self.wants_next_segment(0)
-        {
-            return self.write_open();
-        }
         if !self.writer.is_idle() {
             return Ok(());
         }
-        let (offset, WriteBatch { records, half, length }) = self.current.advance_sealed(&mut self.buffers);
-        assert!(records.last > self.watermarks.written() && records.last <= self.appended());
-        self.overlap.set_open(false);
-        self.start(Cargo::Records(records), offset, half, length)
-    }
-
-    /// Starts a write of all blocks but the last.
-    fn write_open(&mut self) -> Result<(), LogFailure> {
-        self.overlap.set_open(true);
-        if let Some((offset, block)) = self.overlap.take_mark(&self.current, self.writer.in_flight()) {
-            self.start(Cargo::Mark, offset, block, BLOCK_BYTES)?;
-        }
-        let (offset, WriteBatch { records, half, length }) = self.current.advance_open(&mut self.buffers);
-        self.start(Cargo::Records(records), offset, half, length)
-    }
-
-    /// Starts a write to the segment in use.
-    fn start(&mut self, cargo: Cargo, offset: u64, half: Half, length: usize) -> Result<(), LogFailure> {
-        let (place, is_alone) = (offset..offset + length as u64, !self.overlap.is_open());
-        let started = self.writer.start(&self.current, &self.gauges, cargo, place, half, is_alone);
+        let (offset, batch) = self.current.advance_sealed(&mut self.buffers);
+        assert!(batch.records.last > self.watermarks.written() && batch.records.last <= self.appended());
+        let started = self.writer.start(&self.current, &self.gauges, offset, batch);
         self.latch_failure(started)
     }
 
-    /// Call when disk space may have been freed: the next flush retries the writes that failed with ENOSPC.
+    /// Call when disk space may have been freed: the next flush retries a write that failed with ENOSPC.
     pub fn retry_now(&mut self) {
         self.writer.retry_now();
     }
@@ -353,11 +315,11 @@ impl<F: Flusher> TxnLog<F> {
         if !self.is_in_flight() {
             return Ok(None);
         }
-        while !self.writer.is_idle() {
+        if !self.writer.is_idle() {
             match self.writer.flusher_mut().finished() {
-                Ok(None) => break,
+                Ok(None) => {}
                 Ok(Some((write, outcome))) => self.finish(write, outcome)?,
-                Err(failure) => return self.latch_failure(Err(failure)).map(|()| None),
+                Err(failure) => return self.latch_failure(Err(failure)),
             }
         }
         let Some(sequence) = self.watermarks.unreported_segment() else { return Ok(None) };
@@ -378,18 +340,10 @@ impl<F: Flusher> TxnLog<F> {
     fn finish(&mut self, write: LogWrite<F::File>, outcome: io::Result<usize>) -> Result<(), LogFailure> {
         let file = || self.rotation.written_file(&self.current);
         let completed = self.writer.complete(&self.gauges, write, outcome, file);
-        self.latch_failure(completed)?;
-        while let Some((written, half)) = self.writer.take_written() {
-            match written.cargo {
-                Cargo::Records(batch) => {
-                    self.buffers.recycle(half);
-                    self.watermarks.note_written(batch, &written);
-                    self.helper.shared().note_batch(batch.bytes);
-                    self.overlap.note_batch(batch.last == self.appended());
-                }
-                Cargo::Mark => self.overlap.recycle_mark(half),
-            }
-            self.writer.update_gauges(&self.gauges, self.current.written());
+        if let Some((written, half)) = self.latch_failure(completed)? {
+            self.buffers.recycle(half);
+            self.watermarks.note_written(&written);
+            self.helper.shared().note_batch(written.records.bytes);
         }
         self.trim_previous();
         Ok(())
@@ -444,7 +398,7 @@ impl<F: Flusher> TxnLog<F> {
     pub fn settle(&mut self) -> Result<(), LogFailure> {
         let (mut tries, begun) = (0, Instant::now());
         while self.is_busy() {
-            if let Some(lack) = self.writer.in_flight().lack() {
+            if let Some(lack) = self.writer.lack() {
                 if tries == SETTLING_TRIES {
                     let failure = lack.clone();
                     return self.latch_failure(Err(failure));
@@ -493,10 +447,7 @@ impl<F: Flusher> TxnLog<F> {
 
     fn stop_helper(&mut self) {
         let unused = self.current.is_empty().then_some(self.current.segment().sequence);
-        let may_trim = unused.is_none()
-            && self.failed.is_none()
-            && !self.writer.lacks_space()
-            && !self.overlap.is_open();
+        let may_trim = unused.is_none() && self.failed.is_none() && !self.writer.lacks_space();
         self.helper.stop(may_trim.then(|| self.current.trim_request()), unused);
     }
 
@@ -504,7 +455,7 @@ impl<F: Flusher> TxnLog<F> {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    fn latch_failure(&mut self, outcome: Result<(), LogFailure>) -> Result<(), LogFailure> {
+    fn latch_failure<T>(&mut self, outcome: Result<T, LogFailure>) -> Result<T, LogFailure> {
         if let Err(failure) = &outcome {
             self.failed.get_or_insert_with(|| failure.clone());
         }
@@ -514,7 +465,7 @@ impl<F: Flusher> TxnLog<F> {
 
 impl<F: Flusher> Drop for TxnLog<F> {
     fn drop(&mut self) {
-        // Without `close` the file keeps its zeros, as Apache's does. The writes in flight must be over before the file
+        // Without `close` the file keeps its zeros, as Apache's does. The write in flight must be over before the file
         // may be cut or its memory given back.
         if let Err(failure) = self.writer.flusher_mut().wait() {
             self.failed.get_or_insert(failure);

@@ -2,8 +2,7 @@
 //!
 //! Two halves, each an anonymous map aligned to a page: while the kernel reads one, records are appended to the other.
 //! So the bytes of a write never change under the device (a single ring would share its last block between the write
-//! in flight and the next batch, which checksumming block layers punish), and a batch is always one contiguous write. Each further
-//! batch that may be in flight has one more such "half".
+//! in flight and the next batch, which checksumming block layers punish), and a batch is always one contiguous write.
 //!
 //! A half is *owned* by the thread that may touch it: the log while it is being filled, the flusher while it is in flight.
 
@@ -31,8 +30,6 @@ pub struct Half {
     registered: Option<u16>,
     /// Bytes laid out so far.
     filled_bytes: usize,
-    /// Portions of zeros in the beginning of the first record, which an open write took.
-    zeros_before: usize,
 }
 
 impl Half {
@@ -47,7 +44,7 @@ impl Half {
     /// Creates a buffer that takes memory only as it is used.
     pub(crate) fn untouched(bytes: usize) -> io::Result<Self> {
         let map = MmapMut::map_anon(bytes.next_multiple_of(BLOCK_BYTES))?;
-        Ok(Self { map, registered: None, filled_bytes: 0, zeros_before: 0 })
+        Ok(Self { map, registered: None, filled_bytes: 0 })
     }
 
     /// Bytes that a batch of one record of `transaction_bytes` can need, wherever in a block it starts.
@@ -101,32 +98,8 @@ impl Half {
         self.filled_bytes = partial_bytes;
     }
 
-    /// Offset of the block that has the last byte laid out.
-    #[inline]
-    pub(crate) fn last_block(&self) -> usize {
-        self.filled_bytes.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES
-    }
-
-    /// Whether a portion between `from` and the last block is all zeros.
-    pub(crate) fn has_leading_zero_portion(&self, from: usize) -> bool {
-        self.zero_portions(from, self.last_block()) > 0
-    }
-
     fn zero_portions(&self, from: usize, until: usize) -> usize {
         portions(from, until).filter(|portion| is_zero(&self.map[portion.clone()])).count()
-    }
-
-    /// Starts with the last block of `before`, which is written without it. The first record that ends there begins at `record`.
-    pub(crate) fn begin_with_last_block(&mut self, before: &Half, record: usize) {
-        let block = &before.map[before.last_block()..before.filled_bytes];
-        self.map[..block.len()].copy_from_slice(block);
-        self.filled_bytes = block.len();
-        self.zeros_before = before.zero_portions(record, before.last_block());
-    }
-
-    /// Puts a mark into the last bytes of its memory.
-    pub(crate) fn end_with(&mut self, mark: &[u8; MARK_BYTES]) {
-        *self.map.last_chunk_mut().expect("a block at least") = *mark;
     }
 
     /// Takes over what `other`, which this half replaces, has laid out.
@@ -150,15 +123,12 @@ impl Half {
     pub fn seal(&mut self, file_offset: u64, begin: u64, previous: Zxid) -> usize {
         assert!(file_offset.is_multiple_of(BLOCK_BYTES as u64));
         let end = file_offset + self.filled_bytes as u64;
-        assert!(begin < end);
+        assert!(file_offset <= begin && begin < end);
         let mark_at = (FlushMark::offset(end) - file_offset) as usize;
         let length = mark_at + MARK_BYTES;
         assert!(length as u64 == block_ceiling(length as u64));
         self.map[self.filled_bytes..mark_at].fill(0);
-        let zeros = match begin.checked_sub(file_offset) {
-            Some(from) => self.zero_portions(from as usize, self.filled_bytes),
-            None => self.zeros_before + self.zero_portions(0, self.filled_bytes),
-        };
+        let zeros = self.zero_portions((begin - file_offset) as usize, self.filled_bytes);
         let zero_portions = u32::try_from(zeros).expect("a flush is shorter than 2 TiB");
         let mark = FlushMark { begin, end, previous, zero_portions };
         self.map[mark_at..length].copy_from_slice(&mark.encode());

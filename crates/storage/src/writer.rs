@@ -1,8 +1,8 @@
-//! Log threads: each makes one write at a time and waits for it, so that the pipeline goes on meanwhile.
+//! The log thread: it makes one write at a time and waits for it, so that the pipeline goes on meanwhile.
 //!
 //! Why not the ring: on a disk with a write-back cache a synchronous write cannot be made without blocking, so the ring hands
-//! it to a worker of the kernel's all the same, which may be bound to a busy CPU (see [`crate::disk::Durability`]). These threads
-//! run wherever there is room. Why not always: to wake a thread and be woken by it costs some 10 us of CPU, so short
+//! it to a worker of the kernel's all the same, which may be bound to a busy CPU (see [`crate::disk::Durability`]). This thread
+//! runs wherever there is room. Why not always: to wake a thread and be woken by it costs some 10 us of CPU, so short
 //! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]).
 //!
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
@@ -34,7 +34,7 @@ impl ShortWrite {
     }
 }
 
-/// The queue that passes writes between the pipeline and the log threads. The log bounds their number.
+/// The queue that passes writes between the pipeline and the log thread. The log bounds their number.
 #[derive(Debug, Default)]
 struct WorkQueue {
     asked: VecDeque<LogWrite>,
@@ -89,11 +89,11 @@ impl Shared {
     }
 }
 
-/// The pipeline's side of the threads.
+/// The pipeline's side of the thread.
 #[derive(Debug)]
 pub(crate) struct Writer {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    thread: Option<JoinHandle<()>>,
     /// A short write that has not been started yet.
     due: Option<LogWrite>,
     /// Writes that were not taken back yet.
@@ -101,8 +101,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts so many threads. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
-    pub(crate) fn start(wake: Arc<OwnedFd>, threads: usize) -> io::Result<Self> {
+    /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
+    pub(crate) fn start(wake: Arc<OwnedFd>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             queue: Mutex::default(),
             asked: Condvar::new(),
@@ -111,17 +111,14 @@ impl Writer {
             wake_wanted: AtomicBool::new(false),
             wake,
         });
-        let mut writer = Self { shared, threads: Vec::new(), due: None, in_flight: 0 };
-        for _ in 0..threads {
-            let shared = Arc::clone(&writer.shared);
-            let run = move || {
-                while let Some(write) = shared.next() {
-                    shared.make(write);
-                }
-            };
-            writer.threads.push(std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?);
-        }
-        Ok(writer)
+        let of_thread = Arc::clone(&shared);
+        let run = move || {
+            while let Some(write) = of_thread.next() {
+                of_thread.make(write);
+            }
+        };
+        let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
+        Ok(Self { shared, thread: Some(thread), due: None, in_flight: 0 })
     }
 
     /// Hands a write to a thread.
@@ -185,7 +182,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.queue().stops = true;
         self.shared.asked.notify_all();
-        for thread in self.threads.drain(..) {
+        if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
@@ -233,7 +230,7 @@ mod tests {
         let mut logs = LogDirectory::open(directory.path(), Durability::Dsync).unwrap();
         let file = logs.create("prepared-1").unwrap();
         let wake = Arc::new(rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap());
-        (directory, file, Writer::start(Arc::clone(&wake), 2).unwrap(), wake)
+        (directory, file, Writer::start(Arc::clone(&wake)).unwrap(), wake)
     }
 
     fn sleep(wake: &OwnedFd) {

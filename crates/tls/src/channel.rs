@@ -119,6 +119,10 @@ impl Channel {
         !self.early.is_empty()
     }
 
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.partial.capacity() + self.early.capacity() + self.unsent.capacity()
+    }
+
     /// Moves the saved partial record to the start of `buffer` and returns its length.
     pub(crate) fn restore(&mut self, buffer: &mut [u8]) -> usize {
         let partial = std::mem::take(&mut self.partial);

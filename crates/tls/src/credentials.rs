@@ -77,11 +77,11 @@ impl Credentials {
     /// Reads the files that `keys` name.
     ///
     /// # Errors
-    /// A wrong password, an unknown store type, a key that is missing or does not match its certificate, or an expired
-    /// certificate. The error names the file, the entry's alias and the fix.
+    /// A wrong password, an unknown store type, or a key that is missing or does not match its certificate.
+    /// The error names the file, the entry's alias and the fix.
     pub fn load(keys: &TlsKeys) -> Result<Self, ConfigError> {
         let marks = marks(keys);
-        let current = Arc::new(RwLock::new(Arc::new(read(keys)?)));
+        let current = Arc::new(RwLock::new(Arc::new(read(keys, false)?)));
         let files = Arc::new(Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() }));
         Ok(Self { keys: keys.clone(), current, files })
     }
@@ -198,7 +198,9 @@ impl Credentials {
         if marks == files.marks {
             return;
         }
-        match read(&self.keys) {
+        // A valid certificate is not given up for one that has expired or is not valid yet.
+        let has_valid = self.current.read().unwrap_or_else(PoisonError::into_inner).own.has_valid();
+        match read(&self.keys, has_valid) {
             Ok(loaded) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
                 files.marks = marks;
@@ -228,8 +230,10 @@ fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
     files.chain(&keys.revocations).map(mark).collect()
 }
 
-fn read(keys: &TlsKeys) -> Result<Loaded, ConfigError> {
+fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let prefix = keys.prefix;
+    let versions = [keys.speaks_1_3.then_some(&TLS13), keys.speaks_1_2.then_some(&TLS12)];
+    let versions: Vec<_> = versions.into_iter().flatten().collect();
     let mut provider = provider();
     if let Some(names) = &keys.cipher_suites {
         let (known, unknown) = suites::named(names);
@@ -240,29 +244,28 @@ fn read(keys: &TlsKeys) -> Result<Loaded, ConfigError> {
                 unknown.join(", ")
             );
         }
-        provider.cipher_suites = known;
+        if known.iter().any(|suite| versions.contains(&suite.version())) {
+            provider.cipher_suites = known;
+        } else {
+            log::warn!(
+                "{prefix}ciphersuites leaves no suite for the enabled versions of TLS, so all supported suites are used. Remove the \
+                 line, or add TLS_AES_256_GCM_SHA384 for TLSv1.3 and TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 for TLSv1.2."
+            );
+        }
     }
     if keys.is_quorum() {
         provider.cipher_suites = provider.cipher_suites.into_iter().map(suites::lasting).collect();
     }
     let provider = Arc::new(provider);
-    let versions: Vec<_> = [(keys.speaks_1_3, &TLS13), (keys.speaks_1_2, &TLS12)]
-        .into_iter()
-        .filter(|(speaks, _)| *speaks)
-        .collect();
-    let versions: Vec<_> = versions.into_iter().map(|(_, version)| version).collect();
     let called = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
-    let called = called.map_err(|_| {
-        ConfigError::new(
-            format!("{prefix}ciphersuites names no suite that the versions of {prefix}enabledProtocols have here"),
-            "Remove the line, or add TLS_AES_256_GCM_SHA384 for TLSv1.3 and TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 for TLSv1.2.",
-        )
+    let called = called.map_err(|error| {
+        ConfigError::new(format!("cannot set up TLS: {error}"), format!("Check {prefix}enabledProtocols."))
     })?;
     let calling =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
     let calling = calling.expect("the other side was made of the same");
     let key_store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
-    let own = Arc::new(own_keys(key_store)?);
+    let own = Arc::new(OwnKeys::new(key_store, open(key_store)?.keys, must_be_valid)?);
     let mut enabled = provider.cipher_suites.iter().filter(|suite| versions.contains(&suite.version()));
     if !enabled.any(|suite| own.fits(*suite)) {
         log::error!(
@@ -307,7 +310,7 @@ impl Loaded {
             let left = certificate.end - OffsetDateTime::now_utc();
             if left.is_negative() {
                 log::warn!(
-                    "{file}: the authority {subject} expired on {end}, so peers may refuse this server. Renew it."
+                    "{file}: the certificate {subject} expired on {end}, so peers may refuse this server. Renew it."
                 );
             } else if left.whole_days() < NOTICE_DAYS {
                 let days = left.whole_days();
@@ -330,7 +333,7 @@ pub(crate) fn trust(store: &StoreKeys, keys: &TlsKeys) -> Result<Trust, ConfigEr
 
 /// The server's own keys and certificates.
 pub(crate) fn own_keys(store: &StoreKeys) -> Result<OwnKeys, ConfigError> {
-    OwnKeys::new(store, open(store)?.keys)
+    OwnKeys::new(store, open(store)?.keys, false)
 }
 
 fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {

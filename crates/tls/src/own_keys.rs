@@ -25,7 +25,7 @@ use std::{cmp::Reverse, sync::Arc};
 use time::OffsetDateTime;
 use zkfast_config::{ConfigError, tls::StoreKeys};
 
-/// The usable keys of a store: one at least, which was valid when it was read.
+/// The usable keys of a store: one at least.
 #[derive(Debug)]
 pub(crate) struct OwnKeys(Vec<OwnKey>);
 
@@ -42,12 +42,18 @@ struct OwnKey {
 
 impl OwnKeys {
     /// Keys that cannot be used are left out with a warning, if another one can.
-    pub(crate) fn new(store: &StoreKeys, entries: Vec<KeyEntry>) -> Result<Self, ConfigError> {
+    ///
+    /// A certificate outside its dates is a reason to fail only if `must_be_valid`. It admits nobody, the clock may be wrong, and
+    /// a peer that has it in its trust store does not check its dates.
+    pub(crate) fn new(
+        store: &StoreKeys,
+        entries: Vec<KeyEntry>,
+        must_be_valid: bool,
+    ) -> Result<Self, ConfigError> {
         let now = OffsetDateTime::now_utc();
         let (mut keys, mut errors) = (Vec::new(), Vec::new());
         for entry in entries {
             match OwnKey::new(store, entry, now) {
-                // Keep a key that is not valid yet; it is used once it becomes valid.
                 Ok((key, error)) => {
                     keys.push(key);
                     errors.extend(error);
@@ -56,15 +62,32 @@ impl OwnKeys {
             }
         }
         let mut errors = errors.into_iter().map(|error| error.at(Some(&store.location), None));
-        if !keys.iter().any(|key| key.is_valid(now)) {
+        if keys.iter().any(|key| key.is_valid(now)) {
+            // A key that is not valid yet stays; it is used once it becomes valid.
+            keys.retain(|key| now <= key.end);
+        }
+        let keys = Self(keys);
+        if keys.0.is_empty() || must_be_valid && !keys.has_valid() {
             return Err(errors.next().unwrap_or_else(|| {
                 let what = format!("the store of {}.location has no private key", store.name);
                 let cure = "Put the server's key and its certificate into it; a trust store has none.";
                 ConfigError::new(what, cure).at(Some(&store.location), None)
             }));
         }
-        errors.for_each(|error| log::warn!("TLS uses another key of the store than this one: {error}"));
-        Ok(Self(keys))
+        let outcome = match keys.has_valid() {
+            true => "TLS uses another key of the store than this one",
+            false => {
+                "TLS has no valid certificate, so only peers that trust this very certificate can connect"
+            }
+        };
+        errors.for_each(|error| log::warn!("{outcome}: {error}"));
+        Ok(keys)
+    }
+
+    /// Whether one of them is within its dates now.
+    pub(crate) fn has_valid(&self) -> bool {
+        let now = OffsetDateTime::now_utc();
+        self.0.iter().any(|key| key.is_valid(now))
     }
 
     /// Of equally good keys, the first in the store.
@@ -108,7 +131,7 @@ impl OwnKeys {
 }
 
 impl OwnKey {
-    /// Returns the key and, if it is not valid yet, the reason.
+    /// Returns the key and, if it is outside its dates, the reason.
     fn new(
         store: &StoreKeys,
         entry: KeyEntry,
@@ -146,17 +169,19 @@ impl OwnKey {
             ));
         };
         let Certificate { begin, end, .. } = certificate;
-        if now > end {
-            let what = format!("the certificate {subject} ('{alias}') was valid until {}", end.date());
-            return Err(ConfigError::new(
-                what,
-                "Renew it, or remove it if it is renewed: no client accepts it.",
-            ));
-        }
-        let early = (now < begin).then(|| {
-            let what = format!("the certificate {subject} ('{alias}') is valid from {} on", begin.date());
-            ConfigError::new(what, "Check the clock of this machine: until then no client accepts it.")
-        });
+        let invalid = |dates: String, cure| {
+            ConfigError::new(format!("the certificate {subject} ('{alias}') {dates}"), cure)
+        };
+        let untimely = if now > end {
+            Some(invalid(
+                format!("was valid until {}", end.date()),
+                "Renew it, or remove it if it is renewed.",
+            ))
+        } else {
+            (now < begin).then(|| {
+                invalid(format!("is valid from {} on", begin.date()), "Check the clock of this machine.")
+            })
+        };
         let uses = certificate.uses();
         let (is_for_clients, is_for_servers) =
             uses.map_or((false, false), |uses| (uses.identifies_clients, uses.identifies_servers));
@@ -165,7 +190,7 @@ impl OwnKey {
             .filter_map(|der| Some(encode(tag::SEQUENCE, Certificate::parse(der)?.issuer)))
             .collect();
         let certified = Arc::new(CertifiedKey::new(chain, key));
-        Ok((Self { certified, begin, end, is_for_clients, is_for_servers, issuers }, early))
+        Ok((Self { certified, begin, end, is_for_clients, is_for_servers, issuers }, untimely))
     }
 
     fn is_valid(&self, now: OffsetDateTime) -> bool {

@@ -13,7 +13,7 @@ use crate::{
         der::{Elements, encode, tag},
         names::{self, Canonical},
         pkix::{Defect, Profile, Rejection},
-        x509::{Extension, bits, moment},
+        x509::{X509Extension, bits, moment},
     },
     stores::STORE_BYTES_MAX,
 };
@@ -153,7 +153,7 @@ impl RevocationList {
             let mut entry = entries.open(tag::SEQUENCE)?;
             serials.insert(unsigned(entry.content(tag::INTEGER)?).to_vec());
             let _date = entry.next()?;
-            if Extension::all(entry.open(tag::SEQUENCE).unwrap_or(none))?
+            if X509Extension::all(entry.open(tag::SEQUENCE).unwrap_or(none))?
                 .iter()
                 .any(|extension| extension.is_critical)
             {
@@ -161,7 +161,7 @@ impl RevocationList {
             }
         }
         let mut scope = Scope::default();
-        for extension in Extension::all(
+        for extension in X509Extension::all(
             fields.open(tag::CONTEXT_0).map_or(Some(none), |mut list| list.open(tag::SEQUENCE))?,
         )? {
             match extension.name {

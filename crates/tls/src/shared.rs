@@ -46,7 +46,7 @@ impl SharedStream {
         Self { socket, channel: OnceLock::new() }
     }
 
-    /// The socket, for its options only; do not read or write it directly.
+    /// The socket, for its options. Read or write it directly only if the stream is not [secure](Self::is_secure).
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }

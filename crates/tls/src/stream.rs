@@ -9,7 +9,7 @@ use crate::{
     reasons::reason,
 };
 use rustix::{
-    event::epoll::EventFlags,
+    event::{PollFd, PollFlags, Timespec, epoll::EventFlags, poll},
     io::Errno,
     net::{RecvFlags, SendFlags, recv, send},
 };
@@ -110,6 +110,21 @@ impl Stream {
     /// Whether accepted bytes still wait for space in the socket. [`Self::send`] flushes them, even if given no new bytes.
     pub fn holds_back(&self) -> bool {
         self.channel.as_ref().is_some_and(|channel| !channel.unsent.is_empty())
+    }
+
+    /// Asks the kernel whether the socket is writable. If not, it is full, and the kernel will report when that ends.
+    #[doc(hidden)]
+    pub fn poll_writable(&mut self) -> bool {
+        let mut polled = [PollFd::new(&self.socket.socket, PollFlags::OUT)];
+        let is_full = poll(&mut polled, Some(&Timespec::default())) == Ok(0);
+        self.socket.is_full = is_full;
+        !is_full
+    }
+
+    /// The memory of TLS records that are partly sent or received, bytes.
+    #[doc(hidden)]
+    pub fn buffered_bytes(&self) -> usize {
+        self.channel.as_ref().map_or(0, |channel| channel.buffered_bytes())
     }
 
     /// Reads once. With TLS `buffer` must have space for a record.

@@ -38,13 +38,13 @@ pub struct CommandLine {
 /// beside the program, in /etc/zookeeper/conf and in /etc/zkfast. Without ZOO_CFG it is $ZOOCFG, or zoo.cfg.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Verb {
-    /// Start the server in the background; its process id goes into dataDir/zookeeper_server.pid.
+    /// Start the server in the background. Its process id is written to dataDir/zookeeper_server.pid.
     Start(Arguments),
     /// Run the server in the foreground.
     StartForeground(Arguments),
-    /// Stop the server that start has started, and wait for its end.
+    /// Stop the server and wait until it has exited.
     Stop(Arguments),
-    /// stop, then start.
+    /// Stop the server and start it again.
     Restart(Arguments),
     /// Show the role of a server, or of all members: leader, follower, observer or standalone.
     #[command(args = flags_of::<StatusOptions>())]
@@ -62,7 +62,7 @@ pub enum Verb {
         /// JSON in place of text.
         json: bool,
     },
-    /// Show the settings in force, and examine this host for the server. Each finding comes with a fix.
+    /// Show the effective settings, and check this host for problems. Each finding comes with a fix.
     Check(CheckArguments),
     /// Set up, start, stop or restart all servers of an ensemble, on this machine or over ssh.
     Ensemble(crate::deploy::arguments::EnsembleArguments),
@@ -75,7 +75,7 @@ pub enum Verb {
     VersionJson,
     /// Print the command line that start would use.
     PrintCmd(Arguments),
-    /// Make certificates for the servers of a zoo.cfg and for a client, and print the lines that turn TLS on.
+    /// Create TLS certificates for the servers and a client. Prints the zoo.cfg lines that enable TLS.
     #[command(args = flags_of::<FormatOption>())]
     Secure(SecureArguments),
     /// `secure` with JSON output.
@@ -91,11 +91,13 @@ pub enum Verb {
     },
     /// Remove old snapshots and logs, as zkCleanup.sh does.
     Cleanup(CleanupArguments),
-    /// Have the leader hand over to the most up-to-date follower. Clients keep their connections.
+    /// Move leadership to the most up-to-date follower. Clients keep their connections.
     Handover(crate::admin::arguments::HandoverArguments),
     /// List, add, promote or remove members of a running ensemble, or recover one that has lost its quorum.
     Members(crate::members::arguments::MembersArguments),
-    /// Print the script with which a shell completes verbs and options.
+    /// List the sessions of a running ensemble, or close them. Needs all permissions on /.
+    Sessions(crate::admin::arguments::SessionsArguments),
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
@@ -142,7 +144,7 @@ pub struct CleanupArguments {
     #[arg(value_name = "ZOO_CFG")]
     pub config_file: Option<PathBuf>,
 
-    /// The same, or the directory of zoo.cfg.
+    /// The configuration file, or the directory that contains zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
     pub config: Option<PathBuf>,
 
@@ -178,23 +180,23 @@ pub struct SecureArguments {
     #[arg(value_name = "ZOO_CFG")]
     pub config_file: Option<PathBuf>,
 
-    /// The same, or the directory of zoo.cfg.
+    /// The configuration file, or the directory that contains zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
     pub config: Option<PathBuf>,
 
-    /// Where the files go; those that are there are kept. [default: tls, beside ZOO_CFG]
+    /// The output directory. Existing files are kept. [default: tls, beside ZOO_CFG]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 
-    /// A further name or address by which clients call the servers. May be repeated. Certificates that lack it are renewed.
+    /// An additional host name or address for the servers' certificates. May be repeated. Certificates that lack it are renewed.
     #[arg(long, value_name = "HOST")]
     pub name: Vec<String>,
 
-    /// The client's name: its file is NAME.pem, and access lists know it as x509:CN=NAME.
+    /// The client's name: its file is NAME.pem, and its identity in ACLs is x509:CN=NAME.
     #[arg(long, value_name = "NAME", default_value = "client", value_parser = client_name)]
     pub client: String,
 
-    /// How long new certificates are valid.
+    /// The validity of new certificates, in days.
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u16).range(1..=7300))]
     pub days: u16,
 }
@@ -259,7 +261,7 @@ impl CommandLine {
 /// The flags that only `status` has. They are no fields, because callers build and match [`Verb::Status`] as it is.
 #[derive(Args)]
 struct StatusOptions {
-    /// Ask every member: role, version, zxid, lag, clients, and how many more may fail.
+    /// Show each member's role, version, zxid, lag and clients, and how many more members may fail.
     #[arg(long)]
     cluster: bool,
     #[command(flatten)]
@@ -291,7 +293,9 @@ fn mistyped_verb(word: &str) -> Option<String> {
         .or_else(|| closest(word, verbs()))
         .map(|verb| format!(" Did you mean 'zkfast {verb}'?"))
         .unwrap_or_default();
-    Some(format!("zkfast: '{word}' is neither a verb nor a file.{guess} 'zkfast help' lists the verbs."))
+    Some(format!(
+        "zkfast: '{word}' is neither a command nor a file.{guess} 'zkfast help' lists the commands."
+    ))
 }
 
 /// Moves the verb in front of the shared options: `zkServer.sh --config DIR start`, `zkfast --server zoo1 members list`.
@@ -319,12 +323,12 @@ fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
 /// The words that a server is started with.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Arguments {
-    /// Cores to run: one for the write pipeline, the rest for clients. With 1, one does both.
+    /// Threads that process requests: one orders writes, and the others serve clients. With 1, one thread does both.
     /// [default: the CPUs this process may use, at most 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub cores: Option<u16>,
 
-    /// Apache ZooKeeper's configuration file. With a verb it may also be the directory of zoo.cfg.
+    /// Apache ZooKeeper's configuration file. With a command it may also be the directory of zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
     pub config: Option<PathBuf>,
 
@@ -349,8 +353,8 @@ pub struct Arguments {
     #[arg(long)]
     pub overprovisioned: bool,
 
-    /// Pin each core to a CPU; for CPUs that no other program uses. [default: if the process may use as many as it has cores, and
-    /// the machine has more]
+    /// Pin each core to a CPU. Use it only if no other program runs on those CPUs. [default: on if the process's CPU set has
+    /// exactly --cores CPUs and the machine has more]
     #[arg(long, conflicts_with = "overprovisioned")]
     pub pinned: bool,
 
@@ -389,14 +393,14 @@ pub enum FileVerb {
     /// Print or repair transaction logs.
     #[command(subcommand)]
     Log(LogVerb),
-    /// Print, compare or sum up snapshots.
+    /// Print, compare or summarize snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
     /// Check a data directory, a log, a snapshot or a backup. Exit code 1: damage; 3: warnings only.
     Verify(VerifyArguments),
     /// Write a backup from a running server or from a data directory, and keep it current.
     Backup(BackupArguments),
-    /// Make data directories from a backup or a snapshot, for one server or an ensemble.
+    /// Create data directories from a backup or a snapshot, for one server or an ensemble.
     Restore(RestoreArguments),
 }
 

@@ -35,7 +35,7 @@ pub struct ConnectionOptions {
     /// Client addresses, separated by commas. [env: ZKFAST_SERVER] [default: this machine]
     #[arg(long, value_name = "HOST:PORT", help_heading = HEADING)]
     pub(crate) server: Vec<String>,
-    /// AdminServers for backup and handover, if they cannot be found from --server. [env: ZKFAST_ADMIN_SERVER]
+    /// AdminServers for backup, handover and sessions, if they cannot be found from --server. [env: ZKFAST_ADMIN_SERVER]
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     pub(crate) admin_server: Vec<String>,
     /// Use TLS, and trust the authorities in this PEM file. [env: ZKFAST_CA]
@@ -44,7 +44,7 @@ pub struct ConnectionOptions {
     /// Use TLS with the client certificate and key in this PEM file. [env: ZKFAST_CERT]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub(crate) cert: Option<PathBuf>,
-    /// Log in with the USER:PASSWORD in this file. [env: ZKFAST_DIGEST_FILE, or the text itself in ZKFAST_LOGIN; for backup, handover and members also in ZKFAST_DIGEST]
+    /// Log in with the USER:PASSWORD in this file. [env: ZKFAST_DIGEST_FILE, or the text itself in ZKFAST_LOGIN; for backup, handover, members and sessions also in ZKFAST_DIGEST]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub(crate) digest_file: Option<PathBuf>,
     /// Java client properties, for SASL and for key stores with passwords. [env: ZKFAST_CLIENT_CONFIGURATION]
@@ -96,12 +96,17 @@ impl ConnectionOptions {
         named.unwrap_or_else(|| "127.0.0.1".to_owned())
     }
 
+    /// Whether [`Self::admin_text`] comes from `--admin-server` or its variable.
+    pub(crate) fn names_admin_servers(&self) -> bool {
+        !self.admin_server.is_empty() || self.server.is_empty() && variable("ZKFAST_ADMIN_SERVER").is_some()
+    }
+
     /// USER:PASSWORD. It is never on the command line, where other users would see it.
     pub(crate) fn digest(&self) -> Result<Option<String>, StartError> {
         self.digest_from(&["ZKFAST_LOGIN"])
     }
 
-    /// The same for `backup`, `handover` and `members`. Their own variable often names the super user, so no other command reads it.
+    /// The same for `backup`, `handover`, `members` and `sessions`. Their own variable often names the super user, so no other command reads it.
     pub(crate) fn admin_digest(&self) -> Result<Option<String>, StartError> {
         self.digest_from(&["ZKFAST_DIGEST", "ZKFAST_LOGIN"])
     }

@@ -1,4 +1,4 @@
-//! The lines of JSON in which the shell and the console export a subtree (docs/shell.md, "Export and import").
+//! The lines of JSON in which the shell and the console export a subtree (docs/reference/shell.md, "Export and import").
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};

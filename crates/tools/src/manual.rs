@@ -15,7 +15,7 @@ use zkfast_config::StartError;
 const TASKS: [(&str, &[&str]); 5] = [
     ("Set up", &["ensemble", "check", "secure"]),
     ("Run the server on this machine", &["start", "start-foreground", "stop", "restart", "print-cmd"]),
-    ("Work with running servers", &["cli", "status", "members", "handover"]),
+    ("Work with running servers", &["cli", "status", "members", "sessions", "handover"]),
     ("Back up and restore", &["backup", "restore", "verify"]),
     ("Inspect and maintain files", &["log", "snapshot", "cleanup"]),
 ];

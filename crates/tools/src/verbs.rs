@@ -75,6 +75,7 @@ pub fn run(
         }
         Verb::Handover(arguments) => crate::admin::handover::run(arguments),
         Verb::Members(arguments) => crate::members::run(arguments),
+        Verb::Sessions(arguments) => crate::admin::sessions::run(arguments),
         Verb::Completions { shell } => {
             manual::completions(CommandLine::command(), *shell).map(|()| ExitCode::SUCCESS)
         }

@@ -270,8 +270,6 @@ pub(crate) struct AclTable {
     sweep: Vec<Arc<AclList>>,
     sweep_at: usize,
     last_id: i64,
-    /// Memory of the lists.
-    bytes: u64,
     hasher: foldhash::fast::FixedState,
 }
 
@@ -287,7 +285,6 @@ impl AclTable {
             sweep: Vec::new(),
             sweep_at: 0,
             last_id: 0,
-            bytes: 0,
             hasher: foldhash::fast::FixedState::with_seed(hash_seed),
         }
     }
@@ -297,14 +294,14 @@ impl AclTable {
         self.lists.len()
     }
 
-    /// Memory of the lists, estimated.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
     /// Every list.
     pub(crate) fn all(&self) -> Vec<Arc<AclList>> {
         self.sweep.clone()
+    }
+
+    /// The shared form of a list, if the table has it.
+    pub(crate) fn find(&self, list: &[Acl<'_>]) -> Option<&Arc<AclList>> {
+        self.lists.find(self.hash(list), |held| *held.entries == *list)
     }
 
     /// The shared form of a list.
@@ -335,9 +332,8 @@ impl AclTable {
 
     fn insert(&mut self, id: i64, list: &[Acl<'_>], hash: u64) -> Arc<AclList> {
         self.last_id = self.last_id.max(id);
-        self.bytes += crate::memory::acl_bytes(list);
         let entries = list.iter().map(|entry| entry.clone().into_owned()).collect();
-        let list = Arc::new(AclList { id, entries, is_public: allowed(list, Perms::READ, &[]) });
+        let list = Arc::new(AclList::new(id, entries, allowed(list, Perms::READ, &[]), acl_bytes(list)));
         let hasher = &self.hasher;
         self.lists.insert_unique(hash, list.clone(), |held| hash_of(hasher, &held.entries));
         self.sweep.push(list.clone());
@@ -359,7 +355,6 @@ impl AclTable {
             let hash = self.hash(&list.entries);
             let found = self.lists.find_entry(hash, |held| Arc::ptr_eq(held, &list));
             found.expect("every swept list is in the table").remove();
-            self.bytes -= crate::memory::acl_bytes(&list.entries);
         }
         before - self.sweep.len()
     }
@@ -385,6 +380,13 @@ pub fn masked(entry: &Acl<'_>) -> Acl<'static> {
         entry.id.id = Cow::Owned(format!("{user}:x"));
     }
     entry
+}
+
+/// The memory of an ACL in the tree's table.
+pub(crate) fn acl_bytes(list: &[Acl<'_>]) -> u64 {
+    let entries =
+        list.iter().map(|entry| size_of::<Acl<'_>>() + 16 + entry.id.scheme.len() + entry.id.id.len());
+    96 + entries.sum::<usize>() as u64
 }
 
 #[cfg(test)]

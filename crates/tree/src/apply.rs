@@ -19,7 +19,7 @@ use bytestring::ByteString;
 use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use zkfast_wire::{
-    Acl, DecodeError, ErrorCode, SessionId, Stat, Txn, TxnHeader, Zxid,
+    Acl, DecodeError, Decoder, ErrorCode, OpCode, SessionId, Stat, Txn, TxnHeader, Zxid,
     txn::{CreateTxn, CreateTxnMode, SetDataTxn, TxnDigest},
 };
 
@@ -129,7 +129,9 @@ const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
 /// The context shared by all changes of one transaction.
 #[derive(Clone, Copy)]
 pub(crate) struct TxnContext<'a> {
-    pub(crate) record: &'a Bytes,
+    pub(crate) record: &'a [u8],
+    /// The memory that holds the record, if paths are to be shared with it.
+    pub(crate) buffer: Option<&'a Bytes>,
     pub(crate) session: SessionId,
     pub(crate) zxid: Zxid,
     pub(crate) time_ms: i64,
@@ -161,8 +163,9 @@ impl MultiAnswer {
 
 impl TxnContext<'_> {
     /// A path of the record, without a copy where it lies in the record as it is.
+    #[inline(always)]
     fn path(&self, path: &str) -> ByteString {
-        path::share(self.record, path)
+        if let Some(buffer) = self.buffer { zkfast_mvcc::share_text(buffer, path) } else { path.into() }
     }
 }
 
@@ -175,21 +178,63 @@ impl Tree {
     /// # Errors
     /// If the bytes are no transaction, or one from before the last applied. The state is unchanged then.
     pub fn apply(&mut self, record: &Bytes) -> Result<Applied, ApplyError> {
-        let (header, txn, digest) = Txn::decode_record(record)?;
+        Txn::validate_record(record)?;
+        self.apply_within(record, record)
+    }
+
+    /// The same for a [validated](Txn::validate_record) record that is a slice of `buffer`. A multi that is not valid may be applied
+    /// in part.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn apply_within(&mut self, buffer: &Bytes, record: &[u8]) -> Result<Applied, ApplyError> {
+        let (mut answer, mut changes) = (Answer::Empty, Changes::new());
+        let header = self.apply_into(buffer, record, Some(&mut answer), &mut changes)?;
+        Ok(Applied { header, answer, changes })
+    }
+
+    /// The same with the outcome written in place, as by [`apply_plan`](Self::apply_plan).
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn apply_into(
+        &mut self,
+        buffer: &Bytes,
+        record: &[u8],
+        answer: Option<&mut Answer>,
+        changes: &mut Changes,
+    ) -> Result<TxnHeader, ApplyError> {
+        let mut decoder = Decoder::new(record);
+        let header = TxnHeader::decode(&mut decoder)?;
         let zxid = header.zxid;
         // Equal is allowed: Apache gives the ErrorTxn of an undecodable request the zxid of its predecessor (C27).
         if zxid < self.last_applied || zxid > ZXID_MAX {
             return Err(ApplyError::Order { zxid, last_applied: self.last_applied });
         }
-        let context = TxnContext { record, session: header.session, zxid, time_ms: header.time_ms };
-        let mut changes = Changes::new();
-        let answer = self.apply_txn(context, &txn, &mut changes);
-        self.finish(zxid, digest);
-        Ok(Applied { header, answer, changes })
+        let context = TxnContext {
+            record,
+            buffer: Some(buffer),
+            session: header.session,
+            zxid,
+            time_ms: header.time_ms,
+        };
+        let decoder = &mut decoder;
+        match (header.kind, answer) {
+            (OpCode::Multi, answer) => self.apply_multi(context, decoder, changes, answer)?,
+            (kind, Some(answer)) => self.apply_body(
+                context,
+                kind,
+                decoder,
+                changes,
+                #[inline(always)]
+                |own| *answer = own,
+            )?,
+            (kind, None) => self.apply_body(context, kind, decoder, changes, discard)?,
+        }
+        self.finish(zxid, TxnDigest::leading(decoder.rest()));
+        Ok(header)
     }
 
     /// All changes of a transaction are made.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn finish(&mut self, zxid: Zxid, digest: Option<TxnDigest>) {
         let is_prepared_here = zxid <= self.last_prepared;
         self.last_applied = zxid;
@@ -203,8 +248,29 @@ impl Tree {
         self.znodes.finish(zxid);
     }
 
+    #[inline(always)]
     fn target<'p>(&self, path: &'p str) -> ChangedNode<'p> {
         ChangedNode { key: self.znodes.key(path), bookmark: None, crc: None }
+    }
+
+    /// Decodes and applies a body that is not a multi. The most frequent one is not made a `Txn` first, which is large.
+    #[inline(always)]
+    fn apply_body(
+        &mut self,
+        context: TxnContext<'_>,
+        kind: OpCode,
+        decoder: &mut Decoder<'_>,
+        changes: &mut Changes,
+        answer: impl FnOnce(Answer),
+    ) -> Result<(), DecodeError> {
+        match kind {
+            OpCode::SetData => match self.apply_set_data(context, &SetDataTxn::decode(decoder)?, changes) {
+                Ok(stat) => answer(Answer::Stat(stat)),
+                Err(error) => answer(Answer::Error(error)),
+            },
+            _ => answer(self.apply_txn(context, &Txn::decode_body(kind, decoder, false)?, changes)),
+        }
+        Ok(())
     }
 
     fn apply_txn(&mut self, context: TxnContext<'_>, txn: &Txn<'_>, changes: &mut Changes) -> Answer {
@@ -233,29 +299,54 @@ impl Tree {
                 self.apply_close_session(context, paths.as_deref().unwrap_or_default(), changes);
                 Answer::SessionClosed
             }
-            Txn::Multi(parts) => Answer::Multi(self.apply_multi(context, parts, changes)),
+            Txn::Multi(_) => unreachable!("a multi is decoded part by part"),
             Txn::Error(error) => Answer::Error(*error),
         }
     }
 
     /// T34: a failed multi holds ordinary parts before its first error part. They must not be applied.
+    #[inline(never)]
     fn apply_multi(
         &mut self,
         context: TxnContext<'_>,
-        parts: &[Txn<'_>],
+        decoder: &mut Decoder<'_>,
         changes: &mut Changes,
-    ) -> Vec<MultiAnswer> {
-        if parts.iter().any(|part| matches!(part, Txn::Error(_))) {
-            let code_of = |part: &Txn<'_>| match part {
-                Txn::Error(error) => *error,
-                _ => ErrorCode::OK,
-            };
-            return parts.iter().map(|part| MultiAnswer::Error(code_of(part))).collect();
+        answer: Option<&mut Answer>,
+    ) -> Result<(), DecodeError> {
+        let count = Txn::part_count(decoder)?;
+        let (mut ahead, mut has_failed) = (decoder.clone(), false);
+        for _ in 0..count {
+            has_failed |= ahead.i32("Txn.type")? == OpCode::Error.to_i32();
+            ahead.buffer("Txn.data")?;
         }
-        changes.reserve_exact(parts.len());
-        let apply =
-            |part| MultiAnswer::of(self.apply_txn(context, part, changes), matches!(part, Txn::Check { .. }));
-        parts.iter().map(apply).collect()
+        let mut parts = std::mem::replace(decoder, ahead);
+        changes.reserve_exact(if has_failed { 0 } else { count });
+        let Some(answer) = answer else {
+            for _ in 0..if has_failed { 0 } else { count } {
+                let (kind, mut body) = Txn::next_part(&mut parts)?;
+                self.apply_body(context, kind, &mut body, changes, discard)?;
+            }
+            return Ok(());
+        };
+        let mut answers = Vec::with_capacity(count);
+        for _ in 0..count {
+            let (kind, mut body) = Txn::next_part(&mut parts)?;
+            if has_failed && kind != OpCode::Error {
+                answers.push(MultiAnswer::Error(ErrorCode::OK));
+            } else {
+                let is_check = kind == OpCode::Check;
+                self.apply_body(
+                    context,
+                    kind,
+                    &mut body,
+                    changes,
+                    #[inline(always)]
+                    |own| answers.push(MultiAnswer::of(own, is_check)),
+                )?;
+            }
+        }
+        *answer = Answer::Multi(answers);
+        Ok(())
     }
 
     fn apply_create(
@@ -445,6 +536,7 @@ impl Tree {
         }
     }
 
+    #[inline(always)]
     fn apply_set_data(
         &mut self,
         context: TxnContext<'_>,
@@ -527,6 +619,15 @@ fn raised(now: Children, parent_cversion: i32, zxid: Zxid) -> Option<Children> {
     (cversion > now.cversion).then_some(Children { cversion, pzxid: zxid })
 }
 
+/// Drops an answer. A plain `drop` is a call, for which the stat would have to be computed.
+#[inline(always)]
+pub(crate) fn discard(answer: Answer) {
+    if let Answer::Stat(_) = answer {
+        std::mem::forget(answer);
+    }
+}
+
+#[inline(always)]
 fn answer_stat(outcome: Result<Stat, ErrorCode>) -> Answer {
     match outcome {
         Ok(stat) => Answer::Stat(stat),

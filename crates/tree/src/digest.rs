@@ -16,7 +16,7 @@ use crc32fast::Hasher;
 use std::{
     collections::VecDeque,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -30,8 +30,11 @@ const LOG_INTERVAL: i64 = 128;
 const LOG_MAX: usize = 1024;
 /// Bytes of a stat in a node's hash.
 const STAT_BYTES: usize = 60;
-/// Data up to this length is copied behind its path, so that one call hashes both: three short calls cost twice as much.
-const COPIED_BYTES_MAX: usize = 4096;
+/// Path, data and stat are copied together up to this length, so that one call hashes them: three short calls cost twice as much.
+const COPIED_BYTES_MAX: usize = 256;
+
+/// A new hasher detects the CPU's features, and a clone does not.
+static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::new);
 
 /// Everything below `/zookeeper` counts 0: Apache's quota statistics differ between servers.
 fn counts(path: &str) -> bool {
@@ -54,33 +57,32 @@ fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
 }
 
 /// The digest of one node.
-fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted, scratch: &mut Vec<u8>) -> u32 {
-    if !counts(path) {
-        return 0;
+#[inline(always)]
+fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
+    if counts(path) { crc_of(path, data, stat) } else { 0 }
+}
+
+#[inline(always)]
+fn crc_of(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
+    let (path, data) = (if path == path::ROOT { b"" } else { path.as_bytes() }, data.unwrap_or_default());
+    let (mut crc, content_bytes) = (HASHER.clone(), path.len() + data.len());
+    if let Some(start) = (COPIED_BYTES_MAX - STAT_BYTES).checked_sub(content_bytes) {
+        let mut bytes = [0; COPIED_BYTES_MAX];
+        bytes[COPIED_BYTES_MAX - STAT_BYTES..].copy_from_slice(&stat_bytes(stat));
+        bytes[start..][..path.len()].copy_from_slice(path);
+        bytes[start + path.len()..][..data.len()].copy_from_slice(data);
+        crc.update(&bytes[start..]);
+    } else {
+        crc.update(path);
+        crc.update(data);
+        crc.update(&stat_bytes(stat));
     }
-    let path = if path == path::ROOT { "" } else { path };
-    let data = data.unwrap_or_default();
-    if data.len() <= COPIED_BYTES_MAX {
-        scratch.clear();
-        scratch.extend_from_slice(path.as_bytes());
-        scratch.extend_from_slice(data);
-        scratch.extend_from_slice(&stat_bytes(stat));
-        return crc32fast::hash(scratch);
-    }
-    let mut crc = Hasher::new();
-    crc.update(path.as_bytes());
-    crc.update(data);
-    crc.update(&stat_bytes(stat));
     crc.finalize()
 }
 
 /// The digest of a node with a stat of zeros. Most of the work, and it does not depend on the order of writes.
 pub(crate) fn content_crc(path: &str, data: Option<&[u8]>) -> u32 {
-    let mut crc = Hasher::new();
-    crc.update(if path == path::ROOT { b"" } else { path.as_bytes() });
-    crc.update(data.unwrap_or_default());
-    crc.update(&[0; STAT_BYTES]);
-    crc.finalize()
+    crc_of(path, data, &StatPersisted::default())
 }
 
 /// Computes by which bits a node's CRC changes with its stat.
@@ -133,8 +135,8 @@ pub(crate) struct PlannedCrc {
 }
 
 /// Recomputes the digest of one node.
-pub(crate) fn node_digest(node: &NodeRef<'_>, scratch: &mut Vec<u8>) -> u64 {
-    node_crc(node.path(), node.data(), &node.persisted(), scratch).into()
+pub(crate) fn node_digest(node: &NodeRef<'_>) -> u64 {
+    node_crc(node.path(), node.data(), &node.persisted()).into()
 }
 
 /// A digest and the transaction behind which the tree had it.
@@ -178,7 +180,6 @@ pub(crate) struct Digests {
     mismatches: u64,
     last_mismatch: Option<Zxid>,
     log: VecDeque<LoggedDigest>,
-    scratch: Vec<u8>,
     stats: StatHasher,
 }
 
@@ -188,8 +189,8 @@ impl Digests {
     }
 
     /// A node as it is about to be: what it will count.
-    pub(crate) fn crc(&mut self, path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
-        if self.is_enabled { node_crc(path, data, stat, &mut self.scratch) } else { 0 }
+    pub(crate) fn crc(&self, path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
+        if self.is_enabled { node_crc(path, data, stat) } else { 0 }
     }
 
     /// The same from its [`content_crc`].
@@ -256,7 +257,7 @@ impl Digests {
         }
         let crc = match planned {
             Some(planned) if planned.before == node.crc() => planned.after,
-            _ => node_crc(node.path(), node.data(), &node.persisted(), &mut self.scratch),
+            _ => node_crc(node.path(), node.data(), &node.persisted()),
         };
         self.apply(node.crc(), crc);
         node.set_crc(crc);
@@ -346,11 +347,10 @@ impl Tree {
     /// The same by a walk over all nodes: to test the sum that is kept. An [`crate::SnapshotWriter`] computes it too.
     pub fn recounted_digest(&self) -> i64 {
         let root = self.node(path::ROOT).expect("there is always a root");
-        let mut scratch = Vec::new();
         let mut sum = 0_u64;
         let mut at = Some(root);
         while let Some(node) = at {
-            sum = sum.wrapping_add(node_digest(&node, &mut scratch));
+            sum = sum.wrapping_add(node_digest(&node));
             at = node.next_in_walk(root);
         }
         sum as i64
@@ -425,7 +425,6 @@ mod tests {
     /// P33: the shortcut for a changed stat must give what the whole hash gives, or replicas would seem to differ.
     #[test]
     fn incremental_digest_equals_full_rehash() {
-        let mut scratch = Vec::new();
         let mut stat = StatPersisted {
             czxid: Zxid(0x1_0000_0007),
             mzxid: Zxid(0x1_0000_0008),
@@ -450,14 +449,14 @@ mod tests {
                         7 => stat.aversion -= 3,
                         _ => stat.ephemeral_owner = i64::MIN + step,
                     }
-                    let crc = node_crc(path, data, &before, &mut scratch);
-                    let expected = node_crc(path, data, &stat, &mut scratch);
+                    let crc = node_crc(path, data, &before);
+                    let expected = node_crc(path, data, &stat);
                     let stats = StatHasher::default();
                     assert_eq!(crc ^ stats.between(&before, &stat), expected, "{path} step {step}");
                     assert_eq!(content_crc(path, data) ^ stats.of(&stat), expected, "{path} step {step}");
                 }
             }
         }
-        assert_eq!(node_crc("/zookeeper/quota", None, &stat, &mut scratch), 0);
+        assert_eq!(node_crc("/zookeeper/quota", None, &stat), 0);
     }
 }

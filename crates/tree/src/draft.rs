@@ -17,7 +17,9 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 use zkfast_wire::{
-    Acl, Decoder, ErrorCode, Id, OpCode, Request, not_a_write, request::CreateRequest, system_write,
+    Acl, Decoder, ErrorCode, Id, OpCode, Request, not_a_write,
+    request::{CreateRequest, SetDataRequest, next_part},
+    system_write,
 };
 
 /// Paths are copied out of a longer body. They outlive the write, and would keep all of it in memory.
@@ -247,6 +249,15 @@ impl Part {
     }
 }
 
+/// A request that is being drafted.
+struct DraftSource<'a> {
+    body: &'a Bytes,
+    decoder: Decoder<'a>,
+    identities: &'a [Id<'static>],
+    /// The memory that further parts may take.
+    bytes_left: usize,
+}
+
 /// The settings of a tree that drafting needs. The tree and its readers share one.
 #[derive(Debug)]
 pub(crate) struct Drafter {
@@ -281,32 +292,59 @@ impl Drafter {
     }
 
     /// See [`Reader::draft`](crate::Reader::draft).
+    #[inline(always)]
     pub(crate) fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
-        if !(op.is_multi_part() || op == OpCode::Multi) || !self.is_wanted.load(Ordering::Relaxed) {
-            return None;
+        let mut source = DraftSource {
+            body,
+            decoder: Decoder::new(body),
+            identities,
+            bytes_left: 2 * body.len() + EXTRA_BYTES_MAX,
+        };
+        let parts = match op {
+            _ if !self.is_wanted.load(Ordering::Relaxed) => return None,
+            OpCode::Multi => Parts::Multi(self.draft_multi(&mut source)?),
+            _ if op == OpCode::Check || !op.is_multi_part() => return None,
+            _ => self.draft_next(op, false, &mut source, Parts::One)?,
+        };
+        Some(Draft { hash_seed: self.hash_seed, parts })
+    }
+
+    #[inline(never)]
+    fn draft_multi(&self, source: &mut DraftSource<'_>) -> Option<Vec<(Part, Span)>> {
+        let mut parts =
+            Vec::with_capacity(source.body.len().min(EXTRA_BYTES_MAX) / size_of::<(Part, Span)>() + 1);
+        while let Some(op) = next_part(&mut source.decoder, OpCode::is_multi_part).ok()? {
+            self.draft_next(op, true, source, |part, span| parts.push((part, span)))?;
         }
+        Some(parts)
+    }
+
+    /// Decodes and drafts one operation, and passes it to `take`.
+    #[inline(always)]
+    fn draft_next<T>(
+        &self,
+        op: OpCode,
+        is_in_multi: bool,
+        source: &mut DraftSource<'_>,
+        take: impl FnOnce(Part, Span) -> T,
+    ) -> Option<T> {
+        let body = source.body;
         let shared = Some(body).filter(|body| body.len() <= SHARED_BODY_BYTES_MAX);
-        let mut bytes_left = 2 * body.len() + EXTRA_BYTES_MAX;
-        let mut draft = |op: OpCode, request: &Request<'_>| {
+        // The most frequent write is not made a `Request` first, which is large.
+        let (part, data) = if op == OpCode::SetData {
+            let set = SetDataRequest::decode(&mut source.decoder).ok()?;
+            let Cow::Borrowed(path) = set.path else { return None };
+            (self.part_at(path, self.set_data(&set), shared), set.data)
+        } else {
+            let request = &Request::decode(op, &mut source.decoder).ok()?;
             if differs_from_body(request) {
                 return None;
             }
-            let part = self.part(op, request, identities, shared);
-            bytes_left = bytes_left.checked_sub(part.memory_bytes())?;
-            Some((part, Span::within(body, PartData::of(request).data)))
+            let op = if is_in_multi { op_in_multi(request)? } else { op };
+            (self.part(op, request, source.identities, shared), PartData::of(request).data)
         };
-        let parts = match &Request::decode(op, &mut Decoder::new(body)).ok()? {
-            Request::Check(_) => return None,
-            Request::Multi(requests) => {
-                let mut parts = Vec::with_capacity(requests.len());
-                for request in requests {
-                    parts.push(draft(op_in_multi(request)?, request)?);
-                }
-                Parts::Multi(parts)
-            }
-            request => draft(op, request).map(|(part, data)| Parts::One(part, data))?,
-        };
-        Some(Draft { hash_seed: self.hash_seed, parts })
+        source.bytes_left = source.bytes_left.checked_sub(part.memory_bytes())?;
+        Some(take(part, Span::within(body, data)))
     }
 
     /// Drafts a request that becomes a transaction of type `op`. A path that lies in `body` is not copied.
@@ -333,20 +371,25 @@ impl Drafter {
                     None => refused(NeededSession::Any, ErrorCode::BAD_ARGUMENTS),
                 },
             ),
-            Request::SetData(set) => (
-                &set.path,
-                PartKind::SetData {
-                    version: set.version,
-                    content_crc: self.content_crc(&set.path, set.data),
-                },
-            ),
+            Request::SetData(set) => (&set.path, self.set_data(set)),
             Request::Check(check) => (&check.path, PartKind::Check { version: check.version }),
             Request::SetAcl(_) | Request::Multi(_) | system_write!() | not_a_write!() => {
                 ("", refused(NeededSession::None, ErrorCode::UNIMPLEMENTED))
             }
         };
+        self.part_at(path, kind, body)
+    }
+
+    #[inline(always)]
+    fn set_data(&self, set: &SetDataRequest<'_>) -> PartKind {
+        PartKind::SetData { version: set.version, content_crc: self.content_crc(&set.path, set.data) }
+    }
+
+    #[inline(always)]
+    fn part_at(&self, path: &str, kind: PartKind, body: Option<&Bytes>) -> Part {
         let hash = self.hasher.hash(path.as_bytes());
-        Part { path: body.map_or_else(|| path.into(), |body| path::share(body, path)), hash, kind }
+        let path = if let Some(body) = body { zkfast_mvcc::share_text(body, path) } else { path.into() };
+        Part { path, hash, kind }
     }
 
     /// The first third of T28.

@@ -22,6 +22,7 @@ mod compat;
 mod continuity;
 mod digest;
 mod draft;
+mod ephemeral_limit;
 mod memory;
 mod overlay;
 pub mod owned;
@@ -43,6 +44,10 @@ pub use compat::*;
 pub use continuity::Contradiction;
 pub use digest::{DIGEST_VERSION, DigestDifference, LoggedDigest};
 pub use draft::Draft;
+#[doc(hidden)]
+pub use ephemeral_limit::RefusedEphemerals;
+#[doc(hidden)]
+pub use memory::TreeCounts;
 pub use prepare::{Ask, Prepared};
 pub use read::Reader;
 pub use session::{ExpiryQueue, Sessions};
@@ -50,6 +55,8 @@ pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
 #[doc(hidden)]
 pub use watch::PrefixHasher;
+#[doc(hidden)]
+pub use zkfast_mvcc::{Block, Pin};
 pub use zkfast_mvcc::{GrowthListener, NodeRef};
 
 use acl::{AclRules, AclTable};
@@ -81,6 +88,9 @@ pub struct TreeConfig {
     pub local_sessions: bool,
     /// `enforceQuota`: hard limits refuse (T42); without it they are only counted against.
     pub enforces_quotas: bool,
+    /// `maxSessionEphemerals`.
+    #[doc(hidden)]
+    pub session_ephemerals_max: Option<std::num::NonZeroU32>,
     /// Bytes of the longest transaction to be made; 0 for any. Who reads the log refuses longer ones: with Apache's
     /// defaults above 2 MiB (J6).
     pub record_bytes_max: usize,
@@ -101,6 +111,7 @@ pub struct Tree {
     interest: Arc<Interest>,
     digests: Digests,
     quotas: Quotas,
+    ephemeral_changes: ephemeral_limit::EphemeralChanges,
     last_applied: Zxid,
     last_prepared: Zxid,
     /// Sum of the lengths of all paths and data (`approximate_data_size`).
@@ -166,6 +177,7 @@ impl Tree {
             config,
             digests,
             quotas: Quotas::default(),
+            ephemeral_changes: Default::default(),
             znodes,
             acls: AclTable::new(seed),
             owned: Owned::default(),
@@ -231,7 +243,7 @@ impl Tree {
 
     /// Fetches into the caches what preparing or applying writes to these paths will touch. To be called with the paths
     /// of a batch before its first request is prepared; on a tree of a million znodes it takes most of the waiting for
-    /// memory out of each (docs/design-decisions.md, "Lists, counts and watches"). Has no other effect.
+    /// memory out of each (docs/internals/design-decisions.md, "Lists, counts and watches"). Has no other effect.
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
         self.znodes.prefetch(paths);
     }

@@ -1,9 +1,11 @@
-//! How much memory the tree takes, and which requests would add to it.
+//! How much memory the tree takes, which requests would add to it, and how the writer limits the memory around it.
 //!
-//! The size is an estimate from counts that the tree keeps anyway. So it costs a write nothing, is nearly the same on every server,
-//! and falls with each delete, whatever the allocator does with the freed memory.
+//! The size is an estimate from counts that the tree keeps anyway. It depends only on the newest state: it is the same on every
+//! server, and falls with each delete, whatever readers and the allocator do.
 
-use crate::{Change, Tree};
+use crate::{Change, Reader, Tree, acl::acl_bytes, overlay::PendingZnode, path, watch::InterestBooks};
+use hashbrown::{HashMap, HashSet};
+use zkfast_mvcc::{Block, Compacted, Owner, Pin};
 use zkfast_wire::{Acl, Request, not_a_write, system_write};
 
 /// A znode besides its path and data: its slot, its version, its entry in the path table, and what the allocator rounds up.
@@ -19,11 +21,35 @@ const CLOSING_BYTES: u64 = size_of::<Change>() as u64 + 40;
 /// A session in the tables of the tree and of the pipeline.
 const SESSION_BYTES: u64 = 160;
 
-/// The memory of an ACL in the tree's table.
-pub(crate) fn acl_bytes(list: &[Acl<'_>]) -> u64 {
-    let entries =
-        list.iter().map(|entry| size_of::<Acl<'_>>() + 16 + entry.id.scheme.len() + entry.id.id.len());
-    96 + entries.sum::<usize>() as u64
+/// The counts from which the memory of a tree is estimated, apart from its ACLs.
+#[doc(hidden)]
+#[derive(Clone, Copy, Default, Debug)]
+pub struct TreeCounts {
+    pub znodes: u64,
+    /// Ephemerals, containers and TTL nodes.
+    pub owned: u64,
+    pub ephemerals: u64,
+    pub sessions: u64,
+    /// All paths and data, and the paths of the owned znodes once more.
+    pub content_bytes: u64,
+}
+
+impl TreeCounts {
+    /// The estimate, in bytes.
+    #[inline]
+    pub const fn memory_bytes(self) -> u64 {
+        // The allocator rounds sizes up by an eighth on average.
+        self.content_bytes / 8 * 9
+            + self.znodes * ZNODE_BYTES
+            + self.owned * OWNED_BYTES
+            + self.ephemerals * CLOSING_BYTES
+            + self.sessions * SESSION_BYTES
+    }
+
+    /// The memory of one distinct ACL. The open one takes none.
+    pub fn acl_bytes(list: &[Acl<'_>]) -> u64 {
+        if matches!(list, [only] if *only == Acl::OPEN) { 0 } else { acl_bytes(list) }
+    }
 }
 
 impl Tree {
@@ -31,24 +57,107 @@ impl Tree {
     /// that wait for readers are not included.
     pub fn memory_bytes(&self) -> u64 {
         let ephemerals = self.owned.ephemeral_count() as u64;
-        let owned = ephemerals + self.owned.reapable_count() as u64;
-        // The allocator rounds sizes up by an eighth on average.
-        let contents = (self.data_bytes + self.owned.path_bytes()) / 8 * 9;
-        contents
-            + self.znodes.count() as u64 * ZNODE_BYTES
-            + owned * OWNED_BYTES
-            + ephemerals * CLOSING_BYTES
-            + self.sessions.len() as u64 * SESSION_BYTES
-            + self.acls.bytes()
+        let counts = TreeCounts {
+            znodes: self.znodes.count() as u64,
+            owned: ephemerals + self.owned.reapable_count() as u64,
+            ephemerals,
+            sessions: self.sessions.len() as u64,
+            content_bytes: self.data_bytes + self.owned.path_bytes(),
+        };
+        counts.memory_bytes() + self.znodes.acl_bytes()
     }
 
-    /// Whether the request would make the applied tree larger. A create of a znode that exists does not: clients that make sure of
-    /// their parent paths must get the usual NODEEXISTS.
+    /// An optional reader that stays at the last applied transaction. Only the versions that it sees are kept for it.
+    #[doc(hidden)]
+    pub fn pinned_reader(&mut self) -> Reader {
+        let reading = self.znodes.reading(true, None);
+        reading.make_optional();
+        Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
+    }
+
+    /// The snapshots and pinned readers that are in progress, with the memory that each retains.
+    #[doc(hidden)]
+    pub fn pins(&self) -> impl Iterator<Item = Pin<'_>> {
+        self.znodes.pins()
+    }
+
+    /// Copies the records for which `is_misplaced` holds to new memory, in about `steps_max` short steps. Readers notice nothing.
+    #[doc(hidden)]
+    pub fn compact(&mut self, steps_max: usize, is_misplaced: impl FnMut(Block<'_>) -> bool) -> Compacted {
+        let done = self.znodes.compact(steps_max, is_misplaced, |node| {
+            // This copy of the path was allocated with the slot, so its page is as empty.
+            self.owned.remove(node.owner(), node.path());
+            self.owned.insert(node.owner(), node.path());
+        });
+        // A step moves up to three records.
+        self.znodes.reclaim(3 * steps_max);
+        done
+    }
+
+    /// Whether the request would make the tree larger, after the prepared transactions. A request that fails because a znode
+    /// exists or is missing does not: clients rely on the usual NODEEXISTS and NONODE.
     pub fn would_grow(&self, request: &Request<'_>) -> bool {
+        let parts = match request {
+            Request::Multi(parts) => &parts[..],
+            single => std::slice::from_ref(single),
+        };
+        self.grows_on_success(request) && !self.fails_on_existence(parts)
+    }
+
+    /// Whether one of these operations is certain to create an existing znode, or to need a missing one.
+    fn fails_on_existence(&self, parts: &[Request<'_>]) -> bool {
+        let (mut changed, mut has_sequential) = (HashMap::new(), false);
+        parts.iter().any(|part| {
+            let (path, must_exist, exists_after): (&str, _, _) = match part {
+                Request::Create(_, create) if is_sequential(create.flags) => {
+                    has_sequential = true;
+                    return false;
+                }
+                Request::Create(_, create) => (&create.path, false, true),
+                Request::Delete(delete) => (&delete.path, true, false),
+                Request::SetData(set) => (&set.path, true, true),
+                Request::SetAcl(set) => (&set.path, true, true),
+                Request::Check(check) => (&check.path, true, true),
+                Request::Multi(_) | system_write!() | not_a_write!() => return false,
+            };
+            let exists =
+                changed.insert(path, exists_after).unwrap_or_else(|| self.prepared_znode(path).is_some());
+            // An earlier sequential create may produce the missing name.
+            path::is_valid(path) && if must_exist { !exists && !has_sequential } else { exists }
+        })
+    }
+
+    /// A znode as the prepared transactions leave it.
+    fn prepared_znode(&self, path: &str) -> Option<PendingZnode> {
+        let key = self.znodes.key(path);
+        match self.overlay.get(key) {
+            Some(pending) => pending.exists.then(|| pending.clone()),
+            None => self
+                .znodes
+                .node_and_bookmark(key, None)
+                .map(|(node, bookmark)| PendingZnode::of(&node, bookmark)),
+        }
+    }
+
+    /// As [`Self::would_grow`], assuming that every operation succeeds.
+    #[doc(hidden)]
+    pub fn grows_on_success(&self, request: &Request<'_>) -> bool {
         match request {
-            Request::Multi(parts) => parts.iter().map(|part| self.growth(part)).sum::<i64>() > 0,
-            Request::Create(_, create) if !is_sequential(create.flags) => {
-                self.node(&create.path).is_none_or(|node| length(create.data) > node.data_bytes() as i64)
+            Request::Multi(parts) => {
+                // A znode that the multi deletes twice is subtracted once.
+                let mut deleted = HashSet::new();
+                let counts = |part: &&Request<'_>| match part {
+                    Request::Delete(delete) => deleted.insert(delete.path.to_string()),
+                    _ => true,
+                };
+                let parts: Vec<_> = parts.iter().filter(counts).collect();
+                let is_deleted = |path: &str| deleted.contains(path);
+                let growth = |part: &&Request<'_>| match part {
+                    // The old data has been subtracted with the delete.
+                    Request::SetData(set) if is_deleted(&set.path) => length(set.data),
+                    part => self.growth(part),
+                };
+                parts.iter().map(growth).sum::<i64>() > 0
             }
             request => self.growth(request) > 0,
         }
@@ -58,19 +167,46 @@ impl Tree {
     fn growth(&self, request: &Request<'_>) -> i64 {
         let znode = |path: &str, data_bytes: i64| ZNODE_BYTES as i64 + path.len() as i64 + data_bytes;
         match request {
-            Request::Create(_, create) => znode(&create.path, length(create.data)),
-            Request::Delete(delete) => {
-                self.node(&delete.path).map_or(0, |node| -znode(&delete.path, node.data_bytes() as i64))
+            Request::Create(_, create) => {
+                let acl = create.acl.as_deref().unwrap_or_default();
+                // Flags 0 and 2 make persistent znodes. The others are listed by their path.
+                let owned = if matches!(create.flags, 0 | 2) { 0 } else { owned_bytes(&create.path) };
+                znode(&create.path, length(create.data)) + owned + self.new_acl_bytes(acl)
             }
-            Request::SetData(set) => {
-                (length(set.data) - self.node(&set.path).map_or(0, |node| node.data_bytes() as i64)).max(0)
-            }
-            Request::SetAcl(set) => self.node(&set.path).map_or(0, |node| {
-                acl_bytes(set.acl.as_deref().unwrap_or_default()) as i64 - acl_bytes(node.acl()) as i64
+            Request::Delete(delete) => self.prepared_znode(&delete.path).map_or(0, |node| {
+                let owned = if node.owner == Owner::Nobody { 0 } else { owned_bytes(&delete.path) };
+                -znode(&delete.path, node.data_bytes as i64) - owned
+            }),
+            Request::SetData(set) => (length(set.data)
+                - self.prepared_znode(&set.path).map_or(0, |node| node.data_bytes as i64))
+            .max(0),
+            Request::SetAcl(set) => self.prepared_znode(&set.path).map_or(0, |node| {
+                let freed = match node.acl {
+                    // The count includes only applied znodes.
+                    Some(prepared) => {
+                        prepared.filter(|list| list.znode_count() == 0).map(|list| acl_bytes(&list.entries))
+                    }
+                    None => self.node(&set.path).and_then(|node| {
+                        node.acl_list()
+                            .filter(|list| list.znode_count() == 1)
+                            .map(|list| acl_bytes(&list.entries))
+                    }),
+                };
+                self.new_acl_bytes(set.acl.as_deref().unwrap_or_default()) - freed.unwrap_or(0) as i64
             }),
             Request::Check(_) | Request::Multi(_) | system_write!() | not_a_write!() => 0,
         }
     }
+
+    /// The memory that this ACL would add: none if a znode has it already.
+    fn new_acl_bytes(&self, list: &[Acl<'_>]) -> i64 {
+        let is_shared = self.acls.find(list).is_some_and(|held| held.znode_count() > 0);
+        if is_shared { 0 } else { TreeCounts::acl_bytes(list) as i64 }
+    }
+}
+
+fn owned_bytes(path: &str) -> i64 {
+    OWNED_BYTES as i64 + path.len() as i64
 }
 
 fn length(data: Option<&[u8]>) -> i64 {

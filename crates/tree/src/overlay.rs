@@ -192,8 +192,8 @@ impl Overlay {
         self.pushed += 1;
         let (place, chain) = (self.place(self.pushed), self.chain(entry.hash));
         let older = std::mem::replace(&mut self.chains[chain], self.pushed);
-        // The place is free.
-        self.ring[place].get_or_insert(Linked { entry, older });
+        // The place is free. An assignment would build the entry elsewhere first, in case the drop of the old value panics.
+        std::mem::forget(self.ring[place].replace(Linked { entry, older }));
     }
 
     #[cold]
@@ -247,6 +247,11 @@ impl Overlay {
     pub(crate) fn put_session(&mut self, session: SessionId, zxid: Zxid, alive: bool) {
         self.sessions.insert(session, (zxid, alive));
         self.session_order.push_back((zxid, session));
+    }
+
+    /// The path of each entry, oldest first.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        (self.popped + 1..=self.pushed).map(|number| &*self.at(number).entry.path)
     }
 
     /// The prepared ephemerals of a session, in path order.

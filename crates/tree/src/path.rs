@@ -2,9 +2,6 @@
 //!
 //! Pure functions over text; they know no tree.
 
-use bytes::Bytes;
-use bytestring::ByteString;
-
 /// The root, spelled as clients spell it. In files and digests it is the empty string (P22, P33).
 pub const ROOT: &str = "/";
 /// Parent of everything that the server keeps for itself.
@@ -94,14 +91,6 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
         current = last_slash(this).filter(|_| this != ROOT).map(|slash| &this[..slash.max(1)]);
         Some(this)
     })
-}
-
-/// A path that was decoded from `bytes`, without a copy where it lies in them as it is.
-pub(crate) fn share(bytes: &Bytes, path: &str) -> ByteString {
-    if !bytes.as_ptr_range().contains(&path.as_ptr()) {
-        return ByteString::from(path);
-    }
-    ByteString::try_from(bytes.slice_ref(path.as_bytes())).expect("a decoded path is UTF-8")
 }
 
 #[cfg(test)]

@@ -6,13 +6,12 @@
 
 use crate::{
     Answer, Change, ChangeKind, Changes, MultiAnswer, Tree,
-    apply::{ChangedNode, TxnContext},
+    apply::{ChangedNode, TxnContext, discard},
     digest::{DIGEST_VERSION, PlannedCrc},
     overlay::{Entry, PendingZnode, PlannedAction},
     owned::Owner,
     znodes::{Children, Key, NewNode},
 };
-use bytes::Bytes;
 use zkfast_wire::{OpCode, TxnHeader, Zxid, txn::TxnDigest};
 
 /// The znode of the entry this far ahead is fetched into the caches; at half the distance, its newest version.
@@ -35,21 +34,27 @@ impl Tree {
     #[inline(always)]
     pub fn apply_plan(
         &mut self,
-        record: &Bytes,
+        record: &[u8],
         answer: Option<&mut Answer>,
         changes: &mut Changes,
     ) -> TxnHeader {
         let header = TxnHeader::leading(record).expect("a prepared record");
-        let context =
-            TxnContext { record, session: header.session, zxid: header.zxid, time_ms: header.time_ms };
-        let give = |own| {
-            if let Some(answer) = answer {
-                *answer = own;
-            }
+        let context = TxnContext {
+            record,
+            buffer: None,
+            session: header.session,
+            zxid: header.zxid,
+            time_ms: header.time_ms,
         };
-        match header.kind {
-            OpCode::Multi => give(self.apply_planned_multi(context, changes)),
-            _ => self.apply_planned(context, changes, give),
+        match (header.kind, answer) {
+            (OpCode::Multi, answer) => self.apply_planned_multi(context, changes, answer),
+            (_, Some(answer)) => self.apply_planned(
+                context,
+                changes,
+                #[inline(always)]
+                |own| *answer = own,
+            ),
+            (_, None) => self.apply_unanswered(context, changes),
         }
         // Where digests are off these bytes are something else, and are not looked at.
         let digest = record.last_chunk().map(|bytes| i64::from_be_bytes(*bytes));
@@ -58,17 +63,35 @@ impl Tree {
     }
 
     #[inline(never)]
-    fn apply_planned_multi(&mut self, context: TxnContext<'_>, changes: &mut Changes) -> Answer {
+    fn apply_planned_multi(
+        &mut self,
+        context: TxnContext<'_>,
+        changes: &mut Changes,
+        answer: Option<&mut Answer>,
+    ) {
         let count = context.record[TxnHeader::ENCODED_BYTES..].first_chunk().expect("a multi has a count");
         let count = u32::from_be_bytes(*count) as usize;
         changes.reserve_exact(count);
+        let Some(answer) = answer else {
+            return (0..count).for_each(|_| self.apply_unanswered(context, changes));
+        };
         let mut answers = Vec::with_capacity(count);
         for _ in 0..count {
             let is_check =
                 self.overlay.oldest().is_some_and(|next| matches!(next.action, PlannedAction::Check));
-            self.apply_planned(context, changes, |answer| answers.push(MultiAnswer::of(answer, is_check)));
+            self.apply_planned(
+                context,
+                changes,
+                #[inline(always)]
+                |answer| answers.push(MultiAnswer::of(answer, is_check)),
+            );
         }
-        Answer::Multi(answers)
+        *answer = Answer::Multi(answers);
+    }
+
+    #[inline(always)]
+    fn apply_unanswered(&mut self, context: TxnContext<'_>, changes: &mut Changes) {
+        self.apply_planned(context, changes, discard);
     }
 
     /// Applies one operation. Entries are taken apart at once, which spares copying them.

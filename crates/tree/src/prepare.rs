@@ -4,6 +4,7 @@
 //! decides which error wins, so each function follows its row (T28-T30) line by line. Every call writes exactly
 //! one record; a refused request becomes an ErrorTxn with the same zxid (T27).
 
+mod keeper;
 mod parts;
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
     quota::Difference,
     znodes::{Bookmark, Key, NodeRef, Znodes},
 };
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use parts::Preparation;
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, StatPersisted, TxnHeader, Zxid, jute,
@@ -179,6 +180,13 @@ impl Tree {
         })
     }
 
+    /// As [`Reader::draft`](crate::Reader::draft), for a write that comes from another server.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
+        self.drafter.draft(op, body, identities)
+    }
+
     /// Whether the draft was made by a reader of this tree, or of one that hashes paths alike.
     pub fn accepts(&self, draft: &Draft) -> bool {
         draft.hash_seed == self.config.hash_seed
@@ -277,6 +285,7 @@ impl Tree {
         self.drafter.set_wanted(false);
         self.digests.forget_prepared();
         self.quotas.clear_prepared();
+        self.ephemeral_changes.forget_through(self.last_prepared);
         self.last_prepared = self.last_applied;
     }
 

@@ -206,7 +206,8 @@ impl Quotas {
     }
 
     fn take_back(&mut self, path: &str, difference: Difference) {
-        let Some(now) = self.in_flight.get_mut(path) else { return };
+        // A missing entry is a sum of 0, which prepared changes may also add up to.
+        let now = self.in_flight.entry(path.into()).or_default();
         now.count -= difference.count;
         now.bytes -= difference.bytes;
         if *now == Difference::default() {

@@ -60,6 +60,12 @@ impl Reader {
         self.reading.activate()
     }
 
+    /// Whether the writer has cancelled this [pinned reader](crate::Tree::pinned_reader). It should stop and be dropped.
+    #[doc(hidden)]
+    pub fn is_cancelled(&self) -> bool {
+        self.reading.is_cancelled()
+    }
+
     /// The node at this view. Any text may be asked for; what is not a valid path has no node (T1), but for the empty
     /// one, which is the root's key in Java's map and finds it.
     #[inline]

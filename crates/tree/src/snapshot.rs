@@ -11,7 +11,7 @@ use crate::{
     znodes::{NodeRef, ZnodeReader},
 };
 use bytes::BufMut;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use std::{
     borrow::Cow,
     sync::{
@@ -53,16 +53,18 @@ enum Stage {
         lists: Vec<Arc<AclList>>,
         written: usize,
     },
-    /// Looking for the lists in use; the path of the next node, and the map so far with its length.
+    /// Two walks over the nodes, now at the path `at`. The first puts the lists in use into `unwritten`, because their number
+    /// precedes them. The second writes them.
     Collecting {
         at: String,
-        known: HashMap<i64, ()>,
-        encoded: Vec<u8>,
+        unwritten: HashSet<i64>,
+        is_counted: bool,
     },
     Nodes {
         at: String,
     },
     Done,
+    Cancelled,
 }
 
 impl SnapshotWriter {
@@ -86,25 +88,43 @@ impl SnapshotWriter {
     /// Whether the digest counted here is the one that the writer kept: false once the last chunk is written and they
     /// differ, which says that one of them is wrong.
     pub fn digest_agrees(&self) -> bool {
-        self.digest().zip(self.kept_digest).is_none_or(|(counted, kept)| counted == kept)
+        !self.is_cancelled()
+            && self.digest().zip(self.kept_digest).is_none_or(|(counted, kept)| counted == kept)
+    }
+
+    /// Declares that the server can do without this snapshot, so it is cancelled instead of slowing writes.
+    #[doc(hidden)]
+    pub fn make_optional(&self) {
+        self.reading.make_optional();
+    }
+
+    /// Whether the chunks have ended early, because the writer has cancelled the snapshot: see [`Tree::pins`].
+    #[doc(hidden)]
+    pub fn is_cancelled(&self) -> bool {
+        matches!(self.stage, Stage::Cancelled)
     }
 
     /// `digestVersion` of [`digest`](Self::digest) (P25).
     pub const DIGEST_VERSION: i32 = digest::DIGEST_VERSION;
 
     /// Appends the next part of the snapshot to `out`, some 256 kB and a node; may also append nothing. True while there
-    /// is more to come.
+    /// is more to come. False also when the snapshot [is cancelled](Self::is_cancelled).
     ///
     /// Between two calls the snapshot holds nothing but its view: the writer frees whatever that does not need, however long
     /// the bytes take to wherever they go.
     pub fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
-        assert!(self.reading.activate(), "a snapshot's view is never revoked");
+        if self.reading.is_cancelled() || !self.reading.activate() {
+            if !matches!(self.stage, Stage::Done) {
+                self.stage = Stage::Cancelled;
+            }
+            return false;
+        }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Sessions { sessions, written, lists } => put_sessions(sessions, written, lists, out),
             Stage::Lists { lists, written } => put_lists(lists, written, out),
-            Stage::Collecting { at, known, encoded } => self.collect(&at, known, encoded, out),
+            Stage::Collecting { at, unwritten, is_counted } => self.collect(&at, unwritten, is_counted, out),
             Stage::Nodes { at } => self.put_nodes(&at, out),
-            Stage::Done => Stage::Done,
+            over @ (Stage::Done | Stage::Cancelled) => over,
         };
         self.reading.idle();
         !matches!(self.stage, Stage::Done)
@@ -116,43 +136,39 @@ impl SnapshotWriter {
             .expect("a node at the image's zxid stays while it is written")
     }
 
-    fn collect(
-        &self,
-        at: &str,
-        mut known: HashMap<i64, ()>,
-        mut encoded: Vec<u8>,
-        out: &mut Vec<u8>,
-    ) -> Stage {
-        let root = self.reading.root();
+    fn collect(&self, at: &str, mut unwritten: HashSet<i64>, is_counted: bool, out: &mut Vec<u8>) -> Stage {
+        let (root, end) = (self.reading.root(), out.len() + CHUNK_BYTES);
         let mut node = self.node(at);
         for _ in 0..CHUNK_NODES {
-            if let Some(list) = node.acl_list()
-                && known.insert(list.id, ()).is_none()
-            {
-                put_list(list, &mut encoded);
+            match node.acl_list() {
+                Some(list) if !is_counted => _ = unwritten.insert(list.id),
+                Some(list) if unwritten.remove(&list.id) => put_list(list, out),
+                Some(_) | None => {}
             }
-            match node.next_in_walk(root) {
-                Some(next) => node = next,
+            node = match node.next_in_walk(root) {
+                Some(next) => next,
+                None if is_counted => return Stage::Nodes { at: path::ROOT.to_owned() },
                 None => {
-                    jute::put_count(out, known.len());
-                    out.extend_from_slice(&encoded);
-                    return Stage::Nodes { at: path::ROOT.to_owned() };
+                    jute::put_count(out, unwritten.len());
+                    return Stage::Collecting { at: path::ROOT.to_owned(), unwritten, is_counted: true };
                 }
+            };
+            if out.len() >= end {
+                break;
             }
         }
-        Stage::Collecting { at: node.path().to_owned(), known, encoded }
+        Stage::Collecting { at: node.path().to_owned(), unwritten, is_counted }
     }
 
     fn put_nodes(&mut self, at: &str, out: &mut Vec<u8>) -> Stage {
         let end = out.len() + CHUNK_BYTES;
         let (mut count, mut sum) = (0, 0_u64);
-        let mut scratch = Vec::new();
         let root = self.reading.root();
         let mut node = self.node(at);
         let stage = loop {
             put_node(&node, out);
             count += 1;
-            sum = sum.wrapping_add(node_digest(&node, &mut scratch));
+            sum = sum.wrapping_add(node_digest(&node));
             match node.next_in_walk(root) {
                 Some(next) => node = next,
                 None => {
@@ -192,7 +208,7 @@ fn put_sessions(
     match lists {
         _ if written < sessions.len() => Stage::Sessions { sessions, written, lists },
         Some(lists) => Stage::Lists { lists, written: 0 },
-        None => Stage::Collecting { at: path::ROOT.to_owned(), known: HashMap::new(), encoded: Vec::new() },
+        None => Stage::Collecting { at: path::ROOT.to_owned(), unwritten: HashSet::new(), is_counted: false },
     }
 }
 

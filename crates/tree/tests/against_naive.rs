@@ -1,6 +1,7 @@
 //! The real tree against the naive one, over random streams of every operation: answers, events, the whole tree at
 //! several views, snapshots with replays from any earlier transaction.
 
+mod keeper;
 mod naive;
 
 use bytes::{Bytes, BytesMut};

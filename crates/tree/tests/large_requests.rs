@@ -41,7 +41,7 @@ impl Server {
             return self.tree.apply(&record.into()).unwrap().answer;
         }
         let mut answer = Answer::Empty;
-        self.tree.apply_plan(&record.into(), Some(&mut answer), &mut Changes::new());
+        self.tree.apply_plan(&record, Some(&mut answer), &mut Changes::new());
         answer
     }
 

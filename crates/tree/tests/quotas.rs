@@ -142,6 +142,24 @@ fn a_quota_counts_from_its_creation_to_its_end() {
     assert_eq!(server.stats("/a"), "count=2,bytes=6", "switched off");
 }
 
+/// Danger: prepared changes that add up to 0 are forgotten, so that a hard limit is wrong from then on.
+#[test]
+fn hard_limit_stays_exact_after_a_pipelined_multi_fails() {
+    let mut server = Server::new();
+    server.run(&create("/q", 0, 0));
+    server.quota("/q", "count=-1,bytes=-1=;countHardLimit=10");
+    let failing = Request::Multi(vec![delete("/q/a"), create("/q/a", 0, 0), delete("/q/missing")]);
+    for record in
+        [create("/q/a", 0, 0), failing, create("/q/b", 0, 0)].map(|request| server.prepare(&request))
+    {
+        server.tree.apply(&record).unwrap();
+    }
+    for _ in 0..20 {
+        server.run(&create("/q/n", 0, 2));
+    }
+    assert_eq!(server.stats("/q"), "count=10,bytes=0");
+}
+
 /// T42, T30, E33: hard limits refuse, soft ones tell, and requests that are under way count.
 #[test]
 fn hard_limits_reject_and_soft_limits_warn() {

@@ -11,7 +11,11 @@
 //! resolve yet is no error here.
 
 use crate::ids::ServerId;
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+};
 
 /// Begins each line of a configuration in a comment.
 const NEXT: &str = "#next ";
@@ -25,6 +29,19 @@ pub struct PeerAddress {
     pub quorum_port: u16,
     /// Port of the election connections.
     pub election_port: u16,
+}
+
+impl PeerAddress {
+    /// The host in one spelling, so that hosts can be compared without a lookup: lower case, an IP address in its shortest form,
+    /// and `localhost` as 127.0.0.1, to which Java resolves it.
+    #[doc(hidden)]
+    pub fn canonical_host(&self) -> String {
+        match self.host.parse::<IpAddr>() {
+            Ok(address) => address.to_canonical().to_string(),
+            Err(_) if self.host.eq_ignore_ascii_case("localhost") => Ipv4Addr::LOCALHOST.to_string(),
+            Err(_) => self.host.to_ascii_lowercase(),
+        }
+    }
 }
 
 /// A host as written, and a port.
@@ -104,22 +121,23 @@ impl Ensemble {
         let id = || parse_id(number);
         match kind {
             "server" => {
-                let member = Member::parse(id()?, value)?;
+                let member = Member::parse(id()?, split_secure_port(value).0)?;
                 let place = self.members.partition_point(|other| other.id < member.id);
                 if self.members.get(place).is_some_and(|other| other.id == member.id) {
                     return Err("this server is listed twice".to_owned());
                 }
                 self.members.insert(place, member);
             }
-            "group" => {
+            // Apache looks only at the start of these keys, so `groups.1` counts too.
+            _ if kind.starts_with("group") => {
                 let group = id()?.0;
-                for text in value.split(':') {
+                for text in split(value, ':') {
                     if self.groups.insert(parse_id(text)?, group).is_some() {
                         return Err(format!("server {text} is in several groups"));
                     }
                 }
             }
-            "weight" => {
+            _ if kind.starts_with("weight") => {
                 let weight = value
                     .trim()
                     .parse()
@@ -165,30 +183,27 @@ impl Member {
     /// # Errors
     /// What is wrong with it, in words.
     pub fn parse(id: ServerId, text: &str) -> Result<Self, String> {
-        let mut parts = text.split(';');
+        let mut parts = split(text, ';').into_iter();
         let servers = parts.next().unwrap_or_default();
         let client = match (parts.next().map(str::trim), parts.next()) {
             (None | Some(""), None) => None,
             (Some(client), None) => match colon_parts(client)?.as_slice() {
                 [port] => Some(HostPort { host: "0.0.0.0".to_owned(), port: parse_port(port)? }),
-                [host, port] => Some(HostPort { host: (*host).to_owned(), port: parse_port(port)? }),
+                [host, port] => Some(HostPort { host: host_or_loopback(host), port: parse_port(port)? }),
                 _ => return Err(format!("the client part '{client}' is not <port> or <host>:<port>")),
             },
             (_, Some(_)) => return Err("more than one ';'".to_owned()),
         };
         let mut addresses = Vec::new();
         let mut observer = None;
-        for server in servers.split('|') {
+        for server in split(servers, '|') {
             let parts = colon_parts(server.trim())?;
             let (host, quorum, election) = match parts.as_slice() {
                 [host, quorum, election] | [host, quorum, election, _] => (*host, *quorum, *election),
                 _ => return Err("host, quorum port and election port are needed".to_owned()),
             };
-            if host.is_empty() {
-                return Err("the host before the ports is empty".to_owned());
-            }
             let address = PeerAddress {
-                host: host.to_owned(),
+                host: host_or_loopback(host),
                 quorum_port: parse_port(quorum)?,
                 election_port: parse_port(election)?,
             };
@@ -207,8 +222,31 @@ impl Member {
                 }
             }
         }
+        if addresses.is_empty() {
+            return Err("host, quorum port and election port are needed".to_owned());
+        }
         Ok(Self { id, addresses, observer: observer.unwrap_or(false), client })
     }
+}
+
+/// Splits a server line before its third part, `;[host:]secureClientPort`, which Apache has since 3.10 and zkfast does not use.
+#[doc(hidden)]
+pub fn split_secure_port(value: &str) -> (&str, Option<&str>) {
+    let Some((at, _)) = value.match_indices(';').nth(1) else { return (value, None) };
+    (&value[..at], Some(value[at..].trim_matches(';')).filter(|rest| !rest.is_empty()))
+}
+
+/// Splits as Java's `String.split` does: separators at the end are dropped.
+fn split(text: &str, separator: char) -> Vec<&str> {
+    match text.trim_end_matches(separator) {
+        "" if !text.is_empty() => Vec::new(),
+        rest => rest.split(separator).collect(),
+    }
+}
+
+/// Java takes an empty host for the loopback address.
+fn host_or_loopback(host: &str) -> String {
+    if host.is_empty() { "localhost" } else { host }.to_owned()
 }
 
 fn parse_id(text: &str) -> Result<ServerId, String> {
@@ -222,11 +260,11 @@ fn parse_port(text: &str) -> Result<u16, String> {
 /// Splits at colons, a leading `[...]` being one part (`ConfigUtils.getHostAndPort`).
 fn colon_parts(text: &str) -> Result<Vec<&str>, String> {
     let Some(inner) = text.strip_prefix('[') else {
-        return Ok(text.split(':').collect());
+        return Ok(split(text, ':'));
     };
     let (host, rest) = inner.split_once(']').ok_or_else(|| format!("'{text}' has '[' without ']'"))?;
     let rest = rest.strip_prefix(':').ok_or_else(|| format!("'{text}' has no port after ']'"))?;
-    Ok(std::iter::once(host).chain(rest.split(':')).collect())
+    Ok(std::iter::once(host).chain(split(rest, ':')).collect())
 }
 
 /// An IPv6 host in its brackets, any other as it is.
@@ -300,6 +338,9 @@ mod tests {
         check("zoo1:2888:3888:PARTICIPANT;2181", "zoo1:2888:3888:participant;0.0.0.0:2181");
         check("10.0.0.1:2888:3888;10.0.0.2:2181", "10.0.0.1:2888:3888:participant;10.0.0.2:2181");
         check("[::1]:2888:3888;[fe80::1]:2181", "[::1]:2888:3888:participant;[fe80::1]:2181");
+        check("zoo1:2888:3888;2181;", "zoo1:2888:3888:participant;0.0.0.0:2181");
+        check("zoo1:2888:3888:;2181", "zoo1:2888:3888:participant;0.0.0.0:2181");
+        check(":2888:3888|;:2181:", "localhost:2888:3888:participant;localhost:2181");
         check("b:1:2|a:3:4:observer", "a:3:4|b:1:2:observer");
     }
 
@@ -310,7 +351,7 @@ mod tests {
             assert!(error.contains(word), "{text}: {error}");
         };
         check("zoo1:2888", "needed");
-        check(":2888:3888", "is empty");
+        check("|;2181", "needed");
         check("zoo1:2888:x", "'x' is not a port");
         check("zoo1:2888:70000", "'70000' is not a port");
         check("zoo1:2888:2888", "must be different");

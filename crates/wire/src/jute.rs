@@ -4,6 +4,7 @@
 //! Decoding is a cursor over borrowed bytes. A length is compared with the remaining input before any
 //! allocation, so a claimed count of two billion costs nothing.
 
+use ascii::AsciiStr;
 use bytes::BufMut;
 use std::borrow::Cow;
 
@@ -44,44 +45,34 @@ pub enum Reason {
 /// A cursor over jute bytes.
 #[derive(Clone, Debug)]
 pub struct Decoder<'a> {
-    bytes: &'a [u8],
-    offset: usize,
+    rest: &'a [u8],
+    total_bytes: usize,
 }
 
 impl<'a> Decoder<'a> {
     /// Starts at the first byte of `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, offset: 0 }
+        Self { rest: bytes, total_bytes: bytes.len() }
     }
 
     /// Bytes consumed so far.
     pub const fn offset(&self) -> usize {
-        self.offset
+        self.total_bytes - self.rest.len()
     }
 
     /// Bytes not yet consumed.
     pub const fn remaining(&self) -> usize {
-        self.bytes.len() - self.offset
+        self.rest.len()
     }
 
     /// The bytes not yet consumed.
     pub fn rest(&self) -> &'a [u8] {
-        &self.bytes[self.offset..]
+        self.rest
     }
 
     /// An error at the current offset.
     pub const fn error(&self, expected: &'static str, reason: Reason) -> DecodeError {
-        DecodeError { expected, offset: self.offset, reason }
-    }
-
-    #[inline]
-    fn take(&mut self, need: usize, expected: &'static str) -> Result<&'a [u8], DecodeError> {
-        let rest = self.rest();
-        if rest.len() < need {
-            return Err(self.error(expected, Reason::Truncated { need, have: rest.len() }));
-        }
-        self.offset += need;
-        Ok(&rest[..need])
+        DecodeError { expected, offset: self.offset(), reason }
     }
 
     #[inline]
@@ -90,7 +81,7 @@ impl<'a> Decoder<'a> {
         let Some(array) = rest.first_chunk::<N>() else {
             return Err(self.error(expected, Reason::Truncated { need: N, have: rest.len() }));
         };
-        self.offset += N;
+        self.rest = &self.rest[N..];
         Ok(*array)
     }
 
@@ -99,7 +90,7 @@ impl<'a> Decoder<'a> {
     pub fn skip_if<const N: usize>(&mut self, bytes: &[u8; N]) -> bool {
         let is_next = self.rest().first_chunk() == Some(bytes);
         if is_next {
-            self.offset += N;
+            self.rest = &self.rest[N..];
         }
         is_next
     }
@@ -127,35 +118,37 @@ impl<'a> Decoder<'a> {
     }
 
     /// A length-prefixed buffer; `None` is null, which differs from empty.
-    #[inline]
+    #[inline(always)]
     pub fn buffer(&mut self, expected: &'static str) -> Result<Option<&'a [u8]>, DecodeError> {
-        let start = self.offset;
+        let start = self.rest;
         let length = self.i32(expected)?;
-        if length == -1 {
-            return Ok(None);
-        }
-        match usize::try_from(length) {
-            Ok(need) if need <= self.remaining() => self.take(need, expected).map(Some),
-            _ => {
-                self.offset = start;
+        match usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length)) {
+            Some((bytes, rest)) => {
+                self.rest = rest;
+                Ok(Some(bytes))
+            }
+            None if length == -1 => Ok(None),
+            None => {
+                self.rest = start;
                 Err(self.error(expected, Reason::Length(length)))
             }
         }
     }
 
     /// A length-prefixed UTF-8 string; `None` is null. Invalid sequences become U+FFFD, as in Java's reader (J3).
+    #[inline(always)]
     pub fn string(&mut self, expected: &'static str) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let Some(bytes) = self.buffer(expected)? else { return Ok(None) };
-        // Almost every string is good, and is checked faster alone than while it is searched for what is to be replaced.
-        Ok(Some(match str::from_utf8(bytes) {
-            Ok(text) => Cow::Borrowed(text),
-            Err(_) => java_text(bytes).into(),
+        Ok(Some(match AsciiStr::from_ascii(bytes) {
+            Ok(text) => Cow::Borrowed(text.as_str()),
+            Err(_) => str::from_utf8(bytes).map_or_else(|_| java_text(bytes).into(), Cow::Borrowed),
         }))
     }
 
     /// A string that must not be null.
+    #[inline(always)]
     pub fn text(&mut self, expected: &'static str) -> Result<Cow<'a, str>, DecodeError> {
-        let start = self.offset;
+        let start = self.offset();
         self.string(expected)?.ok_or(DecodeError { expected, offset: start, reason: Reason::Null })
     }
 
@@ -168,7 +161,7 @@ impl<'a> Decoder<'a> {
         element_bytes_min: usize,
         expected: &'static str,
     ) -> Result<Option<usize>, DecodeError> {
-        let start = self.offset;
+        let start = self.rest;
         let count = self.i32(expected)?;
         if count == -1 {
             return Ok(None);
@@ -176,7 +169,7 @@ impl<'a> Decoder<'a> {
         match usize::try_from(count.max(0)) {
             Ok(n) if n.saturating_mul(element_bytes_min.max(1)) <= self.remaining() => Ok(Some(n)),
             _ => {
-                self.offset = start;
+                self.rest = start;
                 Err(self.error(expected, Reason::Length(count)))
             }
         }
@@ -267,6 +260,7 @@ fn copy_name(name: &[u8], to: &mut [u8]) {
 
 /// Bytes that are not all UTF-8, read as Java does: U+FFFD for each broken piece, but one alone for what stands for half
 /// of a surrogate pair, whole or cut off (`ED A0..BF`, and one byte more).
+#[cold]
 fn java_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut of_surrogate = 0;
@@ -289,6 +283,7 @@ fn java_text(bytes: &[u8]) -> String {
 }
 
 /// A length and as many bytes, if `bytes` begin with that.
+#[inline]
 pub fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)

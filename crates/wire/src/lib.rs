@@ -32,6 +32,8 @@ mod golden;
 pub mod handshake;
 pub mod ids;
 pub mod jute;
+#[doc(hidden)]
+pub mod keeper;
 pub mod login;
 pub mod multi;
 pub mod op;

@@ -50,7 +50,7 @@ macro_rules! ops {
 
         impl OpCode {
             /// The operation with this number, if there is one.
-            #[inline]
+            #[inline(always)]
             pub const fn from_i32(value: i32) -> Option<Self> {
                 match value {
                     $($value => Some(Self::$name),)*

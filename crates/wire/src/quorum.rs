@@ -5,6 +5,18 @@
 //! variant with its own fields, so that nobody reads a session's bytes as an epoch. The records lie back to back on
 //! the link, without framing (J7); after a `SNAP` the snapshot follows raw, ended by [`SNAPSHOT_SIGNATURE`] (Q54).
 
+#[doc(hidden)]
+mod batch;
+mod proposals;
+#[cfg(test)]
+mod tests;
+
+#[doc(hidden)]
+pub use {
+    batch::{Batch, BatchedRequest},
+    proposals::{Proposals, ProposalsBuilder},
+};
+
 use crate::{
     acl::Id,
     ids::{Epoch, ServerId, SessionId, Zxid},
@@ -30,6 +42,9 @@ pub const HEAD_BYTES: usize = 16;
 
 /// The bytes after the data of a packet without identities: a null vector.
 pub const TAIL: [u8; 4] = [0xff; 4];
+
+/// Bytes of a packet without data and identities.
+const BARE_BYTES: usize = HEAD_BYTES + TAIL.len();
 
 /// One identity list is bounded: a connection holds a handful, and each costs at least eight bytes.
 const IDENTITIES_MAX: usize = 4096;
@@ -211,6 +226,7 @@ pub enum Direction {
 ///
 /// # Panics
 /// If the record is 2 GiB or longer.
+#[inline]
 pub fn proposal_head(zxid: Zxid, record_bytes: usize) -> [u8; HEAD_BYTES] {
     head(kind::PROPOSAL, zxid, record_bytes)
 }
@@ -223,6 +239,7 @@ pub fn inform_head(zxid: Zxid, record_bytes: usize) -> [u8; HEAD_BYTES] {
     head(kind::INFORM, zxid, record_bytes)
 }
 
+#[inline]
 fn head(kind: i32, zxid: Zxid, data_bytes: usize) -> [u8; HEAD_BYTES] {
     let mut bytes = [0; HEAD_BYTES];
     let mut cursor = &mut bytes[..];
@@ -250,11 +267,28 @@ fn encode_run(kind: i32, first: Zxid, last: Zxid, out: &mut impl BufMut) {
     }
 }
 
+#[inline]
 fn put_bare(kind: i32, zxid: Zxid, out: &mut impl BufMut) {
-    out.put_i32(kind);
-    out.put_i64(zxid.0);
-    out.put_i32(-1);
-    out.put_slice(&TAIL);
+    out.put_slice(&bare(kind, zxid));
+}
+
+/// A packet whose data and identities are null.
+#[inline]
+fn bare(kind: i32, zxid: Zxid) -> [u8; BARE_BYTES] {
+    let mut bytes = [0xff; BARE_BYTES];
+    bytes[..4].copy_from_slice(&kind.to_be_bytes());
+    bytes[4..12].copy_from_slice(&zxid.0.to_be_bytes());
+    bytes
+}
+
+/// The zxid, the data and the bytes after the data, if `bytes` begin with a packet of this type whose data is complete.
+#[inline(always)]
+fn split_packet(bytes: &[u8], kind: i32, data_bytes_max: usize) -> Option<(Zxid, &[u8], &[u8])> {
+    let (head, rest) = bytes.split_first_chunk::<HEAD_BYTES>()?;
+    let mut head = &head[..];
+    let (found, zxid, length) = (head.get_i32(), Zxid(head.get_i64()), usize::try_from(head.get_i32()).ok()?);
+    let (data, rest) = rest.split_at_checked(length)?;
+    (found == kind && length <= data_bytes_max).then_some((zxid, data, rest))
 }
 
 fn put_with(kind: i32, zxid: Zxid, data: &[u8], out: &mut impl BufMut) {
@@ -360,15 +394,44 @@ impl ForwardedRequest {
     pub const MOVED: i32 = -118;
 
     fn encode(&self, out: &mut impl BufMut) {
-        out.put_slice(&head(kind::REQUEST, Zxid(-1), 16 + self.body.len()));
-        out.put_i64(self.session.0);
-        out.put_i32(self.cxid);
-        out.put_i32(self.op);
-        out.put_slice(&self.body);
+        let Self { session, cxid, op, ref body, ref identities } = *self;
+        BorrowedRequest { session, cxid, op, body, identities }.encode(out);
+    }
+}
+
+/// A [`ForwardedRequest`] that can be sent without an allocation.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct BorrowedRequest<'a> {
+    pub session: SessionId,
+    pub cxid: i32,
+    pub op: i32,
+    pub body: &'a Bytes,
+    pub identities: &'a [Id<'static>],
+}
+
+impl BorrowedRequest<'_> {
+    /// Writes the REQUEST packet.
+    #[inline]
+    pub fn encode(&self, out: &mut impl BufMut) {
+        let mut start = [0; HEAD_BYTES + 16];
+        let mut cursor = &mut start[..];
+        cursor.put_slice(&head(kind::REQUEST, Zxid(-1), 16 + self.body.len()));
+        cursor.put_i64(self.session.0);
+        cursor.put_i32(self.cxid);
+        cursor.put_i32(self.op);
+        out.put_slice(&start);
+        out.put_slice(self.body);
         jute::put_count(out, self.identities.len());
-        for id in &self.identities {
+        for id in self.identities {
             id.encode(out);
         }
+    }
+
+    /// Copies the identities.
+    pub fn into_owned(self) -> ForwardedRequest {
+        let Self { session, cxid, op, body, identities } = self;
+        ForwardedRequest { session, cxid, op, body: body.clone(), identities: identities.to_vec() }
     }
 }
 
@@ -570,202 +633,5 @@ impl Raw {
 
     fn required(&mut self, expected: &'static str) -> Result<Bytes, DecodeError> {
         self.data.take().ok_or(DecodeError { expected, offset: HEAD_BYTES - 4, reason: Reason::Null })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    const DATA_BYTES_MAX: usize = 1 << 20;
-
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
-    fn examples() -> Vec<(Packet, Direction)> {
-        use Direction::{ToLeader, ToLearner};
-        let zxid = Zxid::new(Epoch(5), 7);
-        let record = Bytes::from_static(b"header and body");
-        let request = ForwardedRequest {
-            session: SessionId(0x0100_0000_0000_0001),
-            cxid: 3,
-            op: 1,
-            body: Bytes::from_static(b"body"),
-            identities: vec![Id::new("ip", "127.0.0.1"), Id::new("digest", "a:b")],
-        };
-        let info = LearnerInfo {
-            server: Some(ServerId(2)),
-            protocol_version: PROTOCOL_VERSION,
-            config_version: 0x1_0000_0000,
-            observer: false,
-            accepted_epoch: Epoch(4),
-        };
-        vec![
-            (Packet::Request(Box::new(request)), ToLeader),
-            (Packet::Proposal { zxid, record: record.clone() }, ToLearner),
-            (Packet::Ack { zxid }, ToLeader),
-            (Packet::Commit { zxid }, ToLearner),
-            (Packet::Ping { zxid, touched: None }, ToLearner),
-            (Packet::Ping { zxid, touched: Some(Bytes::from_static(&[0; 24])) }, ToLeader),
-            (Packet::RevalidateAsk { session: SessionId(9), timeout_ms: 4000 }, ToLeader),
-            (Packet::RevalidateAnswer { session: SessionId(9), valid: true }, ToLearner),
-            (Packet::Sync, ToLearner),
-            (Packet::Inform { zxid, record: record.clone() }, ToLearner),
-            (Packet::CommitAndActivate { zxid, designated: ServerId(3) }, ToLearner),
-            (Packet::NewLeader { epoch: Epoch(5), config: None }, ToLearner),
-            (
-                Packet::NewLeader { epoch: Epoch(5), config: Some(Bytes::from_static(b"version=0")) },
-                ToLearner,
-            ),
-            (Packet::LearnerInfo(info), ToLeader),
-            (Packet::LearnerInfo(LearnerInfo { observer: true, ..info }), ToLeader),
-            (Packet::UpToDate, ToLearner),
-            (Packet::Diff { zxid }, ToLearner),
-            (Packet::Trunc { zxid }, ToLearner),
-            (Packet::Snap { zxid }, ToLearner),
-            (Packet::LeaderInfo { epoch: Epoch(5), protocol_version: PROTOCOL_VERSION }, ToLearner),
-            (Packet::AckEpoch { last: zxid, current_epoch: Some(Epoch(4)) }, ToLeader),
-            (Packet::AckEpoch { last: zxid, current_epoch: None }, ToLeader),
-            (Packet::InformAndActivate { zxid, designated: ServerId(3), record }, ToLearner),
-        ]
-    }
-
-    /// Danger: a packet is read as another one, or its end is missed and everything after it is garbage.
-    #[test]
-    fn packets_lie_back_to_back_and_end_where_their_fields_end() {
-        let mut stream = Vec::new();
-        for (packet, _) in examples() {
-            packet.encode(&mut stream);
-        }
-        let mut rest = Bytes::from(stream);
-        for (expected, direction) in examples() {
-            let (packet, taken) = Packet::decode(&rest, direction, DATA_BYTES_MAX).unwrap().unwrap();
-            assert_eq!(packet, expected);
-            for short in 0..taken {
-                let part = rest.slice(..short);
-                assert_eq!(Packet::decode(&part, direction, DATA_BYTES_MAX), Ok(None), "{expected:?}");
-            }
-            rest = rest.slice(taken..);
-        }
-        assert!(rest.is_empty());
-    }
-
-    /// Each packet as `QuorumPacket.serialize` writes it: type, zxid, data, identities. The numbers are written by hand.
-    /// Danger: both ends of our own links agree, and no server of Apache's understands either.
-    #[test]
-    fn bytes_are_those_of_apache() {
-        // Q30: session, cxid, operation, body; then who the client is.
-        let request = "00000001 ffffffffffffffff 00000014 0100000000000001 00000003 00000001 626f6479 \
-             00000002 00000002 6970 00000009 3132372e302e302e31 00000006 646967657374 00000003 613a62";
-        let record = "68656164657220616e6420626f6479";
-        let expected = [
-            request.to_owned(),
-            // Q31: the bytes of the log record.
-            format!("00000002 0000000500000007 0000000f {record} ffffffff"),
-            // Q32, Q33: a zxid alone.
-            "00000003 0000000500000007 ffffffff ffffffff".into(),
-            "00000004 0000000500000007 ffffffff ffffffff".into(),
-            // Q34: without data from the leader; from a learner {session, timeout} twice.
-            "00000005 0000000500000007 ffffffff ffffffff".into(),
-            format!("00000005 0000000500000007 00000018 {} ffffffff", "00".repeat(24)),
-            // Q35: {session, timeout} asks, {session, bool} answers.
-            "00000006 ffffffffffffffff 0000000c 0000000000000009 00000fa0 ffffffff".into(),
-            "00000006 ffffffffffffffff 00000009 0000000000000009 01 ffffffff".into(),
-            // Q36.
-            "00000007 0000000000000000 ffffffff ffffffff".into(),
-            // Q37.
-            format!("00000008 0000000500000007 0000000f {record} ffffffff"),
-            // Who should lead.
-            "00000009 0000000500000007 00000008 0000000000000003 ffffffff".into(),
-            // Q39: the zxid is the epoch's first, the data a configuration or nothing.
-            "0000000a 0000000500000000 ffffffff ffffffff".into(),
-            "0000000a 0000000500000000 00000009 76657273696f6e3d30 ffffffff".into(),
-            // Q40, Q75: the epoch accepted; server, protocol, version of the configuration.
-            "0000000b 0000000400000000 00000014 0000000000000002 00010000 0000000100000000 ffffffff".into(),
-            "00000010 0000000400000000 00000014 0000000000000002 00010000 0000000100000000 ffffffff".into(),
-            // Q41.
-            "0000000c ffffffffffffffff ffffffff ffffffff".into(),
-            // Q42: DIFF, TRUNC, SNAP.
-            "0000000d 0000000500000007 ffffffff ffffffff".into(),
-            "0000000e 0000000500000007 ffffffff ffffffff".into(),
-            "0000000f 0000000500000007 ffffffff ffffffff".into(),
-            // Q43, Q75.
-            "00000011 0000000500000000 00000004 00010000 ffffffff".into(),
-            // Q44: the last zxid, and currentEpoch or -1.
-            "00000012 0000000500000007 00000004 00000004 ffffffff".into(),
-            "00000012 0000000500000007 00000004 ffffffff ffffffff".into(),
-            format!("00000013 0000000500000007 00000017 0000000000000003 {record} ffffffff"),
-        ];
-        assert_eq!(examples().len(), expected.len());
-        for ((packet, _), expected) in examples().into_iter().zip(expected) {
-            let mut out = Vec::new();
-            packet.encode(&mut out);
-            assert_eq!(hex(&out), expected.replace(' ', ""), "{packet:?}");
-        }
-    }
-
-    #[test]
-    fn runs_and_heads_equal_single_packets() {
-        let (mut run, mut single) = (Vec::new(), Vec::new());
-        encode_acks(Zxid(5), Zxid(7), &mut run);
-        encode_commits(Zxid(8), Zxid(8), &mut run);
-        for zxid in 5..=7 {
-            Packet::Ack { zxid: Zxid(zxid) }.encode(&mut single);
-        }
-        Packet::Commit { zxid: Zxid(8) }.encode(&mut single);
-        assert_eq!(run, single);
-
-        let record = Bytes::from_static(b"record");
-        let mut parts = proposal_head(Zxid(3), record.len()).to_vec();
-        parts.extend_from_slice(&record);
-        parts.extend_from_slice(&TAIL);
-        let mut whole = Vec::new();
-        Packet::Proposal { zxid: Zxid(3), record }.encode(&mut whole);
-        assert_eq!(parts, whole);
-    }
-
-    /// Q40: 8 and 12 bytes of servers before 3.5.
-    #[test]
-    fn short_learner_info_of_old_versions_is_decoded() {
-        let decode = |data: &[u8]| {
-            let mut out = Vec::new();
-            put_with(kind::FOLLOWERINFO, Zxid::new(Epoch(3), 0), data, &mut out);
-            match Packet::decode(&out.into(), Direction::ToLeader, 64).unwrap().unwrap().0 {
-                Packet::LearnerInfo(info) => (info.server, info.protocol_version, info.config_version),
-                other => panic!("{other:?}"),
-            }
-        };
-        assert_eq!(decode(&[]), (None, 0, 0));
-        assert_eq!(decode(&[0, 0, 0, 0, 0, 0, 0, 2]), (Some(ServerId(2)), 0, 0));
-        assert_eq!(decode(&[0, 0, 0, 0, 0, 0, 0, 2, 0, 1, 0, 0]), (Some(ServerId(2)), 0x10000, 0));
-    }
-
-    /// Danger: a claimed length of two gigabytes makes a peer wait or allocate.
-    #[test]
-    fn a_claimed_length_is_refused_at_once() {
-        let mut out = Vec::new();
-        out.put_i32(kind::PROPOSAL);
-        out.put_i64(1);
-        out.put_i32(i32::MAX);
-        assert!(Packet::decode(&Bytes::from(out), Direction::ToLearner, DATA_BYTES_MAX).is_err());
-        let mut out = head(kind::ACK, Zxid(1), 0).to_vec();
-        out.put_i32(i32::MAX);
-        assert!(Packet::decode(&Bytes::from(out), Direction::ToLeader, DATA_BYTES_MAX).is_err());
-    }
-
-    proptest! {
-        #[test]
-        fn no_bytes_make_the_decoder_panic(bytes: Vec<u8>, kind in 0i32..21, length in -2i32..40) {
-            let mut packet = Vec::new();
-            packet.put_i32(kind);
-            packet.put_i64(1);
-            packet.put_i32(length);
-            packet.extend_from_slice(&bytes);
-            for direction in [Direction::ToLeader, Direction::ToLearner] {
-                let _ = Packet::decode(&Bytes::from(packet.clone()), direction, DATA_BYTES_MAX);
-            }
-        }
     }
 }

@@ -283,12 +283,7 @@ impl<'a> Request<'a> {
             }
             OpCode::Exists => Self::Exists(PathWatch::decode(decoder)?),
             OpCode::GetData => Self::GetData(PathWatch::decode(decoder)?),
-            // Java refuses a null path here as it refuses an empty one (-8), where others stumble over it (-5).
-            OpCode::SetData => Self::SetData(SetDataRequest {
-                path: decoder.string("SetDataRequest.path")?.unwrap_or_default(),
-                data: decoder.buffer("SetDataRequest.data")?,
-                version: decoder.i32("SetDataRequest.version")?,
-            }),
+            OpCode::SetData => Self::SetData(SetDataRequest::decode(decoder)?),
             OpCode::GetAcl => Self::GetAcl(decoder.text("GetACLRequest.path")?),
             OpCode::SetAcl => Self::SetAcl(SetAclRequest {
                 path: decoder.string("SetACLRequest.path")?.unwrap_or_default(),
@@ -548,20 +543,44 @@ fn decode_parts<'a>(
     allowed: impl Fn(OpCode) -> bool,
 ) -> Result<Vec<Request<'a>>, DecodeError> {
     let mut parts = Vec::new();
-    loop {
-        let at = decoder.clone();
-        let header = MultiHeader::decode(decoder)?;
-        if header.done {
-            return Ok(parts);
-        }
-        let kind = OpCode::from_i32(header.kind)
-            .filter(|kind| allowed(*kind))
-            .ok_or_else(|| at.error("MultiHeader.type", Reason::Value(header.kind.into())))?;
-        // Every part begins with its path, which Java looks at before any part is checked.
-        if decoder.clone().buffer("a part's path")?.is_none() {
-            return Err(decoder.error("a part's path", Reason::Null));
-        }
+    while let Some(kind) = next_part(decoder, &allowed)? {
         parts.push(Request::decode(kind, decoder)?);
+    }
+    Ok(parts)
+}
+
+/// Reads the header of a multi's next part, and returns its operation; `None` at the end.
+#[doc(hidden)]
+#[inline(always)]
+pub fn next_part(
+    decoder: &mut Decoder<'_>,
+    allowed: impl Fn(OpCode) -> bool,
+) -> Result<Option<OpCode>, DecodeError> {
+    let at = decoder.clone();
+    let header = MultiHeader::decode(decoder)?;
+    if header.done {
+        return Ok(None);
+    }
+    let kind = OpCode::from_i32(header.kind)
+        .filter(|kind| allowed(*kind))
+        .ok_or_else(|| at.error("MultiHeader.type", Reason::Value(header.kind.into())))?;
+    // Every part begins with its path, which Java looks at before any part is checked.
+    if decoder.clone().buffer("a part's path")?.is_none() {
+        return Err(decoder.error("a part's path", Reason::Null));
+    }
+    Ok(Some(kind))
+}
+
+impl<'a> SetDataRequest<'a> {
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            // Java refuses a null path here as it refuses an empty one (-8), where others stumble over it (-5).
+            path: decoder.string("SetDataRequest.path")?.unwrap_or_default(),
+            data: decoder.buffer("SetDataRequest.data")?,
+            version: decoder.i32("SetDataRequest.version")?,
+        })
     }
 }
 

@@ -33,6 +33,7 @@ impl TxnHeader {
     pub const ENCODED_BYTES: usize = 32;
 
     /// Reads the five fields. An unknown type is an error: nobody may skip a transaction (P17).
+    #[inline(always)]
     pub fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let session = SessionId(decoder.i64("TxnHeader.clientId")?);
         let cxid = decoder.i32("TxnHeader.cxid")?;
@@ -43,6 +44,7 @@ impl TxnHeader {
     }
 
     /// The time alone of a record that begins with a header; `None` if that is cut short.
+    #[inline]
     pub fn time_of(record: &[u8]) -> Option<i64> {
         // Behind session, cxid and zxid.
         record.get(20..28).and_then(|bytes| bytes.try_into().ok()).map(i64::from_be_bytes)
@@ -76,6 +78,7 @@ impl TxnHeader {
     }
 }
 
+#[inline(always)]
 fn decode_kind(decoder: &mut Decoder<'_>, expected: &'static str) -> Result<OpCode, DecodeError> {
     let at = decoder.clone();
     let value = decoder.i32(expected)?;
@@ -202,6 +205,14 @@ pub struct TxnDigest {
 }
 
 impl TxnDigest {
+    /// The digest in the bytes that follow a record's body, if there is one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn leading(bytes: &[u8]) -> Option<Self> {
+        let mut bytes = &bytes.first_chunk::<12>()?[..];
+        Some(Self { version: bytes.get_i32(), digest: bytes.get_i64() })
+    }
+
     /// As it stands in a record.
     #[inline]
     pub fn to_bytes(self) -> [u8; 12] {
@@ -242,14 +253,38 @@ impl<'a> Txn<'a> {
         let mut decoder = Decoder::new(bytes);
         let header = TxnHeader::decode(&mut decoder)?;
         let body = Self::decode_body(header.kind, &mut decoder, true)?;
-        let digest = match decoder.remaining() {
-            12.. => Some(TxnDigest {
-                version: decoder.i32("TxnDigest.version")?,
-                digest: decoder.i64("TxnDigest.treeDigest")?,
-            }),
-            _ => None,
-        };
-        Ok((header, body, digest))
+        Ok((header, body, TxnDigest::leading(decoder.rest())))
+    }
+
+    /// Returns the zxid of a record, or the error of [`decode_record`](Self::decode_record). For the usual transactions it only
+    /// compares lengths: any bytes are a valid string or buffer.
+    #[doc(hidden)]
+    #[inline]
+    pub fn validate_record(bytes: &'a [u8]) -> Result<Zxid, DecodeError> {
+        let mut decoder = Decoder::new(bytes);
+        let header = TxnHeader::decode(&mut decoder)?;
+        if header.kind != OpCode::Multi {
+            return validate_body(header.kind, decoder).map(|()| header.zxid);
+        }
+        for _ in 0..Self::part_count(&mut decoder)? {
+            let (kind, body) = Self::next_part(&mut decoder)?;
+            validate_body(kind, body)?;
+        }
+        Ok(header.zxid)
+    }
+
+    /// Reads the number of parts with which the body of a multi begins.
+    #[doc(hidden)]
+    pub fn part_count(decoder: &mut Decoder<'a>) -> Result<usize, DecodeError> {
+        // Each part is an int type and a buffer: 8 bytes at least.
+        Ok(decoder.count(8, "MultiTxn.txns")?.unwrap_or(0))
+    }
+
+    /// Reads the type of a multi's next part, and returns it with a decoder for that part's body.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn next_part(decoder: &mut Decoder<'a>) -> Result<(OpCode, Decoder<'a>), DecodeError> {
+        Ok((decode_kind(decoder, "Txn.type")?, Decoder::new(decoder.buffer("Txn.data")?.unwrap_or_default())))
     }
 
     /// Reads a body of type `kind`. `multi_allowed` is false inside a multi, so that nesting cannot recurse.
@@ -288,13 +323,11 @@ impl<'a> Txn<'a> {
                 Self::CloseSession { paths: Some(decoder.texts("CloseSessionTxn.paths2Delete")?) }
             }
             OpCode::Multi if multi_allowed => {
-                // Each part is an int type and a buffer: 8 bytes at least.
-                let count = decoder.count(8, "MultiTxn.txns")?.unwrap_or(0);
+                let count = Self::part_count(decoder)?;
                 let mut parts = Vec::with_capacity(count);
                 for _ in 0..count {
-                    let part_kind = decode_kind(decoder, "Txn.type")?;
-                    let body = decoder.buffer("Txn.data")?.unwrap_or_default();
-                    parts.push(Self::decode_body(part_kind, &mut Decoder::new(body), false)?);
+                    let (kind, mut body) = Self::next_part(decoder)?;
+                    parts.push(Self::decode_body(kind, &mut body, false)?);
                 }
                 Self::Multi(parts)
             }
@@ -374,6 +407,28 @@ impl<'a> Txn<'a> {
     }
 }
 
+/// Validates a body that is not a multi.
+#[inline(always)]
+fn validate_body(kind: OpCode, decoder: Decoder<'_>) -> Result<(), DecodeError> {
+    let mut ahead = decoder.clone();
+    let is_valid = matches!(ahead.buffer(""), Ok(Some(_)))
+        && match kind {
+            OpCode::SetData => ahead.buffer("").is_ok() && ahead.i32("").is_ok(),
+            OpCode::Create | OpCode::Create2 => {
+                ahead.buffer("").is_ok() && ahead.skip_if(Acl::OPEN_LIST_BYTES) && ahead.bool("").is_ok()
+            }
+            OpCode::Delete => true,
+            OpCode::Check => ahead.i32("").is_ok(),
+            _ => false,
+        };
+    if is_valid { Ok(()) } else { validate_by_decoding(kind, decoder) }
+}
+
+#[cold]
+fn validate_by_decoding(kind: OpCode, mut decoder: Decoder<'_>) -> Result<(), DecodeError> {
+    Txn::decode_body(kind, &mut decoder, false).map(drop)
+}
+
 impl<'a> CreateTxn<'a> {
     fn decode(kind: OpCode, decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         let path = decoder.text("CreateTxn.path")?;
@@ -421,7 +476,9 @@ impl<'a> CreateTxn<'a> {
 }
 
 impl<'a> SetDataTxn<'a> {
-    fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             path: decoder.text("SetDataTxn.path")?,
             data: decoder.buffer("SetDataTxn.data")?,

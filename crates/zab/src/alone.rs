@@ -1,6 +1,9 @@
 //! Role Alone: a standalone server. Its quorum is its own disk, so a transaction commits when it is durable.
 
-use crate::{Effect, tail::Tail};
+use crate::{
+    Effect,
+    tail::{Run, Tail},
+};
 use bytes::Bytes;
 use zkfast_wire::Zxid;
 
@@ -27,13 +30,14 @@ impl Alone {
     }
 
     pub(crate) fn submit(&mut self, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) {
-        assert!(
-            self.tail.appended().next() == Some(zxid),
-            "{zxid} submitted where {} was the last",
-            self.tail.appended()
-        );
-        self.tail.append(zxid);
+        self.append(Run::single(zxid));
         effects.push(Effect::Append { zxid, record });
+    }
+
+    pub(crate) fn append(&mut self, run: Run) {
+        let last = self.tail.appended();
+        assert!(last.next() == Some(run.first), "{} submitted where {last} was the last", run.first);
+        self.tail.append_run(run);
     }
 
     pub(crate) fn durable(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {

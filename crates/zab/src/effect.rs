@@ -138,6 +138,9 @@ pub enum Trouble {
     /// An observer forwarded a write of a session that has moved to another server, and the leader cannot be made to reject it.
     #[error("it has sent a write of a session that has moved to another server")]
     SessionMoved,
+    /// A quorum of voters has missed the leader for `leaderTimeout`.
+    #[error("a quorum of voters had no contact with the leader for leaderTimeout")]
+    Deposed,
 }
 
 /// The persistent part of the membership: see [`Effect::StoreMembers`].
@@ -149,6 +152,51 @@ pub struct StoredMembers {
     pub pending: Option<Ensemble>,
     /// Whether the log or a snapshot has the pending one. If not, it must be stored too, and given back at the next start.
     pub is_logged: bool,
+}
+
+/// The reason for an [`Effect::MembersConflict`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembersNotice {
+    /// The server's lines allow a second majority, so this server does not help to elect it.
+    Conflict,
+    /// The server was recovered or restored as an ensemble without this server.
+    Foreign,
+    /// This server leads only with a quorum of these former lines too.
+    TransitionBegan,
+    /// Only this server's own lines count again.
+    TransitionEnded,
+    /// This empty server waits up to `limit_ms` for a connected voter that has sent nothing.
+    SilentVoter { limit_ms: u64 },
+    /// This server leads a new ensemble that has had no contact with the voter.
+    FormedWithout,
+    /// The server leads by these lines, beside this server's leader.
+    OtherLeader,
+}
+
+impl MembersNotice {
+    pub(crate) fn about(self, server: ServerId, lines: &Ensemble) -> Effect {
+        Effect::MembersConflict {
+            server,
+            lines: Box::new(ReportedLines { lines: lines.clone(), notice: self }),
+        }
+    }
+}
+
+/// `server` lines, and why they are reported.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportedLines {
+    lines: Ensemble,
+    pub notice: MembersNotice,
+}
+
+impl std::ops::Deref for ReportedLines {
+    type Target = Ensemble;
+
+    fn deref(&self) -> &Ensemble {
+        &self.lines
+    }
 }
 
 /// An action for the driver. The enum is exhaustive, so an unhandled effect is a compile error.
@@ -370,14 +418,12 @@ pub enum Effect {
         /// By rising id.
         members: Vec<Member>,
     },
-    /// These `server` lines and this server's current ones allow disjoint majorities. If they are this server's former lines, it
-    /// waits until most of their voters have changed too. Otherwise it does not follow the server that has them. An operator must
-    /// be alerted.
+    /// Servers have, or may have, `server` lines that allow disjoint majorities; or that has ended. An operator must be told.
     MembersConflict {
-        /// The server that has the lines, or had them.
+        /// The server concerned.
         server: ServerId,
         /// The lines.
-        lines: Box<Ensemble>,
+        lines: Box<ReportedLines>,
     },
     /// This server's file has other members than the ensemble, so that it would count votes wrongly: it takes no part in
     /// elections until it is started with the same lines as the others. An operator must be alerted.

@@ -6,7 +6,14 @@
 //!
 //! Safety does not depend on the election: the winner still needs a quorum in discovery and in synchronisation.
 
-use crate::{config::Config, effect::Effect, membership::Membership, refused::RefusedLeaders};
+use crate::{
+    config::Config,
+    effect::Effect,
+    membership::Membership,
+    refused::RefusedLeaders,
+    silence::{Leadership, Remark},
+};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
@@ -106,6 +113,21 @@ pub(crate) struct ElectionContext<'a> {
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
     /// Leaders that this server would not follow: it does not vote for them.
     pub(crate) refused: &'a RefusedLeaders,
+    /// The last leader, if a quorum has missed it.
+    pub(crate) deposed: Option<Leadership>,
+}
+
+impl ElectionContext<'_> {
+    /// The configuration in this server's notifications.
+    pub(crate) fn vote_text(&self) -> Bytes {
+        let text = self.members.vote_text();
+        self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(text))
+    }
+
+    /// Whether a vote can be expected from this peer. The link to a silent leader stays up.
+    fn is_alive(&self, peer: ServerId) -> bool {
+        self.peers_up.contains(&peer) && self.deposed.is_none_or(|deposed| deposed.leader != peer)
+    }
 }
 
 /// One election, from LOOKING to a leader.
@@ -192,7 +214,7 @@ impl Election {
             election_epoch: self.clock,
             peer_epoch: self.proposal.peer_epoch,
             version: Notification::VERSION,
-            config: Some(context.members.vote_text().clone()),
+            config: Some(context.vote_text()),
         }
     }
 
@@ -269,14 +291,17 @@ impl Election {
         let received = ReceivedVote::of(notification);
         match received.state {
             ServerState::Looking => {
-                if self.proposal == Vote::NONE && !context.members.observes(context.config.server) {
+                let me = context.config.server;
+                if self.proposal == Vote::NONE
+                    && (!context.members.observes(me) || context.members.takes_part(me))
+                {
                     // It may be a voter in the sender's pending configuration. Its empty vote would not move the sender to its round.
                     self.clock = self.clock.min(received.election_epoch);
                 }
                 if received.election_epoch < self.clock {
                     // A reply brings the sender up to this round. An observer does not reply, because that would only trigger
                     // another reply.
-                    if context.members.takes_part(context.config.server) {
+                    if context.members.takes_part(me) {
                         effects.push(Effect::Notify { to: from, notification: self.notification(context) });
                     }
                     return None;
@@ -324,7 +349,7 @@ impl Election {
     }
 
     /// Waits, waits a little for a better vote, or ends the round. The round ends early when every voter with a live link has
-    /// sent the same vote: one without a link is treated as dead.
+    /// sent the same vote, or has already settled on that leader. A voter without a link is treated as dead.
     fn conclude(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
         if self.own.zxid == Zxid(-1) {
             return None;
@@ -334,12 +359,23 @@ impl Election {
                 .get(&voter)
                 .is_some_and(|theirs| theirs.vote == self.proposal && theirs.election_epoch == self.clock)
         };
-        if !is_elected(self.proposal.leader, agrees, context) {
+        let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
+        if !is_elected(self.proposal.leader, agrees, context)
+            || is_empty && context.members.silent_voter(context.peers_up).is_some()
+        {
             self.finalize_at_ms = None;
             return None;
         }
+        // A voter that has finished first may already name the leader's new epoch.
+        let has_settled = |voter| {
+            self.received.get(&voter).is_some_and(|theirs| {
+                theirs.state != ServerState::Looking && theirs.vote.leader == self.proposal.leader
+            })
+        };
         let unanimous = context.members.voters().into_iter().all(|voter| {
-            agrees(voter) || (voter != context.config.server && !context.peers_up.contains(&voter))
+            agrees(voter)
+                || has_settled(voter)
+                || (voter != context.config.server && !context.is_alive(voter))
         });
         let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
         if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
@@ -415,7 +451,7 @@ fn is_elected(leader: ServerId, agrees: impl Fn(ServerId) -> bool, context: &Ele
     } else if Mutation::JoinNeedsBothQuorums.is_on() {
         members.decides(agrees)
     } else {
-        !members.conflicts_with(leader) && members.is_committed_quorum(agrees)
+        members.may_follow(leader, agrees)
     }
 }
 
@@ -450,6 +486,7 @@ mod tests {
                 members: &self.members,
                 peers_up: &self.peers_up,
                 refused: &self.refused,
+                deposed: None,
             };
             act(&context, &mut self.effects)
         }
@@ -531,6 +568,18 @@ mod tests {
         fixture.peers_up.remove(&ServerId(2));
         let elected = fixture.receive(&mut election, 3, &notification_of(best, 1, Looking), 10);
         assert_eq!(elected, Some(Elected { vote: best, election_epoch: 1 }));
+    }
+
+    /// Danger: the round takes 200 ms longer, because a voter's last LOOKING vote was lost and it now names the new epoch.
+    #[test]
+    fn a_voter_that_already_follows_the_candidate_is_not_waited_for() {
+        for (followed, is_over) in [(3, true), (2, false)] {
+            let mut fixture = Fixture::new(1, 3);
+            let mut election = fixture.start(vote(1, 4, 1));
+            fixture.receive(&mut election, 3, &notification_of(vote(3, 5, 1), 1, Looking), 1);
+            fixture.receive(&mut election, 2, &notification_of(vote(followed, 5, 2), 1, Following), 2);
+            assert_eq!(fixture.with(|g, e| election.tick(10, g, e)).is_some(), is_over);
+        }
     }
 
     /// Danger: the better candidate misses its leader first, and the other one learns of it only when the vote is sent again, 200 ms

@@ -3,7 +3,10 @@
 pub use crate::effect::LinkId;
 use crate::effect::{EpochFile, Trouble};
 use bytes::Bytes;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, SessionId, Zxid, quorum::ForwardedRequest};
+use zkfast_wire::{
+    Epoch, Notification, Packet, ServerId, SessionId, Zxid,
+    quorum::{Batch, ForwardedRequest},
+};
 
 /// Something that happened. The driver (the pipeline core, or the simulator) delivers events one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +28,12 @@ pub enum Event {
         zxid: Zxid,
         /// `TxnHeader`, body and digest, encoded once; opaque here.
         record: Bytes,
+    },
+    /// On the leader, before a [`Submit`](Self::Submit): applying that transaction may block the driver for longer than
+    /// `leaderTimeout`.
+    LongWork {
+        /// The transaction.
+        zxid: Zxid,
     },
     /// The log reports that every record appended so far through `zxid` survives a loss of power.
     ///
@@ -108,6 +117,20 @@ pub enum Event {
         /// The packet.
         packet: Packet,
     },
+    /// Consecutive packets of one type. A driver may offer them to [`Node::accept`](crate::Node::accept) first.
+    Batch {
+        /// Where they came from.
+        link: LinkId,
+        /// The packets.
+        batch: Batch,
+    },
+    /// Before a tick: bytes have arrived on a learner link since the last tick, whether or not they have completed a packet.
+    Receiving {
+        /// The link.
+        link: LinkId,
+    },
+    /// Before a tick: the driver has stopped reading its links since the last tick, because this server is behind.
+    ReadsPaused,
     /// The data of a [`SendHistory`](crate::Effect::SendHistory) or [`SendSnapshot`](crate::Effect::SendSnapshot) has been
     /// written to the socket.
     Transferred {

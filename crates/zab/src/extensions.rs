@@ -7,6 +7,9 @@ pub const SUSPENSION_MS_MAX: u64 = 2000;
 /// A learner whose clients wait is sent up to so many records in place of a snapshot, which would disconnect them.
 pub(crate) const SUSPENSION_RECORDS_MAX: u64 = 65_536;
 
+/// The shortest `leaderTimeout`, milliseconds: four ticks of a node.
+pub const LEADER_TIMEOUT_MS_MIN: u64 = 200;
+
 /// Each of these needs the driver's help, so a [`Node`](crate::Node) starts with none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -18,9 +21,16 @@ pub struct Extensions {
     /// A leader answers a sync only after a quorum has confirmed that it still leads. For the leader's own clients the driver
     /// waits for [`Node::is_confirmed`](crate::Node::is_confirmed).
     pub confirms_syncs: bool,
+    /// A leader's driver takes ClickHouse Keeper's writes from its learners. Zab only announces this.
+    pub keeper_writes: bool,
+    /// `leaderTimeout`, milliseconds: followers depose a leader that a quorum has missed for so long. With 0 only syncLimit applies.
+    /// The driver delivers [`Event::Receiving`](crate::Event::Receiving), [`Event::ReadsPaused`](crate::Event::ReadsPaused) and
+    /// [`Event::LongWork`](crate::Event::LongWork).
+    pub leader_timeout_ms: u64,
 }
 
 impl Extensions {
     /// All of them.
-    pub const ALL: Self = Self { keeps_connections: true, confirms_syncs: true };
+    pub const ALL: Self =
+        Self { keeps_connections: true, confirms_syncs: true, keeper_writes: true, leader_timeout_ms: 1000 };
 }

@@ -12,6 +12,7 @@ use crate::{
     member::{Outcome, Replica},
     progress::Stage,
     repair::{MESSAGE_ZXID, Repair, RepairMessage},
+    silence::{HEARTBEAT_ZXID, HeartbeatReply},
     tally::Acknowledgements,
 };
 use std::collections::{BTreeSet, VecDeque};
@@ -24,9 +25,11 @@ use zkfast_wire::{
 
 mod broadcast;
 mod establish;
+mod heartbeats;
 mod lease;
 
 use broadcast::{PendingSync, ProposedChange};
+use heartbeats::LeaderHeartbeats;
 pub use lease::PingRound;
 use lease::Pings;
 
@@ -61,6 +64,7 @@ pub(crate) struct Leading {
     /// The syncs of learners, oldest first.
     pending_syncs: VecDeque<PendingSync>,
     pings: Pings,
+    heartbeats: LeaderHeartbeats,
     /// The leader proposes nothing more, and steps down when everything is committed.
     is_draining: bool,
     /// The learner that was last ordered to repair itself, and when.
@@ -88,6 +92,7 @@ impl Leading {
             change: None,
             pending_syncs: VecDeque::new(),
             pings: Pings::default(),
+            heartbeats: LeaderHeartbeats::new(now_ms),
             is_draining: false,
             repair_order: None,
             checked_ms: now_ms,
@@ -248,6 +253,10 @@ impl Leading {
                     progress.digest_delta = Some(delta);
                 }
             }
+            (Stage::Active, Packet::Ping { zxid: HEARTBEAT_ZXID, touched }) => {
+                let reply = HeartbeatReply::decode(touched.as_ref());
+                self.heartbeats.receive(member, &self.links, (link, reply), now_ms, effects);
+            }
             (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
                 if let Some(data) = touched {
                     effects.push(Effect::Touched { link, data });
@@ -298,6 +307,11 @@ impl Leading {
     pub(crate) fn heartbeat(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
         self.pings.send(&self.links, |_| true, now_ms, effects);
         self.renew_leases(member, now_ms, effects);
+    }
+
+    /// When the last round of PINGs was sent.
+    pub(crate) const fn pinged_ms(&self) -> Option<u64> {
+        self.pings.sent_ms
     }
 
     fn ping_answered(
@@ -359,7 +373,22 @@ impl Leading {
 
     // Timeouts
 
+    pub(crate) fn note_receiving(&mut self, link: LinkId) {
+        self.heartbeats.note_receiving(link);
+    }
+
+    pub(crate) fn announce_long_work(
+        &mut self,
+        member: &Replica,
+        zxid: Zxid,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.heartbeats.announce_long_work(member, &self.links, zxid, now_ms, effects);
+    }
+
     pub(crate) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+        self.heartbeats.tick(member, &self.links, now_ms, effects);
         if !overdue(now_ms, self.checked_ms, member.deadlines.half_tick) {
             return Ok(());
         }

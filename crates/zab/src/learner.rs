@@ -11,6 +11,8 @@ use crate::{
     member::{Outcome, Replica},
     membership::Membership,
     repair::{MESSAGE_ZXID, Repair, RepairMessage},
+    silence::{HEARTBEAT_ZXID, Heartbeat, HeartbeatReply, Leadership},
+    tail::Run,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -23,8 +25,10 @@ use zkfast_wire::{
 mod handshake;
 mod observers;
 mod relay;
+mod watch;
 
 use relay::{Recipient, Relay};
+use watch::LeaderWatch;
 
 /// The limit on unanswered lease requests. Beyond it the lease has expired anyway, except for very long session timeouts.
 const LEASE_REQUESTS_MAX: usize = 64;
@@ -78,6 +82,8 @@ pub(crate) struct Learner {
     /// `None` without observer masters.
     relay: Option<Box<Relay>>,
     digests: DigestReports,
+    /// `None` before the first heartbeat, and on an observer.
+    watch: Option<LeaderWatch>,
 }
 
 /// The state of digest reports on one link.
@@ -104,6 +110,7 @@ impl Learner {
             lease_requests: VecDeque::new(),
             relay: None,
             digests: DigestReports::default(),
+            watch: None,
         }
     }
 
@@ -117,6 +124,14 @@ impl Learner {
 
     pub(crate) const fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    pub(crate) const fn leadership(&self) -> Leadership {
+        Leadership { leader: self.leader, epoch: self.epoch }
+    }
+
+    pub(crate) const fn watch_mut(&mut self) -> Option<&mut LeaderWatch> {
+        self.watch.as_mut()
     }
 
     pub(crate) const fn is_active(&self) -> bool {
@@ -134,7 +149,8 @@ impl Learner {
             self.capabilities.has(Capabilities::RECORDS_MOVES) && member.extensions.keeps_connections;
         let has_successor =
             because == Trouble::Reconfigured && member.succession.successor() != Some(self.leader);
-        is_enabled && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent))
+        is_enabled
+            && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent | Trouble::Deposed))
     }
 
     // Packets
@@ -181,7 +197,7 @@ impl Learner {
                 packet => self.history(member, packet, effects),
             },
             Stage::Flushing { .. } | Stage::SavingCurrent(_) => self.history(member, packet, effects),
-            Stage::Active { .. } => self.live(member, packet, effects),
+            Stage::Active { .. } => self.live(member, packet, now_ms, effects),
             Stage::Dialling { .. }
             | Stage::SavingAccepted { .. }
             | Stage::Truncating { .. }
@@ -316,6 +332,9 @@ impl Learner {
         self.activate_announced(member, effects)?;
         self.check_role(member)?;
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
+        if self.capabilities.has(Capabilities::HEARTBEATS) && member.extensions.leader_timeout_ms != 0 {
+            self.send(HeartbeatReply::Subscribe.packet(), effects);
+        }
         member.history.commit(committed, effects);
         member.voting.note_established(self.epoch);
         member.clients.note_followed(self.leader, self.epoch);
@@ -354,7 +373,13 @@ impl Learner {
 
     // Broadcast
 
-    fn live(&mut self, member: &mut Replica, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
+    fn live(
+        &mut self,
+        member: &mut Replica,
+        packet: Packet,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
         let observer = self.observes;
         match packet {
             Packet::Proposal { zxid, .. }
@@ -371,9 +396,11 @@ impl Learner {
                 }
                 Ok(())
             }
-            Packet::Commit { zxid } if !observer => self.commit(member, zxid, self.leader, effects),
+            Packet::Commit { zxid } if !observer => {
+                self.commit(member, Run::single(zxid), self.leader, effects)
+            }
             Packet::CommitAndActivate { zxid, designated } if !observer => {
-                self.commit(member, zxid, designated, effects)
+                self.commit(member, Run::single(zxid), designated, effects)
             }
             Packet::Inform { zxid, record } if observer => {
                 self.inform(member, (zxid, record), self.leader, effects)
@@ -383,6 +410,14 @@ impl Learner {
             }
             // A current Apache leader does not send these packets to observers; older versions may.
             Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
+            Packet::Ping { zxid: HEARTBEAT_ZXID, touched } => {
+                if let Some(heartbeat) = Heartbeat::decode(touched.as_ref()) {
+                    let first = LeaderWatch::new(self.leadership(), heartbeat, now_ms);
+                    self.watch.get_or_insert(first).note_heartbeat(heartbeat);
+                    self.send(HeartbeatReply::Echo(heartbeat.sent_ms).packet(), effects);
+                }
+                Ok(())
+            }
             Packet::Ping { zxid, .. } => {
                 effects.push(Effect::AnswerPing { link: self.expect_link(), zxid });
                 Ok(())
@@ -403,6 +438,42 @@ impl Learner {
         }
     }
 
+    /// Whether this server is a serving follower, and `link` leads to its leader.
+    pub(crate) fn follows_on(&self, link: LinkId) -> bool {
+        self.link == Some(link) && self.is_active() && !self.observes
+    }
+
+    /// Logs proposals that contain no reconfig. Returns false, and changes nothing, if [`Self::packet`] must decide on them.
+    pub(crate) fn accept_proposals(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        run: Run,
+        now_ms: u64,
+    ) -> bool {
+        let is_next = self.follows_on(link)
+            && run.first.epoch() == self.epoch
+            && member.history.tail().follows(run.first)
+            && !Mutation::AckBeforeFlush.is_on();
+        if is_next {
+            self.received_ms = now_ms;
+            member.history.append_run(run);
+        }
+        is_next
+    }
+
+    /// A serving follower has received a COMMIT for each of these transactions, which contain no reconfig.
+    pub(crate) fn commits(
+        &mut self,
+        member: &mut Replica,
+        run: Run,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        self.received_ms = now_ms;
+        self.commit(member, run, self.leader, effects)
+    }
+
     /// An observer has the record already if it was a follower when that was proposed.
     fn inform(
         &mut self,
@@ -415,20 +486,21 @@ impl Learner {
             self.check_informed(member, zxid)?;
             log_proposal(member, zxid, record, effects)?;
         }
-        self.commit(member, zxid, designated, effects)
+        self.commit(member, Run::single(zxid), designated, effects)
     }
 
-    /// `FollowerProcessCOMMIT`: only the oldest pending proposal can be committed (Q33). If it is a reconfig, `designated` is the
-    /// leader after it.
+    /// `FollowerProcessCOMMIT`: only the oldest pending proposals can be committed (Q33). A reconfig is committed alone, and
+    /// `designated` is the leader after it.
     #[inline]
     fn commit(
         &mut self,
         member: &mut Replica,
-        zxid: Zxid,
+        run: Run,
         designated: ServerId,
         effects: &mut Vec<Effect>,
     ) -> Outcome {
-        if member.history.tail().after(member.history.committed()) != Some(zxid) {
+        let zxid = run.last;
+        if member.history.tail().stretch(member.history.committed(), zxid) != Some(run) {
             return Err(Trouble::Gap);
         }
         if Mutation::CommitBeyondLeader.is_on() {
@@ -437,7 +509,7 @@ impl Learner {
         }
         let is_change = member.members.logged_zxid() == Some(zxid);
         let outcome = if is_change { self.activate(member, designated, effects) } else { Ok(()) };
-        self.inform_observers(member, zxid, designated, effects);
+        self.inform_observers(member, run, designated, effects);
         member.history.commit(zxid, effects);
         outcome
     }
@@ -581,14 +653,20 @@ impl Learner {
 
     // Time
 
-    pub(crate) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    pub(crate) fn tick(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
         if let Stage::Dialling { tries, retry_at_ms: Some(retry_at_ms) } = self.stage
             && now_ms >= retry_at_ms
         {
             self.stage = Stage::Dialling { tries: tries + 1, retry_at_ms: None };
             self.dial(effects);
         }
+        self.skip_silent_master(member, now_ms, effects);
         self.tick_observers(member, now_ms, effects);
+        // A reconfig may have demoted this server.
+        self.watch.take_if(|_| self.observes);
+        if let Some(watch) = &mut self.watch {
+            watch.tick(member, self.received_ms, now_ms, effects)?;
+        }
         let (since_ms, limit_ms) = match self.stage {
             Stage::Dialling { .. } => (self.started_ms, member.deadlines.connect),
             // A slow disk or a large snapshot is no timeout. The driver detects a stalled socket.

@@ -28,6 +28,7 @@ mod progress;
 pub mod quorum;
 mod refused;
 mod repair;
+mod silence;
 pub mod sync_plan;
 mod synchroniser;
 pub mod tail;
@@ -38,7 +39,7 @@ pub use compat::{mutation, mutation::Mutation};
 pub use config::{Config, ProtocolKeys, RecoveredHistory};
 pub use effect::{Effect, EpochFile, Service, StoredMembers, Trouble};
 pub use event::{Event, LinkId};
-pub use extensions::{Extensions, SUSPENSION_MS_MAX};
+pub use extensions::{Extensions, LEADER_TIMEOUT_MS_MIN, SUSPENSION_MS_MAX};
 pub use leader::PingRound;
 pub use learner_links::Learners;
 pub use masters::ObserverMasters;
@@ -49,4 +50,8 @@ pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
 pub use tail::Tail;
 #[doc(hidden)]
-pub use {node::IntegrityEvent, repair::Repair};
+pub use {
+    effect::{MembersNotice, ReportedLines},
+    node::IntegrityEvent,
+    repair::Repair,
+};

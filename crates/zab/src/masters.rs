@@ -1,7 +1,12 @@
 //! Observer masters (Q77): the settings, and from which voter an observer tries to learn next.
 
 use crate::config::Config;
+use std::collections::BTreeSet;
 use zkfast_wire::ServerId;
+
+/// How long an observer waits in the first round for a master that has not replied in the election, milliseconds. Each round doubles it.
+/// Several such masters must fit into [`SUSPENSION_MS_MAX`](crate::SUSPENSION_MS_MAX).
+const SILENT_MASTER_MS: u64 = 200;
 
 /// With these a follower serves observers, and an observer learns from a follower. See
 /// [`Node::set_observer_masters`](crate::Node::set_observer_masters).
@@ -31,11 +36,30 @@ pub(crate) struct MasterChoice {
     last: Option<ServerId>,
     /// Masters that were tried since this server last served, or last tried its leader.
     tries: usize,
+    /// The voters that are known to run since this server's last role ended.
+    alive: BTreeSet<ServerId>,
+    /// The timeout of the current attempt if its master is not among them, milliseconds.
+    silent_timeout_ms: u64,
 }
 
 impl MasterChoice {
     pub(crate) const fn new(settings: ObserverMasters) -> Self {
-        Self { settings, last: None, tries: 0 }
+        Self { settings, last: None, tries: 0, alive: BTreeSet::new(), silent_timeout_ms: SILENT_MASTER_MS }
+    }
+
+    /// A voter has sent a notification.
+    pub(crate) fn note_alive(&mut self, voter: ServerId) {
+        self.alive.insert(voter);
+    }
+
+    /// A role has ended. Without an election no notifications follow; then the last master has just named the next leader.
+    pub(crate) fn forget_alive(&mut self, has_election: bool) {
+        self.alive = self.last.filter(|_| !has_election).into_iter().collect();
+    }
+
+    /// How long to wait for this master's LEADERINFO, in milliseconds, if the master may be frozen or cut off.
+    pub(crate) fn timeout_if_silent(&self, master: ServerId) -> Option<u64> {
+        (!self.alive.contains(&master)).then_some(self.silent_timeout_ms)
     }
 
     pub(crate) const fn note_served(&mut self) {
@@ -74,6 +98,7 @@ impl MasterChoice {
             tries if tries % followers.len() == 0 => config.keys.dial_retry_ms + up_to(reconnect_delay_ms),
             _ => 0,
         };
+        self.silent_timeout_ms = SILENT_MASTER_MS << (self.tries / followers.len()).min(8);
         (self.last, self.tries) = (Some(master), self.tries + 1);
         Some((master, delay_ms))
     }

@@ -84,7 +84,9 @@ impl Replica {
     pub(crate) fn leader_capabilities(&self) -> Capabilities {
         Capabilities::ZKFAST
             | Capabilities::RECORDS_MOVES.when(self.extensions.keeps_connections)
+            | Capabilities::KEEPER_WRITES.when(self.extensions.keeper_writes)
             | Capabilities::COMPARES_DIGESTS.when(self.repairs.is_enabled)
+            | Capabilities::HEARTBEATS.when(self.extensions.leader_timeout_ms != 0)
     }
 
     /// The role that ends has served clients.
@@ -125,8 +127,11 @@ impl Replica {
             || self.epochs.current() == Epoch(0) && self.history.appended() > Zxid::ZERO
     }
 
-    /// A voter's own candidature shows which epoch's history it holds.
+    /// A notification shows that its sender runs. A voter's own candidature also shows which epoch's history it holds.
     pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
+        if let Some(masters) = self.masters.as_mut().filter(|_| self.members.votes(from)) {
+            masters.note_alive(from);
+        }
         let stands = notification.state == ServerState::Looking && notification.leader == from;
         if stands && self.members.votes(from) {
             self.voting.note_candidate(from, notification.peer_epoch);
@@ -140,8 +145,7 @@ impl Replica {
 
     /// When the next role may begin.
     pub(crate) fn pauses(&self) -> Pauses {
-        let pauses = self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended());
-        if self.members.is_waiting() { Pauses { hold_until_ms: u64::MAX, ..pauses } } else { pauses }
+        self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended())
     }
 
     pub(crate) fn election_context(&self) -> ElectionContext<'_> {
@@ -150,6 +154,7 @@ impl Replica {
             members: &self.members,
             peers_up: self.voting.peers_up(),
             refused: self.trust.refused(),
+            deposed: self.voting.deposed(),
         }
     }
 
@@ -162,7 +167,10 @@ impl Replica {
         // Peers may consider this server electable because of a reconfig that was dropped, and would wait for it forever.
         let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
         let awaits_repair = self.repairs.pending().is_some() && self.voting.failed_roles() < REPAIR_ATTEMPTS;
+        // It may have the longest history, and the fault for which it was deposed.
+        let is_deposed = self.voting.is_deposed(self.config.server) && self.voting.failed_roles() == 0;
         let gives_way = self.voting.stands_back()
+            || is_deposed
             || awaits_repair
             || is_weightless
             || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
@@ -191,7 +199,7 @@ impl Replica {
             election_epoch: self.voting.round(),
             peer_epoch: self.voting.vote().peer_epoch,
             version: Notification::VERSION,
-            config: Some(self.members.vote_text().clone()),
+            config: Some(self.election_context().vote_text()),
         }
     }
 

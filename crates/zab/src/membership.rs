@@ -8,12 +8,13 @@
 //!
 //! With both quorums, 2 or 3 has the record. So every later leader has it, and needs a quorum of the five.
 //!
-//! Without `reconfigEnabled` the members are those of the server's file ([`fixed`]). Lines that were changed by hand are checked
-//! in both cases ([`edits`]). [`start`] decides which of the files and the log a server begins with.
+//! Without `reconfigEnabled` the members are those of the server's file ([`fixed`]). Lines that were changed by hand need a
+//! transition in both cases ([`edits`]). [`start`] decides which of the files and the log a server begins with.
 
 mod edits;
 mod fixed;
 mod foreign;
+mod second_ensemble;
 mod start;
 
 pub use fixed::counts_alike;
@@ -28,9 +29,10 @@ use crate::{
 use bytes::Bytes;
 use edits::HandEdits;
 use fixed::FixedMembers;
+use second_ensemble::FirstContacts;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid, ensemble::Member};
+use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, Zxid, ensemble::Member};
 
 /// The limit on remembered voters from other servers' pending configurations.
 const RUMOURED_MAX: usize = 256;
@@ -70,13 +72,14 @@ pub struct Membership {
     /// `None` with `reconfigEnabled`.
     fixed: Option<FixedMembers>,
     edits: HandEdits,
+    contacts: FirstContacts,
     /// The voters of pending configurations that other servers have. They do not count here. With each, whether it may be elected.
     rumoured: BTreeMap<ServerId, (Member, bool)>,
     /// The voters whose last notification showed no pending configuration.
     unaware: BTreeSet<ServerId>,
     /// The voters that were reported as [`foreign`].
     foreign: BTreeSet<ServerId>,
-    /// The text in notifications: the committed configuration, and the pending one as a comment.
+    /// The text in notifications: the committed configuration, and the pending one and the former lines as comments.
     vote_text: Bytes,
 }
 
@@ -108,6 +111,7 @@ impl Membership {
         let mut this = Self {
             me: config.server,
             edits: HandEdits::new(config, effects),
+            contacts: FirstContacts::default(),
             committed: Configuration { quorum: Quorum::new(&ensemble)?, ensemble },
             pending: announced.map(|configuration| Pending { configuration, is_logged: false }),
             fixed,
@@ -198,15 +202,17 @@ impl Membership {
         }
     }
 
-    /// Whether the servers for which `has` holds are a quorum of the committed configuration, and of the pending one.
+    /// Whether the servers for which `has` holds are a quorum of the committed configuration, of the pending one, and of the
+    /// former lines.
     pub(crate) fn decides(&self, has: impl Fn(ServerId) -> bool) -> bool {
         let (old, new) = self.needed();
-        old.is_met_by(&has) && new.is_none_or(|new| new.is_met_by(&has))
+        old.is_met_by(&has)
+            && new.is_none_or(|new| new.is_met_by(&has))
+            && self.edits.former().is_none_or(|former| former.quorum.is_met_by(&has))
     }
 
-    /// The same for the committed configuration alone. That is enough to follow a leader, because safety depends only on the
-    /// leader's quorum checks.
-    pub(crate) fn is_committed_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
+    /// The same for the committed configuration alone.
+    fn is_committed_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
         self.committed.quorum.is_met_by(has)
     }
 
@@ -215,7 +221,8 @@ impl Membership {
     pub(crate) fn reached<T: Copy + Ord>(&self, value_of: impl Fn(ServerId) -> Option<T>) -> Option<T> {
         let (old, new) = self.needed();
         let reached = old.reached(&value_of);
-        new.map_or(reached, |new| reached.min(new.reached(&value_of)))
+        let reached = new.map_or(reached, |new| reached.min(new.reached(&value_of)));
+        self.edits.former().map_or(reached, |former| reached.min(former.quorum.reached(&value_of)))
     }
 
     /// Whether a server counts in the committed or the pending configuration.
@@ -240,14 +247,19 @@ impl Membership {
 
     // Elections
 
-    /// Whether a server takes part in elections: it votes, here or by what another server has logged.
+    /// Whether a server takes part in elections: it votes, here or by another server's pending configuration or edited lines.
     pub(crate) fn takes_part(&self, server: ServerId) -> bool {
-        self.votes(server) || self.rumoured.contains_key(&server)
+        self.votes(server) || self.outsiders().any(|(member, _)| member.id == server)
     }
 
     /// All servers that take part in elections.
     pub(crate) fn participants(&self) -> BTreeSet<ServerId> {
-        self.voters().into_iter().chain(self.rumoured.keys().copied()).collect()
+        self.voters().into_iter().chain(self.outsiders().map(|(member, _)| member.id)).collect()
+    }
+
+    /// The voters that this server knows only from other servers. With each, whether it may be elected.
+    fn outsiders(&self) -> impl Iterator<Item = &(Member, bool)> {
+        self.rumoured.values().chain(self.edits.added().values())
     }
 
     /// The observers and the `connected` non-members, which a reconfig may have made voters since.
@@ -258,47 +270,42 @@ impl Membership {
 
     /// Whether a server may lead. A voter of the pending configuration may: it can have the longest history, and be needed.
     pub(crate) fn is_electable(&self, server: ServerId) -> bool {
-        let is_rumoured =
-            server != self.me && self.rumoured.get(&server).is_some_and(|(_, is_electable)| *is_electable);
+        let is_rumoured = server != self.me
+            && self.outsiders().any(|(member, is_electable)| member.id == server && *is_electable);
         (is_rumoured || self.quorums().any(|quorum| quorum.electable(server)))
             && !self.edits.conflicts_with(server)
     }
 
-    /// Whether this server may neither vote nor follow for now: see [`edits`].
-    pub(crate) const fn is_waiting(&self) -> bool {
-        self.edits.is_waiting()
-    }
-
-    /// Whether a server's lines allow a second majority beside this server's: see [`edits`].
-    pub(crate) fn conflicts_with(&self, server: ServerId) -> bool {
-        self.edits.conflicts_with(server)
-    }
-
-    /// Whether this server must not count votes: see [`fixed`] and [`edits`].
+    /// Whether this server must not count votes: see [`fixed`].
     pub(crate) fn abstains(&self) -> bool {
-        self.is_waiting()
-            || self.fixed.as_ref().is_some_and(|fixed| fixed.are_uncertain(&self.committed.quorum))
+        self.fixed.as_ref().is_some_and(|fixed| fixed.are_uncertain(&self.committed.quorum))
     }
 
-    /// Whether those of the connected voters that lack the pending configuration are a quorum, so that it was never committed.
+    /// Whether the connected voters can elect a leader only without this server's change: those that lack the pending configuration
+    /// are a quorum, so that it was never committed, or too few voters of the edited lines are up.
     pub(crate) fn is_pending_abandoned(&self, is_up: impl Fn(ServerId) -> bool) -> bool {
         self.pending.is_some()
             && self.is_committed_quorum(|voter| is_up(voter) && self.unaware.contains(&voter))
+            || self.lacks_new_voters(is_up)
     }
 
     /// Takes note of the configuration in another server's notification. `may_adopt` is false while this server has a role: a
-    /// stray file must not change a working ensemble. Returns whether the election must begin again.
+    /// stray file must not change a working ensemble. `lacks_history` means that this server is empty and the sender is not.
+    /// Returns whether the election must begin again.
     pub(crate) fn receive(
         &mut self,
         from: ServerId,
-        text: &Bytes,
+        notification: &Notification,
         may_adopt: bool,
+        lacks_history: bool,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let Some(theirs) = Configuration::parse(text).filter(|_| from != self.me) else { return false };
-        let (abstained, was_waiting) = (self.abstains(), self.is_waiting());
-        self.edits.receive(from, &theirs.ensemble, &self.committed.ensemble, effects);
-        let mut has_changed = false;
+        let Some(text) = notification.config.as_ref().filter(|_| from != self.me) else { return false };
+        let Some(theirs) = Configuration::parse(text) else { return false };
+        let abstained = self.abstains();
+        self.note_lines(from, &theirs, notification);
+        let mut has_changed = may_adopt && self.adopt_former(from, lacks_history, effects);
+        self.compare_lines(effects);
         if self.is_dynamic() {
             if may_adopt
                 && theirs.ensemble.version > self.committed().version
@@ -310,11 +317,8 @@ impl Membership {
                 self.publish(effects);
             }
             self.note_rumours(from, text, effects);
-        } else if self.votes(from) {
+        } else if self.votes(from) && !self.is_former(text) {
             self.update_fixed(|fixed| fixed.receive(from, text), effects);
-        }
-        if was_waiting && !self.is_waiting() {
-            self.publish(effects);
         }
         has_changed || abstained != self.abstains() && self.votes(self.me)
     }
@@ -349,7 +353,7 @@ impl Membership {
     /// The history now holds a reconfig with this text.
     pub(crate) fn append(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
         if !self.is_dynamic() {
-            return self.update_fixed(|fixed| fixed.take(text), effects);
+            return self.take_fixed(text, effects);
         }
         let next = Configuration::parse(text).filter(|next| is_change(&next.ensemble));
         if let Some(next) = next.filter(|next| next.ensemble.version > self.committed().version) {
@@ -373,7 +377,7 @@ impl Membership {
     /// The history is the leader's now, and this is the newest configuration of that leader (Q39). Returns its version.
     pub(crate) fn announce(&mut self, text: &Bytes, effects: &mut Vec<Effect>) -> Option<i64> {
         if !self.is_dynamic() {
-            self.update_fixed(|fixed| fixed.take(text), effects);
+            self.take_fixed(text, effects);
             return None;
         }
         let announced = Configuration::parse(text)?;
@@ -425,11 +429,11 @@ impl Membership {
     }
 
     /// Whether `leader` stays the leader when `after` replaces `before`: it is still electable, and its address is unchanged
-    /// (Q68).
+    /// but for its spelling (Q68).
     pub(crate) fn keeps_leader(leader: ServerId, before: &Ensemble, after: &Ensemble) -> bool {
         let addresses = |ensemble: &Ensemble| {
             let all = ensemble.member(leader).into_iter().flat_map(|member| &member.addresses);
-            all.map(|address| (address.host.clone(), address.quorum_port)).collect::<BTreeSet<_>>()
+            all.map(|address| (address.canonical_host(), address.quorum_port)).collect::<BTreeSet<_>>()
         };
         Quorum::new(after).is_ok_and(|quorum| quorum.electable(leader))
             && (before.member(leader).is_none() || addresses(before) == addresses(after))
@@ -443,10 +447,16 @@ impl Membership {
     fn commit(&mut self, configuration: Configuration) -> Ensemble {
         self.pending
             .take_if(|pending| pending.configuration.ensemble.version <= configuration.ensemble.version);
-        self.edits.forget();
+        self.edits = HandEdits::default();
         self.rumoured.clear();
         self.unaware.clear();
         std::mem::replace(&mut self.committed, configuration).ensemble
+    }
+
+    fn take_fixed(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
+        if !self.is_former(text) {
+            self.update_fixed(|fixed| fixed.take(text), effects);
+        }
     }
 
     fn update_fixed(&mut self, update: impl FnOnce(&mut FixedMembers), effects: &mut Vec<Effect>) {
@@ -456,23 +466,31 @@ impl Membership {
         if !was_uncertain && fixed.are_uncertain(&self.committed.quorum) {
             effects.push(Effect::Uncounted);
         }
-        self.vote_text = fixed.vote_text();
+        self.update_vote_text();
+    }
+
+    fn update_vote_text(&mut self) {
+        let text = match self.pending() {
+            Some(pending) => format!("{}\n{}", self.committed(), pending.to_comment()).into(),
+            None => self.fixed.as_ref().map_or_else(|| self.text(), FixedMembers::vote_text),
+        };
+        self.vote_text = [&text, self.edits.comment().as_bytes()].concat().into();
     }
 
     /// Passes the membership to the driver, and updates the text in notifications.
     fn publish(&mut self, effects: &mut Vec<Effect>) {
-        self.vote_text = match self.pending() {
-            Some(pending) => format!("{}\n{}", self.committed(), pending.to_comment()).into(),
-            None => self.fixed.as_ref().map_or_else(|| self.text(), FixedMembers::vote_text),
+        self.update_vote_text();
+        let version = self.fixed.as_ref().map_or(self.committed().version, FixedMembers::replaced);
+        let own = Ensemble { version, ..self.committed().clone() };
+        let stored = match self.edits.former() {
+            None => Some((own, self.pending().cloned())),
+            // The former lines stay on disk. With `reconfigEnabled` the driver would also write them to the configuration files.
+            Some(_) if self.is_dynamic() => None,
+            Some(former) => Some((Ensemble { version, ..former.ensemble.clone() }, Some(own))),
         };
-        // The lines from before an edit stay on disk for as long as they matter.
-        if !self.is_waiting() {
-            let version = self.fixed.as_ref().map_or(self.committed().version, FixedMembers::replaced);
-            effects.push(Effect::StoreMembers(Box::new(StoredMembers {
-                committed: Ensemble { version, ..self.committed().clone() },
-                pending: self.pending().cloned(),
-                is_logged: self.logged_zxid().is_some(),
-            })));
+        if let Some((committed, pending)) = stored {
+            let is_logged = self.logged_zxid().is_some();
+            effects.push(Effect::StoreMembers(Box::new(StoredMembers { committed, pending, is_logged })));
         }
         if self.is_dynamic() {
             effects.push(self.connect());
@@ -482,8 +500,7 @@ impl Membership {
     fn connect(&self) -> Effect {
         // A server keeps its address from the committed configuration until the reconfig is committed.
         let pending = self.pending().into_iter().flat_map(|pending| &pending.members);
-        let all =
-            self.rumoured.values().map(|(member, _)| member).chain(pending).chain(&self.committed().members);
+        let all = self.outsiders().map(|(member, _)| member).chain(pending).chain(&self.committed().members);
         let by_id: BTreeMap<_, _> = all.map(|member| (member.id, member.clone())).collect();
         Effect::Connect { members: by_id.into_values().collect() }
     }

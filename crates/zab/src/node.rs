@@ -26,7 +26,10 @@ use zkfast_wire::{
     Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
 };
 
+mod batches;
+mod deposition;
 mod integrity;
+mod members;
 mod roles;
 
 #[doc(hidden)]
@@ -158,6 +161,11 @@ impl Node {
     /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
     pub fn has_recording_leader(&self) -> bool {
         matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.records_moves())
+    }
+
+    /// Whether this server learns from a leader that does not take ClickHouse Keeper's writes.
+    pub fn leader_lacks_keeper_writes(&self) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if !learner.has_keeper_writes())
     }
 
     /// On a leader or an observer master: the server at the other end of a learner's link.
@@ -357,7 +365,11 @@ impl Node {
         match &mut self.state {
             State::Alone(alone) => step_alone(alone, event, effects),
             State::Member(member, state) => {
-                if let Err(because) = step_member(member, state, now_ms, event, effects) {
+                let mut outcome = step_member(member, state, now_ms, event, effects);
+                if outcome.is_ok() && member.members.is_in_transition() {
+                    outcome = members::try_end_transition(member, state, now_ms, effects);
+                }
+                if let Err(because) = outcome {
                     leave(member, state, because, now_ms, effects);
                 }
             }
@@ -406,20 +418,14 @@ fn step_member(
 ) -> Outcome {
     match event {
         Event::Tick => tick(member, state, now_ms, effects),
-        Event::Notification { from, notification } => {
-            if member.members.is_foreign(from, &notification, member.epochs.accepted(), effects) {
+        Event::Notification { from, mut notification } => {
+            if !deposition::receive(member, state, (from, &mut notification), now_ms, effects)
+                || member.members.is_foreign(from, &notification, member.epochs.accepted(), effects)
+            {
                 return Ok(());
             }
             member.note_candidate(from, &notification);
-            let may_vote = match state {
-                MemberState::Looking(_) => true,
-                MemberState::Leading(leading) => !leading.is_established(),
-                MemberState::Learning(_) => false,
-            };
-            let text = notification.config.as_ref();
-            if text.is_some_and(|text| member.members.receive(from, text, may_vote, effects)) && may_vote {
-                return Err(Trouble::OtherMembers);
-            }
+            members::receive(member, state, from, &notification, now_ms, effects)?;
             receive(member, state, from, &notification, now_ms, effects)
         }
         Event::PeerUp { peer } => {
@@ -483,6 +489,7 @@ fn step_member(
         }
         Event::Down { link } => down(member, state, link, now_ms, effects),
         Event::Packet { link, packet } => take_packet(member, state, link, packet, now_ms, effects),
+        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), now_ms, effects),
         event => match state {
             MemberState::Looking(_) => Ok(()),
             MemberState::Leading(leading) => step_leading(member, leading, event, now_ms, effects),
@@ -505,6 +512,8 @@ fn step_leading(
         }
         Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
+        Event::Receiving { link } => leading.note_receiving(link),
+        Event::LongWork { zxid } => leading.announce_long_work(member, zxid, now_ms, effects),
         Event::Sync { link } => leading.sync(member, link, now_ms, effects),
         Event::Confirm => leading.confirm(member, now_ms, effects),
         Event::RevalidateAnswer { link, session, valid } => {
@@ -532,6 +541,10 @@ fn step_learning(
         Event::Relay { link, packet } => learner.relay(link, packet, effects),
         Event::Transferred { link, through } => learner.transferred(member, link, through, now_ms, effects),
         Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, effects),
+        Event::Receiving { link } if learner.link() == Some(link) => {
+            learner.watch_mut().into_iter().for_each(|watch| watch.note_receiving());
+        }
+        Event::ReadsPaused => learner.watch_mut().into_iter().for_each(|watch| watch.note_reads_paused()),
         Event::Forward { request } => learner.forward(request, effects),
         Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, effects),
         // A stale result of an operation started in an earlier role.
@@ -542,6 +555,7 @@ fn step_learning(
 
 fn tick(member: &mut Replica, state: &mut MemberState, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
     member.succession.close_overdue(now_ms, effects);
+    members::tick(member, state, now_ms, effects);
     match state {
         MemberState::Looking(looking) => {
             reconsider(member, looking, now_ms)?;

@@ -103,6 +103,11 @@ impl Progress {
         self.received_ms = now_ms;
     }
 
+    /// The time of its last packet.
+    pub(crate) const fn received_ms(&self) -> u64 {
+        self.received_ms
+    }
+
     /// Records the learner's FOLLOWERINFO or OBSERVERINFO.
     pub(crate) fn introduce(&mut self, info: &LearnerInfo) {
         (self.server, self.observer, self.stage) = (info.server, info.observer, Stage::AwaitEpoch);

@@ -17,6 +17,10 @@ pub struct Run {
 }
 
 impl Run {
+    pub(crate) const fn single(zxid: Zxid) -> Self {
+        Self { first: zxid, last: zxid }
+    }
+
     const fn records(&self) -> u64 {
         (self.last.0 - self.first.0) as u64 + 1
     }
@@ -103,6 +107,14 @@ impl Tail {
                 }
             }
         }
+    }
+
+    /// The same for consecutive records.
+    pub(crate) fn append_run(&mut self, run: Run) {
+        assert!(run.first <= run.last && run.first.epoch() == run.last.epoch(), "{run:?}");
+        self.append(run.first);
+        self.runs.back_mut().expect("just appended").last = run.last;
+        self.appended = run.last;
     }
 
     /// Records that a flush covered everything through `zxid`. Returns whether the durable zxid advanced. A completion for

@@ -7,6 +7,7 @@ mod masters;
 mod promotion;
 mod reconfig;
 mod scenarios;
+mod silence;
 mod story;
 mod two_of_three;
 mod waits;

@@ -203,6 +203,25 @@ fn an_observer_tries_the_followers_in_turn_and_then_the_leader() {
     assert_eq!(story.effects, [Effect::Dial { leader: OTHER }]);
 }
 
+/// Danger: an observer waits `syncLimit` for a frozen master, or abandons a distant one that has replied in the election.
+#[test]
+fn observer_skips_only_a_master_that_was_silent_in_the_election() {
+    for is_connected in [false, true] {
+        for (master, next) in [(ServerId(4), ServerId(1)), (ServerId(1), ServerId(1))] {
+            let mut stories = (0..16).map(observer);
+            let mut story = stories.find(|story| story.node.observer_master() == Some(master)).unwrap();
+            if is_connected {
+                story.on(Event::Up { link: LINK, dialled: Some(master) });
+            }
+            story.now_ms += 300;
+            story.on(Event::Tick);
+            assert_eq!(story.node.observer_master(), Some(next));
+            let closes = story.asks(&Effect::Close { link: LINK, because: Trouble::Silent });
+            assert_eq!(closes, is_connected && master != next);
+        }
+    }
+}
+
 /// Danger: an observer takes a master of Apache's that is behind for a leader with another history, and alerts its operator.
 #[test]
 fn a_master_that_is_behind_is_no_divergence() {

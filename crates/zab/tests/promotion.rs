@@ -99,18 +99,32 @@ fn observer_that_logged_its_promotion_can_be_elected() {
 fn promoted_observer_dials_the_leader_instead_of_a_master() {
     let mut story = start(PROMOTED, false);
     story.node.set_observer_masters(ObserverMasters::default());
+    receive_promotion(&mut story, 1);
+    story.receives(OTHER, ME, z(1, 2), ServerState::Looking);
+    assert!(story.asks(&Effect::Dial { leader: ME }), "{:?}", story.effects);
+}
+
+/// Server 2 stands in this round, with the promotion as its pending configuration.
+fn receive_promotion(story: &mut Story, election_epoch: i64) {
     let config =
         format!("{}\n{}", members("observer", z(1, 0)), members("participant", z(1, 2)).to_comment());
     let notification = Notification {
         state: ServerState::Looking,
         leader: ME,
         zxid: z(1, 2),
-        election_epoch: 1,
+        election_epoch,
         peer_epoch: Epoch(1),
         version: 2,
         config: Some(config.into()),
     };
     story.on(Event::Notification { from: ME, notification });
-    story.receives(OTHER, ME, z(1, 2), ServerState::Looking);
-    assert!(story.asks(&Effect::Dial { leader: ME }), "{:?}", story.effects);
+}
+
+/// Danger: the observer is in a later round than the candidate that needs it. Its empty vote moves no voter to that round.
+#[test]
+fn promoted_observer_returns_to_the_round_of_the_candidate() {
+    let mut story = start(PROMOTED, false);
+    receive_promotion(&mut story, 0);
+    let is_vote = |effect: &Effect| matches!(effect, Effect::Notify { notification, .. } if (notification.leader, notification.election_epoch) == (ME, 0));
+    assert!(story.effects.iter().any(is_vote), "{:?}", story.effects);
 }

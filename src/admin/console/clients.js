@@ -2,6 +2,7 @@
 
 import { $, date, duration, make, number, placeOf, showError } from "./dom.js";
 import { ask } from "./requests.js";
+import { showSessions } from "./sessions.js";
 
 const CLIENTS_MAX = 500;
 const commands = document.body.dataset.commands;
@@ -25,6 +26,7 @@ function connectionRow(client) {
 }
 
 export async function showClients() {
+  showSessions();
   try {
     /** @type {Busiest} */
     const { paths, sessions } = await ask("/console/busiest");

@@ -39,6 +39,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("overview.js", JAVASCRIPT, include_str!("overview.js")),
     ("requests.js", JAVASCRIPT, include_str!("requests.js")),
     ("script.js", JAVASCRIPT, include_str!("script.js")),
+    ("sessions.js", JAVASCRIPT, include_str!("sessions.js")),
     ("tree.js", JAVASCRIPT, include_str!("tree.js")),
     ("style.css", CSS, include_str!("style.css")),
     // The chart library, as its package has it.

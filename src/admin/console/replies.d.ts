@@ -93,3 +93,21 @@ interface Busiest {
 /** A row of the command `connections`. */
 type Connection = Record<"remote_socket_address" | "session_id" | "last_operation", string> &
   Record<"established" | "session_timeout" | "outstanding_requests" | "packets_received" | "packets_sent" | "avg_latency", number>;
+
+/** A row of the command `sessions`. The fields of the connection are null unless the session is connected to this server. */
+interface Session {
+  session: string;
+  address: string | null;
+  identities: string[] | null;
+  requests_per_second: number | null;
+  watches: number | null;
+  ephemerals: number;
+}
+
+interface SessionList {
+  sessions: Session[];
+  /** The ids of the ensemble's servers. */
+  members: number[];
+  is_cut: boolean;
+  is_console_writable: boolean;
+}

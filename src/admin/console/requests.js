@@ -25,9 +25,11 @@ export class Refusal extends Error {
  * A GET, or with a body a POST.
  * @param {string} path
  * @param {string} [body]
+ * @param {string} [scheme] how a user who has not logged in authenticates
  */
-async function send(path, body) {
-  const headers = new Headers(login ? { Authorization: `digest ${login}` } : {});
+async function send(path, body, scheme) {
+  const authorization = login ? `digest ${login}` : scheme;
+  const headers = new Headers(authorization ? { Authorization: authorization } : {});
   if (body !== undefined) headers.set("X-Console", "1");
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), TIMEOUT_MS);
@@ -56,6 +58,16 @@ async function parse(response) {
  * @param {string} [body]
  */
 export const ask = async (path, body) => parse(await send(path, body));
+
+/**
+ * The same for a command that needs all permissions on `/`. Without a login the browser's certificate counts, or else its address.
+ * @param {string} path
+ * @param {string} [body]
+ */
+export async function askAsOperator(path, body) {
+  const certified = !login && location.protocol === "https:" ? await send(path, body, "x509") : null;
+  return parse(certified && certified.status !== 401 ? certified : await send(path, body, "ip"));
+}
 
 /**
  * Saves the reply as a file.

@@ -75,7 +75,9 @@ impl ClientCore {
             self.poll_once();
             return;
         };
-        let due_ns = self.lingering.next_due_ns().map(|due_ns| due_ns.saturating_sub(begun_ns));
+        let due_ns =
+            self.lingering.next_due_ns().into_iter().chain(self.core.backpressure.next_due_ns()).min();
+        let due_ns = due_ns.map(|due_ns| due_ns.saturating_sub(begun_ns));
         let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
         let left_ms =
             self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
@@ -105,8 +107,8 @@ impl ClientCore {
 
     fn note_events(&mut self, events: &[Event]) {
         self.poller.has_single_client = match events {
-            [] => self.awaits_single_reply(),
-            [event] => event.data.u64() != BELL || self.awaits_single_reply(),
+            [event] if event.data.u64() != BELL => self.poller.is_alone_again(event.data.u64()),
+            [] | [_] => self.awaits_single_reply(),
             _ => false,
         };
         for event in events {

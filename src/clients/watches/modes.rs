@@ -18,7 +18,7 @@ impl Modes {
     /// The modes that the `wch*` commands list: all but child watches (W25).
     pub const DATA_TABLE: Self = Self(1 | 4 | 8);
     const CHILD_TABLE: Self = Self(2 | 4);
-    pub(super) const ALL: Self = Self(15);
+    pub(in crate::clients) const ALL: Self = Self(15);
 
     pub(super) const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)

@@ -18,11 +18,19 @@ use crate::{
 };
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_config::limits;
-use zkfast_wire::{Packet, ServerId, Zxid};
-use zkfast_zab::{Event, LinkId, Role, Service};
+use zkfast_wire::{
+    Packet, ServerId, Zxid,
+    quorum::{Batch, Proposals},
+};
+use zkfast_zab::{Event, LinkId, Role, Service, tail::Run};
 
 /// The sampling interval for ACK latency, in transactions (`zookeeper.leader.ackLoggingFrequency`).
 const TIMED_ONE_IN: i64 = 1000;
+
+/// The transactions from `first` through `last` whose ACKs are timed.
+fn timed(first: Zxid, last: Zxid) -> impl Iterator<Item = Zxid> {
+    ((first.0 - 1) / TIMED_ONE_IN + 1..=last.0 / TIMED_ONE_IN).map(|number| Zxid(number * TIMED_ONE_IN))
+}
 
 /// How a learner is brought in sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,8 +44,8 @@ pub(super) enum SyncKind {
 pub(in crate::pipeline) struct Latency {
     /// This server.
     server: ServerId,
-    /// Appended and not durable, oldest first, each with the time in its header.
-    appended: VecDeque<(Zxid, i64)>,
+    /// Appended and not durable, oldest first, with the time in their headers.
+    appended: VecDeque<(Run, i64)>,
     /// Milliseconds from proposal to ACK, by server. Apache's leader omits ACKs that arrive after the quorum's.
     acks: BTreeMap<ServerId, Histogram>,
     /// When the leader had taken this learner in, milliseconds of the server's clock.
@@ -56,9 +64,9 @@ impl Latency {
         Self { server, ..Self::default() }
     }
 
-    /// A record is on its way into the log.
-    pub(super) fn append(&mut self, zxid: Zxid, time_ms: i64) {
-        self.appended.push_back((zxid, time_ms));
+    /// Records are on their way into the log.
+    pub(super) fn append(&mut self, batch: &Proposals, time_ms: i64) {
+        self.appended.push_back((Run { first: batch.first(), last: batch.last() }, time_ms));
     }
 
     /// Drops the entries that are not durable: they will never be acknowledged.
@@ -122,11 +130,11 @@ impl Latency {
             Event::Packet { link, packet: Packet::Ack { zxid } } if zxid.counter() == 0 => {
                 self.end_sync(link)
             }
-            Event::Packet { link, packet: Packet::Ack { zxid } }
-                if zxid.0 % TIMED_ONE_IN == 0 && role.is_leader() =>
-            {
-                if let (Some(server), Some(time_ms)) = (links.server_at(link), history.time_of(zxid)) {
-                    self.note_ack(server, time_ms, context.clock.wall_ms());
+            Event::Batch { link, batch: Batch::Acks { first, last } } if role.is_leader() => {
+                for zxid in timed(first, last) {
+                    if let (Some(server), Some(time_ms)) = (links.server_at(link), history.time_of(zxid)) {
+                        self.note_ack(server, time_ms, context.clock.wall_ms());
+                    }
                 }
             }
             _ => {}
@@ -143,13 +151,20 @@ impl Latency {
     ) {
         let votes = role.is_leader() || is_follower(replication, role);
         let mut now_ms = None;
-        while let Some((zxid, time_ms)) = self.appended.pop_front_if(|(zxid, _)| *zxid <= through) {
+        while let Some((Run { first, last }, time_ms)) =
+            self.appended.pop_front_if(|(run, _)| run.last <= through)
+        {
             if !votes {
                 continue;
             }
             let now_ms = *now_ms.get_or_insert_with(|| context.clock.wall_ms());
-            note_since(&context.counters.proposal_ack_creation_latency, time_ms, now_ms, 1);
-            if role.is_leader() && zxid.0 % TIMED_ONE_IN == 0 {
+            note_since(
+                &context.counters.proposal_ack_creation_latency,
+                time_ms,
+                now_ms,
+                last.0.abs_diff(first.0) + 1,
+            );
+            if role.is_leader() && timed(first, last).next().is_some() {
                 self.note_ack(self.server, time_ms, now_ms);
             }
         }
@@ -181,16 +196,17 @@ fn is_follower(replication: &Replication, role: &ServingRole) -> bool {
     role.is_learner() && matches!(replication.node().role(), Role::Following { .. })
 }
 
-/// A leader has proposed a record with this time in its header to this server.
-pub(super) fn note_proposal(
+/// A leader has proposed `count` records with this time in their headers to this server.
+pub(super) fn note_proposals(
     context: &TurnContext,
     replication: &Replication,
     role: &ServingRole,
     time_ms: i64,
+    count: u64,
 ) {
     if is_follower(replication, role) {
         // It may have been ordered after this turn began.
         let now_ms = if time_ms > context.wall_ms { context.clock.wall_ms() } else { context.wall_ms };
-        note_since(&context.counters.proposal_latency, time_ms, now_ms, 1);
+        note_since(&context.counters.proposal_latency, time_ms, now_ms, count);
     }
 }

@@ -7,6 +7,7 @@
 //! | [`history`] | sends and receives DIFF, TRUNC and SNAP |
 //! | [`heartbeats`] | renews the lease |
 //! | [`candidacy`] | withholds votes until the log is durable |
+//! | [`capacity`] | stops an observer that cannot hold the tree |
 //! | [`disk`] | detects a full or hanging disk |
 //! | [`batching`] | batches log writes during catch-up |
 //! | [`members`] | logs configuration conflicts |
@@ -14,6 +15,7 @@
 
 mod batching;
 mod candidacy;
+mod capacity;
 mod disk;
 mod heartbeats;
 mod history;
@@ -40,8 +42,8 @@ use crate::{
     runtime::{background::BackgroundTasks, clock::Clock, lanes::Doorbell},
 };
 use batching::Batching;
-use bytes::Bytes;
 use candidacy::Candidacy;
+use capacity::{Capacity, Upstream};
 use disk::DiskWatch;
 use heartbeats::Heartbeats;
 pub(super) use heartbeats::publish_lease;
@@ -54,7 +56,10 @@ use latency::{Latency, SyncKind};
 use status::RoleMetrics;
 use std::{io, path::Path, time::Duration};
 use zkfast_storage::epochs;
-use zkfast_wire::{Packet, ServerId, SessionId, Txn, TxnHeader, Zxid};
+use zkfast_wire::{
+    Packet, ServerId, SessionId, Txn, TxnHeader, Zxid,
+    quorum::{Batch, BorrowedRequest, Proposals},
+};
 use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
 
 /// How long a member that reads no link waits before its next turn.
@@ -72,6 +77,8 @@ struct Polling {
     is_fresh: bool,
     /// The links were not read in this turn: to wait for them would end at once.
     is_paused: bool,
+    /// That happened in some turn since the last tick of `zab`.
+    was_paused: bool,
 }
 
 /// Milliseconds of the server's clock.
@@ -97,6 +104,7 @@ pub(super) struct Peers<L> {
     proof: Proof,
     pub(super) batching: Batching,
     candidacy: Candidacy,
+    capacity: Capacity,
     pub(super) heartbeats: Heartbeats,
     pub(super) disk: DiskWatch,
     metrics: RoleMetrics,
@@ -115,9 +123,20 @@ fn name_of(links: &impl PeerLinks, link: LinkId) -> String {
     links.server_at(link).map_or_else(|| "a server".to_owned(), |server| format!("server {server}"))
 }
 
+/// The zxid and the reason, if `record` cannot be applied as that transaction.
+#[inline]
+fn find_invalid(zxid: Zxid, record: &[u8]) -> Option<(Zxid, String)> {
+    match Txn::validate_record(record) {
+        Ok(found) if found == zxid => None,
+        Ok(found) => Some((zxid, format!("is transaction {found}"))),
+        Err(error) => Some((zxid, format!("cannot be decoded: {error}"))),
+    }
+}
+
 impl<L: PeerLinks> Peers<L> {
     /// Starts from the recovered log in `options`.
-    pub(super) fn new(options: MemberOptions, links: L, doorbell: Doorbell, clock: Clock) -> Self {
+    pub(super) fn new(options: MemberOptions, mut links: L, doorbell: Doorbell, clock: Clock) -> Self {
+        links.enable_batches();
         Self {
             links,
             doorbell,
@@ -130,6 +149,7 @@ impl<L: PeerLinks> Peers<L> {
             proof: Proof::default(),
             batching: Batching::new(),
             candidacy: Candidacy::new(options.config.server),
+            capacity: Capacity::default(),
             heartbeats: Heartbeats::default(),
             disk: DiskWatch::new(options.config.keys.tick_ms * options.config.keys.sync_limit_ticks),
             metrics: RoleMetrics::new(clock.now_ms()),
@@ -161,26 +181,33 @@ impl<L: PeerLinks> Peers<L> {
     #[inline]
     pub(super) fn inspect(&mut self, context: &TurnContext, role: &ServingRole, event: &mut Event) {
         self.latency.note_received(context, &self.links, &self.history, role, event);
-        let Event::Packet {
-            link,
-            packet:
-                Packet::Proposal { zxid, record }
-                | Packet::Inform { zxid, record }
-                | Packet::InformAndActivate { zxid, record, .. },
-        } = &*event
-        else {
-            return;
+        let (link, invalid) = match &*event {
+            Event::Batch { link, batch: Batch::Proposals(batch) } => {
+                (link, batch.records().find_map(|(zxid, record)| find_invalid(zxid, record)))
+            }
+            Event::Packet {
+                link,
+                packet:
+                    Packet::Proposal { zxid, record }
+                    | Packet::Inform { zxid, record }
+                    | Packet::InformAndActivate { zxid, record, .. },
+            } => (link, find_invalid(*zxid, record)),
+            _ => return,
         };
-        let error = match Txn::decode_record(record) {
-            Ok((header, ..)) if header.zxid == *zxid => return,
-            Ok((header, ..)) => format!("is transaction {}", header.zxid),
-            Err(error) => format!("cannot be decoded: {error}"),
-        };
+        let Some((zxid, error)) = invalid else { return };
         log::error!(
             "closing the link to the leader: what it sent as transaction {zxid} {error}. It was not logged; if this repeats, run 'zkfast verify' on the leader"
         );
         self.links.close(*link);
         *event = Event::Down { link: *link };
+    }
+
+    pub(super) fn send_proposals(&mut self, link: LinkId, batch: &Proposals) {
+        self.links.send_proposals(link, batch);
+    }
+
+    pub(super) fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>) {
+        self.links.send_request(link, request);
     }
 
     pub(super) fn flush(&mut self) {
@@ -189,7 +216,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// The links are not read in this turn.
     pub(super) const fn pause_reads(&mut self) {
-        self.polling.is_paused = true;
+        (self.polling.is_paused, self.polling.was_paused) = (true, true);
     }
 
     pub(super) const fn are_reads_paused(&self) -> bool {
@@ -227,6 +254,14 @@ impl<L: PeerLinks> Peers<L> {
 
     pub(super) const fn is_tick_due(&self, now_ms: u64) -> bool {
         now_ms >= self.timers.next_tick_ms
+    }
+
+    /// Queues the events that precede a tick, by which `zab` distinguishes a silent peer from a slow link or its own delay.
+    pub(super) fn report_reading(&mut self, replication: &mut Replication) {
+        self.links.take_receiving(|link| replication.queue(Event::Receiving { link }));
+        if std::mem::take(&mut self.polling.was_paused) {
+            replication.queue(Event::ReadsPaused);
+        }
     }
 
     pub(super) const fn set_next_tick(&mut self, at_ms: u64) {
@@ -275,6 +310,13 @@ impl<L: PeerLinks> Peers<L> {
         because: Trouble,
     ) {
         log::info!("looking for a leader: {because}");
+        if because == Trouble::Deposed {
+            log::warn!(
+                "replacing the leader: a quorum had no contact with it for leaderTimeout ({} ms). No acknowledged write is lost. \
+                 Check the last leader's host and network; if it was only slow, raise leaderTimeout",
+                replication.node().extensions().leader_timeout_ms
+            );
+        }
         self.metrics.searches += 1;
         self.publish_status(context, replication, role);
     }
@@ -283,22 +325,21 @@ impl<L: PeerLinks> Peers<L> {
         self.metrics.revalidations += 1;
     }
 
-    /// Keeps an appended record in memory, for learners and until it is applied.
-    pub(super) fn keep_record(
+    /// Keeps appended records in memory, for learners and until they are applied.
+    pub(super) fn keep_records(
         &mut self,
         context: &TurnContext,
         state: &mut StateMachine,
         replication: &Replication,
         role: &ServingRole,
-        zxid: Zxid,
-        record: &Bytes,
+        batch: Proposals,
     ) {
-        let time_ms = TxnHeader::time_of(record).unwrap_or_default();
-        self.latency.append(zxid, time_ms);
-        self.history.append(zxid, record.clone());
-        if state.receive(zxid, record) {
-            latency::note_proposal(context, replication, role, time_ms);
+        let time_ms = TxnHeader::time_of(batch.first_record()).unwrap_or_default();
+        self.latency.append(&batch, time_ms);
+        if state.receive(&batch) {
+            latency::note_proposals(context, replication, role, time_ms, batch.len() as u64);
         }
+        self.history.append(batch);
     }
 
     /// The effects that do not depend on the role.
@@ -323,8 +364,8 @@ impl<L: PeerLinks> Peers<L> {
                 );
                 replication.queue(Event::EpochSaved { file, epoch });
             }
-            Effect::Dial { leader } => self.links.dial(leader),
-            Effect::DialMaster { master } => self.links.dial_master(master),
+            Effect::Dial { leader } => self.dial(context, Upstream::Leader(leader)),
+            Effect::DialMaster { master } => self.dial(context, Upstream::Master(master)),
             Effect::Close { link, because } => self.disconnect(link, because),
             Effect::Send { link, packet } => {
                 if matches!(packet, Packet::Diff { .. } | Packet::Trunc { .. }) {

@@ -54,7 +54,7 @@ impl RoleMetrics {
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Publishes the role for status commands. Called once a tick and on each role change.
+    /// Publishes the role for status commands and the links. Called once a tick and on each role change.
     pub(in crate::pipeline) fn publish_status(
         &mut self,
         context: &TurnContext,
@@ -63,6 +63,7 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let (node, now_ms) = (replication.node(), context.clock.now_ms());
         let (role, is_served) = (node.role(), serving.is_established());
+        self.links.set_leading(serving.is_leader());
         context.counters.diverged.set(node.has_diverged().into());
         if !is_served && !self.metrics.is_looking {
             self.metrics.is_looking = true;

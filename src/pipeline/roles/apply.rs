@@ -11,7 +11,7 @@ use crate::{
         state::StateMachine,
         store::{ReplicatedStore, start_snapshot},
     },
-    runtime::stage_times::Milestone,
+    runtime::{messages::ReplyAddress, stage_times::Milestone},
 };
 use zkfast_config::limits;
 use zkfast_wire::Zxid;
@@ -68,12 +68,13 @@ impl ServingRole {
             clients.fanout.push_batch(store.state.tree());
             leader.answer_waiting(context, store, clients);
         }
+        let reply_to = store.state.take_reply_address(zxid);
         if !self.is_leader() || !store.state.tree().has_plan(zxid) {
-            return self.apply_next_record(context, store, clients);
+            return self.apply_next_record(context, store, clients, reply_to);
         }
-        let step = clients.fanout.add_blank_step(zxid, store.state.next_reply_address());
+        let step = clients.fanout.add_blank_step(zxid, reply_to);
         let answer = step.answer.as_mut().map(|(_, answer)| answer);
-        store.state.apply_next_plan(answer, &mut step.changes);
+        store.state.apply_next_write(true, answer, &mut step.changes);
     }
 
     #[inline(never)]
@@ -82,8 +83,16 @@ impl ServingRole {
         context: &TurnContext,
         store: &mut ReplicatedStore,
         clients: &mut ServedClients,
+        mut reply_to: Option<ReplyAddress>,
     ) {
-        let (applied, mut reply_to) = store.state.apply_next();
+        if let Self::Learner(learner) = self
+            && let Some(header) = store.state.next_header()
+            && learner.is_foreign_write(&clients.sessions, &header)
+        {
+            let step = clients.fanout.add_blank_step(header.zxid, None);
+            return store.state.apply_next_write(false, None, &mut step.changes);
+        }
+        let applied = store.state.apply_next();
         if let Self::Learner(learner) = self {
             reply_to = learner.claim(context, store, clients, &applied, true);
         }
@@ -108,10 +117,11 @@ impl ServingRole {
     ) {
         assert!(!self.is_established(), "what clients see is committed first");
         while let Some(applied) = store.state.replay_next(through) {
-            if let Self::Suspended(suspension) = self
-                && !suspension.keep(context, store, clients, applied)
-            {
+            let Self::Suspended(suspension) = self else { continue };
+            if !suspension.keep(context, store, clients, applied) {
                 self.end_suspension(context, clients, "a session moved at the end of the last one");
+            } else if suspension.is_over_budget(context, &store.state) {
+                self.end_suspension(context, clients, "the missed transactions exceed the memory budget");
             }
         }
         assert!(

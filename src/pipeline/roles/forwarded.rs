@@ -36,10 +36,16 @@ impl Forwarded {
     /// Notes a request that becomes a transaction, and is on its way to the leader as this.
     pub(super) fn forward(&mut self, pending: PendingRequest) -> Box<ForwardedRequest> {
         let request = pending.to_request();
+        self.push(pending);
+        request
+    }
+
+    /// Notes a request that the caller has sent itself.
+    #[inline]
+    pub(super) fn push(&mut self, pending: PendingRequest) {
         self.request_bytes += pending.body_bytes();
         self.forwarded_count += 1;
         self.requests.push_back(Some(pending));
-        request
     }
 
     /// Whether as much is under way as may be.
@@ -51,6 +57,12 @@ impl Forwarded {
     /// Whether no request or sync waits for the leader.
     pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.syncs.is_empty()
+    }
+
+    /// Whether the transaction came of the oldest request.
+    #[inline]
+    pub(super) fn is_oldest(&self, header: &TxnHeader) -> bool {
+        matches!(self.requests.front(), Some(Some(oldest)) if oldest.became(header))
     }
 
     /// Takes the oldest request, if the transaction came of it. The leader orders a learner's requests as they come and each
@@ -173,7 +185,7 @@ impl Forwarded {
     /// Takes the oldest sync that precedes the oldest request, if `header` is that request's transaction. The leader's
     /// answer to the sync was lost (S25).
     pub(super) fn synced_before(&mut self, header: &TxnHeader) -> Option<LaterAnswer> {
-        let is_it = self.requests.front()?.as_ref().is_some_and(|oldest| oldest.became(header));
+        let is_it = self.is_oldest(header);
         let answered = self.answered_count;
         self.syncs.pop_front_if(|queued| is_it && queued.after <= answered).map(|queued| queued.answer)
     }
@@ -211,6 +223,14 @@ impl Forwarded {
             _ => true,
         });
         taken
+    }
+
+    /// Whether one of ClickHouse Keeper's writes is unanswered.
+    pub(super) fn has_keeper_write(&self) -> bool {
+        self.requests
+            .iter()
+            .flatten()
+            .any(|pending| matches!(pending, PendingRequest::Write(write) if write.op == OpCode::KEEPER))
     }
 
     /// The requests and syncs to resend to a new leader, in order (S25).

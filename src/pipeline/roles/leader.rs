@@ -10,6 +10,7 @@ use super::{
     moves,
 };
 use crate::pipeline::{
+    admission::{GROUPED_BODY_BYTES_MAX, work_of},
     context::TurnContext,
     local_sessions::LocalSessions,
     log_writer::LogWriter,
@@ -21,11 +22,13 @@ use crate::pipeline::{
     state::{Proposal, StateMachine},
     store::ReplicatedStore,
 };
+use crate::runtime::messages::CloseReason;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid,
-    quorum::{ForwardedRequest, touches},
+    jute::leading_buffer,
+    quorum::{BatchedRequest, ForwardedRequest, touches},
 };
 use zkfast_zab::{Event, LinkId, PingRound};
 
@@ -81,7 +84,27 @@ impl LeaderRole {
         self.waiting.push_back(Waiting { after: state.last_ordered(), round, answer });
     }
 
-    /// Takes the unconfirmed syncs and the answers after them, when the role ends with everything committed.
+    /// When the role ends: closes the connections that wait for a transaction which is not committed. Only a deposed leader has
+    /// such. The next leader may drop the transaction, and a leader keeps no request that it could send again.
+    pub(super) fn close_uncertain(&self, state: &mut StateMachine, clients: &mut ServedClients) {
+        let resumptions = self.waiting.iter().filter_map(|waiting| match waiting.answer {
+            LaterAnswer::Resumed { connection, session, .. } if waiting.after > state.last_applied() => {
+                Some((session, connection))
+            }
+            _ => None,
+        });
+        let writes = state.pending_replies().map(|(session, reply_to)| (session, reply_to.connection));
+        for (session, connection) in writes.chain(resumptions) {
+            if clients.sessions.connection(session) == Some(connection) {
+                // Its later requests are dropped too: they must not be applied without this one.
+                clients.sessions.leave_any(session);
+                clients.fanout.close(connection, CloseReason::LeaderDeposed);
+            }
+        }
+        state.clear_reply_addresses();
+    }
+
+    /// Takes the unconfirmed syncs and the answers after them, when the role ends.
     pub(super) fn take_waiting(&mut self) -> VecDeque<PendingRequest> {
         self.waiting.drain(..).map(|waiting| PendingRequest::Later(waiting.answer)).collect()
     }
@@ -127,10 +150,11 @@ impl LeaderRole {
 
     /// Queues a learner's request. False if learners have too much queued now, so that this one must be disconnected.
     #[must_use]
+    #[inline]
     pub(in crate::pipeline) fn queue_request(
         &mut self,
         link: LinkId,
-        request: Box<ForwardedRequest>,
+        request: BatchedRequest,
         bytes_max: usize,
     ) -> bool {
         self.learners.push(link, request, bytes_max);
@@ -142,6 +166,43 @@ impl LeaderRole {
         if !Mutation::LostLearnerObeyed.is_on() {
             self.learners.forget(link);
         }
+    }
+
+    /// Adds forwarded writes to the batch until they make `work_max`, and returns their work. Stops at a request that cannot be drafted
+    /// or may be refused, which needs [`order_next_forwarded`](Self::order_next_forwarded).
+    pub(in crate::pipeline) fn batch_forwarded<F: LogDisk>(
+        &mut self,
+        context: &TurnContext,
+        log: &mut LogWriter<F>,
+        store: &mut ReplicatedStore,
+        local: &Option<LocalSessions>,
+        work_max: usize,
+    ) -> usize {
+        let mut work = 0;
+        while work < work_max
+            && let Some(queue) = self.learners.current()
+            && let LearnerRequest { link, request, is_left: false, is_shed: false, record: None } = &queue[0]
+            && (self.learners.is_at(request.session, Owner::Learner(*link))
+                || local.is_some() && !store.state.tree().sessions().contains(request.session))
+            && !store.memory.is_refusing()
+            && let Some(op) = OpCode::from_i32(request.op)
+            && let Some(draft) = store.state.tree().draft(op, &request.body, &request.identities)
+            && !log.lacks_space(store.state.batch().bytes() + request.body.len(), context.now_ms)
+        {
+            if work == 0 && op != OpCode::Multi {
+                let bodies = queue.iter().take(work_max).map(|queued| &queued.request.body[..]);
+                store.state.tree().prefetch(bodies.filter_map(leading_buffer));
+            }
+            let BatchedRequest { session, cxid, ref body, ref identities, .. } = *request;
+            store.add_to_batch(context, (session, cxid, op), draft, (body, identities), None);
+            work += work_of(op, body.len());
+            let is_last = body.len() > GROUPED_BODY_BYTES_MAX;
+            self.learners.pop();
+            if is_last {
+                break;
+            }
+        }
+        work
     }
 
     /// Orders the oldest request of the learner whose turn it is; returns its work, if there was one.
@@ -197,7 +258,8 @@ impl LeaderRole {
             // request with the same number, and this refusal alone is not taken for that (`claim_refused`).
             return store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::SESSION_MOVED));
         }
-        let Some(op) = op.filter(|op| op.is_write() || *op == OpCode::CreateSession) else {
+        let Some(op) = op.filter(|op| op.is_write() || matches!(*op, OpCode::CreateSession | OpCode::KEEPER))
+        else {
             // A transaction all the same: the learner waits for one (Q45).
             return store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::UNIMPLEMENTED));
         };
@@ -226,6 +288,7 @@ impl LeaderRole {
                 context.counters.refused_for_space.increment();
                 store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::SYSTEM_ERROR));
             }
+            (OpCode::KEEPER, _) => store.propose_keeper(context, log, &proposal, &request.body),
             _ => store.propose(context, &proposal),
         }
     }
@@ -239,7 +302,7 @@ impl LeaderRole {
         sessions: &SessionTable,
         queued: &LearnerRequest,
     ) {
-        let ForwardedRequest { session, cxid, .. } = *queued.request;
+        let BatchedRequest { session, cxid, .. } = queued.request;
         let is_record = moves::is_record(cxid);
         if is_record && (queued.is_left || self.learners.is_elsewhere(session, Owner::Learner(queued.link))) {
             store.propose(context, &moves::record(session, moves::NO_SERVER));
@@ -261,7 +324,8 @@ impl LeaderRole {
         session: SessionId,
         owner: Owner,
     ) -> bool {
-        if !context.is_member() || Mutation::MovedSessionObeyed.is_on() {
+        if !context.is_member() || self.learners.is_at(session, owner) || Mutation::MovedSessionObeyed.is_on()
+        {
             return true;
         }
         match (state.tree().sessions().contains(session), local) {
@@ -307,7 +371,7 @@ impl LeaderRole {
             }
         } else if may_be_of_later_epoch(context, &store.state, sessions, session) {
             // This precedes the sync after which the learner answers its client.
-            self.learners.push(link, Box::new(empty_request(SessionId(0))), usize::MAX);
+            self.learners.push(link, empty_request(SessionId(0)), usize::MAX);
         }
         is_alive
     }

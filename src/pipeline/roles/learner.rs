@@ -45,19 +45,14 @@ impl LearnerRole {
         clients: &mut ServedClients,
         write: Write,
     ) {
-        // Apache's leader drops a multi that has an operation without a path, and never answers it. A multi that cannot be
-        // decoded is refused, here as where this server leads; other kinds are the leader's to refuse.
-        let is_readable =
-            write.op != OpCode::Multi || Request::decode(write.op, &mut Decoder::new(&write.body)).is_ok();
-        // A leader of Apache's knows nothing of this server's memory limit.
-        let lacks_memory = store.memory.is_refusing()
-            && Request::decode(write.op, &mut Decoder::new(&write.body))
-                .is_ok_and(|request| store.memory.refuses(store.state.tree(), &request));
-        if is_readable && !lacks_memory {
-            self.forward(context, &mut store.replication, PendingRequest::Write(write));
-        } else {
-            let code = if lacks_memory { memory_guard::REFUSAL } else { ErrorCode::MARSHALLING_ERROR };
-            self.answer_in_turn(context, store, clients, LaterAnswer::Failed { reply_to: write.asker, code });
+        match refusal_of(store, &write) {
+            None => self.forward(context, &mut store.replication, PendingRequest::Write(write)),
+            Some(code) => self.answer_in_turn(
+                context,
+                store,
+                clients,
+                LaterAnswer::Failed { reply_to: write.asker, code },
+            ),
         }
     }
 
@@ -221,6 +216,15 @@ impl LearnerRole {
 
     // Whose transaction it is
 
+    /// Whether the transaction creates, deletes or sets znodes for a client of another server, so that there is nothing to
+    /// [claim](Self::claim).
+    #[inline]
+    pub(super) fn is_foreign_write(&self, sessions: &SessionTable, header: &TxnHeader) -> bool {
+        (header.kind.is_multi_part() || header.kind == OpCode::Multi)
+            && !self.forwarded.is_oldest(header)
+            && sessions.connection(header.session).is_none()
+    }
+
     /// Returns the reply address for an applied transaction, if a client of this server requested it. `has_leader`
     /// allows a sync to resolve an ambiguous match.
     #[inline]
@@ -294,7 +298,9 @@ impl LearnerRole {
         header: &TxnHeader,
         has_leader: bool,
     ) -> Option<ReplyAddress> {
-        if moves::note(context, sessions, header) {
+        // A record that is replayed during a leader change may be from the time under another master.
+        let master = moves::opaque_master(replication).filter(|_| has_leader);
+        if moves::note(context, sessions, header, master) {
             return None;
         }
         let current = sessions.connection(header.session);
@@ -330,6 +336,28 @@ impl LearnerRole {
             replication.queue(Event::Forward { request });
         }
     }
+}
+
+/// The error with which a learner refuses a write instead of forwarding it.
+#[inline]
+pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<ErrorCode> {
+    let (node, decode) =
+        (store.replication.node(), || Request::decode(write.op, &mut Decoder::new(&write.body)));
+    // An Apache leader does not enforce this server's memory limit. A zkfast leader does, and also sees the prepared transactions.
+    if store.memory.is_refusing()
+        && !node.has_recording_leader()
+        && decode().is_ok_and(|request| store.memory.refuses(store.state.tree(), &request))
+    {
+        return Some(memory_guard::REFUSAL);
+    }
+    let is_answered = match write.op {
+        // Apache's leader drops a multi that has an operation without a path, and never answers it.
+        OpCode::Multi => node.has_recording_leader() || decode().is_ok(),
+        // The leader may have changed since the client core took it.
+        OpCode::KEEPER => !node.leader_lacks_keeper_writes(),
+        _ => true,
+    };
+    (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
 }
 
 /// Closes the connections of clients that will get no answer.

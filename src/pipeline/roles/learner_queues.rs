@@ -2,7 +2,7 @@
 
 use crate::pipeline::admission::{ENTRY_BYTES, work_of};
 use std::collections::VecDeque;
-use zkfast_wire::{OpCode, ServerId, quorum::ForwardedRequest};
+use zkfast_wire::{OpCode, ServerId, quorum::BatchedRequest};
 use zkfast_zab::LinkId;
 
 /// The work after which the next learner has its turn ([`work_of`]).
@@ -12,7 +12,7 @@ const WORK_PER_TURN: usize = 32;
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
     pub(super) link: LinkId,
-    pub(super) request: Box<ForwardedRequest>,
+    pub(super) request: BatchedRequest,
     /// The session has since moved to another server. This request must not be applied after the requests sent there.
     pub(super) is_left: bool,
     /// Its body was dropped for lack of memory: it is refused.
@@ -40,7 +40,7 @@ pub(super) struct LearnerQueues {
     bytes: usize,
 }
 
-pub(super) fn work_of_forwarded(request: &ForwardedRequest) -> usize {
+pub(super) fn work_of_forwarded(request: &BatchedRequest) -> usize {
     work_of(OpCode::from_i32(request.op).unwrap_or(OpCode::Error), request.body.len())
 }
 
@@ -49,6 +49,7 @@ fn bytes_of(queued: &LearnerRequest) -> usize {
 }
 
 impl LearnerQueues {
+    #[inline]
     pub(super) fn push(&mut self, queued: LearnerRequest) {
         self.bytes += bytes_of(&queued);
         match self.queues.iter_mut().find(|queue| queue[0].link == queued.link) {
@@ -57,6 +58,13 @@ impl LearnerQueues {
         }
     }
 
+    /// The requests of the learner whose turn it is.
+    #[inline]
+    pub(super) fn current(&self) -> Option<&VecDeque<LearnerRequest>> {
+        self.queues.front()
+    }
+
+    #[inline(always)]
     pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
         let queue = self.queues.front_mut()?;
         let queued = queue.pop_front().expect("no queue is empty");
@@ -99,9 +107,8 @@ mod tests {
         for (link, cxids, body_bytes) in [(1, 0..3, 1 << 20), (2, 3..43, 100)] {
             for cxid in cxids {
                 let (op, body) = (OpCode::SetData.to_i32(), vec![0; body_bytes].into());
-                let request =
-                    ForwardedRequest { session: SessionId(1), cxid, op, body, identities: Vec::new() };
-                let (link, request) = (LinkId(link), Box::new(request));
+                let request = BatchedRequest { session: SessionId(1), cxid, op, body, identities: [].into() };
+                let link = LinkId(link);
                 queues.push(LearnerRequest { link, request, is_left: false, is_shed: false, record: None });
             }
         }

@@ -3,9 +3,10 @@
 use super::learner_queues::{LearnerQueues, LearnerRequest, ResumeRecord};
 use crate::pipeline::admission::ENTRY_BYTES;
 use bytes::Bytes;
-use std::collections::HashMap;
+use hashbrown::HashMap;
+use std::collections::VecDeque;
 use zkfast_config::limits;
-use zkfast_wire::{OpCode, SessionId, quorum::ForwardedRequest};
+use zkfast_wire::{OpCode, SessionId, quorum::BatchedRequest};
 use zkfast_zab::LinkId;
 
 /// The server through which a session writes.
@@ -42,20 +43,15 @@ pub(super) struct LearnersClients {
 }
 
 /// A request that can only become an error transaction.
-pub(super) const fn empty_request(session: SessionId) -> ForwardedRequest {
-    ForwardedRequest {
-        session,
-        cxid: 0,
-        op: OpCode::Error as i32,
-        body: Bytes::new(),
-        identities: Vec::new(),
-    }
+pub(super) fn empty_request(session: SessionId) -> BatchedRequest {
+    BatchedRequest { session, cxid: 0, op: OpCode::Ping as i32, body: Bytes::new(), identities: [].into() }
 }
 
 impl LearnersClients {
     /// Beyond `bytes_max` a long request is shed. Apache's learners bound only the number of their requests, and the link cannot be
     /// paused, since it also carries the acknowledgements.
-    pub(super) fn push(&mut self, link: LinkId, mut request: Box<ForwardedRequest>, bytes_max: usize) {
+    #[inline]
+    pub(super) fn push(&mut self, link: LinkId, mut request: BatchedRequest, bytes_max: usize) {
         let is_over = self.requests.bytes() >= bytes_max;
         let is_shed = is_over && request.body.len() > ENTRY_BYTES;
         if is_over {
@@ -67,7 +63,7 @@ impl LearnersClients {
 
     /// Queues a record for a resumed session, ahead of the learner's later requests.
     pub(super) fn push_record(&mut self, link: LinkId, session: SessionId, record: ResumeRecord) {
-        let request = Box::new(empty_request(session));
+        let request = empty_request(session);
         self.requests.push(LearnerRequest {
             link,
             request,
@@ -77,6 +73,13 @@ impl LearnersClients {
         });
     }
 
+    /// The requests of the learner whose turn it is.
+    #[inline]
+    pub(super) fn current(&self) -> Option<&VecDeque<LearnerRequest>> {
+        self.requests.current()
+    }
+
+    #[inline(always)]
     pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
         self.requests.pop()
     }
@@ -157,6 +160,12 @@ impl LearnersClients {
     /// that writes (`SessionTrackerImpl.checkSession`).
     pub(super) fn check_owner(&mut self, session: SessionId, owner: Owner) -> bool {
         self.owners.entry(session).or_insert(Ownership { owner, is_granted: false }).owner == owner
+    }
+
+    /// Whether the session is known to write through `owner`.
+    #[inline]
+    pub(super) fn is_at(&self, session: SessionId, owner: Owner) -> bool {
+        self.owners.get(&session).is_some_and(|known| known.owner == owner)
     }
 
     /// Whether the session has an owner other than `owner`.

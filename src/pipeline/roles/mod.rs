@@ -161,6 +161,18 @@ impl ServingRole {
                 "the ensemble's configuration has changed without a transaction",
             );
         }
+        let has_keeper_writes = !store.replication.node().leader_lacks_keeper_writes();
+        context.offer_keeper_writes(has_keeper_writes);
+        // Apache's leader would never answer such a request.
+        if !has_keeper_writes
+            && matches!(self, Self::Suspended(suspension) if suspension.learner.forwarded.has_keeper_write())
+        {
+            self.end_suspension(
+                context,
+                clients,
+                "a ClickHouse Keeper write is under way, and the new leader lacks those",
+            );
+        }
         // The heartbeat precedes all client requests, so that the lease is fresh before any is answered.
         store.replication.queue(Event::Heartbeat { at_ms: context.now_ms });
         store.state.discard_prepared();
@@ -244,10 +256,7 @@ impl ServingRole {
             Self::Leader(leader) => {
                 clients.fanout.push_batch(store.state.tree());
                 leader.answer_waiting(context, store, clients);
-                assert!(
-                    store.state.pending_count() == 0,
-                    "a leader steps down when all that it ordered is committed"
-                );
+                leader.close_uncertain(&mut store.state, clients);
                 clients.hold_first(leader.take_waiting());
                 LearnerRole::default()
             }
@@ -259,7 +268,8 @@ impl ServingRole {
                 unreachable!("only a role that served is suspended")
             }
         };
-        *self = Self::Suspended(Suspension::new(learner, context.clock.now_ms()));
+        *self =
+            Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes()));
         store.state.discard_prepared();
         clients.sessions.forget_deadlines();
         clients.fanout.note_view(store.state.last_applied());
@@ -275,12 +285,12 @@ impl ServingRole {
         }
     }
 
-    /// Ends a suspension that exceeds its limits. Called at each tick of `zab`.
+    /// Ends a suspension that has lasted too long. Called at each tick of `zab`.
     pub(super) fn watch_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients) {
         if let Self::Suspended(suspension) = self
-            && let Some(why) = suspension.is_overdue(context.clock.now_ms())
+            && suspension.is_overdue(context.clock.now_ms())
         {
-            self.end_suspension(context, clients, why);
+            self.end_suspension(context, clients, "no leader was elected in time");
         }
     }
 

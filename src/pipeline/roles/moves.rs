@@ -41,10 +41,23 @@ pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'st
     Proposal::refusal(session, Xid(request_number(server)), ErrorCode::SESSION_MOVED)
 }
 
+/// On an observer: its master, if that master does not have the leader record moves to this observer. Apache's masters do not.
+pub(super) fn opaque_master(replication: &Replication) -> Option<ServerId> {
+    replication.node().observer_master().filter(|_| !replication.node().has_recording_leader())
+}
+
 /// On a learner: notes an applied SESSION_MOVED error, if it is such a record. Returns whether it is.
-pub(super) fn note(context: &TurnContext, sessions: &mut SessionTable, header: &TxnHeader) -> bool {
+///
+/// The leader records a resumption on this server under the id of an [`opaque_master`].
+pub(super) fn note(
+    context: &TurnContext,
+    sessions: &mut SessionTable,
+    header: &TxnHeader,
+    opaque_master: Option<ServerId>,
+) -> bool {
     let is_record = is_record(header.cxid);
-    if header.cxid == request_number(context.options.server_id) {
+    let names = |server| header.cxid == request_number(server);
+    if names(context.options.server_id) || opaque_master.is_some_and(names) {
         sessions.moved_here(header.session);
     } else if is_record {
         sessions.note_elsewhere(header.session, context.now_ms);

@@ -17,10 +17,26 @@ use crate::{
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid};
 
 impl LeaderRole {
+    /// Adds a drafted write to the batch. Returns false if it has no draft or may be refused, so that it needs
+    /// [`order_write`](Self::order_write).
     #[inline]
-    pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &mut Write) {
+    pub(super) fn batch_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &mut Write) -> bool {
         let Owners { context, log, store, clients } = owners;
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
+        let Some(draft) = draft.take_if(|draft| {
+            store.accepts(draft)
+                && !log.lacks_space(store.state.batch().bytes() + body.len(), context.now_ms)
+                && self.may_write(context, &store.state, &clients.local, session, Owner::Here)
+        }) else {
+            return false;
+        };
+        store.add_to_batch(context, (session, reply_to.xid.0, op), draft, (body, identities), Some(reply_to));
+        true
+    }
+
+    pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
+        let Owners { context, log, store, clients } = owners;
+        let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
         let closes = op == OpCode::CloseSession;
         if log.lacks_space(body.len(), context.now_ms)
             && !(closes && log.has_space_to_close(store.state.tree().ephemerals_of(session)))
@@ -40,19 +56,16 @@ impl LeaderRole {
             // server would match the error to another request.
             return clients.fanout.close(reply_to.connection, CloseReason::SessionMoved);
         }
-        if let Some(draft) = draft.take()
-            && store.accepts(&draft)
-        {
-            return store.propose_draft(context, (reply_to, session, op), draft, body, identities);
-        }
         store.state.reserve(body.len());
         let request = Request::decode(op, &mut Decoder::new(body));
         // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
         let request = request.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
-        store.propose(
-            context,
-            &Proposal { reply_to: Some(reply_to), session, cxid: reply_to.xid, op, request, identities },
-        );
+        let proposal =
+            Proposal { reply_to: Some(reply_to), session, cxid: reply_to.xid, op, request, identities };
+        if op == OpCode::KEEPER {
+            return store.propose_keeper(context, log, &proposal, body);
+        }
+        store.propose(context, &proposal);
         if closes {
             clients.sessions.closing(session);
         }

@@ -1,6 +1,6 @@
 //! Dispatches the client cores' submissions according to this server's role.
 
-use super::{ServingRole, learners::Owner, moves};
+use super::{ServingRole, learner::refusal_of, learners::Owner, moves};
 use crate::{
     metrics::{four_letter::Needs, snapshot::SessionsDump},
     pipeline::{
@@ -12,7 +12,7 @@ use crate::{
         options::LogDisk,
         owners::Owners,
         replication::Replication,
-        requests::{LaterAnswer, PendingRequest},
+        requests::{LaterAnswer, PendingRequest, request_of},
         served_clients::{ServedClients, may_be_of_later_epoch},
         sessions::SessionTable,
         state::{Proposal, StateMachine},
@@ -27,7 +27,8 @@ use crate::{
 use std::sync::Arc;
 use zkfast_mutation::Mutation;
 use zkfast_tree::session;
-use zkfast_wire::{ErrorCode, OpCode, SessionId, Xid};
+use zkfast_wire::{ErrorCode, OpCode, SessionId, Xid, quorum::BorrowedRequest};
+use zkfast_zab::LinkId;
 
 /// Whether the submission came over a connection that its client has replaced. It would be applied after newer
 /// requests.
@@ -81,9 +82,16 @@ impl ServingRole {
         // S2: the session must be the client's own, whichever server answers for it.
         if let Submission::ResumeSession { connection, session, password, .. } = submission
             && is_served
-            && session::password(session) != password
         {
-            return owners.clients.fanout.send(connection, Delivery::Refused { connection });
+            match owners.clients.sessions.reserved_password(session) {
+                Some(reserved) if reserved != password => {
+                    return owners.clients.fanout.close(connection, CloseReason::Undecided);
+                }
+                None if session::password(session) != password => {
+                    return owners.clients.fanout.send(connection, Delivery::Refused { connection });
+                }
+                Some(_) | None => {}
+            }
         }
         let submission = if owners.clients.local.is_some() && is_served {
             let Some(submission) = self.submit_local(owners, submission) else { return };
@@ -100,7 +108,7 @@ impl ServingRole {
                 &owners.clients.sessions,
                 gather,
             ),
-            Submission::Gathered(gather) => owners.clients.fanout.return_gathered(gather),
+            Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
             Submission::Lend(handle_request) => {
                 self.lend(&owners.log, &mut owners.store.state, &owners.store.replication, &handle_request)
             }
@@ -113,8 +121,8 @@ impl ServingRole {
             }
             _ if !is_served => {}
 
-            Submission::Write(mut write) => match self {
-                Self::Leader(leader) => leader.order_write(owners, &mut write),
+            Submission::Write(write) => match self {
+                Self::Leader(leader) => leader.order_write(owners, &write),
                 Self::Learner(learner) => {
                     learner.forward_write(&owners.context, &mut owners.store, &mut owners.clients, write)
                 }
@@ -174,22 +182,39 @@ impl ServingRole {
         }
     }
 
-    /// The usual case of [`submit`](Self::submit), without moving the write, which is large. False if this is another case.
+    /// The usual case of [`submit`](Self::submit), which needs no event of its own: a leader adds a write to its batch, and a learner
+    /// passes it to `send`. Returns false, and leaves the submission as it is, in any other case.
     #[inline]
-    pub(in crate::pipeline) fn order_in_place<F: LogDisk>(
+    pub(in crate::pipeline) fn submit_usual<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
         core: usize,
-        write: &mut Write,
+        submission: &mut Submission,
+        send: impl FnOnce(LinkId, BorrowedRequest<'_>),
     ) -> bool {
-        let Self::Leader(leader) = self else { return false };
-        let is_usual = owners.clients.local.is_none()
-            && !owners.clients.fanout.awaits_quiet(core)
-            && !owners.clients.sessions.has_left(write.asker.connection);
-        if is_usual {
-            leader.order_write(owners, write);
+        let (Submission::Write(write), clients) = (&mut *submission, &owners.clients) else { return false };
+        let changes_local_session = clients.local.as_ref().is_some_and(|local| {
+            local.contains(write.session)
+                && (write.op == OpCode::CloseSession || creates_ephemerals(write.op, &write.body))
+        });
+        if changes_local_session
+            || clients.fanout.awaits_quiet(core)
+            || clients.sessions.has_left(write.asker.connection)
+        {
+            return false;
         }
-        is_usual
+        match self {
+            Self::Leader(leader) => leader.batch_write(owners, write),
+            Self::Learner(learner) if refusal_of(&owners.store, write).is_none() => {
+                let Some(link) = owners.store.replication.node().upstream() else { return false };
+                send(link, request_of(write));
+                if let Submission::Write(write) = std::mem::replace(submission, Submission::Quiet) {
+                    learner.forwarded.push(PendingRequest::Write(write));
+                }
+                true
+            }
+            Self::Learner(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle => false,
+        }
     }
 
     /// Takes up the oldest request that waited for this epoch; whether there was one.
@@ -319,7 +344,12 @@ impl ServingRole {
         gather: Arc<Gather>,
     ) {
         match gather.word().needs() {
-            Needs::Sessions => gather.add_sessions(self.sessions_dump(context, state, sessions)),
+            Needs::Sessions => {
+                let dump = self.sessions_dump(context, state, sessions);
+                let listed: usize = dump.ephemerals.iter().map(|(_, paths)| paths.len()).sum();
+                gather.set_omitted_ephemerals(state.tree().ephemerals_count() - listed);
+                gather.add_sessions(dump);
+            }
             Needs::Digests => {
                 let digests = state.tree().digest_log().map(|logged| (logged.zxid, logged.digest));
                 gather.add_digests(digests.collect());
@@ -330,7 +360,7 @@ impl ServingRole {
     }
 
     /// Sessions by their deadlines, and their ephemerals: for the command `dump` (row O83). Copies names only; a hundred
-    /// thousand sessions hold the pipeline up for some milliseconds.
+    /// thousand sessions hold the pipeline up for some milliseconds. Paths beyond the memory budget are omitted.
     fn sessions_dump(
         &self,
         context: &TurnContext,
@@ -340,7 +370,14 @@ impl ServingRole {
         let tree = state.tree();
         // Where the server's clock begins, in milliseconds since 1970.
         let begin_ms = context.wall_ms - context.now_ms.cast_signed();
-        let paths = |session| tree.ephemerals_of(session).map(str::to_owned).collect();
+        let mut left_bytes = context.budget.client_bytes_beside(tree.memory_bytes());
+        let mut fits = |path: &&str| {
+            // A path is held here, as a JSON value, and in a text buffer that grows by doubling.
+            left_bytes = left_bytes.saturating_sub(4 * (path.len() + 2 * size_of::<String>()));
+            left_bytes > 0
+        };
+        let mut paths =
+            |session| tree.ephemerals_of(session).take_while(&mut fits).map(str::to_owned).collect();
         let global = self.is_learner().then(|| {
             let mut sessions: Vec<_> = tree.sessions().iter().collect();
             sessions.sort_unstable();

@@ -31,6 +31,8 @@ use zkfast_zab::{Event, SUSPENSION_MS_MAX};
 #[derive(Debug)]
 pub(in crate::pipeline) struct Suspension {
     since_ms: u64,
+    /// [`StateMachine::applied_bytes`] when it began.
+    since_bytes: u64,
     /// The requests forwarded to the last leader. Empty if this server was that leader.
     pub(super) learner: LearnerRole,
     /// To be delivered in this order when the next role is established.
@@ -46,16 +48,17 @@ enum Undelivered {
 }
 
 impl Suspension {
-    pub(super) const fn new(learner: LearnerRole, since_ms: u64) -> Self {
-        Self { since_ms, learner, undelivered: Vec::new() }
+    pub(super) const fn new(learner: LearnerRole, since_ms: u64, since_bytes: u64) -> Self {
+        Self { since_ms, since_bytes, learner, undelivered: Vec::new() }
     }
 
-    /// Why clients should not wait any longer, if so.
-    pub(super) fn is_overdue(&self, now_ms: u64) -> Option<&'static str> {
-        if now_ms - self.since_ms >= SUSPENSION_MS_MAX {
-            return Some("no leader was elected in time");
-        }
-        (self.undelivered.len() > limits::SUSPENDED_STEPS).then_some("too much was written meanwhile")
+    pub(super) const fn is_overdue(&self, now_ms: u64) -> bool {
+        now_ms - self.since_ms >= SUSPENSION_MS_MAX
+    }
+
+    /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.
+    pub(super) fn is_over_budget(&self, context: &TurnContext, state: &StateMachine) -> bool {
+        state.applied_bytes() - self.since_bytes > context.budget.old_version_bytes() as u64
     }
 
     /// Keeps an applied transaction for later. False if it is in doubt whose it is: then the suspension must end.

@@ -250,7 +250,7 @@ impl Fixture {
 
     /// Applies the oldest record that was appended, and tells no client.
     pub(in crate::pipeline) fn apply_next(&mut self) -> Applied {
-        self.pipeline.owners.store.state.apply_next().0
+        self.pipeline.owners.store.state.apply_next()
     }
 
     pub(in crate::pipeline) fn add_step(&mut self, applied: Applied) {

@@ -2,6 +2,7 @@
 
 mod budgets;
 pub(super) mod fixture;
+mod memory;
 mod nothing_left;
 
 use super::{StopFlag, fanout::KEPT_BYTES, log_writer::RESERVE_TIMEOUT_MS};
@@ -154,7 +155,10 @@ fn touches_are_taken_while_disk_hangs() {
     let pipeline = fixture.alone();
     let mut zxids = (9..).map(Zxid);
     while !pipeline.owners.log.has_backlog() {
-        pipeline.owners.log.append(zxids.next().expect("no end"), vec![0; 1000].into());
+        pipeline.owners.log.append(&zkfast_wire::quorum::Proposals::single(
+            zxids.next().expect("no end"),
+            vec![0; 1000].into(),
+        ));
     }
     pipeline.owners.clients.sessions.track(session, 4000, 1);
     pipeline.tick();

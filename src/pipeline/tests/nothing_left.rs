@@ -38,7 +38,7 @@ impl Server {
             ..TreeConfig::default()
         }));
         owners.context.budget = MemoryBudget::of(64 << 20);
-        let reader = owners.store.state.reader();
+        let reader = owners.store.state.moving_reader();
         Self { fixture, time, reader, snapshot: None }
     }
 

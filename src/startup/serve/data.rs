@@ -4,7 +4,7 @@ use crate::{
     metrics::snapshot::StartStatus,
     pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
     runtime::{lanes::Doorbell, memory},
-    startup::member,
+    startup::{member, ring_check},
 };
 use std::{io::ErrorKind, path::Path, sync::Arc};
 use zkfast_config::{StartError, calendar, limits, log_writes::LogWriteKeys, zoo_cfg::ZooCfg};
@@ -69,7 +69,12 @@ pub(super) fn open(
         memory::give_back();
         Ok(recovered)
     };
-    let recovered = memory::on_passing_thread("recovery", recover_and_free).map_err(StartError::thread)??;
+    // On a thread that ends: this one sleeps, and would never give back what the pipeline frees in its pages.
+    let recovered = std::thread::scope(|scope| {
+        let thread =
+            std::thread::Builder::new().name("recovery".to_owned()).spawn_scoped(scope, recover_and_free);
+        thread.map_err(StartError::thread)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
     remove_initialize_file(&initialize)?;
     if options.ensemble.is_none()
         && let Err(error) = proven::write(&dirs.snapshots, proven::ALL)
@@ -149,13 +154,7 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
         },
         grows: !cfg.is_set.prealloc,
         force_sync: cfg.force_sync,
-        writes: LogWriteKeys {
-            in_flight: cfg
-                .log_writes
-                .in_flight
-                .or((!cfg.memory_limit.budget().overlaps_log_writes()).then_some(1)),
-            ..cfg.log_writes
-        },
+        writes: LogWriteKeys { way: cfg.log_writes.way.map(ring_check::usable_way), ..cfg.log_writes },
         size_limit_kib: u64::try_from(cfg.log_file_kib_max).ok(),
         // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
         // turn's packets to its sockets before.
@@ -296,6 +295,7 @@ pub(super) fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener
         },
         local_sessions: options.ensemble.as_ref().is_some_and(|settings| settings.keys.local_sessions),
         enforces_quotas: options.cfg.enforce_quota,
+        session_ephemerals_max: options.cfg.protection.client_limits.ephemerals,
         growth: growth.clone(),
     }
 }

@@ -123,8 +123,7 @@ impl Wiring<'_> {
         let link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
-        let votes = data.config.ensemble.voters().any(|voter| voter.id == settings.me);
-        links.set_observer_port(settings.keys.observer_master_port, votes);
+        links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
         links.tell_when_listening(listening);
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);

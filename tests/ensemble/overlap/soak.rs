@@ -2,7 +2,7 @@
 //! snapshot, the memory limit and kills.
 //!
 //! Each round has every disruption once. Rounds start until `ZKFAST_OVERLAP_SECONDS` have passed; there is at least one.
-//! `ZKFAST_OVERLAP_MEMORY_MIB` raises the memory limit for a server built with a sanitizer (docs/testing.md).
+//! `ZKFAST_OVERLAP_MEMORY_MIB` raises the memory limit for a server built with a sanitizer (docs/internals/testing.md).
 
 use super::{
     BACKUP, LARGE_BYTES, LARGE_COUNT, admin_lines, check_value, create, delete, finish_backup, request,

@@ -125,40 +125,75 @@ fn the_memory_of_a_recovered_tree_is_used_again() {
     await_that("the memory is given back", || anonymous_bytes(server.pid()) < 40 * MIB);
 }
 
-/// Danger: a follower or observer with a smaller limit than its leader is killed by what it must apply, or by a snapshot beside its
+/// Danger: a follower with a smaller limit than its leader is killed by what it must apply, or by a snapshot beside its
 /// own tree.
 #[test]
-fn the_smallest_member_limits_the_ensemble() {
+fn the_smallest_voter_limits_the_ensemble() {
     if Kind::under_test() != Kind::Zkfast {
         return;
     }
-    for (small, observers) in [(2, 0), (3, 1)] {
-        let container = Container::new(if is_full() { 256 } else { 64 });
-        let mut launchers = vec![Vec::new(); small];
-        launchers.push(container.launcher());
-        let lines = [TIMEOUT_LINE, "forceSnapshotSync=true"].map(String::from).to_vec();
-        let shape = Shape { lines, launchers, observers, sync_limit_ticks: Some(25), ..Shape::default() };
-        let mut cluster = Cluster::new(&vec![Kind::Zkfast; small + 1], shape);
-        (0..2).for_each(|index| cluster.launch(index));
-        let leader = cluster.leader();
-        cluster.launch(small);
-        cluster.await_all();
-        let tree_limit = |index| metric(cluster.server(index), "zk_memory_tree_limit_bytes") / MIB;
-        await_that("the leader knows the limit", || tree_limit(leader) == tree_limit(small));
+    let small = 2;
+    let container = Container::new(if is_full() { 256 } else { 64 });
+    let mut launchers = vec![Vec::new(); small];
+    launchers.push(container.launcher());
+    let lines = [TIMEOUT_LINE, "forceSnapshotSync=true"].map(String::from).to_vec();
+    let shape = Shape { lines, launchers, sync_limit_ticks: Some(25), ..Shape::default() };
+    let mut cluster = Cluster::new(&vec![Kind::Zkfast; small + 1], shape);
+    (0..2).for_each(|index| cluster.launch(index));
+    let leader = cluster.leader();
+    cluster.launch(small);
+    cluster.await_all();
+    let tree_limit = |index| metric(cluster.server(index), "zk_memory_tree_limit_bytes") / MIB;
+    await_that("the leader knows the limit", || tree_limit(leader) == tree_limit(small));
 
-        let probe = Probe::start(cluster.server(small));
-        // Forwarded by a follower that has memory to spare.
-        let mut client = cluster.server(1 - leader).client(TIMEOUT_MS);
-        fill(&mut client, container.limit_bytes);
-        cluster.server(leader).await_log(&[REFUSING, &format!("server {}", small + 1)]);
-        check_rules(&mut cluster.server(small).client(TIMEOUT_MS));
-        assert!(probe.finish().peak_bytes < container.limit_bytes);
+    let probe = Probe::start(cluster.server(small));
+    // Forwarded by a follower that has memory to spare.
+    let mut client = cluster.server(1 - leader).client(TIMEOUT_MS);
+    fill(&mut client, container.limit_bytes);
+    cluster.server(leader).await_log(&[REFUSING, &format!("server {}", small + 1)]);
+    check_rules(&mut cluster.server(small).client(TIMEOUT_MS));
+    assert!(probe.finish().peak_bytes < container.limit_bytes);
 
-        cluster.kill(small);
-        assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED), "it must fit when it is back");
-        cluster.launch(small);
-        cluster.await_all();
-        cluster.server(small).await_log(&["freeing this server's tree before the snapshot is loaded"]);
-        empty(&mut cluster.server(small).client(TIMEOUT_MS));
+    cluster.kill(small);
+    assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED), "it must fit when it is back");
+    cluster.launch(small);
+    cluster.await_all();
+    cluster.server(small).await_log(&["freeing this server's tree before the snapshot is loaded"]);
+    empty(&mut cluster.server(small).client(TIMEOUT_MS));
+}
+
+/// Danger: an observer with a small limit stops the ensemble's writes, is killed by the tree, or stays out when the tree has shrunk.
+#[test]
+fn observer_that_cannot_hold_the_tree_stops_and_returns() {
+    const OBSERVER: usize = 3;
+    if Kind::under_test() != Kind::Zkfast {
+        return;
     }
+    let container = Container::new(64);
+    let launchers = vec![Vec::new(), Vec::new(), Vec::new(), container.launcher()];
+    let lines = [TIMEOUT_LINE, "forceSync=no"].map(String::from).to_vec();
+    let shape = Shape { lines, launchers, observers: 1, sync_limit_ticks: Some(25), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
+    let (observer, mut client) =
+        (cluster.server(OBSERVER), cluster.server(cluster.leader()).client(TIMEOUT_MS));
+    let create = (OpCode::Create, client::create("/full/", Some(&[7; VALUE_BYTES]), &[Acl::OPEN], 2));
+    let grow = |client: &mut Client, mib: usize| {
+        pipeline(client, 8, std::iter::repeat_n(create.clone(), (mib << 20) / VALUE_BYTES))
+    };
+    client.create("/full", b"", 0).expect("a znode");
+    assert_eq!(grow(&mut client, 20), Ok(()));
+    observer.await_log(&["all that this observer's memory limit leaves"]);
+    observer.client(TIMEOUT_MS).create("/through-the-observer", b"", 0).expect("it refuses nothing");
+
+    assert_eq!(grow(&mut client, 45), Ok(()));
+    observer.await_log(&["this observer stops serving"]);
+    observer.await_log(&["this observer's memory limit allows 24 MiB"]);
+    assert_ne!(observer.mode().as_deref(), Some("observer"));
+    assert!(anonymous_bytes(observer.pid()) < container.limit_bytes);
+
+    empty(&mut client);
+    cluster.await_all();
+    let mut reader = observer.client(TIMEOUT_MS);
+    await_that("it has the deletes", || reader.exists("/full", false).is_err());
+    reader.exists("/through-the-observer", false).expect("the rest of the tree");
 }

@@ -3,7 +3,9 @@
 //! Each scene runs at its size and at a tenth of it, and what it costs must grow no faster than the size. The sizes are small, unless
 //! `ZKFAST_SCENES=full` is set.
 
+mod backups;
 mod bulk_writes;
+mod compaction;
 mod container;
 mod large_session;
 mod memory_limit;

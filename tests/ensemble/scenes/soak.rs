@@ -1,21 +1,31 @@
 //! Three servers of 256 MiB under every operation and size, slow readers and expiring sessions, for `ZKFAST_SOAK_SECONDS`. Their memory
 //! stays flat, there is no election, and bystanders keep their sessions. Then the tree grows past the limit, and deleting recovers.
+//!
+//! A second soak keeps one server's tree full while everything else competes for its memory. It is short without the variable.
 
 use super::{
     MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that,
+    backups::{admin_lines, zkfast},
+    compaction::{fill_queue, thin_out},
     container::Container,
     elections, memory_limit, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{
-    net::SocketAddr,
+    io::{Read, Write},
+    net::{SocketAddr, TcpStream},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use support::{
-    Client, Dice, Kind, client,
+    Client, DEADLINE, Dice, Kind, Server, Settings,
+    authority::{self, Authority},
+    client,
     cluster::{Cluster, Shape},
-    server::ask_for_cores,
+    server::{ask_for_cores, free_port},
 };
+use zkfast_client::ClientOptions;
 use zkfast_wire::{Acl, OpCode, Perms};
 
 const LIMIT_MIB: u64 = 256;
@@ -201,4 +211,151 @@ fn memory_stays_flat_and_recovers_from_the_limit() {
     }
     assert_eq!(elections(&cluster), before);
     assert!((0..3).all(|index| metric(cluster.server(index), "zk_digest_mismatches_count") == 0));
+}
+
+/// Keeps the tree full. Each round thins out the last queue, fills the space with values of another size, and removes the rest of an
+/// old queue. Returns the number of rounds.
+fn churn(client: &mut Client, mut dice: Dice, first: (String, usize), end: Instant) -> usize {
+    let mut queues = vec![first];
+    while Instant::now() < end || queues.len() < 2 {
+        let (last, count) = queues.last().expect("the first");
+        thin_out(client, last, *count);
+        if let Some((old, _)) = queues.len().checked_sub(4).map(|index| &queues[index]) {
+            let (names, _) = client.children(old, false).expect("a queue");
+            let paths = names.iter().map(|name| format!("{old}/{name}")).chain([old.clone()]);
+            pipeline(client, 200, paths.map(|path| (OpCode::Delete, client::path_version(&path, -1))))
+                .expect("deletes");
+        }
+        let (queue, value_bytes) =
+            (format!("/queue-{}", queues.len()), [300, 1000, 3000, 20_000, 100_000, 900_000][dice.below(6)]);
+        let count = fill_queue(client, &queue, value_bytes);
+        queues.push((queue, count));
+    }
+    queues.len()
+}
+
+/// Sets 40,000 watches a second on znodes that do not exist, and comes back whenever it is refused or disconnected.
+fn leak_watches(address: SocketAddr, end: Instant) {
+    let (mut leaker, mut number) = (None, 0);
+    paced(Duration::from_millis(50), end, || {
+        let client = leaker.get_or_insert_with(|| Client::connect(address, TIMEOUT_MS));
+        for _ in 0..2000 {
+            number += 1;
+            client.submit(OpCode::Exists, &client::path_watch(&format!("/leaked/watch-{number}"), true));
+        }
+        if client.flush().is_err() || !(0..2000).all(|_| matches!(client.try_next(), Ok(Some(_)))) {
+            leaker = None;
+        }
+    });
+}
+
+/// 50 TLS clients read a large value in turn, and the oldest is replaced. Returns the number of reads.
+#[expect(deprecated, reason = "the provider that the server has")]
+fn read_over_tls(port: u16, authority: &Authority, end: Instant) -> usize {
+    let mut roots = rustls::RootCertStore::empty();
+    roots
+        .add(CertificateDer::from_pem_file(authority.path("ca.pem")).expect("a certificate"))
+        .expect("an authority");
+    let builder =
+        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = builder
+        .with_safe_default_protocol_versions()
+        .expect("TLS")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let options = ClientOptions { tls: Some(Arc::new(config)), ..ClientOptions::default() };
+    let connect = || {
+        zkfast_client::Client::new(format!("127.0.0.1:{port}").parse().expect("an address"), options.clone())
+    };
+    let (mut clients, mut reads) = (Vec::from_iter((0..50).map(|_| connect())), 0);
+    paced(Duration::from_millis(500), end, || {
+        reads += clients.iter_mut().filter_map(|client| client.get("/read", false).ok()).count();
+        clients.remove(0).close();
+        clients.push(connect());
+    });
+    reads
+}
+
+/// Lists connections, watches and znodes, over both ports.
+fn list(server: &Server, admin_port: u16, end: Instant) {
+    let targets = [
+        "commands/cons",
+        "commands/wchs",
+        "commands/wchp",
+        "console/export?path=/",
+        "console/tree?find=x&deep=true",
+    ];
+    let mut round = 0;
+    paced(Duration::from_millis(500), end, || {
+        round += 1;
+        server.four_letter(["wchs", "wchc", "cons", "dump"][round % 4]);
+        let (mut stream, mut answer) =
+            (TcpStream::connect(("127.0.0.1", admin_port)).expect("an AdminServer"), Vec::new());
+        stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
+        let target = targets[round % targets.len()];
+        write!(stream, "GET /{target} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
+            .expect("a request");
+        stream.read_to_end(&mut answer).expect("an answer");
+        assert!(answer.starts_with(b"HTTP/1.1 ") && !answer.starts_with(b"HTTP/1.1 404"), "{target}");
+    });
+}
+
+/// Danger: things that each stay within their budget exceed the limit together, or make the server refuse a bystander's writes.
+#[test]
+fn full_tree_survives_churn_watches_tls_backups_and_listings() {
+    if Kind::under_test() != Kind::Zkfast {
+        return;
+    }
+    let seconds = std::env::var("ZKFAST_SOAK_SECONDS")
+        .map_or(6, |text| text.parse().expect("ZKFAST_SOAK_SECONDS is a number"));
+    let (home, container, seed) = (support::directory(), Container::new(LIMIT_MIB), Dice::seed());
+    println!("ZKFAST_SEED={seed}");
+    let (authority, admin_port, secure_port) = (Authority::new(home.path()), free_port(), free_port());
+    authority.issue("server", "/CN=localhost", authority::SERVER);
+    let lines = vec![
+        TIMEOUT_LINE.to_owned(),
+        admin_lines(admin_port),
+        format!("secureClientPort={secure_port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none"),
+        format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
+    ];
+    let settings =
+        Settings { has_default_files: true, lines, launcher: container.launcher(), ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let (mut client, mut bystander) = (server.client(TIMEOUT_MS), server.client(TIMEOUT_MS));
+    client.create("/read", &vec![7; 100_000], 0).expect("a znode");
+    client.create("/bystander", &[7; 1000], 0).expect("a znode");
+    let (probe, first) = (Probe::start(&server), "/queue-0".to_owned());
+    let count = fill_queue(&mut client, &first, 3000);
+
+    let end = Instant::now() + Duration::from_secs(seconds);
+    let (mut backups, mut cancelled) = (0, 0);
+    let mut back_up =
+        || match zkfast(home.path(), &format!("backup all --force --server http://127.0.0.1:{admin_port}")) {
+            (Some(0), _) => backups += 1,
+            (_, text) if text.contains("cancelled") => cancelled += 1,
+            (code, text) => panic!("{code:?}: {text}"),
+        };
+    let (rounds, reads) = std::thread::scope(|scope| {
+        let rounds = scope.spawn(|| churn(&mut client, Dice::new(seed), (first, count), end));
+        let reads = scope.spawn(|| read_over_tls(secure_port, &authority, end));
+        scope.spawn(|| leak_watches(server.address, end));
+        scope.spawn(|| list(&server, admin_port, end));
+        scope.spawn(|| paced(Duration::from_secs(2), end, &mut back_up));
+        paced(Duration::from_millis(20), end, || {
+            bystander.set("/bystander", &[8; 1000], -1).expect("a set of the same size");
+        });
+        (rounds.join().expect("no panic"), reads.join().expect("no panic"))
+    });
+    let seen = probe.finish();
+    println!(
+        "{rounds} queues, {reads} reads over TLS, {backups} backups, {cancelled} cancelled; {} MiB at most; longest write {} ms",
+        seen.peak_bytes / MIB,
+        seen.longest_write.as_millis()
+    );
+    assert!(seen.peak_bytes < LIMIT_MIB * MIB && seen.refusals == 0 && reads > 0);
+    assert_eq!(metric(&server, "zk_memory_low"), 1);
+    // It verifies the digest of a tree that has been compacted many times.
+    let (code, text) =
+        zkfast(home.path(), &format!("backup all --force --server http://127.0.0.1:{admin_port}"));
+    assert_eq!(code, Some(0), "{text}");
 }

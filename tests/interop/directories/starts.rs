@@ -82,9 +82,40 @@ fn a_misnamed_file_stops_the_start_and_a_copy_does_not() {
         (snapshot, "snapshot.104.bak"),
         (snapshot, "snapshot.999.tmp"),
         ("expected.json", "log.txt"),
+        (log, "old.log"),
+        (snapshot, "sunday"),
+        ("backup", "monday"),
     ] {
         fs::copy(home.join(file), home.join("data/version-2").join(name)).expect("a copy");
     }
     let (server, _) = serve(home, &["extendedTypesEnabled=true"]);
     assert!(server.client(10_000).exists("/golden", false).is_ok());
+}
+
+/// Danger: a server whose `dataDir` names `version-2` serves an empty tree beside its data, or does not start.
+#[test]
+fn a_data_dir_that_names_version_2_serves_the_data_there() {
+    let home = support::directory();
+    let inner = home.path().join("data/version-2");
+    let start = |lines: &[String]| {
+        Server::start(Kind::Zkfast, home.path(), &Settings { lines: lines.to_vec(), ..Settings::default() })
+    };
+    let mistake = [format!("dataDir={}", inner.display())];
+    for (round, lines) in [&[][..], &mistake, &mistake, &[]].into_iter().enumerate() {
+        let server = start(lines);
+        let mut client = server.client(10_000);
+        assert_eq!(client.children("/", false).expect("the root").0.len(), 1 + round);
+        client.create(&format!("/{round}"), b"", 0).expect("a node");
+        if !lines.is_empty() {
+            server.await_log(&["names version-2 itself"]);
+        }
+        server.stop();
+    }
+    // Apache has run with the mistake, so the data that counts lies one level lower.
+    let apaches = support::directory();
+    golden("apache-3.9.5-snappy", apaches.path());
+    fs::rename(apaches.path().join("data/version-2"), inner.join("version-2")).expect("Apache's data");
+    let server = start(&mistake);
+    assert!(server.client(10_000).exists("/golden", false).is_ok());
+    server.await_log(&["that this server does not read"]);
 }

@@ -7,6 +7,7 @@
 mod exceptions;
 
 use support::{Kind, Server, Settings, script};
+mod member_lines;
 mod shells;
 mod words;
 

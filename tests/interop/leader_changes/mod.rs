@@ -1,4 +1,4 @@
-//! Client libraries over leader changes: kazoo, the Java client, and Curator's `LeaderLatch`.
+//! Client libraries over leader changes: kazoo, the Java client, Curator's `LeaderLatch`, and the Go client.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -39,6 +39,12 @@ impl Drop for Writer {
     }
 }
 
+/// The clients' server is the first one: a follower without weight, which is never elected.
+fn start_cluster() -> Cluster {
+    let lines = ["group.1=1:2:3:4", "weight.1=0"].map(String::from).to_vec();
+    Cluster::start(&[Kind::under_test(); 4], Shape { lines, ..Shape::default() })
+}
+
 /// Q59. Danger: a leader change on another server makes a library report a disconnect or an error, or give up its leadership.
 /// With `ZKFAST_UNDER_TEST=apache` it only measures.
 #[test]
@@ -52,9 +58,7 @@ fn libraries_notice_no_leader_change() {
         classes.path(),
         &jars,
     );
-    // The clients' server is a follower without weight, which is never elected.
-    let lines = ["group.1=1:2:3:4", "weight.1=0"].map(String::from).to_vec();
-    let mut cluster = Cluster::start(&[Kind::under_test(); 4], Shape { lines, ..Shape::default() });
+    let mut cluster = start_cluster();
     let address = cluster.address(0).to_string();
     let kazoo = script::test_file("interop/leader_changes/kazoo_writer.py");
     let mut writers = [
@@ -82,5 +86,35 @@ fn libraries_notice_no_leader_change() {
                 "{how} of the leader, {rounds} times: {name} pauses {median} ms (median), {longest} ms at most"
             );
         }
+    }
+}
+
+/// Danger: a leader change disconnects the Go client, or loses or repeats one of its writes.
+#[test]
+#[ignore = "needs: apt-get install golang-go golang-github-samuel-go-zookeeper-dev"]
+fn go_client_notices_no_leader_change() {
+    let home = support::directory();
+    let program = home.path().join("writer");
+    let built = Command::new("go")
+        .args(["build", "-o"])
+        .args([&program, &script::test_file("interop/leader_changes/writer.go")])
+        .envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode"), ("CGO_ENABLED", "0")])
+        .env("GOCACHE", home.path().join("cache"))
+        .status();
+    assert!(
+        built.is_ok_and(|status| status.success()),
+        "run: apt-get install golang-go golang-github-samuel-go-zookeeper-dev"
+    );
+    let mut cluster = start_cluster();
+    let mut writer = Writer::start(Command::new(program).arg(cluster.address(0).to_string()));
+    for end in [Cluster::stop, Cluster::kill, Cluster::stop, Cluster::kill] {
+        writer.report();
+        let leader = cluster.leader();
+        end(&mut cluster, leader);
+        let (errors, pause_ms) = writer.report();
+        assert_eq!(errors, 0, "the Go client has noticed a leader change");
+        println!("the Go client paused for {pause_ms} ms");
+        cluster.launch(leader);
+        cluster.await_all();
     }
 }

@@ -20,7 +20,9 @@ use zkfast_wire::{
     Decoder, Epoch, ErrorCode, OpCode, Packet, Request, Zxid, jute,
     quorum::{ForwardedRequest, SNAPSHOT_SIGNATURE},
 };
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
+use zkfast_zab::{
+    Config, Effect, EpochFile, Event, LinkId, MembersNotice, Node, RecoveredHistory, Role, Tail,
+};
 
 /// What the test sees of a member that runs.
 #[derive(Clone, Debug, Default)]
@@ -211,6 +213,12 @@ impl Driver {
             | Effect::Suspend
             | Effect::Touched { .. }
             | Effect::ConfigSeen { .. } => {}
+            // Empty servers that start one after another.
+            Effect::MembersConflict { lines, .. }
+                if matches!(
+                    lines.notice,
+                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout
+                ) => {}
             other => panic!("nobody asked for {other:?}"),
         }
     }

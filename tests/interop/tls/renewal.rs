@@ -84,6 +84,20 @@ fn a_new_certificate_counts_at_once_and_disconnects_nobody() {
     assert!(writer.exists("/before", false).expect("its session lives").version > 0);
 }
 
+/// Danger: an old file that is copied back by mistake cuts off every new client.
+#[test]
+fn an_expired_certificate_does_not_replace_a_valid_one() {
+    let secured = Secured::start(&[]);
+    secured.authority.issue("client", "/CN=client", CLIENT);
+    let first = shown(&secured, "client");
+    secured.authority.issue("old", "/CN=localhost", SERVER);
+    run(secured.home.path(), "openssl x509 -in old.crt -key old.key -days -1 -out old.crt", &[]);
+    secured.authority.join("old");
+    fs::rename(secured.authority.path("old.pem"), secured.authority.path("server.pem")).expect("the old one");
+    secured.server.await_log(&["Cannot reload the certificates", "was valid until"]);
+    assert_eq!(shown(&secured, "client"), first);
+}
+
 /// Danger: a certificate expires unnoticed; or its alert goes on after the renewal, because no new connection has read the file.
 #[test]
 fn a_gauge_has_the_days_of_each_certificate_in_use() {

@@ -116,7 +116,6 @@ fn unusable_store_error_has_file_alias_and_hint() {
         ("ca.pem", &["ca.pem", "no private key"]),
         ("empty.pem", &["empty.pem", "no PEM, PKCS12 or JKS store"]),
         ("cut.p12", &["cut.p12", "damaged"]),
-        ("over.pem", &["over.pem", "CN=server", "valid until", "Renew"]),
         ("java.jceks", &["java.jceks", "JCEKS", "importkeystore"]),
         ("small.pem", &["small.pem", "2048"]),
     ] {
@@ -135,6 +134,7 @@ fn unusable_store_error_has_file_alias_and_hint() {
     let error = judge(home.path(), unmarked).expect_err("Java trusts nobody there");
     assert!(error.contains("unmarked.p12") && error.contains("keytool -importcert"), "{error}");
     let suites = "ssl.clientAuth=none\nssl.keyStore.location=HERE/server.pem\nssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA";
-    let error = judge(home.path(), suites).expect_err("no suite is left");
-    assert!(error.contains("ssl.ciphersuites"), "{error}");
+    assert_eq!(judge(home.path(), suites), Ok(()), "all suites are used if none is left");
+    let expired = "ssl.keyStore.location=HERE/over.pem\nssl.trustStore.location=HERE/over.crt";
+    assert_eq!(judge(home.path(), expired), Ok(()), "Java does not check the dates of a trusted certificate");
 }

@@ -139,7 +139,7 @@ fn quorum_lost() -> Option<Vec<Step>> {
         let leader = cluster.leader();
         (0..3).filter(|index| *index != leader).for_each(|index| cluster.stop(index));
         await_that("the leader has stepped down", || {
-            get(addresses[leader], "/metrics").2.contains("leader election")
+            get(addresses[leader], "/metrics").2.contains(r#"peer_state="leader election""#)
         });
     })
 }

@@ -108,6 +108,16 @@ fn logs_that_were_moved_away_are_followed_by_new_ones() {
     assert!(!text(&logs[1].with_extension("old")).contains("znode=/after\t"));
 }
 
+/// Danger: a wrong path for the audit log keeps the server down, or nobody hears of it.
+#[test]
+fn an_audit_log_that_cannot_be_opened_stops_nobody() {
+    let home = support::directory();
+    let lines = ["audit.enable=true", "auditlog.file=/dev/null/audit.log"].map(str::to_owned).into();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    server.client(10_000).create("/a", b"", 0).expect("a node");
+    server.await_log(&["cannot write the audit log /dev/null/audit.log", "not audited"]);
+}
+
 /// Danger: a full disk under the audit log stops the service, or nobody hears of it.
 #[test]
 fn a_full_disk_under_the_audit_log_stops_nobody() {

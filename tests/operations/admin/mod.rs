@@ -17,6 +17,7 @@ mod metrics_https;
 mod monitoring;
 mod repair;
 mod scraped;
+mod sessions;
 mod slow;
 
 use serde_json::Value;

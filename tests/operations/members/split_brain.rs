@@ -64,6 +64,32 @@ fn status_fails_with_two_leaders() {
     assert_eq!((&report["healthy"], &report["failureTolerance"]), (&false.into(), &Value::Null));
 }
 
+/// Servers 2 and 3 elect a leader before server 1, whose lines lack them, is started.
+fn start_two_ensembles(fleet: &mut Fleet) {
+    for ids in [&[2, 3][..], &[1]] {
+        ids.iter().for_each(|id| fleet.start(*id, Kind::Zkfast));
+        ids.iter().for_each(|id| fleet.await_mode(*id, &["leader", "follower"]));
+    }
+}
+
+/// Danger: empty joiners have formed an ensemble while the only member was down. Nothing warns, and `members add` reports a lag.
+#[test]
+fn a_second_ensemble_of_joiners_is_reported() {
+    let mut fleet = Fleet::serving(&[Kind::Zkfast], RECONFIG);
+    fleet.client(1).create("/kept", b"", 0).expect("a znode");
+    fleet.stop(1);
+    (2..=3).for_each(|id| fleet.configure(id, &format!("{RECONFIG}{}", fleet.lines(&[1, 2, 3]))));
+    start_two_ensembles(&mut fleet);
+    for id in 1..=3 {
+        eventually("each server logs it", || fleet.read(id, "log").contains("there are two leaders"));
+    }
+    for id in 2..=3 {
+        fleet
+            .members(1, &["add", &fleet.line(id, "")])
+            .expect(1, &["a second ensemble", "Nothing was changed"]);
+    }
+}
+
 /// Danger: the same on the console of the leader or the follower.
 #[test]
 fn console_is_critical_with_two_leaders() {
@@ -74,9 +100,8 @@ fn console_is_critical_with_two_leaders() {
             format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n");
         let lines = fleet.lines(if id == 1 { &[1] } else { &[1, 2, 3] });
         fleet.configure(id, &format!("standaloneEnabled=false\n{admin}{lines}"));
-        fleet.start(id, Kind::Zkfast);
     }
-    (1..=3).for_each(|id| fleet.await_mode(id, &["leader", "follower"]));
+    start_two_ensembles(&mut fleet);
     for port in &ports[1..] {
         eventually("the console reports both leaders", || {
             let url = format!("http://127.0.0.1:{port}/console/status");

@@ -41,13 +41,14 @@ echo 'ZKFAST_OPTIONS="--cores 2 --pinned"' >> /etc/default/zkfast
 systemctl start zkfast
 zkfast cli get /kept | grep 'before the reinstallation'
 zkfast cli create /through-the-ring
+if journalctl --unit zkfast | grep "io_uring has no effect"; then false; fi
 
 # The first member of an ensemble starts without the others, even if their names do not resolve.
 printf '%s\n' server.1=127.0.0.1:2888:3888 server.2=zoo2.invalid:2888:3888 server.3=zoo3.invalid:2888:3888 >> /etc/zkfast/zoo.cfg
 if systemctl restart zkfast; then false; fi
-is ActiveState failed
+# A file that arrives late needs no operator.
 echo 1 > /var/lib/zkfast/myid
-systemctl start zkfast
+await is ActiveState active
 is StatusText 'No quorum: looking for a leader'
 systemctl stop zkfast
 is Result success

@@ -58,7 +58,7 @@ fn inventory(site: &Site) -> String {
 #[test]
 fn the_first_five_minutes_work_as_printed() {
     let Some(site) = site_with_sshd() else { return };
-    let page = fs::read_to_string(support::repository().join("docs/operations.md")).expect("the page");
+    let page = fs::read_to_string(support::repository().join("docs/quick-start.md")).expect("the page");
     let blocks = page
         .split("<!-- over ssh -->\n```sh\n")
         .skip(1)

@@ -8,6 +8,7 @@ mod neighbours;
 mod slow;
 mod slow_readers;
 mod start_errors;
+mod tenants;
 mod waiting;
 
 use bytes::BufMut;

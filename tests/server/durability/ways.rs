@@ -1,12 +1,11 @@
-//! The ways in which the log is written, and what a server that is killed with several writes in flight leaves to the next.
+//! The ways in which the log is written, and what a killed server leaves to the next.
 
-use crate::simulated::{
-    disk::{Disk, Image, Random},
-    log::{SimulatedLog, Sizes},
-};
 use std::fs::{self, File};
 use support::{Kind, Server, Settings, script};
-use zkfast_storage::{Overlap, records::Records};
+use zkfast_storage::{
+    records::Records,
+    segment::{BLOCK_BYTES, ProgressMark},
+};
 use zkfast_wire::Zxid;
 
 /// Danger: a key forces nothing, or a container that forbids io_uring keeps a server from starting.
@@ -14,10 +13,10 @@ use zkfast_wire::Zxid;
 fn write_method_is_reported_and_configurable() {
     let forbid = [script::python(), script::test_file("server/bad_input/forbid_io_uring.py"), "EPERM".into()];
     for (cores, is_forbidden, way, in_flight, told) in [
-        (1, false, "threads", 4, Ok("threads with up to 4 writes")),
-        (2, false, "io_uring", 1, Ok("io_uring with 1 write")),
-        (1, true, "auto", 8, Ok("threads with up to 8 writes")),
-        (2, true, "io_uring", 8, Err("Remove txnLogWriter=io_uring")),
+        (1, false, "threads", 4, "threads with 1 write"),
+        (2, false, "io_uring", 1, "io_uring with 1 write"),
+        (1, true, "auto", 8, "threads with 1 write"),
+        (2, true, "io_uring", 8, "threads with 1 write"),
     ] {
         let home = support::directory();
         let launcher =
@@ -26,13 +25,15 @@ fn write_method_is_reported_and_configurable() {
         let settings = Settings { cores, lines, launcher, ..Settings::default() };
         match Server::start_or_refuse(Kind::Zkfast, home.path(), &settings) {
             Ok(server) => {
-                server.await_log(&["serving on", told.expect("a refusal")]);
+                server.await_log(&["serving on", told]);
+                let is_warned = server.log_text().contains("Remove txnLogWriter=io_uring");
+                assert_eq!(is_warned, is_forbidden && way == "io_uring");
                 server.client(10_000).create("/a", b"", 0).expect("create");
             }
             Err((status, _)) if status.code() == Some(77) => {
                 support::skip::because("io_uring cannot be forbidden here")
             }
-            Err((_, text)) => assert!(told.is_err_and(|told| text.contains(told)), "{text}"),
+            Err((_, text)) => panic!("{text}"),
         }
     }
 }
@@ -56,27 +57,16 @@ fn a_start_waits_for_the_writes_of_the_server_before() {
     server.await_log(&["serving on"]);
 }
 
-/// Writes the records of `log` again until a later write has ended and an earlier one has not. The file then, and what was reported.
+/// Returns `log` as an earlier release left it if a later write had completed and an earlier one had not, and its last durable zxid.
 fn with_a_hole(log: &[u8]) -> (Vec<u8>, Zxid) {
-    let sizes = Sizes { segment: 1 << 20, half: 128 << 10 };
-    let (mut life, mut random) =
-        (SimulatedLog::open(Disk::new(&Image::new()), Zxid::ZERO, sizes), Random::new(1));
-    life.log.allow(Overlap { in_flight_max: 8, from_bytes: 0 }).expect("memory");
-    for record in Records::new(log) {
-        life.log.append(record.zxid, record.transaction);
-        while life.serve() {}
-        if record.zxid.0 % 6 == 0 {
-            life.disk.complete_any(&mut random);
-            life.log.poll().expect("a disk");
-        }
-        life.log.flush().expect("a disk");
-        let file = life.disk.contents().remove("log.1").expect("it has its name");
-        let end = Records::new(&file).last().map_or(0, |record| record.end);
-        if file[end + 8192..end + 65536].contains(&b'x') {
-            return (file, life.log.durable());
-        }
-    }
-    panic!("all writes ended in their order");
+    let durable = Records::new(log).nth(50).expect("enough records");
+    let hole = durable.end.next_multiple_of(BLOCK_BYTES);
+    let mut file = log[..hole + 6 * BLOCK_BYTES].to_vec();
+    file[hole..hole + 3 * BLOCK_BYTES].fill(0);
+    file.resize(1 << 20, 0);
+    let mark = ProgressMark { durable: durable.end as u64, previous: Zxid::ZERO };
+    *file.last_chunk_mut().expect("a long file") = mark.encode(1 << 20);
+    (file, durable.zxid)
 }
 
 /// Danger: Apache refuses a log with a hole where a write was never made, or zkfast refuses it when Apache has gone on behind it.

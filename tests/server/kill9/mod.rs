@@ -26,7 +26,7 @@ const TICK_MS: u64 = 500;
 const ABANDONED_TIMEOUT_MS: u64 = 1_000;
 
 fn settings(round: u32) -> Settings {
-    let (way, in_flight) = [("auto", 0), ("io_uring", 8), ("auto", 0), ("threads", 8)][round as usize % 4];
+    let way = ["auto", "io_uring", "auto", "threads"][round as usize % 4];
     Settings {
         tick_ms: 500,
         // A snapshot and a new log file every few hundred transactions.
@@ -36,7 +36,6 @@ fn settings(round: u32) -> Settings {
             "maxSessionTimeout=60000".into(),
             "extendedTypesEnabled=true".into(),
             format!("txnLogWriter={way}"),
-            format!("txnLogWritesInFlight={in_flight}"),
         ],
         ..Settings::default()
     }

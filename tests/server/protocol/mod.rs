@@ -2,6 +2,7 @@
 //! meets too, here as examples to read.
 
 mod first_bytes;
+mod keeper;
 mod operations;
 mod pitfalls;
 mod refusals;

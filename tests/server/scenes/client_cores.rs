@@ -283,7 +283,7 @@ fn partly_sent_requests_are_bounded_together() {
             drop(stalled);
             whole.call(OpCode::SetData, &request).expect("a whole request");
         });
-        // The bound of a client core, and what each connection holds beside it (docs/operations.md).
+        // The bound of a client core, and what each connection holds beside it (docs/reference/limits.md).
         let bytes_max = 75 * MIB + count * (50 << 10);
         assert!(cost.peak_bytes < bytes_max, "the requests take {} MiB together", cost.peak_bytes / MIB);
         cost

@@ -72,7 +72,7 @@ fn a_server_leaves_room_on_a_small_disk() {
     let mut version = 0;
     for _ in 0..2 {
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
-        server.await_log(&["zkfast made", "removes what is older", "autopurge.purgeInterval=0"]);
+        server.await_log(&["zkfast created", "deletes older files", "autopurge.purgeInterval=0"]);
         let mut client = server.client(10_000);
         if version == 0 {
             client.create("/often", b"", 0).expect("create");

@@ -18,9 +18,7 @@ fn helpers_keep_no_huge_pages() {
         return skip::because("this machine gives huge pages to nobody, or also where nobody asks for them");
     }
     let home = support::directory();
-    let lines = ["txnLogWriter=threads", "txnLogWritesInFlight=1", "autopurge.purgeInterval=1"]
-        .map(String::from)
-        .to_vec();
+    let lines = ["txnLogWriter=threads", "autopurge.purgeInterval=1"].map(String::from).to_vec();
     let server =
         Server::start(Kind::Zkfast, home.path(), &Settings { cores: 2, lines, ..Settings::default() });
     server.client(10_000).close();

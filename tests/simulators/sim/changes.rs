@@ -4,6 +4,7 @@ use super::{
     checks::{Check, Violation},
     members::line,
     plan::Plan,
+    rolling,
     scenarios::Story,
     schedule,
 };
@@ -84,23 +85,37 @@ fn a_rolling_restart_makes_no_second_majority(mut story: Story) -> Check {
         story.pass(100_000)?;
         story.world.heal();
     }
-    match story.world.servers[others[0]].serving {
-        None => Ok(()),
-        Some(service) => {
-            story.world.violated("EditIsRefused", format!("the restarted server is {service:?}"))
-        }
+    story.until("all follow one leader", |world| world.servers.iter().all(|server| server.serving.is_some()))
+}
+
+/// Three grow to five. Two of the three have the new lines, and follow the third. Then one of them is cut off with the new servers.
+fn a_leader_with_the_old_lines_keeps_the_transition_open(mut story: Story) -> Check {
+    let (leader, others) = first_three(&story);
+    story.world.checks.edited(voters(&[0, 1, 2, 3, 4]));
+    for server in [3, 4, others[0], others[1]] {
+        story.world.kill(server);
+        story.world.servers[server].members.file = voters(&[0, 1, 2, 3, 4]);
+        story.world.start(server)?;
+        story.until("it follows", |world| world.servers[server].serving.is_some())?;
     }
+    rolling::pass(&mut story.world, 1_000_000, |_| false)?;
+    let side = [others[0], 3, 4];
+    story.world.block(|from, to| side.contains(&from) != side.contains(&to));
+    story.pass(3_000_000)?;
+    side.into_iter().chain([leader]).for_each(|server| story.ask(server));
+    story.pass(100_000)
 }
 
 /// Q9. Danger: two majorities, or a server that never comes back; or a story that cannot end badly.
 #[test]
 fn reconfig_scenarios_pass_only_with_their_safeguards() {
     type Tale = fn(Story) -> Check;
-    let stories: [(Tale, bool, Mutation); 4] = [
+    let stories: [(Tale, bool, Mutation); 5] = [
         (two_of_three_are_cut_off, true, Mutation::OldQuorumIgnored),
         (a_leader_returns_with_an_unseen_change, true, Mutation::JoinNeedsBothQuorums),
         (a_change_without_a_quorum_is_dropped, true, Mutation::AbandonedChangeStands),
         (a_rolling_restart_makes_no_second_majority, false, Mutation::HandEditTrusted),
+        (a_leader_with_the_old_lines_keeps_the_transition_open, false, Mutation::TransitionEndsEarly),
     ];
     for (story, reconfigs, precaution) in stories {
         let run = |seed, mutation| {

@@ -27,6 +27,8 @@ fn violated(invariant: &'static str, story: String) -> Check {
 pub struct Checks {
     /// The first configuration and each committed one, with the number of transactions through it.
     members: Vec<(usize, Ensemble, Quorum)>,
+    /// The quorums of lines that an operator has replaced by hand. A leader may still count by them.
+    replaced: Vec<Quorum>,
     /// The configurations that leaders have proposed.
     proposed: BTreeMap<Zxid, Ensemble>,
     first_counter: u32,
@@ -43,6 +45,7 @@ impl Checks {
         let quorum = Quorum::new(&first).expect("an ensemble of ours");
         Self {
             members: vec![(0, first, quorum)],
+            replaced: Vec::new(),
             proposed: BTreeMap::new(),
             first_counter,
             committed: Vec::new(),
@@ -66,6 +69,12 @@ impl Checks {
 
     pub fn proposed(&mut self, zxid: Zxid, members: Ensemble) {
         self.proposed.insert(zxid, members);
+    }
+
+    /// An operator begins to give the servers these lines, in an ensemble that has had no reconfig.
+    pub fn edited(&mut self, lines: Ensemble) {
+        let quorum = Quorum::new(&lines).expect("an ensemble of ours");
+        self.replaced.push(std::mem::replace(&mut self.members[0], (0, lines, quorum)).2);
     }
 
     /// The proposed configurations that may yet be committed.
@@ -141,9 +150,9 @@ impl Checks {
             |server: usize| index < disks[server].durable() && disks[server].entries()[index] == entry;
         let [before, after] =
             [index, index + 1].map(|count| self.members.partition_point(|(from, ..)| *from <= count) - 1);
-        if !self.members[before..=after]
-            .iter()
-            .all(|(.., quorum)| quorum.is_met_by(|voter| holds(index_of(voter))))
+        let is_met = |quorum: &Quorum| quorum.is_met_by(|voter| holds(index_of(voter)));
+        if !self.members[before..=after].iter().all(|(.., quorum)| is_met(quorum))
+            && !self.replaced.iter().any(is_met)
         {
             let holders: Vec<_> = (0..disks.len()).filter(|server| holds(*server)).collect();
             return violated(

@@ -8,7 +8,7 @@ use super::{
 };
 use bytes::Bytes;
 use zkfast_wire::{Packet, Zxid, quorum::ForwardedRequest};
-use zkfast_zab::{Effect, Event, LinkId, Node, Service, Trouble};
+use zkfast_zab::{Effect, Event, LinkId, MembersNotice, Node, Service, Trouble};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
 const IMPOSSIBLE: [Trouble; 5] = [
@@ -155,8 +155,13 @@ impl World {
             Effect::SyncDone => self.sync_done(server)?,
             Effect::StoreMembers(stored) => self.store_members(server, *stored)?,
             Effect::Connect { members } => self.connect(server, &members),
-            // Only a story gives a server other lines.
-            Effect::MembersConflict { .. } if self.plan.faults.is_empty() => {}
+            Effect::MembersConflict { lines, .. }
+                if matches!(
+                    lines.notice,
+                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout
+                ) => {}
+            // Only stories and rolling changes give a server other lines.
+            Effect::MembersConflict { .. } if self.plan.faults.is_empty() || self.plan.rolls => {}
             Effect::Uncounted | Effect::MembersConflict { .. } => {
                 return self.violated("ShouldNotBeTriggered", format!("server {server}: {effect:?}"));
             }

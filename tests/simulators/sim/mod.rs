@@ -5,6 +5,7 @@
 #![allow(missing_docs, reason = "a test")]
 #![allow(dead_code, reason = "the endless mode, a crate of its own, uses more of these rooms")]
 
+mod batches;
 #[cfg(test)]
 mod changes;
 mod checks;
@@ -17,10 +18,13 @@ mod network;
 pub mod plan;
 mod records;
 mod rng;
+mod rolling;
 #[cfg(test)]
 mod scenarios;
 pub mod schedule;
 #[cfg(test)]
 mod seeds;
+#[cfg(test)]
+mod silence;
 mod store;
 mod world;

@@ -89,7 +89,11 @@ impl World {
             if state.held[to] && !for_disk {
                 return Ok(());
             }
-            let (_, message) = state.wire[to].pop_front().expect("looked at");
+            if let Some(batch) = self.take_batch(server, link, to) {
+                self.receive_batch(server, LinkId(link as u64), batch)?;
+                continue;
+            }
+            let (_, message) = self.links[link].wire[to].pop_front().expect("looked at");
             match message {
                 Message::Packet(packet) => {
                     self.step(server, Event::Packet { link: LinkId(link as u64), packet })?;

@@ -3,6 +3,7 @@
 
 use super::rng::Rng;
 use zkfast_mutation::Mutation;
+use zkfast_zab::LEADER_TIMEOUT_MS_MIN;
 
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,6 +116,8 @@ pub struct Plan {
     pub loss: Loss,
     /// All servers have zkfast's extensions of the protocol.
     pub extensions: bool,
+    /// `leaderTimeout`, where the extensions are on.
+    pub leader_timeout_ms: u64,
     /// Leaders are asked to hand over, about as often as faults happen.
     pub handovers: bool,
     /// Leaders are asked to change the members, more often than faults happen.
@@ -123,12 +126,14 @@ pub struct Plan {
     pub spares: usize,
     /// Observers learn from followers.
     pub masters: bool,
+    /// An operator adds and removes the spares by rolling changes of the lines.
+    pub rolls: bool,
 }
 
 /// Every so many seeds the servers have real trees and real files: such a schedule costs some twenty others.
 pub const REAL_EVERY: u64 = 20;
 
-/// From this seed on a third of the schedules has observer masters. Some of the seeds before are known for what they show.
+/// From this seed on a third of the schedules has observer masters, and a ninth has rolling changes. Some of the seeds before are known for what they show.
 pub const MASTERS_FROM: u64 = 5_000;
 
 impl Plan {
@@ -162,6 +167,11 @@ impl Plan {
             leaves_down: Rng::new(!seed).chance(50),
             loses_epoch_files: Rng::new(seed.rotate_left(32)).chance(30),
             extensions: Rng::new(seed.rotate_left(8)).chance(80),
+            leader_timeout_ms: if Rng::new(seed.rotate_left(24)).chance(75) {
+                LEADER_TIMEOUT_MS_MIN
+            } else {
+                0
+            },
             handovers: Rng::new(seed.rotate_left(40)).chance(60),
             loss: match Rng::new(seed.rotate_left(16)).below(10) {
                 0 => Loss::One,
@@ -171,7 +181,11 @@ impl Plan {
             reconfigs: false,
             spares: 0,
             masters: false,
+            rolls: false,
         };
+        if seed >= MASTERS_FROM && seed % 9 == 1 {
+            return plan.with_rolls();
+        }
         // Where a disk may be lost, an ensemble must keep its size.
         let mut dice = Rng::new(seed.rotate_left(48));
         let reconfigs = plan.loss == Loss::Never && dice.chance(85);
@@ -182,6 +196,23 @@ impl Plan {
             reconfigs,
             spares: if reconfigs { dice.below(if voters == 3 { 4 } else { 2 }) as usize } else { 0 },
             ..plan
+        }
+    }
+
+    /// The same faults during rolling changes of the lines, which take longer.
+    pub fn with_rolls(self) -> Self {
+        Self {
+            rolls: true,
+            voters: if self.voters == 7 { 5 } else { 3 },
+            spares: 2,
+            observers: 0,
+            groups: false,
+            reconfigs: false,
+            masters: false,
+            loss: Loss::Never,
+            active_us: 2 * self.active_us,
+            write_every_us: self.write_every_us.max(5_000),
+            ..self
         }
     }
 
@@ -207,10 +238,12 @@ impl Plan {
             loses_epoch_files: false,
             loss: Loss::Never,
             extensions: true,
+            leader_timeout_ms: 0,
             handovers: false,
             reconfigs: false,
             spares: 0,
             masters: false,
+            rolls: false,
             ..Self::from_seed(seed)
         }
     }

@@ -4,12 +4,14 @@ use super::{
     checks::{Check, Violation},
     disk::Disk,
     plan::Plan,
+    rolling,
     world::{What, World},
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use zkfast_zab::Node;
 
 /// How long a healed ensemble may take until it is one again: elections, dials and syncs, each with its own timeouts.
-const HEALING_US: u64 = 30_000_000;
+pub const HEALING_US: u64 = 30_000_000;
 
 /// What a schedule that held did.
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,8 +73,14 @@ fn figures(world: &World) -> Figures {
 
 /// Faults and load; then everything heals, and the ensemble must become one again, take a write, and agree.
 fn live(world: &mut World) -> Check {
+    if world.plan.rolls {
+        return rolling::live(world);
+    }
     let end_us = world.now_us + world.plan.active_us;
     if world.plan.leaves_down {
+        if world.plan.reconfigs {
+            begin_last_change(world, end_us)?;
+        }
         world.run(end_us - 1, |_| false)?;
         leave_down(world);
     }
@@ -135,11 +143,32 @@ fn is_possible(world: &World) -> bool {
     })
 }
 
-/// Kills as many voters as a quorum can do without, some seeds fewer, for good.
-fn leave_down(world: &mut World) {
-    let candidates = if world.plan.reconfigs { world.servers.len() } else { world.plan.voters };
+/// Asks for a reconfig so shortly before `end_us` that it is often still pending when servers die for good.
+fn begin_last_change(world: &mut World, end_us: u64) -> Check {
+    let lead_us = world.rng.below(2 * (world.plan.latency_us_max + world.plan.flush_us_max));
+    world.run(end_us - 2 - lead_us, |_| false)?;
+    let Some(leader) = world.leader() else { return Ok(()) };
+    let state = &world.servers[leader];
+    let runs = state.paused_until_us <= world.now_us && !state.busy;
+    let mut next = state.node.as_ref().and_then(Node::membership).expect("it leads").committed().clone();
+    // A promotion is the change whose new voter is connected in another role.
+    match next.members.iter_mut().find(|member| member.observer) {
+        Some(observer) if runs && next.groups.is_empty() && world.rng.chance(70) => {
+            observer.observer = false;
+            world.propose(leader, next)?;
+        }
+        _ => world.after(0, world.whom(leader), What::Reconfig),
+    }
+    Ok(())
+}
+
+/// Kills as many voters as a quorum can do without, some seeds fewer, for good. A leader with a pending change is the first.
+pub fn leave_down(world: &mut World) {
+    let candidates =
+        if world.plan.spares > 0 || world.plan.reconfigs { world.servers.len() } else { world.plan.voters };
+    let mut first = world.leader().filter(|_| world.checks.undecided().next().is_some());
     for _ in 0..2 * candidates {
-        let victim = world.rng.below(candidates as u64) as usize;
+        let victim = first.take().unwrap_or_else(|| world.rng.below(candidates as u64) as usize);
         let left: Vec<usize> = (0..world.servers.len())
             .filter(|server| *server != victim && !world.down.contains(server))
             .collect();

@@ -37,6 +37,9 @@ fn every_mutation_is_caught() {
         Mutation::SyncUnconfirmed,
         Mutation::SyncConfirmedByOldPing,
         Mutation::SyncAnsweredByMaster,
+        Mutation::LeaderMissedAlone,
+        Mutation::OwnStallCounted,
+        Mutation::UnheardIgnored,
     ];
     let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
@@ -80,20 +83,38 @@ fn no_schedule_with_observer_masters_breaks_an_invariant() {
     assert_eq!(caught.map(|violation| violation.invariant), Some("SyncIsLinearizable"));
 }
 
+/// Danger: a rolling change of the lines loses a write, has two leaders, or never completes.
+#[test]
+fn no_rolling_change_breaks_an_invariant() {
+    let plans = || (MASTERS_FROM..MASTERS_FROM + 540).map(Plan::from_seed).filter(|plan| plan.rolls);
+    let failures = plans().filter_map(|plan| {
+        schedule::run(&plan).err().map(|violation| format!("seed {}: {violation:?}", plan.seed))
+    });
+    assert_eq!(failures.collect::<Vec<_>>(), [""; 0]);
+    let mutation = Some(Mutation::HandEditTrusted);
+    let caught = plans().find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
+    println!("{:?}", caught.expect("lines that are trusted at once go unnoticed"));
+}
+
 /// The precautions of changing members, each with a seed that was found to notice it.
-const OF_MEMBERS: [(Mutation, u64); 7] = [
-    (Mutation::NewQuorumIgnored, 3),
+const OF_MEMBERS: [(Mutation, u64); 8] = [
+    (Mutation::PromotedObserverIgnored, 0),
+    (Mutation::NewQuorumIgnored, 9),
     (Mutation::OldQuorumIgnored, 1),
     (Mutation::LoggedMembersForgotten, 12),
-    (Mutation::NewerMembersIgnored, 3),
+    (Mutation::NewerMembersIgnored, 12),
     (Mutation::TruncatedChangeKept, 22),
     (Mutation::RemovedLeaderStays, 63),
     (Mutation::RumoursIgnored, 191),
 ];
 
 /// Those that have stories in `changes`.
-const TOLD_OF_MEMBERS: [Mutation; 3] =
-    [Mutation::JoinNeedsBothQuorums, Mutation::AbandonedChangeStands, Mutation::HandEditTrusted];
+const TOLD_OF_MEMBERS: [Mutation; 4] = [
+    Mutation::JoinNeedsBothQuorums,
+    Mutation::AbandonedChangeStands,
+    Mutation::HandEditTrusted,
+    Mutation::TransitionEndsEarly,
+];
 
 /// Q9, Q27, Q68. Danger: the same where members change.
 #[test]

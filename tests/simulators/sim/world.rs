@@ -425,7 +425,9 @@ impl World {
             RecoveredHistory { members, ..state.found.take().unwrap_or_else(|| state.disk.recovered()) };
         let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
         if self.plan.extensions {
-            node.set_extensions(Extensions::ALL);
+            let mut extensions = Extensions::ALL;
+            extensions.leader_timeout_ms = self.plan.leader_timeout_ms;
+            node.set_extensions(extensions);
         }
         if self.plan.masters {
             let mut masters = zkfast_zab::ObserverMasters::default();
@@ -525,7 +527,7 @@ impl World {
         self.carry_out(server, effects)
     }
 
-    fn carry_out(&mut self, server: usize, mut effects: Vec<Effect>) -> Check {
+    pub fn carry_out(&mut self, server: usize, mut effects: Vec<Effect>) -> Check {
         let mut follow_up = Vec::new();
         for effect in effects.drain(..) {
             if !self.is_up(server) {

@@ -247,7 +247,7 @@ impl Disk {
     }
 
     /// Any one of them does; how many were under way.
-    #[allow(dead_code, reason = "not every user of this disk has several")]
+    #[allow(dead_code, reason = "only the crash images use it")]
     pub fn complete_any(&self, random: &mut Random) -> usize {
         let mut state = self.state();
         let count = state.under_way().count();
@@ -255,10 +255,9 @@ impl Disk {
         count
     }
 
-    /// The numbers of the writes under way of which this is true.
-    #[allow(dead_code, reason = "not every user of this disk has several")]
-    pub fn under_way(&self, is_wanted: impl Fn(&LogWrite<SimulatedFile>) -> bool) -> Vec<u64> {
-        self.state().under_way().filter(|write| is_wanted(write)).map(|write| write.number).collect()
+    #[allow(dead_code, reason = "only the crash images use it")]
+    pub fn writes_in_flight(&self) -> usize {
+        self.state().under_way().count()
     }
 
     /// The files as whoever reads them now sees them, those without a name left out.

@@ -18,6 +18,7 @@ mod plan;
 mod run;
 mod server;
 mod session;
+mod silence;
 mod store;
 mod story;
 mod subtrees;
@@ -120,9 +121,10 @@ fn clients_see_consistent_results_under_any_schedule() {
     let much = total.answers > 100 * runs
         && total.moves > runs
         && total.ends > 0
+        && total.left_down > 0
         && total.holds > runs
         && total.changes > runs;
-    let is_strained = total.refusals > 0 && total.with_full_lanes > 0 && total.with_overlaps > 0;
+    let is_strained = total.refusals > 0 && total.with_full_lanes > 0;
     assert!(runs < 100 || much && is_strained, "nothing much happened");
 }
 

@@ -2,6 +2,7 @@
 //! connection. A connection keeps the order of what is sent on it, as TCP does, but heartbeats overtake what has not left the
 //! sender's queue yet.
 
+use crate::simulated::batches::leading_batch;
 use crate::simulated::disk::Random;
 use bytes::Bytes;
 use std::{cell::RefCell, collections::VecDeque, io, rc::Rc, sync::PoisonError, time::Duration};
@@ -446,6 +447,19 @@ impl Network {
         let mut left = 1 + self.random.below(READ_MAX);
         let side = &mut self.links[number][side];
         while left > 0 && !side.is_held {
+            let due = side.coming.iter().take(left as usize).map_while(|(at_ms, message)| match message {
+                Message::Packet(packet) if *at_ms <= now_ms => Some(packet),
+                _ => None,
+            });
+            // Every fourth link delivers single packets.
+            if number % 4 != 3
+                && let Some(batch) = leading_batch(due)
+            {
+                side.coming.drain(..batch.packet_count());
+                left -= batch.packet_count() as u64;
+                events.push(Event::Batch { link, batch });
+                continue;
+            }
             left -= 1;
             let Some((_, message)) = side.coming.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) else { return };
             match message {

@@ -21,19 +21,40 @@ pub fn line(server: usize, port: u16, role: &str) -> String {
     format!("server.{id}=s{id}:{port}:3888:{role};2181", id = id_of(server))
 }
 
-/// Every configuration that some server has called committed, by version.
+/// The configurations that servers have stored, by version.
 #[derive(Clone, Default)]
-pub struct Configurations(Arc<Mutex<BTreeMap<i64, Ensemble>>>);
+pub struct Configurations {
+    committed: Arc<Mutex<BTreeMap<i64, Ensemble>>>,
+    pending: Arc<Mutex<BTreeMap<i64, Ensemble>>>,
+}
 
 impl Configurations {
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<i64, Ensemble>) -> T) -> T {
-        act(&mut self.0.lock().expect("one thread"))
+        act(&mut self.committed.lock().expect("one thread"))
     }
 
     /// For a server's pipeline.
     pub fn listener(&self) -> MembersListener {
         let all = self.clone();
-        Box::new(move |stored| all.note(&stored.committed))
+        Box::new(move |stored| {
+            all.note(&stored.committed);
+            let pending = stored.pending.clone().map(|pending| (pending.version, pending));
+            all.pending.lock().expect("one thread").extend(pending);
+        })
+    }
+
+    /// The configurations that may yet be committed.
+    pub fn undecided(&self) -> Vec<Ensemble> {
+        let last = self.with(|all| all.keys().next_back().copied().unwrap_or(0));
+        self.pending.lock().expect("one thread").range(last + 1..).map(|(_, next)| next.clone()).collect()
+    }
+
+    /// The configurations of which a leader may need a quorum. The survivors may not know that the last one is committed.
+    pub fn at_stake(&self) -> Vec<Ensemble> {
+        self.with(|all| all.values().rev().take(2).cloned().collect::<Vec<_>>())
+            .into_iter()
+            .chain(self.undecided())
+            .collect()
     }
 
     fn note(&self, committed: &Ensemble) {

@@ -117,7 +117,7 @@ pub struct Plan {
     pub has_backups: bool,
     /// The first so many writers only sync and read: a write that cannot commit would hold their syncs up.
     pub readers: usize,
-    /// Of the node that all writers share. Long values fill blocks of the log, so that several writes are in flight.
+    /// Of the node that all writers share. Long values fill blocks of the log.
     pub value_bytes: usize,
     /// Of all sessions.
     pub timeout_ms: u64,
@@ -135,6 +135,8 @@ pub struct Plan {
     pub holds_ms_max: u64,
     pub faults: Vec<Fault>,
     pub lasting: Option<Lasting>,
+    /// In the end a minority dies for good, and the others must serve without it.
+    pub leaves_down: bool,
     /// No client moves and nothing fails but leaders, so no server that lives may disconnect a client.
     pub is_calm: bool,
     /// Mean time between two faults, and how long one lasts at most.
@@ -159,7 +161,7 @@ impl Plan {
             cores: 1 + random.below(3) as usize,
             lane_slots: [4, 64][random.below(2) as usize],
             snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
-            in_flight_max: [1, 3, 8, 8][random.below(4) as usize],
+            log_buffer_kib: [24, 32, 40, 40][random.below(4) as usize],
             sends_images: false,
             first_members: None,
             observers: 0,
@@ -195,6 +197,7 @@ impl Plan {
             holds_ms_max: [100, 2000, 20_000][random.below(3) as usize],
             faults,
             lasting,
+            leaves_down: false,
             is_calm: false,
             fault_every_ms: [1000, 4000, 10_000][random.below(3) as usize],
             fault_ms_max: [2000, 10_000, 30_000][random.below(3) as usize],
@@ -209,7 +212,7 @@ impl Plan {
         };
         match random.below(24) {
             0..3 if servers > 1 => plan.with_long_locks(),
-            3 if lasting.is_none() => plan.with_writes_in_flight(),
+            3 if lasting.is_none() => plan.with_long_values(),
             4 if lasting.is_none() => plan.with_full_lanes(),
             5 => plan.with_stalls(),
             6 if servers > 1 => plan.with_resets(3),
@@ -235,9 +238,12 @@ impl Plan {
         }
     }
 
-    /// The same for five of six ensembles.
+    /// The same for five of six ensembles. Two of five leave servers dead, unless a machine stays broken or clients must notice nothing.
     pub fn mostly_with_changes(self) -> Self {
-        if self.shape.servers > 1 && self.seed % 6 != 5 { self.with_changes() } else { self }
+        let leaves_down =
+            self.shape.servers > 1 && self.lasting.is_none() && !self.is_calm && self.seed % 5 < 2;
+        let plan = Self { leaves_down, ..self };
+        if plan.shape.servers > 1 && plan.seed % 6 != 5 { plan.with_changes() } else { plan }
     }
 
     /// Backups, frequent snapshots and cleanup jobs. Ensembles have observers that learn from followers, and every other one reconfigs.
@@ -373,9 +379,8 @@ impl Plan {
     }
 
     /// Long values come faster than the disks take them, and power is lost.
-    fn with_writes_in_flight(self) -> Self {
-        let shape = Shape { in_flight_max: 8, ..self.shape };
-        Self { shape, value_bytes: 4000, outstanding_max: 16, disk_rounds: 12, ..self.crowded(Fault::Crash) }
+    fn with_long_values(self) -> Self {
+        Self { value_bytes: 4000, outstanding_max: 16, disk_rounds: 12, ..self.crowded(Fault::Crash) }
     }
 
     /// Client cores fall behind, again and again.

@@ -1,18 +1,23 @@
-//! One run: clients and faults for a while, then whatever was broken works again, and everybody must get on.
+//! One run: clients and faults for a while, then whatever was broken works again, or a minority dies for good, and everybody must get on.
 
 use super::{
     backups::Backups,
     locker::Locker,
-    operator::Operator,
+    operator::{self, Operator},
     plan::{Lasting, Plan},
     subtrees::SubtreeClient,
     world::World,
     writer::Writer,
 };
+use zkfast_wire::Ensemble;
+use zkfast_zab::Quorum;
 
 /// How long it may take until everybody gets on again, milliseconds: the timeouts of sessions that are gone, an election or two,
 /// and the waits in between.
 const RECOVERY_MS: u64 = 120_000;
+
+/// How long the operator may try to begin the reconfig during which servers die for good, milliseconds.
+const LAST_CHANGE_MS: u64 = 3000;
 
 /// Old versions that a server may keep: those that it has not got round to freeing, and one of each node for a snapshot.
 const VERSIONS_MAX: usize = 300;
@@ -30,17 +35,16 @@ pub struct Figures {
     /// Writes that found a disk full.
     pub refusals: u64,
     pub faults: u64,
+    /// Servers that died for good.
+    pub left_down: u64,
     /// Reconfigs that were answered.
     pub changes: u64,
     pub simulated_ms: u64,
     /// The most that ever waited for the client cores of one server, and old versions that were kept in the end.
     pub deliveries_max: usize,
     pub versions_max: usize,
-    /// The most writes that one log had in flight, a progress mark included.
-    pub writes_max: usize,
-    /// Runs in which a lane was full, and in which a log had several batches in flight.
+    /// Runs in which a lane was full.
     pub with_full_lanes: u64,
-    pub with_overlaps: u64,
     /// See [`Backups`].
     pub overlapped_backups: u64,
     pub backup_records: u64,
@@ -57,10 +61,9 @@ impl Figures {
         self.ends += other.ends;
         self.holds += other.holds;
         self.refusals += other.refusals;
-        self.writes_max = self.writes_max.max(other.writes_max);
         self.with_full_lanes += other.with_full_lanes;
-        self.with_overlaps += other.with_overlaps;
         self.faults += other.faults;
+        self.left_down += other.left_down;
         self.overlapped_backups += other.overlapped_backups;
         self.backup_records += other.backup_records;
         self.repairs += other.repairs;
@@ -116,6 +119,44 @@ impl Clients {
     }
 }
 
+/// Halts as many servers for good as the quorums can do without, during a reconfig if possible. Returns them.
+fn leave_down(world: &mut World, clients: &mut Clients) -> Vec<usize> {
+    let limit_ms = world.now_ms + LAST_CHANGE_MS;
+    while clients.operator.is_some() && world.configurations.undecided().is_empty() && world.now_ms < limit_ms
+    {
+        clients.operator.iter_mut().for_each(|operator| operator.act(world));
+        world.go_on();
+        clients.take_turns(world);
+    }
+    let shape = world.plan.shape;
+    let mut at_stake = world.configurations.at_stake();
+    if at_stake.len() < 2 {
+        let first = 0..shape.first_members.unwrap_or(shape.servers) - shape.observers;
+        let lines: String = first.map(|server| operator::line(server, 2888, "participant") + "\n").collect();
+        at_stake.push(Ensemble::parse(&lines).expect("good lines"));
+    }
+    let quorums: Vec<_> =
+        at_stake.iter().map(|members| Quorum::new(members).expect("it was proposed")).collect();
+    let (mut down, offset) = (Vec::new(), world.random.below(shape.servers as u64) as usize);
+    for victim in (0..shape.servers).map(|server| (server + offset) % shape.servers) {
+        let survives = |server| server != victim && !down.contains(&server);
+        if quorums.iter().all(|quorum| quorum.is_met_by(|voter| survives(voter.0 as usize - 1))) {
+            down.push(victim);
+            world.halt(victim);
+        }
+    }
+    down
+}
+
+/// Whether a reconfig needs the halted servers. A leader may propose one before it has noticed that they are gone.
+fn are_needed(world: &World, down: &[usize]) -> bool {
+    world.configurations.at_stake().iter().any(|members| {
+        !Quorum::new(members)
+            .expect("it was proposed")
+            .is_met_by(|voter| !down.contains(&(voter.0 as usize - 1)))
+    })
+}
+
 pub fn run(plan: Plan) -> Figures {
     let mut world = World::new(plan);
     let plan = world.plan.clone();
@@ -138,6 +179,8 @@ pub fn run(plan: Plan) -> Figures {
         clients.take_turns(&mut world);
     }
     world.heal();
+    let mut down = if plan.leaves_down { leave_down(&mut world, &mut clients) } else { Vec::new() };
+    let left_down = down.len() as u64;
     for locker in &mut clients.lockers {
         if world.chance(2) {
             locker.die();
@@ -158,6 +201,10 @@ pub fn run(plan: Plan) -> Figures {
         if waits_ms >= RECOVERY_MS / 4 {
             // Who keeps breaking off, and comes to a server that stays broken, loses its session and its place at the lock by itself.
             world.plan.moves_one_in = u64::MAX;
+            let down = std::mem::take(&mut down);
+            if !down.is_empty() && are_needed(&world, &down) {
+                world.heal();
+            }
         }
         assert!(
             waits_ms < RECOVERY_MS || get_on,
@@ -168,6 +215,7 @@ pub fn run(plan: Plan) -> Figures {
     };
     let mut figures = Figures {
         faults: world.faults,
+        left_down,
         overlapped_backups: clients.backups.overlapped,
         backup_records: clients.backups.records,
         repairs: world.cleanup.recoveries,
@@ -176,9 +224,7 @@ pub fn run(plan: Plan) -> Figures {
         simulated_ms: world.now_ms - begun_ms,
         deliveries_max: world.deliveries_max,
         versions_max: versions,
-        writes_max: world.writes_max,
         with_full_lanes: u64::from(world.deliveries_max > 0),
-        with_overlaps: u64::from(world.writes_max > 2),
         ..Figures::default()
     };
     for writer in &clients.writers {

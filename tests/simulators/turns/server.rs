@@ -56,8 +56,8 @@ pub struct Shape {
     pub lane_slots: usize,
     /// A snapshot after about so many transactions.
     pub snapshot_every: u64,
-    /// Batches of the log in flight at most.
-    pub in_flight_max: usize,
+    /// The size of each write buffer of the log.
+    pub log_buffer_kib: usize,
     /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
     pub sends_images: bool,
     /// With `reconfigEnabled`: how many of the servers are members at first.
@@ -139,7 +139,7 @@ impl Server {
             history.tail.purge(snapshot.zxid);
         }
         let mut tree = recovered.tree;
-        let log = store::open(&dirs.logs, recovered.last, shape.in_flight_max);
+        let log = store::open(&dirs.logs, recovered.last, shape.log_buffer_kib);
 
         let (bell, bell_end) = lanes::mute_doorbell();
         let (mut bells, mut cores, mut core_lanes) = (vec![bell_end], Vec::new(), Vec::new());
@@ -347,13 +347,12 @@ impl Server {
         self.pipeline.durable()
     }
 
-    /// One of the writes of the log that are in flight reaches the disk; how many there were.
-    pub fn complete_write(&mut self, random: &mut Random) -> usize {
+    /// The log write in flight reaches the disk.
+    pub fn complete_write(&mut self, random: &mut Random) {
         let count = self.mount.disk.complete_any(random);
-        self.is_writing = count > 1;
+        self.is_writing = false;
         // Without one the log waits for the name of its file.
         *(if count > 0 { &mut self.pipeline_wakes_ms } else { &mut self.helper_wakes_ms }) = 0;
-        count
     }
 
     /// The log's helper does what it has to do.

@@ -22,14 +22,14 @@ use std::{
 };
 use zkfast::pipeline::LogDisk;
 use zkfast_storage::{
-    DataDirs, LogConfig, LogError, LogFailure, Overlap, TxnLog,
+    DataDirs, LogConfig, LogError, LogFailure, TxnLog,
     recovery::{Recovered, RecoveryOptions, recover},
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::Zxid;
 
-/// Small, so that a run fills several segments; a half has room for 8 writes in flight.
-const SIZES: Sizes = Sizes { segment: 160 << 10, half: 40 << 10 };
+/// Small, so that a run fills several segments.
+const SEGMENT_BYTES: u64 = 160 << 10;
 
 /// What is left of a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +43,7 @@ pub enum Room {
 
 /// A disk under the directory of a log, between two openings of it.
 pub struct Mount {
-    in_flight_max: usize,
+    buffer_kib: usize,
     /// Files that were there before.
     older: Vec<String>,
     pub disk: Disk,
@@ -85,12 +85,11 @@ pub fn mount(logs: &Path) -> Rc<Mount> {
 }
 
 /// Opens the log behind `last` with what lies in its directory.
-pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFlusher> {
+pub fn open(logs: &Path, last: Zxid, buffer_kib: usize) -> TxnLog<SimulatedFlusher> {
     // A log never writes to a file of an earlier one: those stay where they are, and the simulated disk has the new ones.
     let disk = Disk::new(&Image::new());
     let older = names(logs).collect();
-    let (mut log, helper) = log::open(&disk, last, SIZES);
-    log.allow(Overlap { in_flight_max, from_bytes: 0 }).expect("memory");
+    let (log, helper) = log::open(&disk, last, Sizes { segment: SEGMENT_BYTES, half: buffer_kib * 1024 });
     let helper = Arc::new(Mutex::new(helper));
     let waiting = Arc::downgrade(&helper);
     disk.while_waited_for(move || {
@@ -102,7 +101,7 @@ pub fn open(logs: &Path, last: Zxid, in_flight_max: usize) -> TxnLog<SimulatedFl
         mounts.insert(
             logs.into(),
             Rc::new(Mount {
-                in_flight_max,
+                buffer_kib,
                 older,
                 disk,
                 room: Cell::new(Room::Plenty),
@@ -177,7 +176,7 @@ impl LogDisk for SimulatedFlusher {
     }
 
     fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, _: RawFd) -> Result<(), LogError> {
-        *log = open(&config.log_dir, last, mount(&config.log_dir).in_flight_max);
+        *log = open(&config.log_dir, last, mount(&config.log_dir).buffer_kib);
         Ok(())
     }
 }

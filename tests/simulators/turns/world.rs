@@ -111,8 +111,6 @@ pub struct World {
     pub faults: u64,
     /// The most that ever waited for the client cores of one server.
     pub deliveries_max: usize,
-    /// The most writes that one log had in flight, a progress mark included.
-    pub writes_max: usize,
     /// Some part had something to do in the last round, or a client said something.
     is_busy: bool,
     heals_at_ms: u64,
@@ -165,7 +163,6 @@ impl World {
             wires: Vec::new(),
             faults: 0,
             deliveries_max: 0,
-            writes_max: 0,
             is_busy: true,
             heals_at_ms: 0,
             fault_ms: 0..0,
@@ -423,7 +420,7 @@ impl World {
     fn complete_write(&mut self, index: usize) {
         if self.chance(self.machines[index].disk_rounds) {
             let server = self.machines[index].server.as_mut().expect("it runs");
-            self.writes_max = self.writes_max.max(server.complete_write(&mut self.random));
+            server.complete_write(&mut self.random);
         }
     }
 

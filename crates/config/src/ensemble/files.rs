@@ -11,8 +11,8 @@
 //! Each file is written under a temporary name and renamed. If the files are older than the data at startup, the steps are
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
-use super::{Ensemble, HostPort, is_member_key};
-use crate::properties;
+use super::{Ensemble, HostPort, Member, is_member_key};
+use crate::{ZooCfg, properties};
 use std::{
     fs,
     io::{self, Write},
@@ -52,6 +52,23 @@ impl MemberFiles {
     /// The configuration in `.next`, if there is a good one.
     pub fn read_pending(&self) -> Option<Ensemble> {
         Ensemble::parse(&fs::read_to_string(self.path(".dynamic.next")).ok()?).ok()
+    }
+
+    /// This server's line in the newest file that has one: `.next`, an earlier dynamic file, or the first `zoo.cfg`.
+    fn last_own_line(&self) -> Option<Member> {
+        let prefix = format!("{}.dynamic.", self.zoo_cfg.file_name()?.to_str()?);
+        let version =
+            |path: &Path| u64::from_str_radix(path.file_name()?.to_str()?.strip_prefix(&prefix)?, 16).ok();
+        let beside = fs::read_dir(self.zoo_cfg.parent()?).ok()?.flatten().map(|entry| entry.path());
+        let mut dynamic: Vec<_> = beside.filter_map(|path| Some((version(&path)?, path))).collect();
+        dynamic.sort_unstable();
+        let newest_first =
+            [self.path(".dynamic.next")].into_iter().chain(dynamic.into_iter().rev().map(|(_, path)| path));
+        let key = format!("server.{}", self.me);
+        newest_first.chain([self.path(".dynamic"), self.path(".bak")]).find_map(|path| {
+            let lines = properties::parse(&fs::read(path).ok()?).ok()?;
+            Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
+        })
     }
 
     /// Writes `.next`, or removes it.
@@ -126,6 +143,23 @@ impl MemberFiles {
         };
         write().inspect_err(|_: &io::Error| drop(fs::remove_file(&temporary))).map_err(named(path))
     }
+}
+
+/// Lets a server start whose dynamic file no longer lists it: a reconfig that adds it again may be pending, and need its vote. It
+/// starts like a joining server, with an unversioned configuration in which it does not vote.
+pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, zoo_cfg: &Path) {
+    let is_reconfigured = cfg.member.reconfig_enabled && cfg.is_distributed() && cfg.ensemble.version != 0;
+    let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
+        return;
+    };
+    let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line() else { return };
+    cfg.warnings.push(format!(
+        "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
+         data is affected. Add it again with 'zkfast members add', or stop it."
+    ));
+    cfg.ensemble.version = 0;
+    cfg.ensemble.members.push(Member { observer: true, ..own });
+    cfg.ensemble.members.sort_by_key(|member| member.id);
 }
 
 fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error {

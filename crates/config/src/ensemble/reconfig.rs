@@ -1,14 +1,15 @@
 //! From a reconfig request to the configuration that it asks for (rows Q62, Q64; the case `reconfig` of `PrepRequestProcessor`).
 //!
-//! An accepted configuration becomes a dynamic file, so a server must be able to start with it. Two servers with the same address
-//! are therefore rejected even where Apache does not check: on loopback, and in a full member list.
+//! Every member, Apache's too, must be able to read and use an accepted configuration. Two servers with the same address are
+//! therefore rejected even where Apache does not check: on loopback, and in a full member list.
 
-use super::{Ensemble, HostPort, Member, settle, take};
+use super::{Ensemble, HostPort, Member, settle, shared_address, take, weightless_outsiders};
 use crate::{
     properties,
     zoo_cfg::{is_any, literal},
 };
-use zkfast_wire::{ErrorCode, ServerId, request::ReconfigRequest};
+use std::collections::BTreeSet;
+use zkfast_wire::{ErrorCode, ServerId, ensemble::split_secure_port, request::ReconfigRequest};
 use zkfast_zab::Quorum;
 
 /// Maximum bytes of the lists in a request, and of the resulting configuration text. Each vote carries two such texts and is
@@ -92,11 +93,35 @@ impl ReconfigRules {
             )));
         }
         settle(&mut next, self.standalone_enabled).map_err(|error| bad(error.what))?;
+        if let Some(id) = weightless_outsiders(&next).first() {
+            // Apache's leader fails in its parser, as for an id that is no number.
+            return Err(ReconfigRefusal {
+                code: ErrorCode::MARSHALLING_ERROR,
+                reason: format!(
+                    "server {id} is in a group but does not vote, which Apache's members cannot read"
+                ),
+            });
+        }
+        if let Some(clash) = shared_address(&next) {
+            return Err(bad(clash));
+        }
+        if let Some(member) = next.members.iter().find(|member| repeats_an_address(member)) {
+            return Err(bad(format!("server.{} names an address twice", member.id)));
+        }
         Quorum::new(&next).map_err(|error| bad(error.to_string()))?;
         if next.to_string().len() > TEXT_BYTES_MAX {
             return Err(too_long());
         }
         Ok(next)
+    }
+
+    fn take(self, next: &mut Ensemble, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
+        if split_secure_port(value).1.is_some() {
+            return Err(bad(format!(
+                "{key} has a third part; secureClientPort in zoo.cfg names the port for TLS"
+            )));
+        }
+        take(next, key, value, self.multi_address).map_err(|error| bad(error.what))
     }
 
     /// The full list: the lines of a dynamic file, with commas or newlines between them.
@@ -111,7 +136,7 @@ impl ReconfigRules {
             if let Some(id) = key.strip_prefix("server.") {
                 server_id(id)?;
             }
-            take(&mut next, key, value, self.multi_address).map_err(|error| bad(error.what))?;
+            self.take(&mut next, key, value)?;
         }
         Ok(next)
     }
@@ -133,9 +158,7 @@ impl ReconfigRules {
                 )));
             };
             let id = server_id(key.rsplit('.').next().unwrap_or(key))?;
-            next.members.retain(|member| member.id != id);
-            take(&mut next, &format!("server.{id}"), value, self.multi_address)
-                .map_err(|error| bad(error.what))?;
+            self.take(&mut next, &format!("server.{id}"), value)?;
             let joined = next.member(id).expect("just taken");
             if joined.client.is_none() {
                 return Err(bad(format!("'{joining}' has no client port")));
@@ -155,6 +178,16 @@ fn addresses(member: &Member) -> impl Iterator<Item = HostPort> {
         [address.quorum_port, address.election_port].map(|port| HostPort { host: address.host.clone(), port })
     });
     ports.chain(member.client.clone())
+}
+
+/// Apache keeps a server's quorum addresses and its election addresses in two sets, and fails if their sizes differ.
+fn repeats_an_address(member: &Member) -> bool {
+    let mut seen = BTreeSet::new();
+    member.addresses.iter().any(|address| {
+        [address.quorum_port, address.election_port]
+            .into_iter()
+            .any(|port| !seen.insert((address.canonical_host(), port)))
+    })
 }
 
 /// Whether the line has a wildcard for its host. In Docker each server's own line often has.
@@ -237,6 +270,12 @@ mod tests {
             ),
             (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2"], "1p2p"),
             (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1"], "-8"),
+            (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2:3"], "-5"),
+            (["", "", "server.1=a:1:2,server.2=b:1:2,server.3=c:1:2:observer,group.1=1:2:3"], "-5"),
+            (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2:3,weight.3=0"], "1p2p"),
+            (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2,weight.1=9223372036854775807"], "-8"),
+            (["server.4=d:1:2;3;4", "", ""], "-8"),
+            (["server.4=d:1:2:;3;", "", ""], "1p2p3p4p"),
             (["", "", "server.1=a:1:2,server.2=a:1:2"], "-8"),
             (["", "", "server.1=a:1:2,server.2=b:1:2,tickTime=5"], "-8"),
             (["", "", "server.1=a:1:2"], "-8"),

@@ -18,15 +18,16 @@ pub struct QuorumTls {
 }
 
 impl QuorumTls {
-    pub(super) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    /// A standalone server has no port that `sslQuorum` would protect.
+    pub(super) fn read(set: &mut Settings, is_distributed: bool) -> Result<Self, ConfigError> {
         let (is_on, is_unified) = (switch(set, "sslQuorum"), switch(set, "portUnification"));
-        let keys = TlsKeys::read(set, QUORUM_PREFIX).and_then(|keys| keys.check_wishes(set).map(|()| keys));
-        let keys = match keys {
-            Err(error) if is_on => return Err(error),
+        let keys = TlsKeys::read(set, QUORUM_PREFIX);
+        let keys = match keys.check_wishes(set).map(|()| keys) {
+            Err(error) if is_on && is_distributed => return Err(error),
             keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
         };
         let tls = Self { is_on, is_unified, keys };
-        if is_on {
+        if is_on && is_distributed {
             tls.keys_between_servers().map_err(|error| set.blame("sslQuorum", error))?;
         }
         Ok(tls)
@@ -162,12 +163,12 @@ mod tests {
     /// O28. Danger: unused keys fail startup; or a server starts without the protection that they configure.
     #[test]
     fn invalid_keys_are_fatal_only_when_used() {
-        for mistake in
-            ["keyStore.type=BCFKS", "clientAuth=maybe", "ocsp=true", "crl=true", "trustStore.location="]
-        {
+        for mistake in ["ocsp=true", "crl=true", "trustStore.location="] {
             let lines = format!("{STORES}ssl.quorum.{mistake}\n");
             assert!(read(&lines).expect(mistake).tls.keys_between_servers().is_err(), "{mistake}");
-            let error = read(&format!("{lines}sslQuorum=true")).expect_err(mistake);
+            read(&format!("{lines}sslQuorum=true")).expect("a standalone server");
+            let members = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2";
+            let error = read(&format!("{lines}sslQuorum=true\n{members}")).expect_err(mistake);
             assert!(error.contains(mistake.trim_end_matches('=')), "{error}");
         }
     }

@@ -1,8 +1,16 @@
 //! The log's write buffers: the half of the window that is being filled, and the halves that are free.
 
-use crate::{in_flight::RecordRun, window::Half};
-use std::io;
+use crate::window::Half;
 use zkfast_wire::Zxid;
+
+/// Consecutive records.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RecordRun {
+    pub(super) records: u64,
+    /// Their size in the file.
+    pub(super) bytes: u64,
+    pub(super) last: Zxid,
+}
 
 /// Records that have left the buffers for one write.
 pub(super) struct WriteBatch {
@@ -17,38 +25,21 @@ pub(super) struct WriteBatch {
 pub(super) struct LogBuffers {
     /// New records are appended here.
     filling: Half,
-    /// Free halves, the most recently used one last.
-    spare: Vec<Half>,
+    /// The other half, unless it is in flight.
+    spare: Option<Half>,
     /// Standard halves that oversized ones have replaced for one batch.
     parked: Vec<Half>,
     /// The size of a standard half.
     half_bytes: usize,
     /// The records that end in the filling half.
     pending: RecordRun,
-    /// The pending records that end before the last block.
-    leading: RecordRun,
 }
 
 impl LogBuffers {
     pub(super) fn new([mut filling, spare]: [Half; 2]) -> Self {
         let half_bytes = filling.memory().len().min(spare.memory().len());
         filling.begin_file();
-        Self {
-            filling,
-            spare: vec![spare],
-            parked: Vec::new(),
-            half_bytes,
-            pending: RecordRun::default(),
-            leading: RecordRun::default(),
-        }
-    }
-
-    /// Allocates halves until `count` batches can be in flight.
-    pub(super) fn allocate_spares(&mut self, count: usize) -> io::Result<()> {
-        while self.spare.len() < count {
-            self.spare.insert(0, Half::untouched(self.half_bytes)?);
-        }
-        Ok(())
+        Self { filling, spare: Some(spare), parked: Vec::new(), half_bytes, pending: RecordRun::default() }
     }
 
     #[inline]
@@ -64,12 +55,6 @@ impl LogBuffers {
     #[inline]
     pub(super) fn pending(&self) -> RecordRun {
         self.pending
-    }
-
-    /// Whether a pending record ends before the last block.
-    #[inline]
-    pub(super) fn has_leading(&self) -> bool {
-        self.leading.records > 0
     }
 
     /// Whether `bytes` more fit into the current batch.
@@ -105,11 +90,7 @@ impl LogBuffers {
 
     #[inline]
     pub(super) fn append(&mut self, zxid: Zxid, transaction: &[u8]) {
-        let last_block = self.filling.last_block();
         let bytes = self.filling.append(transaction);
-        if self.filling.last_block() != last_block {
-            self.leading = self.pending;
-        }
         self.pending.records += 1;
         self.pending.bytes += bytes as u64;
         self.pending.last = zxid;
@@ -120,9 +101,8 @@ impl LogBuffers {
     pub(super) fn take_sealed(&mut self, base: u64, written: u64, previous: Zxid) -> WriteBatch {
         let length = self.filling.seal(base, written, previous);
         assert!(written + self.pending.bytes == base + self.filling.filled_bytes() as u64);
-        let mut next = self.spare.pop().expect("all halves are ours while nothing is in flight");
+        let mut next = self.spare.take().expect("all halves are ours while nothing is in flight");
         next.begin_behind(&self.filling);
-        self.leading = RecordRun::default();
         WriteBatch {
             records: std::mem::take(&mut self.pending),
             half: std::mem::replace(&mut self.filling, next),
@@ -130,21 +110,9 @@ impl LogBuffers {
         }
     }
 
-    /// Takes all blocks but the last. The offsets are those of [`Self::take_sealed`].
-    pub(super) fn take_open(&mut self, base: u64, written: u64) -> WriteBatch {
-        let length = self.filling.last_block();
-        let records = std::mem::take(&mut self.leading);
-        self.pending.records -= records.records;
-        self.pending.bytes -= records.bytes;
-        assert!(self.pending.records > 0, "a sealed write follows");
-        let mut next = self.spare.pop().expect("a half for each batch in flight");
-        next.begin_with_last_block(&self.filling, (written + records.bytes - base) as usize);
-        WriteBatch { records, half: std::mem::replace(&mut self.filling, next), length }
-    }
-
     /// Takes back the half of a completed write. An oversized half is freed, and the standard half that it replaced is used again.
     pub(super) fn recycle(&mut self, half: Half) {
-        self.spare.push(if half.memory().len() == self.half_bytes {
+        self.spare = Some(if half.memory().len() == self.half_bytes {
             half
         } else {
             self.parked.pop().expect("an oversized half parked the one it replaced")

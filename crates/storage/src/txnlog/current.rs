@@ -15,8 +15,7 @@ pub(super) struct CurrentFile<F> {
     name: String,
     /// File offset of the filling half's first byte.
     base: u64,
-    /// File offset after the last record that is completely written or in flight. It is below `base` if an open write took a
-    /// part of the next record.
+    /// File offset after the last record that is completely written or in flight.
     written: u64,
     /// The last zxid before this file.
     previous: Zxid,
@@ -38,16 +37,8 @@ impl<F: Clone> CurrentFile<F> {
         &self.name
     }
 
-    pub(super) fn base(&self) -> u64 {
-        self.base
-    }
-
     pub(super) fn written(&self) -> u64 {
         self.written
-    }
-
-    pub(super) fn previous(&self) -> Zxid {
-        self.previous
     }
 
     /// Whether no record has been appended yet.
@@ -76,16 +67,6 @@ impl<F: Clone> CurrentFile<F> {
         (offset, batch)
     }
 
-    /// As [`Self::advance_sealed`], for an open batch.
-    pub(super) fn advance_open(&mut self, buffers: &mut LogBuffers) -> (u64, WriteBatch) {
-        let offset = self.base;
-        let batch = buffers.take_open(offset, self.written);
-        self.written += batch.records.bytes;
-        self.base += batch.length as u64;
-        assert!(self.written <= self.base, "a record counts with the write that has its end");
-        (offset, batch)
-    }
-
     /// The request that truncates the file to its used size.
     pub(super) fn trim_request(&self) -> Request<F> {
         Request::Trim { segment: self.segment.clone(), bytes: FlushMark::file_end(self.written) }
@@ -93,10 +74,7 @@ impl<F: Clone> CurrentFile<F> {
 
     /// The request that copies the file after another program has deleted it.
     pub(super) fn replace_request(&self) -> Request<F> {
-        Request::Replace {
-            segment: self.segment.clone(),
-            bytes: FlushMark::file_end(self.written).max(self.base),
-        }
+        Request::Replace { segment: self.segment.clone(), bytes: FlushMark::file_end(self.written) }
     }
 
     /// Continues in the copy of a deleted file.

@@ -10,7 +10,7 @@ pub(super) enum Replacement {
     Unneeded,
     /// The rename failed. Writes continue until one of them waits for the name, so that the helper's answer wakes the pipeline.
     Needed,
-    /// The writes in flight must end first.
+    /// The write in flight must end first.
     Draining,
     /// The helper copies the file.
     Copying,

@@ -1,8 +1,8 @@
 //! Opens a log on a real disk: selects the device, creates the first segment and starts the helper thread.
 
-use super::{Overlap, TxnLog};
+use super::TxnLog;
 use crate::{
-    device::{DueWrite, IN_PLACE_BYTES_MAX, LogDevice},
+    device::{DueWrite, LogDevice},
     disk::{Durability, LogDirectory},
     failure::LogError,
     log_config::LogConfig,
@@ -51,7 +51,6 @@ impl TxnLog {
         let mut halves = [half()?, half()?];
         let device = LogDevice::open(&config, wake, &mut halves)?;
         let shared = Shared::new(Some(Arc::clone(&device.wake)));
-        let overlap = Overlap { in_flight_max: device.in_flight_max, from_bytes: IN_PLACE_BYTES_MAX as u64 };
 
         let directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
         let (segment_bytes, most) = config.segment_bytes(&directory).map_err(at("look for logs"))?;
@@ -75,7 +74,6 @@ impl TxnLog {
             .map_err(|source| LogError::Helper { source })?;
         let mut log = Self::assemble(device, halves, shared, requests, first, last, config.size_limit_kib);
         log.helper.attach(helper);
-        log.allow(overlap).map_err(no_memory())?;
         log.gauges = config.gauges;
         log.gauges.note_durable(last);
         Ok(log)

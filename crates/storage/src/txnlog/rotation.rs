@@ -96,7 +96,7 @@ impl<F: Clone> FileRotation<F> {
         self.pending_trim.take()
     }
 
-    /// The file that the writes in flight go to, for error messages.
+    /// The file that the write in flight goes to, for error messages.
     pub(super) fn written_file(&self, current: &CurrentFile<F>) -> String {
         match self.pending_trim {
             Some(_) => format!("the log before {}", current.name()),

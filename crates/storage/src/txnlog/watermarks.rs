@@ -1,6 +1,6 @@
 //! The zxids up to which the log is appended, written and reported durable.
 
-use crate::in_flight::{InFlightWrite, RecordRun};
+use super::writer::InFlightWrite;
 use zkfast_wire::Zxid;
 
 /// The records that have become durable since the last report.
@@ -62,8 +62,9 @@ impl Watermarks {
         self.appended = zxid;
     }
 
-    /// Records that `batch` and all batches before it are on disk.
-    pub(super) fn note_written(&mut self, batch: RecordRun, write: &InFlightWrite) {
+    /// Records that `write` and all writes before it are on disk.
+    pub(super) fn note_written(&mut self, write: &InFlightWrite) {
+        let batch = write.records;
         assert!(batch.last > self.written);
         self.written = batch.last;
         let elapsed_ns = u64::try_from(write.started.elapsed().as_nanos()).unwrap_or(u64::MAX);

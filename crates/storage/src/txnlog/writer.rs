@@ -1,22 +1,23 @@
-//! Starts the log's writes, tracks them until they complete, and retries them on a full disk.
+//! Starts the log's writes one at a time, tracks them until they complete, and retries them on a full disk.
 //!
 //! ENOSPC does not fail the log: none of the write was reported, its bytes are still in memory, and the disk holds what a crash
 //! during the write would have left. So the same bytes are written to the same offset until there is space. Segments are
 //! preallocated, so this happens only where an overwrite needs new space: on btrfs after a snapshot of the volume, and on XFS
 //! after `cp --reflink`.
 
-use super::current::CurrentFile;
+use super::{
+    buffers::{RecordRun, WriteBatch},
+    current::CurrentFile,
+};
 use crate::{
     disk::{Flusher, LogWrite},
     failure::LogFailure,
     gauges::LogGauges,
-    in_flight::{Cargo, InFlightWrite, InFlightWrites},
     preparer::is_full,
     window::Half,
 };
 use std::{
     io,
-    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -24,19 +25,39 @@ use std::{
 /// The interval between retries of a write that failed with ENOSPC.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(250);
 
+/// A write that is not durable yet.
+#[derive(Debug)]
+pub(super) struct InFlightWrite {
+    pub(super) records: RecordRun,
+    /// The sequence number of its segment.
+    pub(super) sequence: u64,
+    pub(super) started: Instant,
+}
+
 #[derive(Debug)]
 pub(super) struct SegmentWriter<F: Flusher> {
     flusher: F,
-    in_flight: InFlightWrites<F::File>,
-    /// When the writes that failed with ENOSPC are retried.
+    in_flight: Option<InFlightWrite>,
+    /// The number of completed writes.
+    completed: u64,
+    /// The write in flight and its error, between ENOSPC and the retry.
+    starved: Option<(LogWrite<F::File>, LogFailure)>,
+    /// When that write is retried.
     retry_at: Instant,
-    /// A write failed with ENOSPC, and the writes that were in flight then are not all durable yet.
+    /// The write in flight has failed with ENOSPC at least once.
     lacks_space: bool,
 }
 
 impl<F: Flusher> SegmentWriter<F> {
     pub(super) fn new(flusher: F) -> Self {
-        Self { flusher, in_flight: InFlightWrites::new(), retry_at: Instant::now(), lacks_space: false }
+        Self {
+            flusher,
+            in_flight: None,
+            completed: 0,
+            starved: None,
+            retry_at: Instant::now(),
+            lacks_space: false,
+        }
     }
 
     pub(super) fn flusher(&self) -> &F {
@@ -47,54 +68,44 @@ impl<F: Flusher> SegmentWriter<F> {
         &mut self.flusher
     }
 
-    pub(super) fn in_flight(&self) -> &InFlightWrites<F::File> {
-        &self.in_flight
+    /// The error of a write that waits for space.
+    pub(super) fn lack(&self) -> Option<&LogFailure> {
+        self.starved.as_ref().map(|(_, failure)| failure)
     }
 
     /// Whether no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty()
+        self.in_flight.is_none()
     }
 
     pub(super) fn lacks_space(&self) -> bool {
         self.lacks_space
     }
 
-    /// Starts to write `half` to the bytes `place` of the current file. `is_alone` promises that no other write will overlap it.
+    /// Starts to write a batch at `offset` of the current file.
     pub(super) fn start(
         &mut self,
         current: &CurrentFile<F::File>,
         gauges: &LogGauges,
-        cargo: Cargo,
-        place: Range<u64>,
-        half: Half,
-        is_alone: bool,
+        offset: u64,
+        WriteBatch { records, half, length }: WriteBatch,
     ) -> Result<(), LogFailure> {
+        assert!(self.is_idle(), "consecutive batches share a block, so their writes must not overlap");
         let (file, sequence) = (current.segment().file.clone(), current.segment().sequence);
-        let (offset, length) = (place.start, (place.end - place.start) as usize);
-        let number = self.in_flight.begin(InFlightWrite { cargo, sequence, place, started: Instant::now() });
-        self.update_gauges(gauges, current.written());
-        self.flusher.start(LogWrite { number, file, offset, half, length, is_alone })
+        let started = Instant::now();
+        self.in_flight = Some(InFlightWrite { records, sequence, started });
+        gauges.begin_write(started, length, current.written());
+        self.flusher.start(LogWrite { number: self.completed, file, offset, half, length, is_alone: true })
     }
 
-    /// Publishes the oldest write in flight, and the size of the current file.
-    pub(super) fn update_gauges(&self, gauges: &LogGauges, file_bytes: u64) {
-        match self.in_flight.oldest() {
-            Some(InFlightWrite { place, started, .. }) => {
-                gauges.begin_write(*started, (place.end - place.start) as usize, file_bytes);
-            }
-            None => gauges.end_write(),
-        }
-    }
-
-    /// Records the outcome of a write to `file`. Returns any failure other than ENOSPC.
+    /// Records the outcome of the write to `file`. Returns the write with its buffer, or `None` after ENOSPC.
     pub(super) fn complete(
         &mut self,
         gauges: &LogGauges,
         write: LogWrite<F::File>,
         outcome: io::Result<usize>,
         file: impl FnOnce() -> String,
-    ) -> Result<(), LogFailure> {
+    ) -> Result<Option<(InFlightWrite, Half)>, LogFailure> {
         let lacks_space = matches!(&outcome, Err(error) if is_full(error));
         let LogWrite { offset, length, .. } = write;
         let failure = match outcome {
@@ -102,22 +113,22 @@ impl<F: Flusher> SegmentWriter<F> {
             Ok(written) => Some(LogFailure::Short { file: file(), offset, length, written }),
             Err(source) => Some(LogFailure::Write { file: file(), offset, length, source: Arc::new(source) }),
         };
-        if lacks_space {
-            gauges.starve();
-            self.lacks_space = true;
-            self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
-        } else if let Some(failure) = failure {
-            return Err(failure);
+        match failure {
+            None => {
+                gauges.end_write();
+                self.lacks_space = false;
+                self.completed += 1;
+                Ok(Some((self.in_flight.take().expect("the write was started"), write.half)))
+            }
+            Some(failure) if lacks_space => {
+                gauges.starve();
+                self.lacks_space = true;
+                self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
+                self.starved = Some((write, failure));
+                Ok(None)
+            }
+            Some(failure) => Err(failure),
         }
-        self.in_flight.end(write, failure);
-        Ok(())
-    }
-
-    /// Removes the oldest write if it has succeeded, and returns it with its buffer.
-    pub(super) fn take_written(&mut self) -> Option<(InFlightWrite, Half)> {
-        let (written, write) = self.in_flight.take_written()?;
-        self.lacks_space &= !self.is_idle();
-        Some((written, write.half))
     }
 
     /// Makes the next retry due at once.
@@ -125,12 +136,13 @@ impl<F: Flusher> SegmentWriter<F> {
         self.retry_at = self.flusher.now();
     }
 
-    /// Restarts the writes that failed with ENOSPC, if their retry is due.
+    /// Restarts a write that failed with ENOSPC, if its retry is due.
     #[cold]
     pub(super) fn retry(&mut self) -> Result<(), LogFailure> {
-        while self.flusher.now() >= self.retry_at
-            && let Some(write) = self.in_flight.take_starved()
+        if self.flusher.now() >= self.retry_at
+            && let Some((write, _)) = self.starved.take()
         {
+            self.in_flight.as_mut().expect("the write was started").started = Instant::now();
             self.flusher.start(write)?;
         }
         Ok(())

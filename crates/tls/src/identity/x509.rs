@@ -40,13 +40,13 @@ pub struct Certificate<'a> {
 
 /// One extension of a certificate or a CRL.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Extension<'a> {
+pub(crate) struct X509Extension<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) is_critical: bool,
     pub(crate) value: Elements<'a>,
 }
 
-impl<'a> Extension<'a> {
+impl<'a> X509Extension<'a> {
     /// Parses a list of extensions; `None` if one is malformed.
     pub(crate) fn all(mut list: Elements<'a>) -> Option<Vec<Self>> {
         let mut all = Vec::new();
@@ -124,8 +124,8 @@ impl<'a> Certificate<'a> {
     }
 
     /// Its extensions; `None` if one is malformed.
-    pub(crate) fn extensions(&self) -> Option<Vec<Extension<'a>>> {
-        Extension::all(self.extensions)
+    pub(crate) fn extensions(&self) -> Option<Vec<X509Extension<'a>>> {
+        X509Extension::all(self.extensions)
     }
 
     /// The entries of its subjectAltName, of which there may be none; `None` if an extension is malformed.

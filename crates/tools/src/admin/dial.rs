@@ -38,7 +38,7 @@ const NO_HANDSHAKE: &str =
     "check --ca, and that this port speaks TLS. --admin-server takes the URL of an AdminServer";
 const CLOSED_TLS: &str = "the server may require a certificate that it trusts: see --cert";
 const CLOSED_PLAIN: &str = "if the port speaks TLS, as with admin.forceHttps, use --ca and no http://";
-const NO_HTTP: &str = "If this is an Apache ZooKeeper server, it sends no backups and cannot hand over; backup --from reads its files";
+const NO_HTTP: &str = "If this is an Apache ZooKeeper server, it sends no backups, lists no sessions and cannot hand over; backup --from reads its files";
 
 fn with_hint(error: &io::Error, hint: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{} ({hint})", zkfast_tls::io_reason(error)))

@@ -1,21 +1,25 @@
 //! `zkfast handover`: finds the leader from some members, and has it hand over.
 
-use super::{arguments::HandoverArguments, remote::Remote, routes::HANDOVER};
+use super::{
+    arguments::{AdminAccess, HandoverArguments},
+    discovery,
+    remote::Remote,
+    routes::HANDOVER,
+};
 use crate::{
     connection::ConnectionOptions,
     error::{self, ToolError},
     files::output::Printer,
-    members,
     status::cluster_status,
 };
 use hyper::StatusCode;
-use std::{net::ToSocketAddrs, process::ExitCode};
+use std::process::ExitCode;
 use zkfast_config::StartError;
 
 /// # Errors
 /// None of the servers leads, or the leader could not hand over.
 pub(crate) fn run(arguments: &HandoverArguments) -> Result<ExitCode, StartError> {
-    error::finish(hand_over(arguments, true))
+    error::finish(hand_over(&arguments.access, true))
 }
 
 /// The leader's client address, if the servers were named by their client addresses.
@@ -26,21 +30,13 @@ fn find_leader(connection: &ConnectionOptions) -> Option<String> {
     connection
         .named_servers()
         .filter(|named| *named == connection.admin_text() && named.split(',').any(has_port))?;
-    let cluster = members::probe(connection, connection.admin_digest().ok()?).ok()?;
-    let leader = cluster.members.iter().find(|member| member.role() == "leader")?;
-    let is_local = |host: &str| {
-        let addresses = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
-        addresses.is_ok_and(|mut all| all.any(|address| address.ip().is_loopback()))
-    };
-    // A loopback address in the configuration of another host would lead to a different ensemble.
-    let is_usable = !is_local(&leader.target.address.as_ref()?.host)
-        || connection.servers().ok()?.servers.iter().all(|server| is_local(&server.host));
-    is_usable.then(|| cluster_status::address(leader))
+    let members = discovery::reachable_members(connection);
+    members.iter().find(|member| member.role() == "leader").map(cluster_status::address)
 }
 
-fn hand_over(arguments: &HandoverArguments, may_search: bool) -> Result<ExitCode, ToolError> {
+fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
-    let target = format!("{}/{HANDOVER}", arguments.command_url.trim_end_matches('/'));
+    let target = arguments.path_of(HANDOVER);
     let (mut reasons, mut followers) = (Vec::new(), 0);
     for _ in 0..remote.len() {
         match remote.post(&target).map(|fields| fields["leader_id"].as_i64()) {
@@ -74,12 +70,8 @@ fn hand_over(arguments: &HandoverArguments, may_search: bool) -> Result<ExitCode
         && followers == remote.len()
         && let Some(leader) = find_leader(&arguments.connection)
     {
-        let connection = ConnectionOptions {
-            server: vec![leader],
-            admin_server: Vec::new(),
-            ..arguments.connection.clone()
-        };
-        return hand_over(&HandoverArguments { connection, ..arguments.clone() }, false);
+        let connection = discovery::with_servers(&arguments.connection, vec![leader]);
+        return hand_over(&AdminAccess { connection, ..arguments.clone() }, false);
     }
     Err(ToolError::Failed(format!(
         "no leader has handed over. --server must include the leader, or be the client address of one running member.\n{}",

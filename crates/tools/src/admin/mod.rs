@@ -3,6 +3,10 @@
 mod admin_url;
 pub(crate) mod arguments;
 mod dial;
+mod discovery;
 pub(crate) mod handover;
 pub(crate) mod remote;
 pub mod routes;
+#[doc(hidden)]
+pub mod session_list;
+pub(crate) mod sessions;

@@ -12,7 +12,11 @@ use crate::{
 };
 use bytes::{Buf, Bytes};
 use http_body_util::{BodyExt, Limited};
-use hyper::{Method, Request, Response, StatusCode, body::Incoming, header::AUTHORIZATION};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::Incoming,
+    header::{AUTHORIZATION, TE},
+};
 use std::io::{self, Read};
 use tokio::{runtime::Runtime, time::timeout};
 use tokio_rustls::TlsConnector;
@@ -37,6 +41,13 @@ pub(crate) enum RemoteError {
     #[error("{0}")]
     OtherHistory(String),
 }
+
+/// Why a command failed: the status, if there is one, and a message that names the server.
+pub(crate) type CommandFailure = (Option<StatusCode>, String);
+
+/// The longest reply that is read, and the longest listing.
+const REPLY_BYTES_MAX: usize = 4096;
+const LISTING_BYTES_MAX: usize = 64 << 20;
 
 /// A connection, and the value of the header `Authorization` on it.
 struct Login {
@@ -105,6 +116,11 @@ impl Remote {
         })
     }
 
+    /// One for each of the servers.
+    pub(crate) fn each(options: &ConnectionOptions) -> Result<Vec<Self>, ToolError> {
+        (0..Self::new(options)?.len()).map(|current| Ok(Self { current, ..Self::new(options)? })).collect()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.urls.len()
     }
@@ -151,7 +167,7 @@ impl Remote {
             let offset = header(routes::OFFSET_HEADER).and_then(|text| text.parse().ok());
             return Ok(Download { runtime: &self.runtime, body, chunk: Bytes::new(), zxid, time_ms, offset });
         }
-        let fields = self.fields(body);
+        let fields = self.fields(body, REPLY_BYTES_MAX);
         let said =
             fields["error"].as_str().map_or(head.status.to_string(), |error| escaped(error).into_owned());
         let said = format!("{url}: {}", said.trim_end_matches('.'));
@@ -174,12 +190,26 @@ impl Remote {
     }
 
     /// Posts a command without a body to the current server, over a new connection so that it is sent once. Returns the fields
-    /// of its answer; or the status, if there is one, and a message that names the server.
-    pub(crate) fn post(&self, target: &str) -> Result<serde_json::Value, (Option<StatusCode>, String)> {
+    /// of its answer.
+    pub(crate) fn post(&self, target: &str) -> Result<serde_json::Value, CommandFailure> {
+        self.command(Method::POST, target, REPLY_BYTES_MAX)
+    }
+
+    /// Gets a listing from the current server.
+    pub(crate) fn query(&self, target: &str) -> Result<serde_json::Value, CommandFailure> {
+        self.command(Method::GET, target, LISTING_BYTES_MAX)
+    }
+
+    fn command(
+        &self,
+        method: Method,
+        target: &str,
+        bytes_max: usize,
+    ) -> Result<serde_json::Value, CommandFailure> {
         let url = self.url();
-        let exchanged = self.runtime.block_on(self.exchange(None, Method::POST, target));
+        let exchanged = self.runtime.block_on(self.exchange(None, method, target));
         let (_connection, response) = exchanged.map_err(|error| (None, format!("{url}: {error}")))?;
-        let (status, fields) = (response.status(), self.fields(response.into_body()));
+        let (status, fields) = (response.status(), self.fields(response.into_body(), bytes_max));
         match fields["error"].as_str() {
             Some(error) => Err((Some(status), format!("{url}: {}", escaped(error)))),
             None if status == StatusCode::OK => Ok(fields),
@@ -187,10 +217,11 @@ impl Remote {
         }
     }
 
-    /// Parses a short JSON response; null if the body is not JSON.
-    fn fields(&self, body: Incoming) -> serde_json::Value {
-        let body =
-            self.runtime.block_on(async { timeout(READ_TIMEOUT, Limited::new(body, 4096).collect()).await });
+    /// Parses a JSON response; null if the body is not JSON.
+    fn fields(&self, body: Incoming, bytes_max: usize) -> serde_json::Value {
+        let body = self
+            .runtime
+            .block_on(async { timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await });
         let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
         serde_json::from_slice(&body).unwrap_or_default()
     }
@@ -204,7 +235,7 @@ impl Remote {
         let send = async |mut login: Login| {
             let request =
                 Request::builder().method(&method).uri(target).header(AUTHORIZATION, &login.authorization);
-            let response = login.link.send(request).await?;
+            let response = login.link.send(request.header(TE, "trailers")).await?;
             io::Result::Ok((login, response))
         };
         if let Some(kept) = kept {
@@ -231,7 +262,17 @@ impl Read for Download<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
             match self.runtime.block_on(async { timeout(READ_TIMEOUT, self.body.frame()).await })? {
-                Some(frame) => self.chunk = frame.map_err(explain)?.into_data().unwrap_or_default(),
+                Some(frame) => {
+                    let frame = frame.map_err(explain)?;
+                    if let Some(reason) =
+                        frame.trailers_ref().and_then(|trailers| trailers.get(routes::ERROR_TRAILER))
+                    {
+                        return Err(io::Error::other(
+                            escaped(&String::from_utf8_lossy(reason.as_bytes())).into_owned(),
+                        ));
+                    }
+                    self.chunk = frame.into_data().unwrap_or_default();
+                }
                 None => break,
             }
         }

@@ -13,5 +13,14 @@ pub const TIME_HEADER: &str = "zkfast-time";
 /// Where the last record of the answer lies in its file: the `offset` of the next request.
 pub const OFFSET_HEADER: &str = "zkfast-offset";
 
+/// Why a snapshot has ended early.
+pub const ERROR_TRAILER: &str = "zkfast-error";
+
 /// The command that makes a leader hand over.
 pub const HANDOVER: &str = "handover";
+
+/// The command that lists sessions.
+pub const SESSIONS: &str = "sessions";
+
+/// The command that ends a session.
+pub const CLOSE_SESSION: &str = "close_session";

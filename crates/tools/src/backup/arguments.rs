@@ -15,19 +15,19 @@ pub struct BackupArguments {
     pub(crate) backup: PathBuf,
     #[command(flatten)]
     pub(crate) connection: ConnectionOptions,
-    /// Go on appending committed transactions until SIGTERM or SIGINT. An existing backup is continued.
+    /// Keep appending committed transactions until SIGTERM or SIGINT. An existing backup is continued.
     #[arg(long)]
     pub(crate) follow: bool,
-    /// Read this data directory, or that of this zoo.cfg, instead of asking a server.
+    /// Read from a data directory instead of a running server. Pass the directory or its zoo.cfg.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["server", "follow", "admin_server", "digest_file", "ca", "cert"])]
     pub(crate) from: Option<PathBuf>,
     /// With --from: dataLogDir, if the logs are not in the data directory.
     #[arg(long, value_name = "DIR", requires = "from")]
     pub(crate) data_log_dir: Option<PathBuf>,
-    /// With --from: begin at the oldest snapshot that the logs continue, so that earlier states can be restored.
+    /// With --from: start at the oldest snapshot from which the logs are complete, so that earlier states can be restored.
     #[arg(long, requires = "from")]
     pub(crate) history: bool,
-    /// With --from: also take the end of a member's log, of which its files do not say that it was committed.
+    /// With --from: include transactions that may be uncommitted.
     #[arg(long, requires = "from")]
     pub(crate) whole_log: bool,
     /// Replace the file if it exists, once the new backup is complete.
@@ -48,7 +48,7 @@ pub struct RestoreArguments {
     /// Restore into this data directory. May be repeated.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Vec<PathBuf>,
-    /// Make DIR/ID, a data directory with its myid, for each of --servers.
+    /// Create DIR/ID, a data directory with its myid, for each of --servers.
     #[arg(long, value_name = "DIR", requires = "servers")]
     pub(crate) out: Option<PathBuf>,
     /// The ids of the servers for --out, such as 1,2,3.
@@ -66,10 +66,10 @@ pub struct RestoreArguments {
     /// Use the part of a truncated or damaged backup that lies before the damage.
     #[arg(long)]
     pub(crate) salvage: bool,
-    /// Forget the members that reconfigs have made, in the backup and in the directory: only zoo.cfg counts. Use it on all servers or none.
+    /// Discard the membership that reconfigurations have set, so that only zoo.cfg applies. Use it on all servers or none.
     #[arg(long)]
     pub(crate) new_members: bool,
-    /// Move the data that is there into version-2/before-restore-N.
+    /// Move existing data to version-2/before-restore-N.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

@@ -103,7 +103,7 @@ pub(super) fn diverged_member(cfg: &ZooCfg) -> Option<Diagnosis> {
         Diagnosis::warning(
             "data",
             "this member has diverged: it has committed writes that a leader lacked, and does not serve under that leader",
-            "See docs/ensemble.md, \"Diverged members\".",
+            "See docs/runbooks.md, \"Diverged members\".",
         )
     })
 }

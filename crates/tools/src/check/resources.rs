@@ -3,9 +3,10 @@
 use indicatif::HumanBytes;
 use rustix::process::{Resource, getrlimit};
 
-use super::{cgroup, diagnosis::Diagnosis, disk};
+use super::{cgroup, diagnosis::Diagnosis};
 use crate::launch::prerequisites;
 use zkfast_config::{MemoryLimit, ZooCfg, cpus, limits};
+use zkfast_storage::{DataDirs, recovery::SNAPSHOTS_TRIED_MAX, snapshot_scan};
 
 /// A limit on open files below this is warned of: it is a shell's default, not a choice.
 const FILES_MIN: u64 = 4096;
@@ -15,7 +16,17 @@ const MEMORY_BYTES_MIN: u64 = 128 << 20;
 
 /// For a server with this many cores.
 pub(super) fn examine(cfg: &ZooCfg, cores: usize) -> Vec<Diagnosis> {
-    vec![open_files(cfg, cores), cpu(cores), memory(cfg.memory_limit, disk::snapshot_bytes(cfg))]
+    vec![open_files(cfg, cores), cpu(cores), memory(cfg.memory_limit, tree_bytes(cfg))]
+}
+
+/// The memory that the tree of the newest readable snapshot takes; 0 without one. The size of the file says little about that.
+fn tree_bytes(cfg: &ZooCfg) -> u64 {
+    let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
+    let mut newest = snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX);
+    cfg.memory_limit
+        .bytes()
+        .and_then(|_| newest.find_map(|file| snapshot_scan::tree_bytes(&file.path)))
+        .unwrap_or(0)
 }
 
 fn open_files(cfg: &ZooCfg, cores: usize) -> Diagnosis {
@@ -57,7 +68,7 @@ fn cpu(cores: usize) -> Diagnosis {
     }
 }
 
-fn memory(limit: MemoryLimit, snapshot_bytes: u64) -> Diagnosis {
+fn memory(limit: MemoryLimit, needed_bytes: u64) -> Diagnosis {
     let cure = match limit {
         MemoryLimit::Unlimited => {
             return Diagnosis::ok("memory", "no memory limit: no write is refused for lack of memory");
@@ -71,9 +82,11 @@ fn memory(limit: MemoryLimit, snapshot_bytes: u64) -> Diagnosis {
     let tree_bytes = limit.budget().tree_bytes();
     let what = format!("the memory limit is {limit}, of which the tree may take {} MiB", tree_bytes >> 20);
     let refusal = "writes that grow the tree beyond that are refused";
-    // A tree is larger in memory than in its snapshot.
-    if snapshot_bytes + snapshot_bytes / 4 > tree_bytes {
-        let what = format!("{what}, and the newest snapshot has {}: {refusal}", HumanBytes(snapshot_bytes));
+    if needed_bytes > tree_bytes / 5 * 4 {
+        let what = format!(
+            "{what}, and the tree of the newest snapshot takes {}: {refusal}",
+            HumanBytes(needed_bytes)
+        );
         return Diagnosis::warning("memory", what, cure);
     }
     match limit {
@@ -92,8 +105,7 @@ mod tests {
     /// Danger: a server moves into a container that its data does not fit, and the first sign is a refused write.
     #[test]
     fn memory_limit_is_compared_with_the_data_size() {
-        let warns =
-            |limit, snapshot_mib: u64| memory(limit, snapshot_mib << 20).severity == Severity::Warning;
+        let warns = |limit, tree_mib: u64| memory(limit, tree_mib << 20).severity == Severity::Warning;
         assert!(warns(MemoryLimit::Cgroup(1 << 30), 700) && !warns(MemoryLimit::Cgroup(1 << 30), 500));
         assert!(warns(MemoryLimit::Cgroup(64 << 20), 0) && !warns(MemoryLimit::Configured(64 << 20), 0));
         assert!(warns(MemoryLimit::Configured(64 << 20), 20) && !warns(MemoryLimit::Unlimited, 1 << 20));

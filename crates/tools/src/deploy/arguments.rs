@@ -9,16 +9,16 @@ use crate::text::format::FormatOption;
 /// What to do with all servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
 pub(super) enum Action {
-    /// Install what is missing, start the servers that do not run, and wait until all serve.
+    /// Install missing files, start the stopped servers, and wait until all serve.
     #[default]
     Start,
     /// Stop all servers. Their data stays.
     Stop,
-    /// Show how each server is.
+    /// Show the state of each server.
     Status,
     /// Restart one server after the other, the leader last, and wait for each.
     Restart,
-    /// As restart, and replace the program on each host.
+    /// Restart the servers one at a time, and replace the binary on each host.
     Upgrade,
 }
 
@@ -73,7 +73,7 @@ pub struct EnsembleArguments {
     #[arg(long)]
     pub(super) overwrite: bool,
 
-    /// With start and stop: go on without the hosts that cannot be reached.
+    /// With start and stop: skip unreachable hosts.
     #[arg(long, requires = "hosts")]
     pub(super) skip_unreachable: bool,
 
@@ -92,7 +92,7 @@ pub struct EnsembleArguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) timeout: u32,
 
-    /// Seconds between two servers of a restart or upgrade, in which their clients reconnect.
+    /// Seconds to wait after each server's restart, so that its clients can reconnect.
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(super) pause: u32,
 }

@@ -236,7 +236,7 @@ fn refusal_to_start(members: &Ensemble, hosts: &[Host], reaches_all: bool) -> Op
         true => "the hosts that can be reached are no quorum.".to_owned(),
         false => format!(
             "{}: no data, and the servers that are known to have data are no quorum. Starting all could begin an empty ensemble. Start \
-             them by hand: see docs/ensemble.md, \"From one server to three\".",
+             them by hand: see docs/members.md, \"From one server to three\".",
             empty.join(", ")
         ),
     })

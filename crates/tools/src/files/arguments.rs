@@ -68,13 +68,13 @@ pub struct LogDumpArguments {
 pub struct LogRepairArguments {
     /// The log. Its server must be stopped.
     pub(super) log: PathBuf,
-    /// If transactions are lost, end the history before the first of them.
+    /// If transactions are damaged, discard the first damaged one and all later ones.
     #[arg(long, conflicts_with = "skip")]
     pub(super) cut: bool,
-    /// If transactions are lost, keep all others. Not for a member of an ensemble: its state would differ from the others'.
+    /// Skip damaged transactions and keep the rest. Do not use it on an ensemble member, whose data would then differ.
     #[arg(long)]
     pub(super) skip: bool,
-    /// dataDir, if the log lies in a separate dataLogDir: its snapshots decide whether a cut takes the later logs.
+    /// dataDir, if the log is in a separate dataLogDir. Its snapshots determine whether later logs must be discarded too.
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -98,7 +98,7 @@ pub struct SnapshotDumpArguments {
 pub struct SnapshotDiffArguments {
     /// A snapshot; or a data directory or zoo.cfg, for the newest one.
     pub(super) old: PathBuf,
-    /// The one to compare it with.
+    /// The snapshot to compare it with.
     pub(super) new: PathBuf,
     #[command(flatten)]
     pub(super) subtree: SubtreeOption,

@@ -19,7 +19,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_s
 use super::supervisor;
 use crate::installation::scripts::{Installation, Script};
 use zkfast_config::Environment;
-use zkfast_storage::lock;
+use zkfast_storage::{DataDirs, lock};
 
 /// How long `start` waits for a server that loads its data. After that it returns, and says that the server is still starting.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(120);
@@ -110,7 +110,7 @@ impl Daemon {
         if !self.may_create {
             let txnlog = self.log_dir.as_deref().map(|dir| ("txnlog", dir));
             for (kind, dir) in [("data", self.data_dir.as_path())].into_iter().chain(txnlog) {
-                if !dir.join("version-2").is_dir() {
+                if !DataDirs::new(dir, None).snapshots.is_dir() {
                     let shown = dir.display();
                     println!(
                         "ZooKeeper {kind} directory is missing at {shown} fix the path or run initialize"
@@ -269,7 +269,7 @@ impl Daemon {
     /// to an unrelated process.
     pub(crate) fn running(&self) -> Option<i32> {
         let text = fs::read_to_string(&self.pid_file).unwrap_or_default();
-        let locked = self.data_dir.join("version-2");
+        let locked = DataDirs::new(&self.data_dir, self.log_dir.as_deref()).snapshots;
         let told = [text.trim().parse().ok(), lock::last_holder(&locked)];
         told.into_iter().flatten().find(|pid| lock::is_held_by(&locked, *pid) || self.is_command_of(*pid))
     }

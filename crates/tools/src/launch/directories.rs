@@ -1,6 +1,9 @@
 //! Creates and locks the data directories.
 
-use std::{fmt, path::PathBuf};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
     DataDirs,
@@ -24,8 +27,31 @@ pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
         .map_err(|error| StartError::data_directory(error.to_string(), NOT_STARTED))?;
     let locks = lock(&dirs)?;
     misnamed::check(&dirs).map_err(|reason| StartError::data_directory(reason, NOT_STARTED))?;
+    warn_of_inner_name("dataDir", &cfg.data_dir, &dirs.snapshots);
+    if cfg.data_log_dir != cfg.data_dir {
+        warn_of_inner_name("dataLogDir", &cfg.data_log_dir, &dirs.logs);
+    }
     await_last_writes(&dirs.logs);
     Ok((dirs, locks))
+}
+
+/// Warns if `key` names a `version-2` that has data. `used` is the directory that the server reads.
+fn warn_of_inner_name(key: &str, named: &Path, used: &Path) {
+    let there = DataDirs { snapshots: named.to_owned(), logs: named.to_owned() };
+    let has_data = || there.snapshots().into_iter().chain(there.logs()).flatten().next().is_some();
+    let shown = named.display();
+    if used == named {
+        log::warn!(
+            "{key}={shown} names version-2 itself. This server uses the data there, but Apache would start empty. Remove \
+             /version-2 from {key}"
+        );
+    } else if named.ends_with("version-2") && has_data() {
+        log::warn!(
+            "{key}={shown} has snapshots or logs that this server does not read: as Apache does, it uses those in {}. If the \
+             former are its data, remove /version-2 from {key} and restart",
+            used.display()
+        );
+    }
 }
 
 /// Locks both directories, once if they are the same.

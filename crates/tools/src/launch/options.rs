@@ -50,7 +50,7 @@ impl ServeOptions {
     /// Reads the configuration that `arguments` name and puts the two together; the command line wins.
     ///
     /// # Errors
-    /// A configuration that cannot be read or obeyed, a host that cannot be resolved, more cores than there are.
+    /// A configuration that cannot be read or obeyed, or a host that cannot be resolved.
     pub fn resolve(arguments: &Arguments, flags: &JavaFlags) -> Result<Self, StartError> {
         let file = match (arguments.config.as_deref(), arguments.config_file.as_deref()) {
             (Some(one), Some(other)) => {
@@ -92,7 +92,7 @@ impl ServeOptions {
         let secure_address = cfg.tls.port.map(|port| address::of_secure(&cfg, port)).transpose()?;
         let ensemble = cfg.ensemble_settings();
         let Cores { count: cores, overprovisioned, notice } =
-            cores(arguments.cores.map(usize::from), arguments.overprovisioned)?;
+            cores(arguments.cores.map(usize::from), arguments.overprovisioned);
         Ok(Self {
             cores,
             overprovisioned,
@@ -125,34 +125,27 @@ struct Cores {
     notice: Option<String>,
 }
 
-fn cores(wanted: Option<usize>, overprovisioned: bool) -> Result<Cores, StartError> {
+fn cores(wanted: Option<usize>, overprovisioned: bool) -> Cores {
     let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
     check_cores(wanted, overprovisioned, allowed, usable)
 }
 
-fn check_cores(
-    wanted: Option<usize>,
-    overprovisioned: bool,
-    allowed: usize,
-    usable: usize,
-) -> Result<Cores, StartError> {
+fn check_cores(wanted: Option<usize>, overprovisioned: bool, allowed: usize, usable: usize) -> Cores {
     let most = limits::CLIENT_CORES_MAX + 1;
     let count = wanted.unwrap_or_else(|| usable.clamp(limits::CORES_MIN, CORES_DEFAULT_MAX));
     if overprovisioned && count > most {
-        return Err(StartError::new(
-            format!("--cores {count} is more than {most}, the most that watch masks can tell apart"),
-            format!("Use --cores {most} or less."),
-        ));
+        let notice = format!("--cores {count}: started with {most}, the most that a server can use");
+        return Cores { count: most, overprovisioned, notice: Some(notice) };
     }
     if overprovisioned || wanted == Some(1) {
-        return Ok(Cores { count: count.max(limits::CORES_MIN), overprovisioned, notice: None });
+        return Cores { count: count.max(limits::CORES_MIN), overprovisioned, notice: None };
     }
     let given = count.min(usable).min(most).max(limits::CORES_MIN);
     let quota = if usable < allowed { " by its cgroup's quota" } else { "" };
     let notice = (given < count).then(|| {
         format!("--cores {count}: started with {given}, for this process may use {usable} CPUs{quota}")
     });
-    Ok(Cores { count: given, overprovisioned, notice })
+    Cores { count: given, overprovisioned, notice }
 }
 
 #[cfg(test)]
@@ -220,10 +213,9 @@ mod tests {
     fn cores_are_limited_to_the_cpus_with_a_notice() {
         let judge = |wanted, overprovisioned, allowed, usable| {
             let cores = check_cores(wanted, overprovisioned, allowed, usable);
-            let cores = cores.map_err(|error| error.to_string())?;
-            Ok((cores.count, cores.overprovisioned, cores.notice))
+            (cores.count, cores.overprovisioned, cores.notice)
         };
-        let quiet = |count, overprovisioned| Ok::<_, String>((count, overprovisioned, None));
+        let quiet = |count, overprovisioned| (count, overprovisioned, None);
         assert_eq!(judge(None, false, 2, 2), quiet(2, false));
         assert_eq!(judge(None, false, 64, 64), quiet(8, false));
         assert_eq!(judge(Some(4), false, 4, 4), quiet(4, false));
@@ -231,7 +223,7 @@ mod tests {
         assert_eq!(judge(None, false, 1, 1), quiet(1, false));
         assert_eq!(judge(Some(1), false, 1, 1), quiet(1, false));
         let said = |wanted, allowed, usable, count, overprovisioned, words: &[&str]| {
-            let (given, unpinned, notice) = judge(wanted, false, allowed, usable).expect("it starts");
+            let (given, unpinned, notice) = judge(wanted, false, allowed, usable);
             let notice = notice.expect("a word about it");
             assert!((given, unpinned) == (count, overprovisioned), "{given} {unpinned}");
             assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
@@ -240,6 +232,6 @@ mod tests {
         said(Some(3), 4, 2, 2, false, &["--cores 3: started with 2", "quota"]);
         said(Some(65), 128, 128, 64, false, &["--cores 65: started with 64"]);
         said(Some(8), 1, 1, 1, false, &["--cores 8: started with 1"]);
-        assert!(judge(Some(65), true, 128, 128).expect_err("masks").contains("more than 64"));
+        assert!(matches!(judge(Some(65), true, 128, 128), (64, true, Some(_))));
     }
 }

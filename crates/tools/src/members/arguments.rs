@@ -29,7 +29,7 @@ pub(super) enum MembersVerb {
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Make voters of observers that have caught up.
+    /// Promote observers that have caught up to voters.
     Promote {
         /// The N of a server.N line.
         #[arg(value_name = "ID", required = true, value_delimiter = ',', value_parser = server_id)]
@@ -37,7 +37,7 @@ pub(super) enum MembersVerb {
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Remove servers. They need not run.
+    /// Remove servers, whether they are running or not.
     Remove {
         /// The N of a server.N line.
         #[arg(value_name = "ID", required = true, value_delimiter = ',', value_parser = server_id)]
@@ -45,7 +45,7 @@ pub(super) enum MembersVerb {
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// After the quorum is lost for good: make this stopped server the only voter. Acknowledged writes may be lost.
+    /// Make this stopped server the only voter, after a permanent loss of quorum. Acknowledged writes may be lost.
     Recover(RecoverArguments),
 }
 
@@ -81,7 +81,7 @@ pub(super) struct RecoverArguments {
     /// The configuration of the surviving server.
     #[arg(value_name = "ZOO_CFG")]
     pub(super) config_file: Option<PathBuf>,
-    /// The same, or the directory of zoo.cfg.
+    /// The configuration file, or the directory that contains zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
     pub(super) config: Option<PathBuf>,
     /// Overrides dataDir, as for the server.
@@ -93,7 +93,7 @@ pub(super) struct RecoverArguments {
     /// Do not ask for confirmation.
     #[arg(long)]
     pub(super) yes: bool,
-    /// Go on although another member runs or cannot be reached, or this one has diverged.
+    /// Proceed even if another member is running or unreachable, or if this member has diverged.
     #[arg(long)]
     pub(super) force: bool,
 }

@@ -151,6 +151,18 @@ impl MemberChange<'_> {
                 "server {id} still runs on its old host. Stop it first, or give the new server another id"
             )));
         }
+        for new in
+            after.members.iter().filter(|new| before.member(new.target.id).is_none() && new.is_in_ensemble())
+        {
+            if let Some(leader) = self.session.other_leader(&new.target, before) {
+                return Err(unchanged(&format!(
+                    "server {} belongs to a second ensemble, which server {leader} leads and which has other data. New servers form \
+                     one if they start while the members are unreachable. Stop them all, move their version-2 directories aside, \
+                     and start them again",
+                    new.target.id
+                )));
+            }
+        }
         let is_absent = |id: &ServerId| after.member(*id).is_none_or(|member| member.problem().is_some());
         let mut observers = plan::new_voters(before, &wanted);
         observers.retain(|id| request.leaves_role_open(*id) && is_absent(id));

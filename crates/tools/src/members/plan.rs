@@ -254,7 +254,10 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
     }
     text += if then == Some(0) { ". One more failure can stop the ensemble.\n" } else { ".\n" };
     if voters % 2 == 0 && voters != old.voters().count() {
-        text += &format!("{voters} voters tolerate no more failures than {}.\n", voters - 1);
+        text += &format!(
+            "Prefer an odd number of voters: {voters} voters survive only as many failures as {}.\n",
+            voters - 1
+        );
     }
     text
 }

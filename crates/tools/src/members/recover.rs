@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     print(&survivor.describe(&others));
 
     let has_diverged = diverged::exists(&dirs.snapshots).then(|| {
-        "this server has met a leader whose history differs from its own. See docs/ensemble.md, \"Diverged members\"".to_owned()
+        "this server has met a leader whose history differs from its own. See docs/runbooks.md, \"Diverged members\"".to_owned()
     });
     if !arguments.force
         && let Some(objection) =

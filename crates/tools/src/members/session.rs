@@ -14,7 +14,7 @@ use std::{
 };
 use zkfast_client::{Client, ClientError, ClientOptions, ConnectString, ServerAddress};
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host};
-use zkfast_wire::{Ensemble, Zxid, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, ServerId, Zxid, request::ReconfigRequest};
 
 /// How long a server has to reply to a probe, and to accept a connection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -143,6 +143,16 @@ impl EnsembleSession {
     pub(super) fn probe(&self, ensemble: &Ensemble) -> Cluster {
         let targets = cluster::targets(&self.defaults, ensemble);
         cluster::probe(ensemble, targets, self.options.tls.as_ref(), REPLY_TIMEOUT).with_silent_leader()
+    }
+
+    /// A leader among the servers that `member` has for its ensemble, if that leader is no voter of `ours`.
+    pub(super) fn other_leader(&self, member: &Target, ours: &Ensemble) -> Option<ServerId> {
+        let theirs = known_members::committed_at(member, self.options.tls.as_ref())?;
+        let is_ours = |id: &ServerId| ours.voters().any(|voter| voter.id == *id);
+        if theirs.voters().all(|voter| is_ours(&voter.id)) {
+            return None;
+        }
+        self.probe(&theirs).leaders().into_iter().find(|leader| !is_ours(leader))
     }
 
     /// The line of `zoo.cfg` that opens the port at which a member without a client port in its line is asked.

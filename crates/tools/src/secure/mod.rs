@@ -163,7 +163,7 @@ fn client_lines(holders: &[Holder], cfg: &ZooCfg, ca: &str, own: &str) -> String
     let admin_port = cfg.admin.server.as_ref().map_or(8080, |address| address.port);
     format!(
         "# The plain port stays open until you remove clientPort and clientPortAddress, or what follows ';' in the server lines.\n\
-         # An ensemble that must go on meanwhile needs the steps of docs/security-ensemble.md.\n\
+         # To avoid downtime, follow docs/security.md, \"Secure a running ensemble\".\n\
          # No server needs ca.key or ca-clients.key: keep them safe, for they make certificates.\n\n\
          # zkfast cli, status, members, backup and handover:\n\
          export ZKFAST_SERVER={hosts_word} ZKFAST_CA={ca_word} ZKFAST_CERT={own_word}\n\n\

@@ -1,5 +1,5 @@
 //! `export`: a subtree as lines of JSON. A header, the nodes with parents before their children, and a trailer that counts them, by
-//! which `import` knows that the file is complete. docs/shell.md, "Export and import", describes the format.
+//! which `import` knows that the file is complete. docs/reference/shell.md, "Export and import", describes the format.
 
 use super::{
     error::{AtPath, CommandError, CommandResult},

@@ -25,6 +25,24 @@ use zkfast_wire::{Acl, ErrorCode, Request, request::PathWatch};
 /// The longest line. A value of 1 MiB takes up to 6 MiB as JSON, and some servers allow larger ones.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
+/// The most JSON values in a line. Parsed, each takes up to 100 times its text. An ACL of 1 MiB has fewer.
+const LINE_VALUES_MAX: usize = 250_000;
+
+/// About the number of values in a JSON text.
+fn count_values(text: &[u8]) -> usize {
+    let (mut count, mut is_quoted, mut is_escaped) = (0, false, false);
+    for byte in text {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_quoted = !is_quoted,
+            b',' | b'[' | b'{' if !is_quoted => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 /// A node of the file. Its path is relative to the root of the export, which is `/`.
 struct Entry {
     path: String,
@@ -80,6 +98,14 @@ impl<'a> ExportReader<'a> {
             }
             self.line_number += 1;
             let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
+            if line.len() as u64 == LINE_BYTES_MAX {
+                return Err(self.wrong(&format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)));
+            }
+            if text.len() > LINE_VALUES_MAX && count_values(text) > LINE_VALUES_MAX {
+                return Err(self.wrong(&format!(
+                    "the line has more than {LINE_VALUES_MAX} JSON values, so it is no znode"
+                )));
+            }
             if !text.is_empty() {
                 return serde_json::from_slice(text)
                     .map(Some)

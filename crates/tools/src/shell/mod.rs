@@ -1,7 +1,7 @@
 //! `zkfast cli`: the commands, output and exit codes of Apache's `zkCli.sh` (rows O117-O119), and some more.
 //!
 //! One command from the command line, lines from a pipe, or a line editor at a terminal. Commands run on the main thread; a second
-//! thread keeps the session alive and prints watch events between them. What differs from zkCli is listed in docs/shell.md.
+//! thread keeps the session alive and prints watch events between them. What differs from zkCli is listed in docs/reference/shell.md.
 
 mod access;
 mod acl;

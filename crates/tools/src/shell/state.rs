@@ -168,7 +168,9 @@ impl Shell {
     /// The next node of a walk.
     pub(super) fn step(&self, walk: &mut Walk) -> Result<Option<Visit>, CommandError> {
         self.check_interrupt()?;
-        Ok(walk.next(&mut self.client()))
+        let mut client = self.client();
+        client.enable_keeper_operations();
+        Ok(walk.next(&mut client))
     }
 
     /// Fails if the file `name` is standard input, and that carries the commands.

@@ -32,8 +32,13 @@ pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult 
 }
 
 /// As zkCli does, deletes nothing unless it can list everything, and then deletes the deepest nodes first, in atomic batches.
+///
+/// Without `-b`, it first tries Keeper's recursive remove. If that is refused, the batches find and report the cause.
 pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
-    let batch_size = invocation.number::<i32>("b", "an int")?.unwrap_or(DELETE_BATCH);
+    let batch_size = invocation.number::<i32>("b", "an int")?;
+    if batch_size.is_none() && shell.client().try_delete_subtree(invocation.path()).at(invocation.path())? {
+        return Ok(());
+    }
     let mut walk = Walk::new(invocation.path(), WalkOptions::default());
     let mut nodes = Vec::new();
     while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
@@ -41,7 +46,7 @@ pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandR
         nodes.push((depth, path));
     }
     nodes.sort_by_key(|(depth, _)| *depth);
-    delete_paths(shell, nodes.iter().rev().map(|(_, path)| path.as_str()), batch_size)
+    delete_paths(shell, nodes.iter().rev().map(|(_, path)| path.as_str()), batch_size.unwrap_or(DELETE_BATCH))
 }
 
 /// Deletes nodes in the given order, in atomic batches.

@@ -104,7 +104,7 @@ pub(crate) fn print(cluster: &Cluster, json: bool) -> ExitCode {
 }
 
 /// Why a diverged member does not serve.
-pub(crate) const DIVERGED: &str = "it has diverged: it has committed writes that the leader lacks. See docs/ensemble.md, \"Diverged members\"";
+pub(crate) const DIVERGED: &str = "it has diverged: it has committed writes that the leader lacks. See docs/runbooks.md, \"Diverged members\"";
 
 /// As [`print()`], for a caller that has read the members' data directories.
 pub(crate) fn print_with_diverged(cluster: &Cluster, json: bool, diverged: &[ServerId]) -> ExitCode {

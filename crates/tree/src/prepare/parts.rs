@@ -17,16 +17,16 @@ use std::collections::BTreeSet;
 use zkfast_wire::{Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute};
 
 /// Long ACLs, by their address, and what they were found to permit.
-type Granted = BTreeSet<(usize, Perms)>;
+pub(super) type Granted = BTreeSet<(usize, Perms)>;
 
 /// The state shared by all parts of one request.
 pub(super) struct Preparation<'a> {
-    header: &'a TxnHeader,
-    identities: &'a [Id<'static>],
+    pub(super) header: &'a TxnHeader,
+    pub(super) identities: &'a [Id<'static>],
     /// Where the record begins in its buffer.
-    start: usize,
+    pub(super) start: usize,
     /// Of a multi, whose parts may all meet the same ACL.
-    granted: Option<&'a mut Granted>,
+    pub(super) granted: Option<&'a mut Granted>,
 }
 
 impl<'a> Preparation<'a> {
@@ -92,17 +92,20 @@ impl Tree {
         while let Some(part) = parts.next() {
             let (part, value) = draft(&self.drafter, part);
             let start = out.len();
-            out.put_i32(part.op().to_i32());
-            out.put_i32(0);
+            // The type, and a length that is filled in below.
+            out.extend_from_slice(&(i64::from(part.op().to_i32()) << 32).to_be_bytes());
             let outcome = self.prepare_part(preparation, part, value, out);
             // J6: only lists of ACLs can have grown so much.
-            if let Err(error) = outcome.and(require(!self.is_too_long(out.len()), ErrorCode::INVALID_ACL)) {
+            if let Err(error) =
+                outcome.and(require(!self.is_too_long(out.len() - preparation.start), ErrorCode::INVALID_ACL))
+            {
                 out.truncate(start);
                 put_error_part(error, out);
                 (0..parts.len()).for_each(|_| put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, out));
                 self.overlay.roll_back(preparation.header.zxid);
                 self.digests.roll_back(digest_before);
                 self.quotas.roll_back(preparation.header.zxid);
+                self.ephemeral_changes.roll_back(preparation.header.zxid);
                 return;
             }
             let bytes = i32::try_from(out.len() - start - 8).expect("bounded by jute.maxbuffer");
@@ -139,6 +142,9 @@ impl Tree {
         let data_bytes = value.data.map_or(0, <[u8]>::len);
         let difference = Difference { count: 1, bytes: data_bytes as i64 };
         self.check_quota(&path, difference)?;
+        if mode.kind == ModeKind::Ephemeral {
+            self.prepare_ephemeral(zxid, session, preparation.identities)?;
+        }
         self.prepare_quota(zxid, &path, difference);
 
         // At its end the counter stays (T7), and a sequential name that was taken is refused from then on.
@@ -240,6 +246,9 @@ impl Tree {
         let mut pending = node.ok_or(ErrorCode::NO_NODE)?.pending();
         next_version(pending.stat.version, version)?;
         require(pending.children == 0, ErrorCode::NOT_EMPTY)?;
+        if let Owner::Session(owner) = pending.owner {
+            self.prepare_ephemeral_delete(zxid, owner);
+        }
         self.count_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
         jute::put_text(out, &path);
         self.overlay.push(parent);
@@ -336,7 +345,7 @@ impl Tree {
 
     /// The same, without going through a long list twice for one request. A refusal ends the request, so it is not remembered.
     #[inline(always)]
-    fn require_permission_once(
+    pub(super) fn require_permission_once(
         &self,
         preparation: &mut Preparation<'_>,
         node: &Seen<'_>,
@@ -359,7 +368,7 @@ fn missing(path: &str) -> ErrorCode {
     if path::is_valid(path) { ErrorCode::NO_NODE } else { ErrorCode::BAD_ARGUMENTS }
 }
 
-fn put_error_part(error: ErrorCode, out: &mut BytesMut) {
+pub(super) fn put_error_part(error: ErrorCode, out: &mut BytesMut) {
     out.put_i32(OpCode::Error.to_i32());
     out.put_i32(4);
     out.put_i32(error.0);

@@ -10,6 +10,7 @@ use crate::{
     membership::{Membership, counts_alike},
     progress::Stage,
     quorum::Quorum,
+    tail::Run,
 };
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
@@ -35,6 +36,8 @@ pub(super) struct ProposedChange {
     zxid: Zxid,
     /// For observers.
     record: Bytes,
+    /// The epoch ends with this change, and another voter leads the next one.
+    ends_epoch: bool,
 }
 
 impl Leading {
@@ -64,23 +67,37 @@ impl Leading {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let next = self.next_zxid(member);
-        assert!(next == Some(zxid), "{zxid} submitted where {next:?} is next");
-        for (link, progress) in self.links.iter_mut() {
-            if progress.is_live() && progress.is_follower() {
-                progress.proposed(zxid, now_ms);
-                let packet = Packet::Proposal { zxid, record: record.clone() };
-                effects.push(Effect::Send { link: *link, packet });
-            }
-        }
+        self.propose(member, Run::single(zxid), now_ms, |link| {
+            effects.push(Effect::Send { link, packet: Packet::Proposal { zxid, record: record.clone() } });
+        });
         if let Some(record) = member.append(zxid, record, effects)
             && member.members.logged_zxid() == Some(zxid)
         {
-            self.propose_change(&member.members, zxid, record);
+            self.propose_change(member, zxid, record);
+        }
+    }
+
+    /// Calls `send` with each link that must get the next transactions. The caller appends them.
+    pub(crate) fn propose(&mut self, member: &Replica, run: Run, now_ms: u64, mut send: impl FnMut(LinkId)) {
+        let next = self.next_zxid(member);
+        assert!(next == Some(run.first), "{} submitted where {next:?} is next", run.first);
+        assert!(run.last == run.first || run.last.counter() != u32::MAX, "the last counter is never used");
+        for (link, progress) in self.links.iter_mut() {
+            if progress.is_live() && progress.is_follower() {
+                progress.proposed(run.first, now_ms);
+                send(*link);
+            }
         }
         if Mutation::LeaderCountsItselfEarly.is_on() {
-            self.acks.raise(self.me, zxid);
+            self.acks.raise(self.me, run.last);
         }
+    }
+
+    /// Whether the learner on this link may forward requests.
+    pub(crate) fn accept_requests(&mut self, link: LinkId, now_ms: u64) -> bool {
+        let Some(progress) = self.links.get_mut(link) else { return false };
+        progress.note_received(now_ms);
+        progress.stage == Stage::Active
     }
 
     /// `LeaderProcessACK`.
@@ -260,14 +277,29 @@ impl Leading {
 
     /// The record that was just appended is a reconfig. A leader that it deposes orders nothing more, so that its successor has the
     /// whole history and no request is in doubt.
-    fn propose_change(&mut self, members: &Membership, zxid: Zxid, record: Bytes) {
+    fn propose_change(&mut self, member: &Replica, zxid: Zxid, record: Bytes) {
         assert!(self.change.is_none(), "one reconfig at a time");
-        self.change = Some(ProposedChange { zxid, record });
-        self.is_draining |= members.pending().is_some_and(|new| !self.stays(members.committed(), new));
+        let ends_epoch = member.members.pending().is_some_and(|new| {
+            !self.stays(member.members.committed(), new) || self.promotes_behind_master(member, new)
+        });
+        self.change = Some(ProposedChange { zxid, record, ends_epoch });
+        self.is_draining |= ends_epoch;
     }
 
     fn stays(&self, before: &Ensemble, after: &Ensemble) -> bool {
         Membership::keeps_leader(self.me, before, after) || Mutation::RemovedLeaderStays.is_on()
+    }
+
+    /// Whether `new` gives a vote to an observer that may learn from a master. That observer must change its link, and connections
+    /// survive a new link only in a new epoch: within one epoch, requests on the old link may still be ordered. A new epoch would
+    /// disconnect the clients of Apache's servers, so beside those the observer's clients are disconnected instead.
+    fn promotes_behind_master(&self, member: &Replica, new: &Ensemble) -> bool {
+        let is_behind_master =
+            |server| member.members.observes(server) && self.links.link_of(server).is_none();
+        member.masters.is_some()
+            && member.extensions.keeps_connections
+            && self.links.live().all(|(_, progress)| progress.capabilities.has(Capabilities::ZKFAST))
+            && new.voters().any(|voter| is_behind_master(voter.id))
     }
 
     /// Both quorums have the reconfig.
@@ -289,7 +321,7 @@ impl Leading {
         }
         self.answer_syncs_before(zxid, effects);
         let before = member.members.activate(effects).expect("a proposed change is pending");
-        let stays = self.stays(&before, member.members.committed());
+        let stays = !change.ends_epoch;
         let successor = if stays { None } else { self.successor(member, zxid) };
         let designated = successor.unwrap_or(self.me);
         let mut live: Vec<_> = self.links.live().collect();

@@ -212,10 +212,11 @@ impl Leading {
     /// A quorum, this server in it, holds the history of the epoch: all of it is committed.
     fn try_establish(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
         // An observer also joins an epoch older than its acceptedEpoch, so it counts only after a new promise.
+        let counts_observers = !Mutation::PromotedObserverIgnored.is_on();
         let synced = || {
-            self.links
-                .values()
-                .filter(|link| link.stage == Stage::Synced && (link.is_follower() || link.has_promised))
+            self.links.values().filter(|link| {
+                link.stage == Stage::Synced && (link.is_follower() || link.has_promised && counts_observers)
+            })
         };
         let holds =
             |voter| voter == self.me || synced().any(|link| link.voter(&member.members) == Some(voter));

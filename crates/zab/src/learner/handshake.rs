@@ -4,6 +4,7 @@ use super::{Learner, Stage};
 use crate::{
     capabilities::Capabilities,
     catch_up::CatchUp,
+    deadlines::overdue,
     effect::{Effect, Trouble},
     event::LinkId,
     masters::MasterChoice,
@@ -19,8 +20,11 @@ fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<
         return None;
     }
     let voters = member.members.committed().voters().map(|voter| voter.id);
-    let followers: Vec<_> =
-        voters.filter(|voter| *voter != leader && *voter != member.config.server).collect();
+    let followers: Vec<_> = voters
+        .filter(|voter| {
+            *voter != leader && *voter != member.config.server && !member.voting.is_deposed(*voter)
+        })
+        .collect();
     let may_wait = member.clients.followed().is_some() && !member.clients.is_suspended();
     member.masters.as_mut()?.next(&member.config, &followers, may_wait, now_ms)
 }
@@ -47,6 +51,23 @@ impl Learner {
             (Stage::Dialling { tries: 1, retry_at_ms }, retry_at_ms.unwrap_or(now_ms));
         if retry_at_ms.is_none() {
             self.dial(effects);
+        }
+    }
+
+    /// Tries the next master if the chosen one has replied neither in the election nor on this link. A frozen server still accepts
+    /// connections, and waiting `syncLimit` for it would disconnect this server's clients.
+    pub(super) fn skip_silent_master(
+        &mut self,
+        member: &mut Replica,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        let is_waiting =
+            matches!(self.stage, Stage::Dialling { retry_at_ms: None, .. } | Stage::AwaitLeaderInfo);
+        let timeout_ms = self.master.and_then(|master| member.masters.as_ref()?.timeout_if_silent(master));
+        if is_waiting && timeout_ms.is_some_and(|timeout_ms| overdue(now_ms, self.started_ms, timeout_ms)) {
+            effects.extend(self.link.take().map(|link| Effect::Close { link, because: Trouble::Silent }));
+            self.dial_next(member, now_ms, effects);
         }
     }
 

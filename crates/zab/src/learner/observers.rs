@@ -10,6 +10,7 @@ use crate::{
     member::{Outcome, Replica},
     progress::{Progress, Stage},
     synchroniser::Synchroniser,
+    tail::Run,
 };
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
@@ -31,9 +32,10 @@ pub(super) struct Observers {
 impl Observers {
     pub(super) fn new(epoch: Epoch, leader: Capabilities, now_ms: u64) -> Self {
         let records_moves = Capabilities::RECORDS_MOVES.when(leader.has(Capabilities::RECORDS_MOVES));
+        let keeper_writes = Capabilities::KEEPER_WRITES.when(leader.has(Capabilities::KEEPER_WRITES));
         Self {
             epoch,
-            own: Capabilities::ZKFAST | Capabilities::OBSERVER_MASTER | records_moves,
+            own: Capabilities::ZKFAST | Capabilities::OBSERVER_MASTER | records_moves | keeper_writes,
             links: LearnerLinks::default(),
             lease_rounds: (0, 0),
             checked_ms: now_ms,
@@ -156,14 +158,14 @@ impl Observers {
     pub(super) fn inform(
         &self,
         member: &Replica,
-        zxid: Zxid,
+        Run { first, last: zxid }: Run,
         designated: ServerId,
         effects: &mut Vec<Effect>,
     ) {
         let change = member.history.reconfig_at(zxid);
         for (&link, _) in self.links.live() {
             effects.push(match change {
-                None => Effect::SendInforms { link, first: zxid, last: zxid },
+                None => Effect::SendInforms { link, first, last: zxid },
                 Some(record) => Effect::Send {
                     link,
                     packet: Packet::InformAndActivate { zxid, designated, record: record.clone() },

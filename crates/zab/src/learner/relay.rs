@@ -10,6 +10,7 @@ use crate::{
     event::LinkId,
     learner_links::LearnerLinks,
     member::{Outcome, Replica},
+    tail::Run,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -165,6 +166,10 @@ impl Learner {
         self.capabilities.has(Capabilities::RECORDS_MOVES)
     }
 
+    pub(crate) const fn has_keeper_writes(&self) -> bool {
+        self.capabilities.has(Capabilities::KEEPER_WRITES)
+    }
+
     fn is_master(&self, member: &Replica) -> bool {
         self.is_active() && !self.observes && member.members.votes(member.config.server)
     }
@@ -264,12 +269,12 @@ impl Learner {
     pub(super) fn inform_observers(
         &mut self,
         member: &Replica,
-        zxid: Zxid,
+        run: Run,
         designated: ServerId,
         effects: &mut Vec<Effect>,
     ) {
         let Some(observers) = self.observers() else { return };
-        observers.inform(member, zxid, designated, effects);
+        observers.inform(member, run, designated, effects);
         if !self.is_master(member) {
             self.close_observers(effects);
         }

@@ -1,6 +1,9 @@
 //! The zxids in a member's log, and how far they are committed and applied.
 
-use crate::{effect::Effect, tail::Tail};
+use crate::{
+    effect::Effect,
+    tail::{Run, Tail},
+};
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::Zxid;
@@ -88,6 +91,11 @@ impl LogPositions {
     #[inline]
     pub(super) fn append(&mut self, zxid: Zxid) {
         self.tail.append(zxid);
+    }
+
+    /// None of these transactions may be a reconfig.
+    pub(crate) fn append_run(&mut self, run: Run) {
+        self.tail.append_run(run);
     }
 
     pub(super) fn note_reconfig(&mut self, zxid: Zxid, record: Bytes) {

@@ -3,6 +3,7 @@
 use crate::{
     effect::Trouble,
     election::{Elected, Pauses, Vote},
+    silence::Leadership,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::{Epoch, ServerId};
@@ -23,6 +24,7 @@ pub(crate) struct Voting {
     failed_roles: u32,
     role_began_ms: u64,
     has_handed_over: bool,
+    deposed: Option<Leadership>,
     stands_back: bool,
     silent_until_ms: u64,
     next_observer_reply_ms: u64,
@@ -38,6 +40,7 @@ impl Voting {
             failed_roles: 0,
             role_began_ms: 0,
             has_handed_over: false,
+            deposed: None,
             stands_back: false,
             silent_until_ms: 0,
             next_observer_reply_ms: 0,
@@ -71,7 +74,21 @@ impl Voting {
 
     /// Notifications carry the established epoch from now on, not the previous one (ZOOKEEPER-1732).
     pub(crate) const fn note_established(&mut self, epoch: Epoch) {
-        self.vote.peer_epoch = epoch;
+        (self.vote.peer_epoch, self.deposed) = (epoch, None);
+    }
+
+    /// The leadership that a quorum has ended, until this server serves again.
+    pub(crate) const fn deposed(&self) -> Option<Leadership> {
+        self.deposed
+    }
+
+    pub(crate) const fn note_deposed(&mut self, leadership: Leadership) {
+        self.deposed = Some(leadership);
+    }
+
+    /// Whether `server` is the leader that was deposed.
+    pub(crate) fn is_deposed(&self, server: ServerId) -> bool {
+        self.deposed.is_some_and(|deposed| deposed.leader == server)
     }
 
     // Peers

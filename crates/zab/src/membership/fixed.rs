@@ -10,7 +10,7 @@
 //! configuration includes a server that has seen the new one. A newer configuration that counts votes alike is adopted.
 //!
 //! A rolling manual edit of the `server` lines is not such a change: the previous lines can be ignored as long as there cannot be
-//! two disjoint quorums. That holds when one voter is added or removed.
+//! two disjoint quorums. That holds when one voter is added or removed. For larger edits see [`edits`](super::edits).
 
 use crate::quorum::Quorum;
 use bytes::Bytes;

@@ -8,7 +8,7 @@
 //! reconfigs and without `reconfigEnabled`. A removed server that really has missed so many elections is not needed by any quorum.
 
 use super::{Membership, parse};
-use crate::effect::Effect;
+use crate::effect::{Effect, MembersNotice};
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid};
 
 /// The epochs that a recovery skips: more than the dropped members can have used without the survivor.
@@ -35,7 +35,7 @@ impl Membership {
             return false;
         };
         if self.votes(from) && self.foreign.insert(from) {
-            effects.push(Effect::MembersConflict { server: from, lines: Box::new(theirs) });
+            effects.push(MembersNotice::Foreign.about(from, &theirs));
         }
         true
     }

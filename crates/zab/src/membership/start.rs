@@ -13,7 +13,7 @@
 //! Without `reconfigEnabled` the files override the stored membership. The exception: if that key was set at the last start, and
 //! the files' voters differ from the last reconfig, an old file has been restored and the server refuses to start.
 
-use super::{counts_alike, is_change};
+use super::{counts_alike, edits::needs_transition, is_change};
 use crate::config::Config;
 use zkfast_wire::{Ensemble, ensemble::Member};
 
@@ -22,7 +22,7 @@ use zkfast_wire::{Ensemble, ensemble::Member};
 pub struct MembersOnDisk {
     /// The committed configuration of the last [`Effect::StoreMembers`](crate::Effect::StoreMembers).
     pub stored: Option<Ensemble>,
-    /// Its pending one, unless that was logged.
+    /// Its pending one, unless that was logged. During a rolling change of the lines: the new lines, with the same version.
     pub announced: Option<Ensemble>,
     /// The file `.dynamic.next`. It counts only if Apache's server wrote it.
     pub next_file: Option<Ensemble>,
@@ -86,14 +86,18 @@ impl Config {
         }
     }
 
-    fn settle_fixed(&mut self, MembersOnDisk { stored, logged, .. }: MembersOnDisk) -> Option<Ensemble> {
-        match stored {
-            Some(stored) if counts_alike(&stored, &self.ensemble) => self.replaced_members = stored.version,
-            // Lines that an operator has edited supersede every configuration on this server's disk.
-            previous => {
-                self.replaced_members = logged.as_ref().map_or(0, |logged| logged.version);
-                self.previous_members = Some(previous.unwrap_or_default());
-            }
+    fn settle_fixed(&mut self, disk: MembersOnDisk) -> Option<Ensemble> {
+        let MembersOnDisk { stored, announced, logged, .. } = disk;
+        // If the last run ended during a transition, it counted by both lines.
+        let edited =
+            announced.filter(|lines| stored.as_ref().is_some_and(|old| old.version == lines.version));
+        let (same, mut others): (Vec<_>, Vec<_>) =
+            stored.into_iter().chain(edited).partition(|lines| counts_alike(lines, &self.ensemble));
+        // Lines that an operator has edited supersede every configuration on this server's disk.
+        self.replaced_members = same.first().or(logged.as_ref()).map_or(0, |lines| lines.version);
+        if same.is_empty() || !others.is_empty() {
+            others.sort_by_key(|lines| !needs_transition(lines, &self.ensemble));
+            self.previous_members = Some(others.into_iter().next().unwrap_or_default());
         }
         logged.filter(|logged| logged.version > self.replaced_members)
     }

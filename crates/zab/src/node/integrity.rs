@@ -21,6 +21,9 @@ pub enum IntegrityEvent {
     Damaged,
     /// The driver's files cannot replace the damaged tree.
     RebuildFailed,
+    /// The tree has outgrown an observer's memory. The role ends, and the next one begins with a snapshot: a DIFF would pass
+    /// through even larger states.
+    TooLarge,
 }
 
 #[doc(hidden)]
@@ -50,6 +53,10 @@ impl Node {
             }
             (IntegrityEvent::Compared { .. }, MemberState::Looking(_)) => Ok(()),
             (IntegrityEvent::Damaged, _) => Err(Trouble::Started),
+            (IntegrityEvent::TooLarge, _) => {
+                member.trust.request_snapshot();
+                Err(Trouble::NeedsSnapshot)
+            }
             (IntegrityEvent::RebuildFailed, _) => {
                 // Any leader's data is better than a tree that contradicts its own digest.
                 member.repairs.begin(Repair::Outvoted, now_ms);

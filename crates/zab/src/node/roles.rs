@@ -1,6 +1,6 @@
 //! How a member goes from one role to the next: by an election, or straight to the leader that a reconfig has named.
 
-use super::{Looking, MemberState, ROLLOVER_MARGIN};
+use super::{Looking, MemberState, ROLLOVER_MARGIN, deposition};
 use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
@@ -91,7 +91,7 @@ pub(super) fn leave(
             }
             leading.close_all(because, effects);
             let suspends = because == Trouble::Rollover
-                || matches!(because, Trouble::HandedOver | Trouble::Reconfigured)
+                || matches!(because, Trouble::HandedOver | Trouble::Reconfigured | Trouble::Deposed)
                     && member.extensions.keeps_connections;
             (leading.is_established(), suspends, member.epochs.accepted())
         }
@@ -110,10 +110,16 @@ pub(super) fn leave(
         member.note_served();
         member.clients.stop(epoch, suspends, now_ms, effects);
     }
+    if let Some(masters) = &mut member.masters {
+        masters.forget_alive(member.succession.successor().is_none());
+    }
     *state = match member.succession.take_successor() {
         Some(leader) => succeed(member, leader, because, now_ms, effects),
         None => look(member, because, now_ms, effects),
     };
+    if because == Trouble::Deposed {
+        deposition::notify_observers(member, state, now_ms, effects);
+    }
 }
 
 /// Takes the role that a reconfig gives this server. Apache's servers hold no election then, so neither can this one (Q68).

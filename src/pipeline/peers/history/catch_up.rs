@@ -15,7 +15,7 @@ use crate::{
         log_writer::LogWriter,
         options::LogDisk,
         owners::Owners,
-        peers::{Peers, name_of},
+        peers::{Peers, capacity::installed_bytes_max, name_of},
         replication::Replication,
         roles::ServingRole,
         served_clients::send_readers,
@@ -32,6 +32,7 @@ use std::{
 use zkfast_storage::{
     DataDirs, cut_off, rebuild, recovery, replay,
     snapshot::{self, IncomingSnapshot, SnapshotFile, StoredSnapshot},
+    snapshot_scan,
 };
 use zkfast_tree::{SnapshotIndex, Tree, TreeConfig};
 use zkfast_wire::Zxid;
@@ -58,6 +59,8 @@ struct Transfer {
 struct Report {
     link: LinkId,
     outcome: Result<(StoredSnapshot, Contents, SnapshotEnd), String>,
+    /// Set if the snapshot's tree does not fit into this observer's memory. It keeps the link up until the report is read.
+    too_large: Option<SnapshotEnd>,
 }
 
 /// A snapshot that was received.
@@ -222,7 +225,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(in crate::pipeline) fn receive_snapshot(
         &mut self,
         context: &TurnContext,
-        state: &StateMachine,
+        store: &ReplicatedStore,
         link: LinkId,
         zxid: Zxid,
     ) {
@@ -236,12 +239,21 @@ impl<L: PeerLinks> Peers<L> {
         log::info!("receiving a snapshot at {zxid} from {}", name_of(&self.links, link));
         let reports = self.receiver.begin(link, zxid);
         let (dirs, config) = (context.options.dirs.clone(), self.options.tree.clone());
-        let space = space_for_second_tree(context, state);
+        let space = space_for_second_tree(context, &store.state);
+        let bytes_max = installed_bytes_max(context, &store.replication);
         let waker = self.links.waker();
         let started = self.tasks.start("image", move || {
-            let outcome = read_snapshot(reader, &dirs, config, zxid, space);
+            let mut too_large = None;
+            let outcome = store_snapshot(reader, &dirs, zxid).and_then(|(stored, end)| {
+                if let Err(reason) = check_size(&stored, bytes_max) {
+                    too_large = Some(end);
+                    return Err(reason);
+                }
+                let contents = open_snapshot(&stored, config, space)?;
+                Ok((stored, contents, end))
+            });
             // The receiver is gone only if the server stops.
-            let _ = reports.send(Report { link, outcome });
+            let _ = reports.send(Report { link, outcome, too_large });
             waker.wake();
         });
         if let Err(error) = started {
@@ -255,11 +267,14 @@ impl<L: PeerLinks> Peers<L> {
         owners: &mut Owners<F>,
         role: &ServingRole,
     ) -> Option<ReceivedSnapshot> {
-        let (Report { link, outcome }, transfer) = self.receiver.poll()?;
+        let (Report { link, outcome, too_large }, transfer) = self.receiver.poll()?;
         let Some(transfer) = transfer else {
             log::info!("dropping a snapshot that was received: the link to its leader is gone");
             return Some(ReceivedSnapshot::Dropped);
         };
+        if too_large.is_some() {
+            self.capacity.pause(&owners.context, transfer.begun.elapsed());
+        }
         let zxid = transfer.zxid;
         let installed = outcome.and_then(|(stored, contents, end)| {
             let Some(kept) = examine(
@@ -369,14 +384,12 @@ fn examine(
     Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
 }
 
-/// Reads a snapshot from a link into a temporary file, makes it durable and builds its tree if that surely fits into `space` bytes.
-fn read_snapshot(
+/// Reads a snapshot from a link into a temporary file, and makes it durable.
+fn store_snapshot(
     mut reader: SnapshotReader,
     dirs: &DataDirs,
-    config: TreeConfig,
     zxid: Zxid,
-    space: u64,
-) -> Result<(StoredSnapshot, Contents, SnapshotEnd), String> {
+) -> Result<(StoredSnapshot, SnapshotEnd), String> {
     let mut snapshot =
         IncomingSnapshot::begin(dirs, zxid, reader.link().0).map_err(|error| error.to_string())?;
     let mut piece = vec![0; PIECE_BYTES];
@@ -388,12 +401,29 @@ fn read_snapshot(
         }
     }
     let end = reader.finish().map_err(|error| error.to_string())?;
-    let stored = snapshot.finish().map_err(|error| error.to_string())?;
+    Ok((snapshot.finish().map_err(|error| error.to_string())?, end))
+}
+
+/// Fails if the snapshot's tree would take more than `bytes_max`. Damage is found later.
+fn check_size(stored: &StoredSnapshot, bytes_max: u64) -> Result<(), String> {
+    let may_be_too_large = stored.bytes.saturating_mul(TREE_BYTES_FACTOR) > bytes_max;
+    match may_be_too_large.then(|| snapshot_scan::tree_bytes(stored.path())).flatten() {
+        Some(bytes) if bytes > bytes_max => Err(format!(
+            "its tree takes {} MiB, and this observer's memory limit allows {} MiB. Raise the limit, or delete znodes",
+            bytes >> 20,
+            bytes_max >> 20
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Builds the snapshot's tree if that surely fits into `space` bytes.
+fn open_snapshot(stored: &StoredSnapshot, config: TreeConfig, space: u64) -> Result<Contents, String> {
     let contents = match stored.bytes.saturating_mul(TREE_BYTES_FACTOR) <= space {
         true => stored.load(config).map(|tree| Contents::Loaded(Box::new(tree))),
         false => stored.open().map(Contents::Mapped),
     };
-    Ok((stored, contents.map_err(|error| error.to_string())?, end))
+    contents.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -22,7 +22,6 @@ use crate::{
         state::StateMachine,
     },
 };
-use bytes::Bytes;
 use depth::LogDepth;
 use pace::{Appended, Pace};
 use sources::{HistorySource, SnapshotSource};
@@ -33,7 +32,7 @@ use zkfast_storage::{
     history::LogReader,
     purge::{LogHold, PurgeMark},
 };
-use zkfast_wire::{TxnHeader, Zxid};
+use zkfast_wire::{TxnHeader, Zxid, quorum::Proposals};
 use zkfast_zab::LinkId;
 
 /// Newest records of a long stretch that are sent from memory, and more of them where the disk is slower than the others'.
@@ -75,12 +74,12 @@ impl History {
         }
     }
 
-    /// A record is on its way into the log.
-    pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
-        self.note_gap_before(zxid);
-        self.depth.append(zxid, record.len());
-        self.appended.add(record.len());
-        self.window.push(zxid, record);
+    /// Records are on their way into the log.
+    pub(super) fn append(&mut self, batch: Proposals) {
+        self.note_gap_before(batch.first());
+        self.depth.append(batch.last(), batch.record_bytes());
+        self.appended.add(batch.record_bytes());
+        self.window.push(batch);
     }
 
     /// Logs zxids that the leader left out, as Apache's follower does; often, if there are many, but not each time.
@@ -99,7 +98,7 @@ impl History {
     /// The time in the transaction's header, if its record is in memory.
     pub(super) fn time_of(&self, zxid: Zxid) -> Option<i64> {
         let before = Some(Zxid(zxid.0 - 1)).filter(|before| *before >= self.window.base())?;
-        self.window.range(before, zxid).next().and_then(|(_, record)| TxnHeader::time_of(record))
+        self.window.range(before, zxid).next().and_then(|(_, record)| TxnHeader::time_of(&record))
     }
 
     /// The learner on this link is gone, or has been queued all its history.
@@ -139,7 +138,7 @@ impl History {
 
     pub(super) fn send_informs(&self, links: &mut impl PeerLinks, link: LinkId, first: Zxid, last: Zxid) {
         for (zxid, record) in self.window.range(Zxid(first.0 - 1), last) {
-            links.send_inform(link, *zxid, record);
+            links.send_inform(link, zxid, &record);
         }
     }
 
@@ -170,9 +169,9 @@ impl History {
         };
         if few {
             for (zxid, record) in window.range(after, through) {
-                links.send_proposal(link, *zxid, record);
-                if *zxid <= committed {
-                    links.send_commits(link, *zxid, *zxid);
+                links.send_proposal(link, zxid, &record);
+                if zxid <= committed {
+                    links.send_commits(link, zxid, zxid);
                 }
             }
             links.mark_transferred(link, through);
@@ -181,16 +180,9 @@ impl History {
         log::info!("sending the records above {after} through {through} to {}", name_of(links, link));
         let dirs = context.options.dirs.clone();
         // Only the newest are taken from memory: the thread reads the others, and the pinned one has clients to serve.
-        let in_memory = window.range(after.max(window.base()), through);
-        let durable = log.durable().min(through);
-        let in_files = window.range(after.max(window.base()), durable).len();
-        let from_files = in_memory.len().saturating_sub(FROM_MEMORY_MAX).min(in_files);
-        let records: Vec<_> = in_memory.skip(from_files).cloned().collect();
-        let mut files_end = window.base().min(through);
-        if from_files > 0 {
-            let mut in_memory = window.range(after.max(window.base()), through);
-            files_end = in_memory.nth(from_files - 1).map_or(files_end, |(zxid, _)| *zxid);
-        }
+        let files_end = window.before_last(FROM_MEMORY_MAX, through).min(log.durable()).max(window.base());
+        let records = window.range(after.max(files_end), through).collect();
+        let files_end = files_end.min(through);
         assert!(files_end <= log.durable(), "what is read from the files is durable");
         let mut needs_files = files_end > after;
         let mut source = HistorySource::new(records, committed);

@@ -1,7 +1,7 @@
 //! Limits the rate of a DIFF while clients write, because it competes with them for CPU and disk. Without writes there
 //! is no limit.
 //!
-//! Measured on two CPUs that three servers share (docs/design-decisions.md, "Learners that catch up"): at full speed each
+//! Measured on two CPUs that three servers share (docs/internals/design-decisions.md, "Learners that catch up"): at full speed each
 //! write took three times as long, and a client that writes at a fixed rate fell behind for as long as it lasted.
 
 use std::{

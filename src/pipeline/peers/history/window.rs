@@ -4,20 +4,24 @@
 
 use bytes::Bytes;
 use std::collections::VecDeque;
-use zkfast_wire::Zxid;
+use zkfast_wire::{Zxid, quorum::Proposals};
 
 #[derive(Debug)]
 pub(super) struct Window {
-    records: VecDeque<(Zxid, Bytes)>,
+    batches: VecDeque<Proposals>,
     bytes: usize,
     /// The last record that is not here any more.
     base: Zxid,
 }
 
+fn memory_bytes(batch: &Proposals) -> usize {
+    size_of::<Proposals>() + batch.buffer().len()
+}
+
 impl Window {
     /// An empty window after a log that ends at `base`.
     pub(super) const fn new(base: Zxid) -> Self {
-        Self { records: VecDeque::new(), bytes: 0, base }
+        Self { batches: VecDeque::new(), bytes: 0, base }
     }
 
     pub(super) const fn base(&self) -> Zxid {
@@ -26,7 +30,7 @@ impl Window {
 
     /// The last record, in the log or on its way there.
     fn last(&self) -> Zxid {
-        self.records.back().map_or(self.base, |(zxid, _)| *zxid)
+        self.batches.back().map_or(self.base, Proposals::last)
     }
 
     /// Returns the expected zxid if `zxid` skips it. The start of an epoch is not a gap.
@@ -35,27 +39,29 @@ impl Window {
         (zxid.epoch() == self.last().epoch() && zxid != next).then_some(next)
     }
 
-    pub(super) fn push(&mut self, zxid: Zxid, record: Bytes) {
-        assert!(zxid > self.last(), "{zxid} after {}", self.last());
-        self.bytes += record.len();
-        self.records.push_back((zxid, record));
+    pub(super) fn push(&mut self, batch: Proposals) {
+        assert!(batch.first() > self.last(), "{} after {}", batch.first(), self.last());
+        self.bytes += memory_bytes(&batch);
+        self.batches.push_back(batch);
     }
 
     /// Forgets the oldest records beyond `bytes_max`, but none above `keep_above`: they are not durable or not applied.
     pub(super) fn trim(&mut self, keep_above: Zxid, bytes_max: usize) {
-        while self.bytes + self.records.len() * size_of::<(Zxid, Bytes)>() > bytes_max
-            && let Some((zxid, record)) = self.records.pop_front_if(|(zxid, _)| *zxid <= keep_above)
+        while self.bytes > bytes_max
+            && let Some(batch) = self.batches.pop_front_if(|batch| batch.last() <= keep_above)
         {
-            self.bytes -= record.len();
-            self.base = zxid;
+            self.bytes -= memory_bytes(&batch);
+            self.base = batch.last();
         }
     }
 
     /// Drops the records after `zxid`.
     pub(super) fn truncate(&mut self, zxid: Zxid) {
-        while let Some((_, record)) = self.records.pop_back_if(|(last, _)| *last > zxid) {
-            self.bytes -= record.len();
+        while self.batches.pop_back_if(|batch| batch.first() > zxid).is_some() {}
+        if let Some(batch) = self.batches.back_mut() {
+            batch.truncate(zxid);
         }
+        self.bytes = self.batches.iter().map(memory_bytes).sum();
         self.base = self.base.min(zxid);
     }
 
@@ -68,22 +74,38 @@ impl Window {
     ///
     /// # Panics
     /// If some of them are not here any more.
-    pub(super) fn range(&self, after: Zxid, through: Zxid) -> impl ExactSizeIterator<Item = &(Zxid, Bytes)> {
+    pub(super) fn range(&self, after: Zxid, through: Zxid) -> impl Iterator<Item = (Zxid, Bytes)> {
         assert!(
             after >= self.base,
             "records after {after} are asked for, the window begins after {}",
             self.base
         );
-        let start = self.records.partition_point(|(zxid, _)| *zxid <= after);
-        let end = self.records.partition_point(|(zxid, _)| *zxid <= through);
-        self.records.range(start..end.max(start))
+        let start = self.batches.partition_point(|batch| batch.last() <= after);
+        let records = self.batches.range(start..).flat_map(move |batch| {
+            let wanted = batch.records().filter(move |(zxid, _)| *zxid > after);
+            wanted.map(|(zxid, record)| (zxid, batch.buffer().slice_ref(record)))
+        });
+        records.take_while(move |(zxid, _)| *zxid <= through)
+    }
+
+    /// The record before the last `count` records up to `through`, or the base if there are no more than that.
+    pub(super) fn before_last(&self, count: usize, through: Zxid) -> Zxid {
+        let mut left = count as i64;
+        for batch in self.batches.iter().rev().skip_while(|batch| batch.first() > through) {
+            let last = batch.last().min(through);
+            if last.0 - left >= batch.first().0 {
+                return Zxid(last.0 - left);
+            }
+            left -= last.0 - batch.first().0 + 1;
+        }
+        self.base
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkfast_wire::Epoch;
+    use zkfast_wire::{Epoch, quorum::ProposalsBuilder};
 
     fn z(epoch: i64, counter: u32) -> Zxid {
         Zxid::new(Epoch(epoch), counter)
@@ -92,13 +114,13 @@ mod tests {
     fn window() -> Window {
         let mut window = Window::new(z(1, 1));
         for zxid in [z(1, 2), z(1, 3), z(2, 1), z(2, 2)] {
-            window.push(zxid, Bytes::from_static(&[0; 10]));
+            window.push(Proposals::single(zxid, Bytes::from_static(&[0; 10])));
         }
         window
     }
 
     fn zxids(window: &Window, after: Zxid, through: Zxid) -> Vec<Zxid> {
-        window.range(after, through).map(|(zxid, _)| *zxid).collect()
+        window.range(after, through).map(|(zxid, _)| zxid).collect()
     }
 
     #[test]
@@ -109,13 +131,31 @@ mod tests {
         assert_eq!(zxids(&window, z(2, 2), z(2, 1)), []);
     }
 
+    #[test]
+    fn ranges_and_truncation_split_a_batch() {
+        let (mut window, mut builder) = (window(), ProposalsBuilder::default());
+        for counter in 3..9 {
+            builder.push(z(2, counter), 1, |out| out.extend_from_slice(&[counter as u8]));
+        }
+        window.push(builder.finish().expect("six records"));
+        let records: Vec<_> =
+            window.range(z(2, 4), z(2, 6)).map(|(zxid, record)| (zxid, record.to_vec())).collect();
+        assert_eq!(records, [(z(2, 5), vec![5]), (z(2, 6), vec![6])]);
+        assert_eq!(
+            [2, 4, 6, 99].map(|count| window.before_last(count, z(2, 6))),
+            [z(2, 4), z(2, 2), z(1, 3), z(1, 1)]
+        );
+        window.truncate(z(2, 4));
+        assert_eq!(zxids(&window, z(2, 2), z(9, 9)), [z(2, 3), z(2, 4)]);
+    }
+
     /// Danger: a record leaves memory before its file can be read, and a learner is sent a hole.
     #[test]
     fn trim_keeps_unflushed_records() {
         let mut window = window();
-        window.trim(z(1, 1), 150);
+        window.trim(z(1, 1), 180);
         assert_eq!(window.base(), z(1, 1));
-        window.trim(z(2, 2), 150);
+        window.trim(z(2, 2), 180);
         assert_eq!((window.base(), zxids(&window, z(1, 2), z(2, 2)).len()), (z(1, 2), 3));
     }
 
@@ -123,7 +163,7 @@ mod tests {
     fn window_follows_truncation_and_snapshot() {
         let mut cut = window();
         cut.truncate(z(1, 3));
-        cut.push(z(3, 1), Bytes::from_static(&[0; 10]));
+        cut.push(Proposals::single(z(3, 1), Bytes::from_static(&[0; 10])));
         assert_eq!(zxids(&cut, z(1, 2), z(9, 9)), [z(1, 3), z(3, 1)]);
         cut.truncate(z(1, 0));
         assert_eq!(cut.base(), z(1, 0));

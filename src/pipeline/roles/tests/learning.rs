@@ -5,7 +5,6 @@ use crate::{
     pipeline::{owners::Owners, tests::fixture::queued},
     runtime::messages::CloseReason,
 };
-use zkfast_config::limits;
 use zkfast_storage::LogDevice;
 use zkfast_tree::{Answer, Applied, Changes};
 use zkfast_wire::{Epoch, ErrorCode, TxnHeader, quorum::ForwardedRequest};
@@ -446,17 +445,15 @@ fn touches_during_a_suspension_reach_the_next_leader() {
 /// Danger: a server that finds no leader keeps what is applied meanwhile without a bound.
 #[test]
 fn suspension_backlog_is_bounded() {
-    for (answers, is_over) in [(1, false), (limits::SUSPENDED_STEPS, true)] {
+    for is_over in [false, true] {
         let mut fixture = Fixture::new(3);
         fixture.stop_time(1000);
         fixture.follow();
         fixture.pipeline.carry_out(Effect::Suspend);
-        keep_answers(&mut fixture, answers);
+        let budget_bytes = fixture.pipeline.owners.context.budget.old_version_bytes() as u64;
+        let bytes = if is_over { budget_bytes } else { budget_bytes / 2 };
+        fixture.pipeline.owners.store.state.add_applied_bytes(bytes);
         replay_one(&mut fixture);
-        fixture
-            .pipeline
-            .role
-            .watch_suspension(&fixture.pipeline.owners.context, &mut fixture.pipeline.owners.clients);
         assert_eq!(matches!(&fixture.take_deliveries()[..], [Delivery::StopServing]), is_over);
     }
 }

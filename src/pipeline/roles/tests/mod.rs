@@ -159,7 +159,12 @@ fn pending_requests_are_dropped_when_role_ends() {
     pipeline.owners.clients.sessions.connect_only(SessionId(8), connection);
     pipeline.carry_out(Effect::StopServing);
     assert!(matches!(pipeline.role, ServingRole::Idle) && pipeline.owners.clients.held.is_empty());
-    assert_eq!(pipeline.owners.store.state.apply_next().1, None, "no client waits for the write");
+    let applied = pipeline.owners.store.state.apply_next().header.zxid;
+    assert_eq!(
+        pipeline.owners.store.state.take_reply_address(applied),
+        None,
+        "no client waits for the write"
+    );
     assert!(!pipeline.owners.clients.sessions.is_connected(SessionId(8)));
     assert!(pipeline.owners.clients.fanout.awaits_quiet(0), "the core may not have heard of it yet");
     let deliveries = fixture.take_deliveries();

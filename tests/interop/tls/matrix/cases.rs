@@ -10,7 +10,7 @@ pub enum Verdict {
     Accepted,
     /// Both refuse it in the same roles, and zkfast's reason has these words.
     Refused(&'static str),
-    /// They differ. `page` stands in docs/differences.md, and `log` in zkfast's reason.
+    /// They differ. `page` stands in docs/reference/differences.md, and `log` in zkfast's reason.
     Differs { page: &'static str, log: &'static str },
 }
 
@@ -164,7 +164,7 @@ pub fn rules() -> Vec<Case> {
         ("expired leaf", r#"direct "$LEAF" -days -1"#, Refused("expired")),
         ("expired intermediate", r#"through "$CA" "$LEAF"; cert mid root "$CA" -days -1; chain leaf mid"#, Refused("CN=mid")),
         ("expired root", r#"direct "$LEAF"; cert root root "$CA" -days -1"#, Accepted),
-        ("expired leaf in the trust store", r#"cert leaf leaf "$LEAF" -days -1; chain leaf; cp leaf.crt root.crt"#, Differs { page: "own certificate has expired", log: "Renew" }),
+        ("expired leaf in the trust store", r#"cert leaf leaf "$LEAF" -days -1; chain leaf; cp leaf.crt root.crt"#, Accepted),
         ("leaf without digitalSignature", r#"direct "keyUsage=keyAgreement""#, Refused("digitalSignature")),
         ("leaf for servers", r#"direct "extendedKeyUsage=serverAuth""#, Refused("clientAuth")),
         ("leaf for clients", r#"direct "extendedKeyUsage=clientAuth""#, Refused("serverAuth")),

@@ -1,5 +1,5 @@
 //! Keys, certificates and stores as people have them, given to Java's TLS stack and to zkfast: both must decide alike, or
-//! docs/differences.md says why not.
+//! docs/reference/differences.md says why not.
 //!
 //! A short run takes all cases that must be refused, and a sample of the stores and of the others, most with one version of TLS and in one
 //! role. `ZKFAST_TLS_MATRIX=all` takes all in every way; any other value takes the cases that have it in their name.
@@ -209,7 +209,8 @@ fn compare(java: &mut Java, case: &Case, made: &End, usual: &End, ways: &[(&str,
             break;
         }
     }
-    let differences = fs::read_to_string(script::test_file("../docs/differences.md")).expect("the page");
+    let differences =
+        fs::read_to_string(script::test_file("../docs/reference/differences.md")).expect("the page");
     let is_right = match case.verdict {
         Verdict::Accepted => !java_refuses && !differs,
         Verdict::Refused(words) => java_refuses && !differs && refusals.contains(words),

@@ -2,6 +2,7 @@
 
 mod beside_apache;
 mod extras;
+mod keeper;
 mod recovery;
 mod restore;
 mod scripts;

@@ -2,7 +2,7 @@
 //! revocation are checked by `tls/trust`, which also finds the chain.
 //!
 //! For a trust anchor (a CA in the trust store), Java checks only that it is a CA, and ignores its dates, path length and
-//! purposes. Three rules are stricter here, and docs/differences.md lists them: a version 1 certificate is a CA only if it is
+//! purposes. Three rules are stricter here, and docs/reference/differences.md lists them: a version 1 certificate is a CA only if it is
 //! self-signed, an anchor's name constraints apply, and a name is excluded in every string type.
 
 mod constraints;
@@ -11,7 +11,7 @@ mod policies;
 use super::{
     der::{Elements, dotted, tag},
     names,
-    x509::{ALTERNATIVE_NAME, Certificate, Extension, Uses, bits},
+    x509::{ALTERNATIVE_NAME, Certificate, Uses, X509Extension, bits},
 };
 use time::OffsetDateTime;
 
@@ -90,7 +90,7 @@ impl Rejection {
 #[derive(Debug)]
 pub(crate) struct Profile<'a> {
     pub(crate) fields: Certificate<'a>,
-    extensions: Vec<Extension<'a>>,
+    extensions: Vec<X509Extension<'a>>,
 }
 
 impl<'a> Profile<'a> {
@@ -107,7 +107,7 @@ impl<'a> Profile<'a> {
         }
     }
 
-    pub(crate) fn extension(&self, name: &[u8]) -> Option<Extension<'a>> {
+    pub(crate) fn extension(&self, name: &[u8]) -> Option<X509Extension<'a>> {
         self.extensions.iter().find(|extension| extension.name == name).copied()
     }
 
@@ -183,7 +183,7 @@ impl<'a> Profile<'a> {
 
     pub(crate) fn check_critical(&self) -> Result<(), Rejection> {
         let is_unknown =
-            |extension: &&Extension<'_>| extension.is_critical && !UNDERSTOOD.contains(&extension.name);
+            |extension: &&X509Extension<'_>| extension.is_critical && !UNDERSTOOD.contains(&extension.name);
         let Some(extension) = self.extensions.iter().find(is_unknown) else { return Ok(()) };
         let name = names::quoted(&dotted(extension.name).unwrap_or_default());
         let rest =

@@ -1,0 +1,26 @@
+//! Optional limits for each client. All are off by default.
+
+use crate::settings::Settings;
+use std::num::NonZeroU32;
+
+/// What one client or session may use. `None` is no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ClientLimits {
+    /// `maxClientRequestsPerSecond`: requests of all connections of one client to this server. Further requests are delayed.
+    pub requests_per_second: Option<NonZeroU32>,
+    /// `maxSessionEphemerals`: ephemeral znodes of one session. The leader enforces it.
+    pub ephemerals: Option<NonZeroU32>,
+    /// `maxSessionWatches`: paths that one session watches.
+    pub watches: Option<NonZeroU32>,
+}
+
+impl ClientLimits {
+    pub(crate) fn read(set: &mut Settings) -> Self {
+        let mut limit = |key| NonZeroU32::new(set.or_warn(key, 0, |set, key, _| set.count(key, 0)));
+        Self {
+            requests_per_second: limit("maxClientRequestsPerSecond"),
+            ephemerals: limit("maxSessionEphemerals"),
+            watches: limit("maxSessionWatches"),
+        }
+    }
+}

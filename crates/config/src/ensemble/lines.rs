@@ -1,0 +1,110 @@
+//! Reads the member lines at a start: from `zoo.cfg`, or from the dynamic file that it names (row Q67).
+
+use super::{Ensemble, is_member_key, settle, shared_address, take, weightless_outsiders};
+use crate::{
+    error::ConfigError,
+    properties::{self, Property},
+    settings::{Origin, Setting, Settings},
+    zoo_cfg::is_misread,
+};
+use std::{collections::BTreeMap, fs, path::Path};
+use zkfast_wire::ensemble::split_secure_port;
+
+/// The members that this server starts with. What is odd but harmless becomes a warning.
+pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensemble, ConfigError> {
+    let multi_address = set.property_switch("multiAddress.enabled", false);
+    let as_line = |setting: &Setting| match setting.origin {
+        Origin::Line(line) if is_member_key(&setting.key) => {
+            Some(Property { key: setting.key.clone(), value: setting.value.clone(), line })
+        }
+        Origin::Line(_) | Origin::Flag { .. } => None,
+    };
+    let mut lines: Vec<Property> = set.all().filter_map(as_line).collect();
+    lines.sort_by_key(|property| property.line);
+    let dynamic = set.text("dynamicConfigFile").map(str::to_owned);
+    let mut members = Ensemble::default();
+    if let Some(dynamic) = &dynamic {
+        let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
+        members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
+        if let Some(Property { key, .. }) = lines.first() {
+            let cure = "Remove the server, group and weight lines from zoo.cfg.";
+            // A file with a version has members that the ensemble has agreed on. Otherwise either list may be the wrong one.
+            if members.version == 0 {
+                return Err(set.error(
+                    key,
+                    format!("{key} is set together with dynamicConfigFile"),
+                    "Move the server, group and weight lines into the dynamic file.",
+                ));
+            }
+            set.warnings.push(format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
+        }
+        lines = dynamic_lines(set, dynamic)?;
+    }
+    for Property { key, value, line } in &lines {
+        take(&mut members, key, value, multi_address).map_err(|error| match &dynamic {
+            Some(dynamic) => error.at(Some(Path::new(dynamic)), Some(*line)),
+            None => set.blame(key, error),
+        })?;
+        if let (_, Some(port)) = split_secure_port(value) {
+            set.warnings.push(format!(
+                "{key}: the part ';{port}' has no effect. Name the port for TLS with secureClientPort in zoo.cfg."
+            ));
+        }
+    }
+    settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
+    if let Some(clash) = shared_address(&members) {
+        set.warnings.push(format!(
+            "{clash}, so one of them cannot be reached. Give each server a host or a port of its own."
+        ));
+    }
+    // They count for nothing here, but Apache's members could not read the lines that this server sends them.
+    for id in weightless_outsiders(&members) {
+        members.groups.remove(&id);
+        set.warnings.push(format!(
+            "server {id} is in a group but does not vote; it is left out. Remove it from the group line."
+        ));
+    }
+    Ok(members)
+}
+
+/// The member lines of a dynamic file. Of those with one key the last counts, as in Apache: container scripts append their own.
+fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, ConfigError> {
+    let path = Path::new(dynamic);
+    let bytes = fs::read(path).map_err(|error| {
+        set.error(
+            "dynamicConfigFile",
+            format!("cannot read the dynamic configuration file {dynamic}: {error}"),
+            if is_misread(dynamic) {
+                "zoo.cfg is ISO 8859-1, not UTF-8: write the letters outside ASCII in this path as \\uXXXX."
+            } else {
+                "Check the path and its permissions."
+            },
+        )
+    })?;
+    let properties = properties::parse(&bytes).map_err(|malformed| {
+        ConfigError::new("\\u without four hexadecimal digits", "Write \\uXXXX.")
+            .at(Some(path), Some(malformed.line))
+    })?;
+    let mut by_key = BTreeMap::new();
+    for property in properties {
+        let Property { key, value, line } = property.clone();
+        if key == "version" {
+            set.warnings.push(format!(
+                "{dynamic}:{line}: version has no effect: the version is the end of the file's name. Remove the line."
+            ));
+        } else if !is_member_key(&key) {
+            // It may be a misspelt server, or a key that is meant to protect this one.
+            let what = format!("{key} does not belong into a dynamic file");
+            let cure = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
+            return Err(ConfigError::new(what, cure).at(Some(path), Some(line)));
+        } else if let Some(old) = by_key.insert(key.clone(), property).filter(|old| old.value != value) {
+            set.warnings.push(format!(
+                "{dynamic}: {key} is set on line {} to '{}' and on line {line} to '{value}'; the last one counts.",
+                old.line, old.value
+            ));
+        }
+    }
+    let mut lines: Vec<Property> = by_key.into_values().collect();
+    lines.sort_by_key(|property| property.line);
+    Ok(lines)
+}

@@ -1,0 +1,43 @@
+//! The keys `autopurge.*` (row O27). If either cannot be read, nothing is purged: a guess could delete what the operator keeps.
+
+use crate::{error::ConfigError, settings::Settings};
+
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+
+/// Apache's minimum and default.
+const RETAINED_MIN: u32 = 3;
+
+/// The units that Apache takes since 3.10 (ZOOKEEPER-4829). Without one the number is hours.
+const UNITS: [(&str, u64); 6] =
+    [("ms", 1), ("s", 1000), ("m", 60_000), ("h", HOUR_MS), ("d", 24 * HOUR_MS), ("", HOUR_MS)];
+
+/// The number of snapshots to keep, and the milliseconds between two purges; 0 is off.
+pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
+    let read = set.number("autopurge.snapRetainCount", 3).and_then(|count| Ok((count, interval_ms(set)?)));
+    match read {
+        Ok((few @ ..3, interval_ms)) => {
+            set.warnings.push(format!("autopurge.snapRetainCount={few} is below 3; 3 snapshots are kept."));
+            (RETAINED_MIN, interval_ms)
+        }
+        Ok((count, interval_ms)) => (count.unsigned_abs(), interval_ms),
+        Err(ConfigError { what, cure, .. }) => {
+            set.warnings.push(format!("{what}; nothing is purged, so the disk may fill up. {cure}"));
+            (RETAINED_MIN, 0)
+        }
+    }
+}
+
+fn interval_ms(set: &Settings) -> Result<u64, ConfigError> {
+    let Some(text) = set.text("autopurge.purgeInterval") else { return Ok(0) };
+    let lower = text.to_ascii_lowercase();
+    let in_unit = |(unit, ms): (&str, u64)| {
+        let number: i32 = lower.strip_suffix(unit)?.trim_end().parse().ok()?;
+        Some(u64::try_from(number).unwrap_or(0) * ms)
+    };
+    UNITS.into_iter().find_map(in_unit).ok_or_else(|| {
+        ConfigError::new(
+            format!("autopurge.purgeInterval={text} is not an interval"),
+            "Write a whole number of hours, or add one of the units ms, s, m, h and d, such as 30m.",
+        )
+    })
+}

@@ -1,0 +1,164 @@
+//! Compaction: the writer copies records out of half-empty allocator pages while readers continue.
+//!
+//! A copy replaces its original in every link, and the original is freed like any unlinked record: after all readers have passed
+//! a quiescent point. No view changes, so compaction needs no zxid.
+//!
+//! # Why a reader may stay on an original
+//! A reader that reaches an original has been active since before the move, and its view is not newer than the move: a newer view
+//! is acquired after the links were changed. The original is frozen, but later changes are invisible to that view anyway. Each
+//! record that the original points to was linked at the move. It is freed either after that reader's next quiescent point, or
+//! once all views have passed a later transaction, which that reader can publish only at a quiescent point.
+//!
+//! # What is not moved
+//! The queues of [`crate::retired`] point to deleted slots, and to slots and records whose older versions wait. These znodes are
+//! skipped, as are the root and the slots of parents with more than [`CHILDREN_MAX`] children.
+
+use crate::{
+    NodeRef, Znodes,
+    records::{NEWEST, Slot},
+    retired::Unlinked,
+    table::SHARDS,
+};
+use std::{marker::PhantomData, ptr::NonNull};
+
+/// Moving a slot writes to each child. Larger parents are too few to keep much memory from being freed.
+const CHILDREN_MAX: usize = 1024;
+
+/// Compaction pauses while originals of so many bytes wait for the readers.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// Copying so many bytes costs as much as looking at one entry of the table.
+const BYTES_PER_STEP: usize = 512;
+
+/// The start of a block from the global allocator, which stays allocated during `'a`.
+#[derive(Clone, Copy)]
+pub struct Block<'a>(*const u8, PhantomData<&'a ()>);
+
+impl Block<'_> {
+    fn of<T>(record: *const T) -> Self {
+        Self(record.cast(), PhantomData)
+    }
+
+    /// The address, for questions to the allocator.
+    pub fn as_ptr(self) -> *const u8 {
+        self.0
+    }
+}
+
+/// The result of one call of [`Znodes::compact`].
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Compacted {
+    /// The work done. 0 while compaction waits for readers.
+    pub steps: usize,
+    /// The bytes of the records that were moved.
+    pub bytes: usize,
+    /// A pass over the store has ended. The next call begins another.
+    pub is_pass_over: bool,
+}
+
+/// The position of the current pass.
+#[derive(Default)]
+pub(crate) struct Cursor {
+    shard: usize,
+    entry: usize,
+    /// The originals that may not be freed yet: their bytes, and the epoch of the last move.
+    waiting: (usize, u64),
+}
+
+impl Znodes {
+    /// Continues the pass over all znodes for about `steps_max` short steps, and moves each record for which `is_misplaced` holds.
+    /// Calls `moved` for each znode whose slot has moved. [`reclaim`](Self::reclaim) frees the originals.
+    pub fn compact(
+        &mut self,
+        steps_max: usize,
+        mut is_misplaced: impl FnMut(Block<'_>) -> bool,
+        mut moved: impl FnMut(NodeRef<'_>),
+    ) -> Compacted {
+        let mut done = Compacted::default();
+        if self.retirement.has_freed(self.cursor.waiting.1) {
+            self.cursor.waiting.0 = 0;
+        }
+        while done.steps + done.bytes / BYTES_PER_STEP < steps_max
+            && self.cursor.waiting.0 + done.bytes < WAITING_BYTES_MAX
+            && !done.is_pass_over
+        {
+            done.steps += 1;
+            let Cursor { shard, entry, .. } = self.cursor;
+            self.cursor.entry += 1;
+            // SAFETY: this is the writer.
+            match unsafe { self.shared.table.slot_at(shard, entry) } {
+                Some(Some(slot)) => {
+                    if let Some(copy) = self.move_records(slot, &mut is_misplaced, &mut done) {
+                        // SAFETY: this is the writer, and the copy has the path of the slot at this entry.
+                        unsafe { self.shared.table.replace_at(&mut self.fill, shard, entry, copy) };
+                        self.retirement.retire_unlinked(Unlinked::MovedSlot(slot), &self.shared);
+                        // SAFETY: the copy is linked and not deleted, and nothing is freed during the call.
+                        moved(unsafe { NodeRef::new(copy, NEWEST) });
+                    }
+                }
+                Some(None) => {}
+                None => {
+                    self.move_run(shard, &mut is_misplaced, &mut done);
+                    (self.cursor.shard, self.cursor.entry) = ((shard + 1) % SHARDS, 0);
+                    done.is_pass_over = self.cursor.shard == 0;
+                }
+            }
+        }
+        if done.bytes > 0 {
+            self.cursor.waiting = (self.cursor.waiting.0 + done.bytes, self.shared.current_epoch());
+        }
+        Compacted { steps: done.steps + done.bytes / BYTES_PER_STEP, ..done }
+    }
+
+    /// Moves the misplaced records of a slot that is in the table. Returns the slot's copy, which only the table lacks.
+    fn move_records(
+        &mut self,
+        pointer: NonNull<Slot>,
+        is_misplaced: &mut impl FnMut(Block<'_>) -> bool,
+        done: &mut Compacted,
+    ) -> Option<NonNull<Slot>> {
+        // SAFETY: a slot in the table is valid, and nothing is freed here.
+        let slot = unsafe { pointer.as_ref() };
+        if slot.is_deleted() || !self.retirement.has_released_history_of(slot) {
+            return None;
+        }
+        if is_misplaced(Block::of(slot.head())) {
+            // SAFETY: this is the writer, and no retired record names the head as its successor.
+            let (original, bytes) = unsafe { slot.move_version() };
+            self.retirement.retire_unlinked(Unlinked::Version(original), &self.shared);
+            done.bytes += bytes;
+        }
+        if !slot.child_stat_head().is_null() && is_misplaced(Block::of(slot.child_stat_head())) {
+            // SAFETY: as for the version, and there is a child stat.
+            let (original, bytes) = unsafe { slot.move_child_stat() };
+            self.retirement.retire_unlinked(Unlinked::ChildStat(original), &self.shared);
+            done.bytes += bytes;
+        }
+        if slot.parent().is_null() || !is_misplaced(Block::of(pointer.as_ptr())) {
+            return None;
+        }
+        // SAFETY: this is the writer. The list includes the deleted children that are still linked.
+        let children = unsafe { slot.linked_children() }.take(CHILDREN_MAX + 1).count();
+        done.steps += children;
+        (children <= CHILDREN_MAX).then(|| {
+            done.bytes += slot.bytes();
+            // SAFETY: this is the writer. The slot is linked, is not the root, and no retired record names it.
+            unsafe { Slot::move_linked(pointer) }
+        })
+    }
+
+    fn move_run(
+        &mut self,
+        shard: usize,
+        is_misplaced: &mut impl FnMut(Block<'_>) -> bool,
+        done: &mut Compacted,
+    ) {
+        let run = self.shared.table.run_of(shard);
+        if !run.is_empty() && is_misplaced(Block::of(run.cast::<u64>())) {
+            done.bytes += run.len() * size_of::<u64>();
+            // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
+            let original = unsafe { self.shared.table.renew(&mut self.fill, shard) };
+            self.retirement.retire_run(original, &self.shared);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Finds the other members of an ensemble from the client address of one.
+
+use crate::{connection::ConnectionOptions, members, status::cluster::MemberStatus};
+use std::net::ToSocketAddrs;
+
+/// The members that have a client address which is usable from here. Empty if the named servers are no client ports that answer.
+pub(super) fn reachable_members(connection: &ConnectionOptions) -> Vec<MemberStatus> {
+    let cluster = connection.admin_digest().ok().and_then(|digest| members::probe(connection, digest).ok());
+    let is_local = |host: &str| {
+        let addresses = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
+        addresses.is_ok_and(|mut all| all.any(|address| address.ip().is_loopback()))
+    };
+    let is_here =
+        connection.servers().is_ok_and(|named| named.servers.iter().all(|server| is_local(&server.host)));
+    let mut members = cluster.map(|cluster| cluster.members).unwrap_or_default();
+    // A loopback address in the configuration of another host would lead to a different ensemble.
+    members.retain(|member| {
+        member.target.address.as_ref().is_some_and(|address| is_here || !is_local(&address.host))
+    });
+    members
+}
+
+/// The same credentials, for the servers at these client addresses.
+pub(super) fn with_servers(connection: &ConnectionOptions, server: Vec<String>) -> ConnectionOptions {
+    ConnectionOptions { server, admin_server: Vec::new(), ..connection.clone() }
+}

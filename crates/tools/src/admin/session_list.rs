@@ -1,0 +1,234 @@
+//! The rows of a listing of sessions, and their order. The AdminServer ranks its own rows, and `zkfast sessions list` merges those
+//! of all members. Pure.
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+use std::{cmp::Ordering, net::SocketAddr, str::FromStr};
+use zkfast_wire::SessionId;
+
+/// The rows of a listing that names no limit.
+pub const LIMIT_DEFAULT: usize = 100;
+/// The most rows of a listing: about 2 MB of JSON.
+pub const LIMIT_MAX: usize = 10_000;
+
+/// One session.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedSession {
+    pub id: SessionId,
+    pub timeout_ms: u64,
+    pub ephemerals: u64,
+    /// `None` if the session is connected to none of the servers that were asked.
+    pub connection: Option<ListedConnection>,
+}
+
+/// The connection of a session.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedConnection {
+    /// The id of the server.
+    pub server: i64,
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Each as `scheme:name`.
+    pub identities: Vec<String>,
+    /// Pings count as requests.
+    pub requests_per_second: u64,
+    pub watches: u64,
+}
+
+impl ListedSession {
+    /// The fields of the connection are null if there is none.
+    pub fn to_json(&self) -> Value {
+        let connection = self.connection.as_ref();
+        json!({
+            "session": self.id.to_string(),
+            "server": connection.map(|found| found.server),
+            "address": connection.map(|found| found.address.to_string()),
+            "identities": connection.map(|found| &found.identities),
+            "requests_per_second": connection.map(|found| found.requests_per_second),
+            "watches": connection.map(|found| found.watches),
+            "ephemerals": self.ephemerals,
+            "timeout_ms": self.timeout_ms,
+        })
+    }
+
+    pub(super) fn from_json(row: &Value) -> Option<Self> {
+        let connection = || {
+            let identities = row["identities"].as_array()?.iter().filter_map(Value::as_str);
+            Some(ListedConnection {
+                server: row["server"].as_i64()?,
+                address: row["address"].as_str()?.parse().ok()?,
+                identities: identities.map(str::to_owned).collect(),
+                requests_per_second: row["requests_per_second"].as_u64()?,
+                watches: row["watches"].as_u64()?,
+            })
+        };
+        Some(Self {
+            id: parse_session(row["session"].as_str()?).ok()?,
+            timeout_ms: row["timeout_ms"].as_u64()?,
+            ephemerals: row["ephemerals"].as_u64()?,
+            connection: connection(),
+        })
+    }
+}
+
+/// Reads a session id: hexadecimal as in logs and `cons`, or decimal as in the AdminServer's `connections`.
+///
+/// # Errors
+/// The expected form, if `text` is neither or is 0.
+pub fn parse_session(text: &str) -> Result<SessionId, &'static str> {
+    let id = match text.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16).ok().map(u64::cast_signed),
+        None => text.parse().ok(),
+    };
+    id.filter(|id| *id != 0).map(SessionId).ok_or("write a session id such as 0x100007b3c2a0001")
+}
+
+/// The column by which sessions are sorted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
+pub enum SessionOrder {
+    /// The most requests a second first.
+    #[default]
+    Rate,
+    /// The most watches first.
+    Watches,
+    /// The most ephemerals first.
+    Ephemerals,
+    /// By the client's address.
+    Address,
+    /// By identities, those without any last.
+    #[value(alias = "identity")]
+    Identities,
+    /// By session id.
+    Session,
+}
+
+impl FromStr for SessionOrder {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        ValueEnum::from_str(text, false).map_err(|_| {
+            let names: Vec<String> = Self::value_variants().iter().map(|order| order.name()).collect();
+            format!("sort must be one of {}", names.join(", "))
+        })
+    }
+}
+
+impl SessionOrder {
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// A total order in which an unknown value comes last. So the first rows of the ensemble are among the first rows of the members
+    /// that have their connections.
+    fn compare(self, one: &ListedSession, other: &ListedSession) -> Ordering {
+        let by_column = match (self, &one.connection, &other.connection) {
+            (Self::Session, ..) => Ordering::Equal,
+            (Self::Ephemerals, ..) => other.ephemerals.cmp(&one.ephemerals),
+            (_, None, _) | (_, _, None) => one.connection.is_none().cmp(&other.connection.is_none()),
+            (Self::Rate, Some(one), Some(other)) => other.requests_per_second.cmp(&one.requests_per_second),
+            (Self::Watches, Some(one), Some(other)) => other.watches.cmp(&one.watches),
+            (Self::Address, Some(one), Some(other)) => one.address.cmp(&other.address),
+            (Self::Identities, Some(one), Some(other)) => (one.identities.is_empty(), &one.identities)
+                .cmp(&(other.identities.is_empty(), &other.identities)),
+        };
+        by_column.then(one.id.0.cast_unsigned().cmp(&other.id.0.cast_unsigned()))
+    }
+}
+
+/// Keeps the first `limit` of any number of rows, in the memory of twice as many.
+pub struct SessionRanking {
+    order: SessionOrder,
+    limit: usize,
+    rows: Vec<ListedSession>,
+    is_cut: bool,
+}
+
+impl SessionRanking {
+    pub fn new(order: SessionOrder, limit: usize) -> Self {
+        Self { order, limit, rows: Vec::new(), is_cut: false }
+    }
+
+    /// A session may be added more than once. Its row with a connection is kept.
+    pub fn add(&mut self, row: ListedSession) {
+        self.rows.push(row);
+        if self.rows.len() >= 2 * self.limit {
+            self.trim();
+        }
+    }
+
+    /// The rows in order, and whether further rows were left out.
+    pub fn finish(mut self) -> (Vec<ListedSession>, bool) {
+        self.trim();
+        (self.rows, self.is_cut)
+    }
+
+    fn trim(&mut self) {
+        self.rows.sort_unstable_by_key(|row| (row.id, row.connection.is_none()));
+        self.rows.dedup_by_key(|row| row.id);
+        self.rows.sort_unstable_by(|one, other| self.order.compare(one, other));
+        self.is_cut |= self.rows.len() > self.limit;
+        self.rows.truncate(self.limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rank(
+        order: SessionOrder,
+        limit: usize,
+        rows: impl Iterator<Item = ListedSession>,
+    ) -> Vec<ListedSession> {
+        let mut ranking = SessionRanking::new(order, limit);
+        rows.for_each(|row| ranking.add(row));
+        assert!(ranking.rows.len() < 2 * limit);
+        ranking.finish().0
+    }
+
+    /// Danger: a session is shown twice, or as disconnected, or the busiest is missing, because each member sends only its first rows.
+    #[test]
+    fn merged_rankings_of_members_equal_the_ranking_of_the_ensemble() {
+        let mut dice = fastrand::Rng::with_seed(7);
+        let mut row = |id: i64| ListedSession {
+            id: SessionId(id << 56 | 1),
+            timeout_ms: 4000,
+            ephemerals: dice.u64(..5),
+            connection: (dice.u8(..4) > 0).then(|| ListedConnection {
+                // Server 3 has few connections.
+                server: dice.i64(0..21) / 10 + 1,
+                address: ([10, 0, 0, dice.u8(..20)], 1).into(),
+                identities: (0..dice.u8(..3)).map(|_| format!("sasl:{}", dice.u8(..9))).collect(),
+                requests_per_second: dice.u64(..5),
+                watches: dice.u64(..5),
+            }),
+        };
+        let all: Vec<ListedSession> = (0..200).map(&mut row).collect();
+        for (order, limit) in
+            SessionOrder::value_variants().iter().flat_map(|order| [1, 20, 170].map(|n| (*order, n)))
+        {
+            let of_member = |server| {
+                let seen = |row: &ListedSession| ListedSession {
+                    connection: row.connection.clone().filter(|found| found.server == server),
+                    ..row.clone()
+                };
+                rank(order, limit, all.iter().map(seen))
+            };
+            let sent = (1..=3).flat_map(of_member).filter_map(|row| ListedSession::from_json(&row.to_json()));
+            let mut expected = all.clone();
+            expected.sort_by(|one, other| order.compare(one, other));
+            assert_eq!(rank(order, limit, sent), expected[..limit], "{order:?} {limit}");
+        }
+    }
+
+    #[test]
+    fn session_ids_are_hexadecimal_or_decimal() {
+        let ids = ["0x1f", "31", "0xffffffffffffffff", "-1"].map(|text| parse_session(text).map(|id| id.0));
+        assert_eq!(ids, [Ok(31), Ok(31), Ok(-1), Ok(-1)]);
+        assert!(
+            ["", "0", "0x0", "0x", "1f", "0x10000000000000000"]
+                .iter()
+                .all(|text| parse_session(text).is_err())
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Passes notifications and time to the membership, together with what it must know about the current role.
+
+use super::{MemberState, current_vote};
+use crate::{
+    effect::{Effect, Trouble},
+    member::{Outcome, Replica},
+};
+use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
+
+/// How often a leader repeats the PINGs that are to end a transition.
+const PING_RETRY_MS: u64 = 50;
+
+/// The leader under which this server serves clients.
+fn serving_leader(member: &Replica, state: &MemberState) -> Option<ServerId> {
+    match state {
+        MemberState::Looking(_) => None,
+        MemberState::Leading(leading) => leading.is_established().then_some(member.config.server),
+        MemberState::Learning(learner) => learner.is_active().then_some(learner.leader()),
+    }
+}
+
+fn is_empty(member: &Replica) -> bool {
+    member.epochs.current() == Epoch(0) && member.history.appended() == Zxid::ZERO
+}
+
+/// Compares the configuration in a notification with this server's. An error restarts the election.
+pub(super) fn receive(
+    member: &mut Replica,
+    state: &MemberState,
+    from: ServerId,
+    notification: &Notification,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> Outcome {
+    let leader = serving_leader(member, state);
+    let may_vote = leader.is_none() && !matches!(state, MemberState::Learning(_));
+    let lacks_history = is_empty(member) && notification.peer_epoch > Epoch(0);
+    member.members.note_contact(from);
+    let has_changed = member.members.receive(from, notification, may_vote, lacks_history, effects);
+    let is_other_leader =
+        notification.state == ServerState::Leading && leader.is_some_and(|leader| leader != from);
+    member.members.note_other_leader(
+        from,
+        notification.config.as_deref().filter(|_| is_other_leader),
+        now_ms,
+    );
+    if has_changed && may_vote { Err(Trouble::OtherMembers) } else { Ok(()) }
+}
+
+pub(super) fn tick(member: &mut Replica, state: &MemberState, now_ms: u64, effects: &mut Vec<Effect>) {
+    let times = (now_ms, member.deadlines.init);
+    let leader = serving_leader(member, state);
+    member.members.report_other_leaders(leader.map(|_| member.clients.lease_ms().unwrap_or(0)), effects);
+    match leader {
+        None if is_empty(member) => member.members.await_voters(member.voting.peers_up(), times, effects),
+        None => {}
+        Some(_) if member.members.is_in_transition() => {}
+        Some(leader) if leader == member.config.server && member.epochs.current() == Epoch(1) => {
+            member.members.report_absent_voter(times, effects);
+        }
+        Some(_) => {}
+    }
+}
+
+/// A lease that starts after the last old voter has changed proves that the current leader has every commit of a leader with the old
+/// lines, and has passed it to a quorum of the new ones.
+///
+/// This is checked after every event, because an operator may stop another server as soon as the last changed one serves.
+#[cold]
+pub(super) fn try_end_transition(
+    member: &mut Replica,
+    state: &mut MemberState,
+    now_ms: u64,
+    effects: &mut Vec<Effect>,
+) -> Outcome {
+    if serving_leader(member, state).is_none() {
+        return Ok(());
+    }
+    let since_ms = member.members.all_changed_since(now_ms);
+    let is_proven = since_ms.is_some() && member.clients.lease_ms() > since_ms;
+    match state {
+        MemberState::Leading(leading) if is_proven => {
+            member.members.end_transition(effects);
+            // Counts the acknowledgements again: fewer are enough now.
+            leading.durable(member, effects)?;
+            let others = member.members.voters().into_iter().filter(|voter| *voter != member.config.server);
+            effects.extend(others.filter_map(|to| {
+                Some(Effect::Notify { to, notification: current_vote(member, state, now_ms)? })
+            }));
+        }
+        MemberState::Leading(leading) if since_ms.is_some_and(|since_ms| now_ms > since_ms) => {
+            if leading.pinged_ms() <= since_ms || leading.pinged_ms() <= now_ms.checked_sub(PING_RETRY_MS) {
+                leading.heartbeat(member, now_ms, effects);
+            }
+        }
+        MemberState::Learning(learner)
+            if is_proven || member.members.has_ended_transition(learner.leader(), learner.epoch()) =>
+        {
+            member.members.end_transition(effects);
+        }
+        MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,16 @@
+//! The state that a connection keeps for Keeper's extensions.
+
+use bytes::Bytes;
+use std::collections::VecDeque;
+use zkfast_wire::keeper::Features;
+
+/// The state of a connection that has used an extension.
+#[derive(Debug, Default)]
+pub(in crate::clients) struct KeeperClient {
+    /// All flags that it was shown. Empty until it reads them.
+    pub(super) offered: Features,
+    /// Whether it has read `/keeper/max_request_size`, and may therefore send frames of that size.
+    pub(super) has_read_size_limit: bool,
+    /// Its unanswered writes, oldest first. Their replies are built from them.
+    pub(super) writes: VecDeque<Bytes>,
+}

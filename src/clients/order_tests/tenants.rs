@@ -1,0 +1,160 @@
+//! Tests that one client's load, leak or long read does not harm the others.
+
+use super::*;
+use crate::clients::fair_share::{OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
+use std::num::NonZeroU32;
+use zkfast_config::MemoryBudget;
+
+const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
+
+fn send_many(story: &mut Story, id: ConnectionId, request: &Request<'_>, count: usize) {
+    let mut bytes = Vec::new();
+    request.write(Xid(1), &mut bytes);
+    story.core.received(id, &bytes.repeat(count));
+    // A loaded machine may end the connection's time slice.
+    (0..10).for_each(|_| story.core.end_turn());
+}
+
+fn in_flight(story: &mut Story, id: ConnectionId) -> usize {
+    story.core.connections.get(id).unwrap().outstanding.len()
+}
+
+fn code_of(story: &mut Story, id: ConnectionId, request: &Request<'_>) -> ErrorCode {
+    story.ask(id, 1, request);
+    story.commit();
+    story.got(id).last().unwrap().reply().1
+}
+
+/// Danger: a client's write waits for thousands of another's; or a client that writes alone, or the usual load, is slowed.
+#[test]
+fn window_of_writes_applies_while_several_clients_write() {
+    let mut story = Story::with_lane(8192, |_| {});
+    let [bulk, second, bystander] = [(); 3].map(|()| story.client());
+    let usual = [(); 64].map(|()| story.client());
+    let write = set("/", b"x");
+    send_many(&mut story, bulk, &write, 2000);
+    assert_eq!(in_flight(&mut story, bulk), 2000);
+    story.ask(bystander, 1, &write);
+    story.commit();
+    for (latency_ms, window) in [(0, WINDOW_MIN), (2, WINDOW_MIN + 128), (500, WINDOW_MAX)] {
+        story.core.connections.get(bulk).unwrap().stats.last_latency_ns = latency_ms * 1_000_000;
+        send_many(&mut story, bulk, &write, 2000);
+        assert_eq!(in_flight(&mut story, bulk), window);
+    }
+    send_many(&mut story, second, &write, 2000);
+    usual.iter().for_each(|id| send_many(&mut story, *id, &write, 16));
+    story.ask(bystander, 2, &write);
+    assert_eq!([second, usual[63], bystander].map(|id| in_flight(&mut story, id)), [OWN_REQUESTS, 16, 1]);
+    let later_ns = story.core.context.clock.now_ns() + 2 * SHARED_NS;
+    let requests = in_flight(&mut story, bulk);
+    assert!(story.core.backpressure.share.admits(requests, 0, later_ns, 1), "the window ends");
+    while story.core.backpressure.requests() > 0 || story.core.has_held() {
+        story.commit();
+    }
+    assert_eq!([bulk, second].map(|id| story.got(id).len()), [8000, 2000]);
+}
+
+/// Danger: a limit on watches fails reads that set none, or loses the watches that a client has.
+#[test]
+fn session_limit_refuses_only_new_watches() {
+    let mut story = Story::with(|config| config.protection.client_limits.watches = NonZeroU32::new(2));
+    let [id, other] = [(); 2].map(|()| story.client());
+    for (request, expected) in [
+        (exists("/a", true), ErrorCode::NO_NODE),
+        (get("/", true), ErrorCode::OK),
+        (children("/", true), ErrorCode::OK),
+        (exists("/b", true), REFUSED),
+        (get("/zookeeper", true), REFUSED),
+        (children("/zookeeper", true), REFUSED),
+        (Request::AddWatch("/b".into(), 1), REFUSED),
+        (get("/b", true), ErrorCode::NO_NODE),
+        (get("/zookeeper", false), ErrorCode::OK),
+    ] {
+        assert_eq!(code_of(&mut story, id, &request), expected, "{request:?}");
+    }
+    assert_eq!(code_of(&mut story, other, &get("/zookeeper", true)), ErrorCode::OK);
+    assert_eq!(code_of(&mut story, other, &create("/a")), ErrorCode::OK);
+    assert!(matches!(story.got(id)[0], Got::Event(EventKind::NodeCreated, ..)));
+    assert_eq!(code_of(&mut story, id, &get("/zookeeper", true)), ErrorCode::OK);
+}
+
+/// Sets watches until one is refused. Returns how many were set.
+fn leak(story: &mut Story, id: ConnectionId) -> usize {
+    let path = |number| format!("/{}/{number:010000}", id.slot);
+    (0..100_000).find(|number| code_of(story, id, &exists(&path(*number), true)) == REFUSED).unwrap()
+}
+
+/// Danger: leaks take all memory for watches, and other clients get none; or restored watches bypass the budget.
+#[test]
+fn largest_user_of_watches_is_refused_and_then_closed() {
+    let budget = MemoryBudget::of(64 << 20);
+    let mut story = Story::with(|config| config.buffers.budget = budget);
+    story.core.context.registry().pipeline().memory.tree_bytes.set(budget.tree_bytes());
+    let [first, second, bystander, returning] = [(); 4].map(|()| story.client());
+    let percent = leak(&mut story, first) * 10_000 * 100 / budget.watch_bytes();
+    assert!((75..=80).contains(&percent) && story.phase(first) == Phase::Serving, "{percent} %");
+    leak(&mut story, second);
+    story.core.sweep();
+    assert_eq!(code_of(&mut story, bystander, &get("/", true)), ErrorCode::OK);
+    assert_eq!([first, second].map(|id| story.phase(id)), [Phase::Dead, Phase::Serving]);
+    story.core.closed(first);
+
+    let persistent = (0..50_000).map(|number| format!("/{number}").into()).collect();
+    let restore = SetWatchesRequest { persistent, ..SetWatchesRequest::default() };
+    story.ask(returning, 1, &Request::SetWatches(restore));
+    assert_eq!(story.phase(returning), Phase::Dead);
+    story.core.sweep();
+    assert!(story.core.context.counters.watch_memory_bytes.get() < budget.watch_bytes() as u64 + 1000);
+    assert_eq!([second, bystander].map(|id| story.phase(id)), [Phase::Serving; 2]);
+}
+
+/// T25, S18. Danger: a count of many nodes stops the core, or is wrong because the tree changes between its pieces.
+#[test]
+fn large_subtree_is_counted_in_pieces_at_the_view_of_its_request() {
+    let mut story = Story::with_lane(8192, |_| {});
+    let [first, second, writer] = [(); 3].map(|()| story.client());
+    let change = |story: &mut Story, paths: &[String], request: fn(&str) -> Request<'_>| {
+        for some in paths.chunks(5000) {
+            let multi = Request::Multi(some.iter().map(|path| request(path)).collect());
+            assert_eq!(code_of(story, writer, &multi), ErrorCode::OK);
+        }
+    };
+    // Pieces end at inner nodes, at leaves and at last children.
+    let family = |number| ["", "/a", "/a/b", "/a/c", "/d"].map(|below| format!("/p/{number}{below}"));
+    let mut paths: Vec<String> = (0..limits::LIST_PIECE_CHILDREN + 1).flat_map(family).collect();
+    change(&mut story, &["/p".to_owned(), "/q".to_owned()], create);
+    change(&mut story, &paths, create);
+    let total = paths.len() as i32;
+    story.ask(first, 1, &Request::GetAllChildrenNumber("/p".into()));
+    story.ask(first, 2, &Request::Ping);
+    story.ask(second, 1, &Request::GetAllChildrenNumber("".into()));
+    assert!(story.got(first).is_empty() && story.unsent(second) == 0, "one count at a time");
+    paths.reverse();
+    change(&mut story, &paths[..5000], delete);
+    change(&mut story, &paths[paths.len() - 5000..], delete);
+    story.tree.settle();
+    assert!(story.got(first).is_empty(), "the writer was served between two pieces");
+    (0..30).for_each(|_| story.core.end_turn());
+    let number = |got: &Got| match got {
+        Got::Reply(1, ErrorCode::OK, _, body) => i32::from_be_bytes(body[..].try_into().unwrap()),
+        other => panic!("{other:?}"),
+    };
+    let got = story.got(first);
+    assert_eq!((number(&got[0]), got[1].reply().0), (total, Xid::PING.0));
+    assert_eq!(number(&story.got(second)[0]), total - 10_000 + 6);
+    assert_eq!((story.core.replies.list_view(), story.core.replies.blocks().used_bytes()), (None, 0));
+}
+
+/// Danger: one address takes all the connections that there is memory for.
+#[test]
+fn last_connections_are_kept_for_other_addresses() {
+    let story = Story::new();
+    let (shared, limits) = (&story.core.context.shared, story.core.context.config.connection_limits);
+    let connect = |host: [u8; 4]| {
+        let add = || shared.add_connection(host.into(), limits).is_ok();
+        (0..).take_while(|_| shared.has_memory_for(host.into(), 40) && add()).count()
+    };
+    assert_eq!([1, 2, 3].map(|last| connect([127, 0, 0, last])), [38, 2, 0]);
+    assert_eq!([80, 40, 2].map(|most| shared.host_ceiling(most)), [None, Some(33), Some(1)]);
+    assert_eq!([1, 2].map(|last| shared.must_give_way([127, 0, 0, last].into(), 33, 40)), [true, false]);
+}

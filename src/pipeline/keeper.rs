@@ -1,0 +1,60 @@
+//! Proposes ClickHouse Keeper's writes. They arrive with the code [`OpCode::KEEPER`], and are logged as ordinary multis.
+
+use super::{
+    admission::ENTRY_BYTES, context::TurnContext, log_writer::LogWriter, memory_guard, options::LogDisk,
+    state::Proposal, store::ReplicatedStore,
+};
+use zkfast_tree::Tree;
+use zkfast_wire::{
+    ErrorCode, OpCode, Request, TxnHeader,
+    keeper::{Extension, KeeperOperation, KeeperRequest},
+};
+use zkfast_zab::Event;
+
+impl ReplicatedStore {
+    /// As [`propose`](Self::propose), with the request taken from `body`.
+    #[cold]
+    pub(super) fn propose_keeper<F: LogDisk>(
+        &mut self,
+        context: &TurnContext,
+        log: &mut LogWriter<F>,
+        proposal: &Proposal<'_>,
+        body: &[u8],
+    ) {
+        let refusal = |code| Proposal { request: Err(code), ..*proposal };
+        let Ok(request) = KeeperRequest::decode(body) else {
+            return self.propose(context, &refusal(ErrorCode::MARSHALLING_ERROR));
+        };
+        let (operations, tree) = (request.operations(), self.state.tree());
+        if self.memory.refuses_if(|| tree.grows_on_success(&worst_case(tree, operations))) {
+            return self.propose(context, &refusal(memory_guard::REFUSAL));
+        }
+        // The caller has checked the space for a record as long as the request.
+        if operations.iter().any(|operation| matches!(operation.extension, Extension::RemoveRecursive { .. }))
+            && log.lacks_space(body.len() + tree.recursive_remove_bytes_max(), context.now_ms)
+        {
+            context.counters.refused_for_space.increment();
+            return self.propose(context, &refusal(ErrorCode::SYSTEM_ERROR));
+        }
+        let zxid =
+            self.replication.node().next_zxid().expect("no request is taken once the counter is used up");
+        let Proposal { session, cxid, .. } = *proposal;
+        let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms: context.wall_ms, kind: OpCode::Multi };
+        let (record, steps) = self.state.prepare_keeper(&header, operations, proposal);
+        // A recursive remove that fails is charged too, so that a burst of them cannot fill a turn.
+        self.admission.admit(record.len() + (operations.len() + steps) * ENTRY_BYTES);
+        self.replication.deliver(context, Event::Submit { zxid, record });
+    }
+}
+
+/// An ordinary multi that takes at least as much memory as these operations. A conditional delete may free nothing. A conditional
+/// create of an existing node takes nothing, unless the same request may delete that node.
+fn worst_case<'a>(tree: &Tree, operations: &[KeeperOperation<'a>]) -> Request<'a> {
+    let deletes = operations.iter().any(|operation| matches!(operation.request, Request::Delete(_)));
+    let counts = |operation: &&KeeperOperation<'a>| match operation.extension {
+        Extension::TryRemove | Extension::RemoveRecursive { .. } => false,
+        Extension::CreateIfNotExists => deletes || tree.would_grow(&operation.request),
+        _ => true,
+    };
+    Request::Multi(operations.iter().filter(counts).map(|operation| operation.request.clone()).collect())
+}

@@ -1,0 +1,279 @@
+//! A leader that falls silent is replaced within `leaderTimeout`, and a leader that is merely under strain is not.
+//!
+//! The servers have the timeouts of Apache's sample configuration, so syncLimit is 10 s. `ZKFAST_ENSEMBLE_ROUNDS=30` repeats each
+//! fault, and `ZKFAST_STRAIN_SECONDS=600` makes the strains last, with a million ephemerals.
+
+use crate::{rounds, summary};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Dice, Incoming, Kind, client,
+    cluster::{Cluster, Shape},
+    network::{Namespace, Network, address},
+    proxy::Way,
+};
+use zkfast_wire::{Acl, OpCode, Xid};
+
+const SYNC_LIMIT: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT_MS: i32 = 2000;
+const TIMEOUT_MS: i32 = 40_000;
+const EPHEMERAL: i32 = 1;
+
+fn shape() -> Shape {
+    let lines = ["tickTime=2000", "minSessionTimeout=2000", "maxSessionTimeout=40000"];
+    Shape { lines: lines.map(String::from).to_vec(), ..Shape::default() }
+}
+
+/// Runs a scene on an ensemble in namespaces. The calling thread moves to their bridge for good.
+fn in_network(scene: impl FnOnce(&Network, &Cluster)) {
+    match Network::new() {
+        Ok(network) => {
+            network.hub.enter();
+            let (hosts, launchers) =
+                ((0..3).map(address).collect(), network.hosts.iter().map(Namespace::launcher).collect());
+            scene(&network, &Cluster::start(&[Kind::Zkfast; 3], Shape { hosts, launchers, ..shape() }));
+        }
+        Err(why) => {
+            support::skip::because(format!("this machine does not let the test make networks: {why}"))
+        }
+    }
+}
+
+fn others(index: usize) -> [usize; 2] {
+    [(index + 1) % 3, (index + 2) % 3]
+}
+
+/// Writes a hundred times a second until `is_over`, and panics if it is disconnected. Returns the longest time that a write took.
+fn write_until(mut client: Client, is_over: impl Fn() -> bool) -> Duration {
+    let mut longest = Duration::ZERO;
+    while !is_over() {
+        let begun = Instant::now();
+        client.set("/", b"", -1).expect("a write");
+        longest = longest.max(begun.elapsed());
+        // Sleeps to leave the CPUs to the other scenes.
+        thread::sleep(Duration::from_millis(10));
+    }
+    client.close();
+    longest
+}
+
+// Failover
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Fault {
+    LinkDown,
+    Frozen,
+    SendsNothing,
+    ReceivesNothing,
+}
+
+impl Fault {
+    fn set(self, network: &Network, cluster: &Cluster, leader: usize, is_on: bool) {
+        let percent = if is_on { 100 } else { 0 };
+        match self {
+            Self::LinkDown => network.link(leader, !is_on),
+            Self::Frozen => cluster.server(leader).freeze(is_on),
+            Self::SendsNothing => {
+                others(leader).into_iter().for_each(|to| network.lose(&[leader], to, percent))
+            }
+            Self::ReceivesNothing => network.lose(&others(leader), leader, percent),
+        }
+    }
+}
+
+/// Pings until it is disconnected. Returns when the last ping that was answered had been sent.
+fn hold(mut holder: Client) -> Instant {
+    let begun = Instant::now();
+    let mut answered = begun;
+    while begun.elapsed() < DEADLINE {
+        let sent = Instant::now();
+        holder.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
+        if holder.flush().is_err() || !matches!(holder.try_next(), Ok(Some(Incoming::Reply { .. }))) {
+            break;
+        }
+        answered = sent;
+        // Sleeps between two pings, as a client library does.
+        thread::sleep(Duration::from_millis(20));
+    }
+    answered
+}
+
+/// The data in the reply to `xid`, unless the connection is closed first.
+fn read_reply(reader: &mut Client, wanted: i32) -> Option<Vec<u8>> {
+    loop {
+        if let Incoming::Reply { xid, body, .. } = reader.try_next().ok()??
+            && xid == wanted
+        {
+            return client::data_and_stat(&body).0;
+        }
+    }
+}
+
+/// One fault, until the lock of one of the leader's clients is released. Returns the longest pause of the other servers' clients.
+fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
+    let old = cluster.leader();
+    // These two clients run on the leader's host, and so reach it during the fault.
+    network.hosts[old].enter();
+    let [mut holder, mut reader] =
+        [LOCK_TIMEOUT_MS, TIMEOUT_MS].map(|timeout_ms| cluster.server(old).client(timeout_ms));
+    network.hub.enter();
+    let mut rival = cluster.server(others(old)[0]).client(TIMEOUT_MS);
+    rival.create("/value", b"old", EPHEMERAL).expect("a znode");
+    holder.create("/lock", b"", EPHEMERAL).expect("the lock");
+    rival.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+    rival.exists("/lock", true).expect("the lock is taken");
+    let (is_over, begun) = (AtomicBool::new(false), Instant::now());
+    thread::scope(|scope| {
+        let holder = scope.spawn(|| hold(holder));
+        let writers = others(old).map(|index| {
+            let client = cluster.server(index).client(TIMEOUT_MS);
+            scope.spawn(|| {
+                write_until(client, || is_over.load(Ordering::Relaxed) || begun.elapsed() > DEADLINE)
+            })
+        });
+        // Sleeps so that the fault is not in step with the heartbeats.
+        thread::sleep(Duration::from_millis(200 + Dice::new(Dice::seed()).below(100) as u64));
+        fault.set(network, cluster, old, true);
+        rival.set("/value", b"new", -1).expect("a write");
+        reader.submit(OpCode::Sync, &client::path_alone("/"));
+        let read = reader.submit(OpCode::GetData, &client::path_watch("/value", false));
+        // The old leader may have closed the connection.
+        let _ = reader.flush();
+        rival.event();
+        let released = Instant::now();
+        is_over.store(true, Ordering::Relaxed);
+        fault.set(network, cluster, old, false);
+
+        let answered = holder.join().expect("no panic");
+        assert!(answered < released, "{fault:?}: two lock holders for {:?}", answered - released);
+        match read_reply(&mut reader, read) {
+            Some(value) => assert_eq!(value, b"new", "{fault:?}: a stale sync"),
+            None => assert_ne!(fault, Fault::Frozen, "a leader that was only stalled keeps its clients"),
+        }
+        rival.close();
+        cluster.await_all();
+        assert_ne!(cluster.leader(), old);
+        writers.map(|writer| writer.join().expect("it is never disconnected")).into_iter().max().expect("two")
+    })
+}
+
+/// Danger: writes pause for syncLimit; or the quick election disconnects clients, lets the old leader answer a sync, or expires
+/// the session of a client that the old leader still answers.
+#[test]
+fn a_silent_leader_is_replaced_long_before_sync_limit() {
+    let repeat = |fault| {
+        in_network(|network, cluster| {
+            let pauses: Vec<_> = (0..rounds(1)).map(|_| fail_over(network, cluster, fault)).collect();
+            println!("{fault:?}: {}", summary(&pauses));
+            assert!(pauses.iter().all(|pause| *pause < SYNC_LIMIT / 2), "{fault:?}: {pauses:?}");
+        });
+    };
+    thread::scope(|scope| {
+        for fault in [Fault::LinkDown, Fault::Frozen, Fault::SendsNothing, Fault::ReceivesNothing] {
+            scope.spawn(move || repeat(fault));
+        }
+    });
+}
+
+/// Danger: the key has no effect on one server, and the others depose a leader that the operator wants to keep.
+#[test]
+fn leader_timeout_0_on_one_server_leaves_sync_limit_in_force() {
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 4], Shape { observers: 1, ..shape() });
+    (0..3).for_each(|index| cluster.launch(index));
+    cluster.set_lines([shape().lines, vec!["leaderTimeout=0".to_owned()]].concat());
+    cluster.launch(3);
+    cluster.await_all();
+    assert_leader_stays(&cluster, None, |leader| {
+        // Sleeps for the next heartbeat, and then because the length of the fault is the point.
+        thread::sleep(Duration::from_millis(500));
+        cluster.server(leader).freeze(true);
+        thread::sleep(Duration::from_secs(2));
+        cluster.server(leader).freeze(false);
+    });
+}
+
+// No needless election
+
+fn strain_seconds() -> Option<u64> {
+    std::env::var("ZKFAST_STRAIN_SECONDS")
+        .ok()
+        .map(|text| text.parse().expect("ZKFAST_STRAIN_SECONDS is a number"))
+}
+
+/// No server but `excused` may look for a leader during the scene, which is given the leader.
+fn assert_leader_stays(cluster: &Cluster, excused: Option<usize>, scene: impl FnOnce(usize)) {
+    let servers = (0..cluster.size()).filter(|index| Some(*index) != excused);
+    let count = |index| cluster.server(index).monitor("zk_looking_count").expect("it serves");
+    let before: Vec<_> = servers.clone().map(count).collect();
+    scene(cluster.leader());
+    assert_eq!(servers.map(count).collect::<Vec<_>>(), before, "elections of each server");
+}
+
+/// The same while a client of another follower writes, and `strain` runs until the time that it is given.
+fn bear(name: &str, cluster: &Cluster, excused: Option<usize>, strain: impl FnOnce(usize, Instant)) {
+    assert_leader_stays(cluster, excused, |leader| {
+        let index = others(leader).into_iter().find(|index| Some(*index) != excused).expect("two followers");
+        let client = cluster.server(index).client(TIMEOUT_MS);
+        let end = Instant::now() + Duration::from_secs(strain_seconds().unwrap_or(3));
+        thread::scope(|scope| {
+            let writer = scope.spawn(|| write_until(client, || Instant::now() > end));
+            strain(leader, end);
+            println!("{name}: the longest write took {:?}", writer.join().expect("it is never disconnected"));
+        });
+    });
+}
+
+fn saturate_cpus(end: Instant) {
+    thread::scope(|scope| {
+        for _ in 0..2 * thread::available_parallelism().map_or(2, usize::from) {
+            scope.spawn(|| while Instant::now() < end {});
+        }
+    });
+}
+
+fn end_large_session(mut owner: Client) {
+    let count = if strain_seconds().is_some() { 1_000_000 } else { 20_000 };
+    let create =
+        |number| (OpCode::Create, client::create(&format!("/e-{number:08}"), None, &[Acl::OPEN], EPHEMERAL));
+    for first in (0..count).step_by(1000) {
+        let parts = Vec::from_iter((first..first + 1000).map(create));
+        owner.call(OpCode::Multi, &client::multi(&parts)).expect("a thousand ephemerals");
+    }
+    owner.close();
+}
+
+#[test]
+fn strain_causes_no_election() {
+    let start = |shape| Cluster::start(&[Kind::Zkfast; 3], shape);
+    thread::scope(|scope| {
+        scope.spawn(|| bear("saturated CPUs", &start(shape()), None, |_, end| saturate_cpus(end)));
+        scope.spawn(|| {
+            let cluster = start(Shape { proxied: true, ..shape() });
+            bear("200 ms round trips", &cluster, None, |_, _| {
+                for (from, to) in (0..3).flat_map(|from| others(from).map(|to| (from, to))) {
+                    cluster.set_way(from, to, Way::Delay(Duration::from_millis(100)));
+                }
+            });
+        });
+        scope.spawn(|| {
+            in_network(|network, cluster| {
+                let lossy = cluster.follower();
+                bear("a follower loses half its packets", cluster, Some(lossy), |_, _| {
+                    network.lose(&others(lossy), lossy, 50);
+                    others(lossy).into_iter().for_each(|to| network.lose(&[lossy], to, 50));
+                });
+            });
+        });
+        scope.spawn(|| {
+            let cluster = start(shape());
+            bear("large sessions end", &cluster, None, |leader, end| {
+                while Instant::now() < end {
+                    end_large_session(cluster.server(leader).client(TIMEOUT_MS));
+                }
+            });
+        });
+    });
+}

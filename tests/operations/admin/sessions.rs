@@ -1,0 +1,353 @@
+//! The operator's means against a noisy client: `zkfast sessions`, the console's button, `shed_connections`, and the count of
+//! quota errors.
+
+use super::{LINES, ask, await_that, browser::Browser, get, start};
+use serde_json::{Value, json};
+use std::{
+    net::SocketAddr,
+    path::Path,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Instant,
+};
+use support::{
+    Client, DEADLINE, Kind, Refusal, Server, client,
+    cluster::{Cluster, Shape},
+};
+use zkfast_wire::{Acl, Id, OpCode, Perms};
+
+const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+const AS_SUPER: &str = "digest super:test";
+const EPHEMERAL: i32 = 1;
+const NO_NODE: i32 = -101;
+const TIMEOUT_MS: i32 = 120_000;
+
+/// The exit code, standard output and standard error of `zkfast sessions`.
+fn sessions(server: SocketAddr, login: &str, words: &str) -> (i32, String, String) {
+    let mut command = Command::new(support::program());
+    command.arg("sessions").args(words.split(' ')).args(["--server", &server.to_string()]);
+    let output = command.env("ZKFAST_DIGEST", login).output().expect("zkfast runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    (output.status.code().expect("an exit code"), text(output.stdout), text(output.stderr))
+}
+
+fn listed(server: SocketAddr, options: &str, expected_code: i32) -> Value {
+    let (code, out, errors) = sessions(server, "", &format!("list --json {options}"));
+    assert_eq!(code, expected_code, "{out}{errors}");
+    serde_json::from_str(&out).expect("JSON")
+}
+
+fn request(address: SocketAddr, line: &str, proof: &str, body: &str) -> (u16, Value) {
+    let (method, command) = line.split_once(' ').expect("a method");
+    let proof = if proof.is_empty() { String::new() } else { format!("Authorization: {proof}\r\n") };
+    let head = format!("Host: test\r\nConnection: close\r\n{proof}Content-Length: {}", body.len());
+    let (status, _, reply) =
+        ask(address, &format!("{method} /commands/{command} HTTP/1.1\r\n{head}\r\n\r\n{body}"));
+    (status, serde_json::from_str(&reply).unwrap_or_else(|_| panic!("no JSON: {reply}")))
+}
+
+fn ensemble(kinds: &[Kind], more: &[&str]) -> Cluster {
+    let lines = LINES
+        .iter()
+        .chain(more)
+        .chain(&["maxSessionTimeout=120000"])
+        .map(|line| (*line).to_owned())
+        .collect();
+    Cluster::start(
+        kinds,
+        Shape { lines, lists_client_ports: true, sync_limit_ticks: Some(100), ..Shape::default() },
+    )
+}
+
+fn lock_holder(server: &Server, path: &str) -> Client {
+    let mut client = server.client(TIMEOUT_MS);
+    client.create(path, b"", EPHEMERAL).expect("a lock");
+    client
+}
+
+/// Closes a session through `asked`, and checks that its lock, its connection and the session itself are gone.
+fn close_and_check(cluster: &Cluster, asked: usize, owner: usize) {
+    let mut victim = lock_holder(cluster.server(owner), "/lock");
+    let mut waiter = cluster.server(owner).client(TIMEOUT_MS);
+    waiter.exists("/lock", true).expect("the lock");
+    let (code, out, errors) = sessions(cluster.address(asked), "", &format!("close {}", victim.session));
+    assert_eq!((code, out), (0, format!("Closed session {}.\n", victim.session)), "{errors}");
+    assert_eq!(waiter.event().1, "/lock");
+    assert_eq!(waiter.exists("/lock", false).err(), Some(NO_NODE));
+    assert!(victim.next().is_none(), "its connection is closed");
+    assert!(matches!(victim.again(cluster.address(owner)), Err(Refusal::Expired)));
+    waiter.close();
+}
+
+fn await_audit_line(home: &Path, fields: &str) {
+    await_that(fields, || {
+        std::fs::read_to_string(home.join("audit.log")).is_ok_and(|log| log.contains(fields))
+    });
+}
+
+fn audit_lines(home: &Path) -> String {
+    format!("audit.enable=true\nauditlog.file={}", home.join("audit.log").display())
+}
+
+/// Danger: the list has only the asked member's clients, puts the wrong one first, or shows a password's hash.
+#[test]
+fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
+    let cluster = ensemble(&[Kind::Zkfast; 3], &[]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let other = 3 - leader - follower;
+    let mut watcher = cluster.server(other).client(TIMEOUT_MS);
+    assert_eq!(watcher.auth("digest", b"ann\x1b[2J:secret"), 0);
+    (0..5).for_each(|index| _ = watcher.exists(&format!("/none{index}"), true));
+    let mut gone = lock_holder(cluster.server(follower), "/a");
+    gone.create("/b", b"", EPHEMERAL).expect("another lock");
+    let gone_id = gone.session.to_string();
+    drop(gone);
+    let mut busy = lock_holder(cluster.server(leader), "/c");
+    let (busy_id, is_over) = (busy.session.to_string(), AtomicBool::new(false));
+    let by_rate = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            (0..1_000_000).take_while(|_| !is_over.load(Relaxed)).for_each(|_| _ = busy.exists("/", false))
+        });
+        let by_rate = sessions(cluster.address(follower), "", "list");
+        is_over.store(true, Relaxed);
+        by_rate
+    });
+    let rows: Vec<Vec<&str>> = by_rate.1.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!((by_rate.0, rows.len(), rows[1][0]), (0, 4, &*busy_id), "{by_rate:?}");
+    assert!(rows[1][3].parse::<u64>().expect("a rate") > 0 && !by_rate.1.contains('\x1b'), "{by_rate:?}");
+    assert_eq!(rows[3], [&*gone_id, "-", "-", "-", "-", "2", "-"]);
+
+    let by_watches = listed(cluster.address(follower), "--sort watches --limit 1", 0);
+    let row = json!({
+        "session": watcher.session.to_string(),
+        "server": other + 1,
+        "address": watcher.stream().local_addr().expect("an address").to_string(),
+        "identities": ["digest:ann\x1b[2J"],
+        "requests_per_second": 0,
+        "watches": 5,
+        "ephemerals": 0,
+        "timeout_ms": TIMEOUT_MS,
+    });
+    assert_eq!(by_watches, json!({ "sessions": [row], "is_cut": true, "missing_servers": [] }));
+
+    let (code, out, _) = sessions(cluster.address(other), "", &format!("close --json {gone_id} {gone_id}"));
+    let closed: Value = serde_json::from_str(&out).expect("JSON");
+    assert_eq!((code, &closed["closed"]), (1, &json!([gone_id])), "{out}");
+    assert!(
+        closed["failed"][0]["errors"][0].as_str().is_some_and(|text| text.contains("there is no session"))
+    );
+    assert_eq!(watcher.exists("/a", false).err(), Some(NO_NODE));
+    for (asked, owner) in [(follower, other), (follower, leader), (follower, follower), (leader, follower)] {
+        close_and_check(&cluster, asked, owner);
+    }
+}
+
+/// Danger: closing relies on a packet that only zkfast's leader knows, or an Apache member makes the list fail.
+#[test]
+fn sessions_are_listed_and_closed_under_an_apache_leader() {
+    let mut cluster = ensemble(&[Kind::Zkfast, Kind::Zkfast, Kind::Apache], &[]);
+    for _ in 0..20 {
+        let leader = cluster.leader();
+        if leader == 2 {
+            break;
+        }
+        cluster.stop(leader);
+        cluster.leader();
+        cluster.launch(leader);
+        cluster.await_all();
+    }
+    assert_eq!(cluster.leader(), 2);
+    let holder = lock_holder(cluster.server(2), "/held");
+    let list = listed(cluster.address(0), "--sort ephemerals", 3);
+    let first = &list["sessions"][0];
+    assert_eq!((&first["session"], &first["ephemerals"]), (&json!(holder.session.to_string()), &json!(1)));
+    assert_eq!(list["missing_servers"], json!([3]));
+    for (asked, owner) in [(0, 2), (0, 1), (2, 0)] {
+        close_and_check(&cluster, asked, owner);
+    }
+}
+
+/// Danger: a client that reconnects at once takes its session back before each close.
+#[test]
+fn session_of_a_client_that_reconnects_at_once_is_closed() {
+    let cluster = ensemble(&[Kind::Zkfast; 3], &[]);
+    for member in [cluster.leader(), cluster.follower()] {
+        let mut victim = lock_holder(cluster.server(member), "/lock");
+        let (ticket, address, is_over) = (victim.ticket(), cluster.address(member), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let noisy = scope.spawn(|| {
+                let deadline = Instant::now() + DEADLINE;
+                while Instant::now() < deadline && !is_over.load(Relaxed) {
+                    if victim.try_create("/lock").is_none() {
+                        match Client::handshake(address, &ticket) {
+                            Ok(again) => victim = again,
+                            Err(Refusal::Expired) => return,
+                            Err(Refusal::Closed) => {}
+                        }
+                    }
+                }
+            });
+            let (code, _, errors) = sessions(address, "", &format!("close {}", ticket.session));
+            is_over.store(true, Relaxed);
+            assert_eq!(code, 0, "{errors}");
+            noisy.join().expect("the client");
+        });
+        assert!(matches!(Client::handshake(address, &ticket), Err(Refusal::Expired)));
+    }
+}
+
+/// Danger: a session that only one member has is reported as unknown.
+#[test]
+fn local_session_is_closed_through_another_member() {
+    let cluster = ensemble(&[Kind::Zkfast; 3], &["localSessionsEnabled=true"]);
+    let mut local = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    let (code, _, errors) =
+        sessions(cluster.address(cluster.leader()), "", &format!("close {}", local.session));
+    assert_eq!(code, 0, "{errors}");
+    assert!(local.next().is_none());
+    assert!(matches!(local.again(cluster.address(cluster.follower())), Err(Refusal::Expired)));
+}
+
+/// Danger: a stranger acts, an act leaves no trace, or the server's own guards keep the operator out.
+#[test]
+fn acting_needs_all_permissions_on_the_root_and_is_audited() {
+    let home = support::directory();
+    let guards =
+        "maxCnxns=1\nenforce.auth.enabled=true\nenforce.auth.schemes=digest\nmaxSessionTimeout=120000";
+    let (server, address) = start(home.path(), &[SUPER_DIGEST, guards, &audit_lines(home.path())]);
+    let mut victim = None;
+    await_that("the only connection is free", || {
+        victim =
+            Client::handshake_if_up(server.address, &client::Handshake::new(TIMEOUT_MS)).and_then(Result::ok);
+        victim.is_some()
+    });
+    let mut victim = victim.expect("awaited");
+    assert_eq!(victim.auth("digest", b"ann:secret"), 0);
+    let almost = Acl { perms: Perms(Perms::ALL.0 & !Perms::ADMIN.0), id: Id::new("world", "anyone") };
+    victim.call(OpCode::SetAcl, &client::set_acl("/", &[almost], -1)).expect("an ACL");
+    let (id, all) = (victim.session, r#"{"percentage":100}"#);
+    for line in ["GET sessions", &format!("POST close_session?session={id}"), "POST shed_connections"] {
+        assert_eq!(request(address, line, "", all).0, 401, "{line}");
+        assert_eq!(request(address, line, "digest eve:guess", all).0, 403, "{line}");
+    }
+    for words in ["list", &format!("close {id}")] {
+        let (code, out, errors) = sessions(address, "eve:guess", words);
+        assert!(code == 1 && out.is_empty() && errors.contains("all permissions on /"), "{errors}");
+    }
+    for (line, status) in [
+        (&*format!("GET close_session?session={id}"), 405),
+        ("POST close_session", 400),
+        ("POST close_session?session=0", 400),
+        ("POST close_session?session=0x7", 404),
+        ("GET sessions?sort=size", 400),
+        ("GET sessions?limit=10001", 400),
+    ] {
+        assert_eq!(request(address, line, AS_SUPER, "").0, status, "{line}");
+    }
+    assert_eq!(sessions(address, "super:test", "close nonsense").0, 2);
+    victim.ping();
+    assert_eq!(sessions(address, "super:test", &format!("close {id}")).0, 0);
+    assert!(victim.next().is_none());
+    for (user, result) in [("eve", "failure"), ("super", "success")] {
+        let fields =
+            format!("session={id}\tuser={user}\tip=127.0.0.1\toperation=close_session\tresult={result}\n");
+        await_audit_line(home.path(), &fields);
+    }
+    await_audit_line(home.path(), "user=eve\tip=127.0.0.1\toperation=shed_connections\tresult=failure\n");
+}
+
+/// Danger: the operator has followed the warning about an open AdminServer, and strangers can still end sessions.
+#[test]
+fn acting_without_snapshots_needs_a_verified_caller() {
+    let home = support::directory();
+    let (_server, address) = start(home.path(), &[SUPER_DIGEST, "admin.snapshot.enabled=false"]);
+    for (line, allowed) in [("POST close_session?session=0x7", 404), ("POST shed", 200)] {
+        let statuses = ["ip", AS_SUPER].map(|proof| request(address, line, proof, r#"{"percentage":0}"#).0);
+        assert_eq!(statuses, [403, allowed], "{line}");
+    }
+}
+
+/// Danger: the sessions after the first piece of the scan are missing.
+#[test]
+fn listing_covers_more_sessions_than_one_piece() {
+    const COUNT: usize = 1100;
+    let home = support::directory();
+    let lines = ["maxClientCnxns=0", "maxSessionTimeout=120000", "forceSync=no"];
+    let (server, address) = start(home.path(), &lines);
+    (1..COUNT).for_each(|_| drop(server.client(TIMEOUT_MS)));
+    let last = lock_holder(&server, "/last").session;
+    let (_, list) = request(address, "GET sessions?sort=ephemerals&limit=10000", "ip", "");
+    assert_eq!((list["sessions"].as_array().map(Vec::len), &list["is_cut"]), (Some(COUNT), &json!(false)));
+    assert_eq!(list["sessions"][0]["session"], last.to_string());
+}
+
+/// Danger: shedding ends sessions, reports another number than it closed, or differs from Apache's fields.
+#[test]
+fn shedding_closes_a_share_of_the_connections_and_keeps_their_sessions() {
+    let home = support::directory();
+    let lines = ["maxClientCnxns=0", "maxSessionTimeout=120000", &audit_lines(home.path())];
+    let (server, address) = start(home.path(), &lines);
+    let holder = lock_holder(&server, "/lock");
+    let ticket = holder.ticket();
+    let mut clients: Vec<Client> = (1..60).map(|_| server.client(TIMEOUT_MS)).chain([holder]).collect();
+    for (percentage, expected) in [(0, 60..=60), (50, 5..=55), (100, 0..=0)] {
+        let (status, reply) =
+            request(address, "POST shed_connections", "ip", &json!({ "percentage": percentage }).to_string());
+        let before = clients.len();
+        clients.retain_mut(|client| client.try_create("/lock").is_some());
+        let fields = json!({
+            "command": "shed_connections",
+            "error": null,
+            "connections_shed": before - clients.len(),
+            "percentage_requested": percentage,
+        });
+        assert_eq!((status, reply), (200, fields));
+        assert!(expected.contains(&clients.len()), "{} are left after {percentage} %", clients.len());
+    }
+    Client::handshake(server.address, &ticket)
+        .expect("the session")
+        .exists("/lock", false)
+        .expect("its lock");
+    let (status, reply) = request(address, "POST shed", "ip", r#"{"percentage":101}"#);
+    assert_eq!((status, &reply["error"]), (400, &json!("Percentage must be between 0 and 100")));
+    await_audit_line(home.path(), "operation=shed_connections\tresult=success\n");
+}
+
+/// Danger: a dashboard for Apache's metric stays empty.
+#[test]
+fn quota_errors_are_counted_by_namespace_under_apache_s_names() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &["enforceQuota=true"]);
+    let mut client = server.client(10_000);
+    for path in ["/app", "/app/queue"] {
+        client.create(path, b"", 0).expect("a node");
+    }
+    let words = ["cli", "--server", &server.address.to_string(), "setquota", "-N", "1", "/app/queue"];
+    assert!(Command::new(support::program()).args(words).status().expect("zkfast runs").success());
+    let mut client = server.client(10_000);
+    (0..3).for_each(|_| assert_eq!(client.create("/app/queue/item", b"", 0).err(), Some(-125)));
+    await_that("mntr and Prometheus have the errors", || {
+        server.monitor("zk_app_quota_exceeded_error_per_namespace").as_deref() == Some("3")
+            && get(address, "/metrics").2.contains("\nquota_exceeded_error_per_namespace{key=\"app\"} 3\n")
+    });
+}
+
+/// Danger: the button closes without asking, or a client's name is taken for HTML.
+#[test]
+fn console_closes_a_session_after_a_confirmation() {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &["admin.console.writable=true", "maxSessionTimeout=120000"]);
+    let mut victim = lock_holder(&server, "/lock");
+    assert_eq!(victim.auth("digest", b"<b>ann</b>:secret"), 0);
+    let mut browser = Browser::open(&format!("http://{address}/#/clients"));
+    browser.see("digest:<b>ann</b>");
+    browser.look("sessions");
+    browser.click(&format!("close-{}", victim.session));
+    browser.see("Its ephemeral znodes (1)");
+    browser.look("close-session");
+    victim.ping();
+    browser.click("closer-do");
+    assert!(victim.next().is_none());
+    await_that("the row is gone", || browser.run("document.getElementById('sessions').rows.length") == 0);
+    assert_eq!(server.client(10_000).exists("/lock", false).err(), Some(NO_NODE));
+}

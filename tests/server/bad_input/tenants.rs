@@ -1,0 +1,369 @@
+//! Limits stop the client that causes the trouble, and no other. `ZKFAST_SCENES=full` gives the loads their full size.
+
+use super::{beside_a_good_client, progress};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, DEADLINE, Kind, Server, Settings, client,
+    cluster::{Cluster, Shape},
+};
+use tempfile::TempDir;
+use zkfast_wire::{Acl, Id, OpCode, Xid};
+
+const QUOTA_EXCEEDED: i32 = -125;
+const NO_NODE: i32 = -101;
+const TIMEOUT_MS: i32 = 120_000;
+const DISCONNECTS: &str = "zk_ip:127.0.0.1_client_memory_disconnects";
+
+fn size(small: usize, full: usize) -> usize {
+    if std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full") { full } else { small }
+}
+
+fn lines(line: &str) -> Vec<String> {
+    vec![line.to_owned(), "minSessionTimeout=1000".to_owned(), format!("maxSessionTimeout={TIMEOUT_MS}")]
+}
+
+/// Apache has none of these limits, so the server is always zkfast.
+fn start(cores: u32, line: &str) -> (Server, TempDir) {
+    let home = support::directory();
+    let settings = Settings { cores, lines: lines(line), has_default_files: true, ..Settings::default() };
+    (Server::start(Kind::Zkfast, home.path(), &settings), home)
+}
+
+fn metric(server: &Server, name: &str) -> u64 {
+    server.monitor(name).map_or(0, |value| value.parse().expect("a number"))
+}
+
+/// Sends the requests at once, and returns their error codes.
+fn codes(client: &mut Client, op: OpCode, bodies: impl Iterator<Item = Vec<u8>>) -> Vec<i32> {
+    let xids: Vec<i32> = bodies.map(|body| client.submit(op, &body)).collect();
+    client.flush().expect("an open connection");
+    xids.into_iter().map(|xid| client.reply(xid).err().unwrap_or(0)).collect()
+}
+
+/// Asks for `count` watches on paths of `path_bytes`. Returns how many were set.
+fn leak(client: &mut Client, count: usize, path_bytes: usize) -> usize {
+    let watch = |number: usize| client::path_watch(&format!("/{number:0path_bytes$}"), true);
+    let all = (0..count)
+        .step_by(500)
+        .flat_map(|first| codes(client, OpCode::Exists, (first..first + 500).map(watch)));
+    all.inspect(|code| assert!([NO_NODE, QUOTA_EXCEEDED].contains(code)))
+        .filter(|code| *code == NO_NODE)
+        .count()
+}
+
+fn check_watch_fires(watcher: &mut Client, writer: &mut Client) {
+    assert_eq!(watcher.exists("/watched", true).err(), Some(NO_NODE));
+    writer.create("/watched", b"", 0).expect("writes go on");
+    assert_eq!(watcher.event().1, "/watched");
+}
+
+/// Danger: leaked watches take the server beyond its memory limit, or `wchs` does by copying them.
+#[test]
+fn watch_leak_is_refused_within_the_memory_limit() {
+    let (server, _home) = start(3, "memoryLimit=128m");
+    let (mut leaker, mut other) = (server.client(TIMEOUT_MS), server.client(TIMEOUT_MS));
+    let (count, path_bytes) = (size(20_000, 2_500_000), size(8000, 24));
+    let mut watches = 0;
+    beside_a_good_client(&server, |_| watches = leak(&mut leaker, count, path_bytes));
+    assert!((count / 20..count / 2).contains(&watches), "{watches} watches");
+    // The same paths, on the other core.
+    assert_eq!(leak(&mut other, 500, path_bytes), 500);
+    let before_kib = server.resident_kib();
+    let summary = format!("2 connections watching {watches} paths\nTotal watches:{}\n", watches + 500);
+    assert_eq!(server.four_letter("wchs"), Some(summary));
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("its status");
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+    let peak_kib: u64 = peak.expect("the peak").parse().expect("a number");
+    assert!(peak_kib < (before_kib + (12 << 10)).min(128 << 10), "{before_kib} KiB, at most {peak_kib} KiB");
+    check_watch_fires(&mut other, &mut leaker);
+    server.await_log(&["Refusing new watches", &leaker.session.to_string(), "memoryLimit"]);
+    assert_eq!(metric(&server, "zk_ip:127.0.0.1_client_watches_refused"), (count - watches) as u64);
+}
+
+/// Danger: a leak on one member makes the leader refuse everybody's writes.
+#[test]
+fn watch_leak_on_an_observer_stops_no_write() {
+    let shape = Shape { observers: 1, lines: lines("memoryLimit=64m"), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let observer = cluster.server(2);
+    assert_eq!(observer.mode().as_deref(), Some("observer"));
+    let mut leaker = observer.client(TIMEOUT_MS);
+    assert!(leak(&mut leaker, 10_000, 8000) < 2000);
+    check_watch_fires(
+        &mut observer.client(TIMEOUT_MS),
+        &mut cluster.server(cluster.leader()).client(TIMEOUT_MS),
+    );
+    leaker.create("/own", b"", 0).expect("its writes go on too");
+}
+
+/// Bytes in the send queues of the server's client sockets, closed ones included, as the kernel reports them.
+fn unsent_bytes(server: &Server) -> usize {
+    let port = format!(":{:04X}", server.address.port());
+    let table = fs::read_to_string("/proc/net/tcp").expect("the kernel's sockets");
+    let queue = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (unsent, _) = fields[4].split_once(':').filter(|_| fields[1].ends_with(&port))?;
+        usize::from_str_radix(unsent, 16).ok()
+    };
+    table.lines().skip(1).filter_map(queue).sum()
+}
+
+/// Danger: clients that do not read fill the kernel's socket buffers, which a cgroup counts; or clients that read are closed.
+#[test]
+fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
+    let (server, _home) = start(3, "memoryLimit=128m");
+    let mut reader = server.client(TIMEOUT_MS);
+    // Too short to wait for the memory of replies.
+    reader.create("/value", &[7; 15_000], 0).expect("a node");
+    let get = client::path_watch("/value", false);
+    let mut deaf: Vec<Client> = (0..size(300, 2000)).map(|_| server.client(TIMEOUT_MS)).collect();
+    beside_a_good_client(&server, |answers| {
+        for client in &mut deaf {
+            (0..40).for_each(|_| _ = client.submit(OpCode::GetData, &get));
+            client.flush().expect("small requests fit into the sockets");
+        }
+        let (begun, mut peak) = (Instant::now(), 0);
+        while !server.log_text().contains("the memory for connections is used up") {
+            assert!(begun.elapsed() < DEADLINE, "no connection was closed; {peak} bytes");
+            assert_eq!(codes(&mut reader, OpCode::GetData, std::iter::repeat_n(get.clone(), 100)), [0; 100]);
+            peak = peak.max(unsent_bytes(&server));
+        }
+        assert!((16 << 20..48 << 20).contains(&peak), "{peak} bytes");
+        progress(answers, "clients that do not read");
+    });
+    server.await_log(&["Closing 127.0.0.1:", "session", "the memory for connections is used up"]);
+    assert!(metric(&server, DISCONNECTS) > 0);
+    reader.close();
+}
+
+/// Danger: a count of all znodes stops its core, which is evicted with all its clients.
+#[test]
+fn count_of_all_znodes_does_not_stop_other_clients() {
+    let (server, _home) = start(2, "memoryLimit=0");
+    let (mut client, count) = (server.client(TIMEOUT_MS), size(40_000, 10_000_000));
+    let create = |path: String| (OpCode::Create, client::create(&path, None, &[Acl::OPEN], 0));
+    for parent in 0..count / 1000 {
+        let children = (1..1000).map(|child| format!("/{parent}/{child}"));
+        let parts: Vec<_> = [format!("/{parent}")].into_iter().chain(children).map(create).collect();
+        client.call(OpCode::Multi, &client::multi(&parts)).expect("a multi");
+    }
+    beside_a_good_client(&server, |answers| {
+        for _ in 0..3 {
+            let number =
+                client.call(OpCode::GetAllChildrenNumber, &client::path_alone("/")).expect("a count");
+            // With three system nodes and the good client's.
+            assert_eq!(number, (count as u32 + 4).to_be_bytes());
+            progress(answers, "a count");
+        }
+    });
+    assert!(!server.log_text().contains("has not run"), "{}", server.log_text());
+}
+
+fn logged_in(server: &Server, timeout_ms: i32, password: &str) -> Client {
+    let mut client = server.client(timeout_ms);
+    assert_eq!(client.auth("digest", password.as_bytes()), 0);
+    client
+}
+
+/// Danger: a client gets its rate once for each connection or core, other clients share its delay, or it loses its session.
+#[test]
+fn client_above_its_request_rate_is_delayed_and_keeps_its_session() {
+    const RATE: usize = 100;
+    let (server, _home) = start(3, &format!("maxClientRequestsPerSecond={RATE}"));
+    let [mut first, mut second] = [(); 2].map(|()| logged_in(&server, 3000, "noisy:secret"));
+    let mut other = logged_in(&server, TIMEOUT_MS, "quiet:secret");
+    first.create("/lock", b"", 1).expect("an ephemeral");
+    let (exists, begun) = (client::path_watch("/lock", false), Instant::now());
+    // The backlog lasts longer than the sessions' timeout, and the ping waits after it.
+    let asked = [&mut first, &mut second].map(|client| {
+        let xids: Vec<i32> = (0..3 * RATE).map(|_| client.submit(OpCode::Exists, &exists)).collect();
+        client.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
+        client.flush().expect("an open connection");
+        xids
+    });
+    assert_eq!(codes(&mut other, OpCode::Exists, std::iter::repeat_n(exists, RATE)), [0; RATE]);
+    for (client, xids) in [&mut first, &mut second].into_iter().zip(asked) {
+        xids.into_iter()
+            .chain([Xid::PING.0])
+            .for_each(|xid| _ = client.reply(xid).expect("it is delayed only"));
+    }
+    assert!(begun.elapsed() >= Duration::from_millis(4900), "{:?}", begun.elapsed());
+    other.exists("/lock", false).expect("the session is alive");
+    assert!(metric(&server, "zk_digest:noisy_client_requests_delayed") > 0);
+    assert_eq!(metric(&server, "zk_digest:quiet_client_requests_delayed"), 0);
+}
+
+/// Danger: many connections of one client wait so long for their turns that each gives the server up.
+#[test]
+fn delay_is_shorter_than_the_session_timeout() {
+    let (server, _home) = start(2, "maxClientRequestsPerSecond=1");
+    let mut clients: Vec<Client> = (0..60).map(|_| server.client(6000)).collect();
+    let xids: Vec<i32> = (clients.iter_mut())
+        .map(|client| {
+            let xid = client.submit(OpCode::Exists, &client::path_watch("/", false));
+            client.flush().expect("an open connection");
+            xid
+        })
+        .collect();
+    for (client, xid) in clients.iter_mut().zip(xids) {
+        client.reply(xid).expect("it is delayed only");
+    }
+}
+
+/// Danger: pipelined creates or a multi exceed the limit on ephemerals, or deletes and failed multis are counted wrongly.
+#[test]
+fn limit_on_ephemerals_is_exact() {
+    let (server, _home) = start(2, "maxSessionEphemerals=3");
+    let (mut leaker, mut other) =
+        (logged_in(&server, TIMEOUT_MS, "leaker:secret"), server.client(TIMEOUT_MS));
+    let create = |path| (OpCode::Create, client::create(path, None, &[Acl::OPEN], 1));
+    let delete = |path| (OpCode::Delete, client::path_version(path, -1));
+    let too_many = leaker.submit(OpCode::Multi, &client::multi(&["/a", "/b", "/c", "/d"].map(create)));
+    let requests = [
+        create("/a"),
+        create("/b"),
+        create("/c"),
+        create("/d"),
+        create("/a"),
+        delete("/a"),
+        create("/d"),
+        create("/e"),
+    ];
+    let xids = requests.map(|(op, body)| leaker.submit(op, &body));
+    leaker.flush().expect("an open connection");
+    let errors = client::multi_errors(&leaker.reply(too_many).expect("a multi"));
+    assert_eq!(errors, Some(vec![0, 0, 0, QUOTA_EXCEEDED]));
+    let codes = xids.map(|xid| leaker.reply(xid).err().unwrap_or(0));
+    assert_eq!(codes, [0, 0, 0, QUOTA_EXCEEDED, -110, 0, 0, QUOTA_EXCEEDED]);
+    leaker.create("/persistent", b"", 0).expect("only ephemerals count");
+    other.create("/e", b"", 1).expect("each session has its own count");
+    other.delete("/b", -1).expect("any client may delete an ephemeral");
+    leaker.create("/f", b"", 1).expect("it has two");
+    server.await_log(&["maxSessionEphemerals", &leaker.session.to_string(), "digest:leaker"]);
+    assert!(metric(&server, "zk_digest:leaker_client_ephemerals_refused") > 0);
+}
+
+/// Connections that each request `/large`, of 900 kB, 10 times and read nothing.
+fn non_readers(server: &Server, count: usize) -> Vec<Client> {
+    server.client(TIMEOUT_MS).create("/large", &vec![7; 900_000], 0).expect("a node");
+    let mut clients: Vec<Client> = (0..count).map(|_| server.client(TIMEOUT_MS)).collect();
+    for client in &mut clients {
+        (0..10).for_each(|_| _ = client.submit(OpCode::GetData, &client::path_watch("/large", false)));
+        client.flush().expect("small requests fit into the sockets");
+    }
+    clients
+}
+
+/// Danger: the metrics do not name a client that is closed for its unread replies.
+#[test]
+fn stalled_reader_counts_as_memory_disconnect() {
+    let (server, _home) = start(2, "memoryLimit=256m");
+    let _stalled = non_readers(&server, 4);
+    server.await_log(&["Closing 127.0.0.1:", "it has read little or nothing"]);
+    assert!(metric(&server, DISCONNECTS) > 0);
+}
+
+/// Danger: a client that reads waits until each client that does not read has been served and has timed out.
+#[test]
+fn reader_overtakes_clients_that_do_not_read() {
+    let (server, _home) = start(2, "memoryLimit=256m");
+    let mut reader = server.client(TIMEOUT_MS);
+    reader.create("/medium", &[7; 20_000], 0).expect("a node");
+    let _stalled = non_readers(&server, 50);
+    reader.ping();
+    for path in ["/medium"; 50].into_iter().chain(["/large"; 2]) {
+        reader.get(path, false).expect("a value");
+    }
+    let closed = server.log_text().matches("it has read little or nothing").count();
+    assert!(closed < 20, "the reads waited for {closed} stalled connections");
+}
+
+/// Creates znodes until the tree is full.
+fn fill(client: &mut Client) {
+    let value = vec![7; 900_000];
+    let refusal = (0..100).find_map(|number| client.create(&format!("/fill{number}"), &value, 0).err());
+    assert_eq!(refusal, Some(QUOTA_EXCEEDED));
+}
+
+/// Danger: `dump` copies all ephemerals and exceeds the memory limit, or omits some without a notice.
+#[test]
+fn dump_is_truncated_at_its_memory_budget() {
+    let (server, _home) = start(2, "memoryLimit=64m");
+    let mut client = server.client(TIMEOUT_MS);
+    let create = |number| client::create(&format!("/{number:04000}"), None, &[Acl::OPEN], 1);
+    assert_eq!(codes(&mut client, OpCode::Create, (0..300).map(create)), [0; 300]);
+    let dump = server.four_letter("dump").expect("a dump");
+    assert!(dump.matches("\t/0").count() == 300 && !dump.contains("Truncated"));
+    fill(&mut client);
+    let dump = server.four_letter("dump").expect("a dump");
+    let omitted = 300 - dump.matches("\t/0").count();
+    assert!(dump.contains(&format!("\nTruncated: {omitted} ephemeral")), "{omitted} are omitted");
+}
+
+/// Danger: a growing tree reduces the memory for connections, and no client can connect to delete znodes.
+#[test]
+fn excess_connections_give_way_to_new_clients() {
+    let (server, _home) = start(3, "memoryLimit=64m");
+    let mut oldest = server.client(TIMEOUT_MS);
+    // There is memory for 768 beside a full tree.
+    let _idle: Vec<Client> = (0..780).map(|_| server.client(TIMEOUT_MS)).collect();
+    // Sleeps because younger connections are not closed.
+    std::thread::sleep(Duration::from_secs(2));
+    fill(&mut oldest);
+    server.await_log(&["Closing 127.0.0.1:", "its address is among those with the most"]);
+    let begun = Instant::now();
+    while server.monitor("zk_num_alive_connections").is_none_or(|count| count.parse::<u32>().unwrap() > 710) {
+        assert!(begun.elapsed() < DEADLINE, "too few connections were closed");
+    }
+    assert!((70..100).contains(&metric(&server, DISCONNECTS)));
+    server.client(TIMEOUT_MS).delete("/fill0", -1).expect("a new client can free memory");
+    oldest.ping();
+}
+
+/// Danger: a create counts as harmless because its znode exists, although a delete of that znode is in flight.
+#[test]
+fn full_tree_refuses_create_after_pipelined_delete() {
+    let (server, _home) = start(2, "memoryLimit=64m");
+    let mut client = server.client(TIMEOUT_MS);
+    let paths = ["/a", "/b", "/c", "/d"];
+    paths.iter().for_each(|path| _ = client.create(path, b"", 0).expect("a node"));
+    fill(&mut client);
+    let name = "u".repeat(10_000) + ":hash";
+    let acl = [Acl { id: Id::new("digest", &name), ..Acl::OPEN }];
+    for path in paths {
+        let delete = client.submit(OpCode::Delete, &client::path_version(path, -1));
+        let create = client.submit(OpCode::Create, &client::create(path, None, &acl, 0));
+        client.flush().expect("an open connection");
+        assert_eq!([delete, create].map(|xid| client.reply(xid).err()), [None, Some(QUOTA_EXCEEDED)]);
+    }
+}
+
+/// Danger: QUOTAEXCEEDED hides the errors that recipes rely on, or a multi that only seems to fail grows a full tree.
+#[test]
+fn full_tree_reports_existing_and_missing_znodes() {
+    const NODE_EXISTS: i32 = -110;
+    let cluster =
+        Cluster::start(&[Kind::Zkfast; 3], Shape { lines: lines("memoryLimit=64m"), ..Shape::default() });
+    let mut clients = [0, 1, 2].map(|index| cluster.server(index).client(TIMEOUT_MS));
+    clients[0].create("/a", b"", 0).expect("a node");
+    fill(&mut clients[0]);
+    let create = |path, flags| (OpCode::Create, client::create(path, Some(b"longer"), &[Acl::OPEN], flags));
+    let set = |path| (OpCode::SetData, client::set(path, Some(b"longer"), -1));
+    for client in &mut clients {
+        assert_eq!(client.create("/a", b"longer", 0).err(), Some(NODE_EXISTS));
+        assert_eq!(client.set("/b", b"longer", -1).err(), Some(NO_NODE));
+        for (parts, expected) in [
+            ([create("/b", 0), create("/a", 0)], Ok(Some(vec![0, NODE_EXISTS]))),
+            ([create("/b", 0), set("/c")], Ok(Some(vec![0, NO_NODE]))),
+            ([create("/b", 0), set("/b")], Err(QUOTA_EXCEEDED)),
+            ([create("/a/s", 2), set("/a/s0000000000")], Err(QUOTA_EXCEEDED)),
+            ([(OpCode::Delete, client::path_version("/a", -1)), create("/a", 0)], Err(QUOTA_EXCEEDED)),
+        ] {
+            let reply = client.call(OpCode::Multi, &client::multi(&parts));
+            assert_eq!(reply.map(|body| client::multi_errors(&body)), expected);
+        }
+    }
+}
