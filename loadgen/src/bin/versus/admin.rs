@@ -47,7 +47,7 @@ pub fn measure(
     let group = Group::of(server, hosts);
     let arguments = format!("--writes {sets_a_second}/s --poisson --in-flight 100 -c 32");
     let sets = |pair, measure| load(&arguments, &group, pair, WARMUP, measure);
-    sets(0, lengths.first_warmup.max(WARMUP))?;
+    sets(0, lengths.warmup_min.max(WARMUP))?;
     let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
     for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {
         // Each comes first as often.

@@ -8,6 +8,7 @@ use loadgen::{
         hosts::Hosts,
     },
     measure::process::{cpu_of_threads, usage_of_all},
+    units::ByteRange,
     workload::operation::{Mode, put_create},
 };
 use std::{
@@ -33,13 +34,13 @@ pub struct Group {
     members: Vec<Server>,
     /// How many loads it has had.
     pub loads: Cell<u64>,
-    /// How many keys they have made.
-    pub keys: Cell<u64>,
+    /// The number of keys that the loads have created, and the size of their values.
+    pub keys: Cell<Option<(u64, ByteRange)>>,
 }
 
 impl Group {
     fn new(make: Make, hosts: Hosts, members: Vec<Server>) -> Self {
-        Self { make, hosts, members, loads: Cell::new(0), keys: Cell::new(0) }
+        Self { make, hosts, members, loads: Cell::new(0), keys: Cell::new(None) }
     }
 
     /// Starts `count` servers beneath `directory` and waits until each opens sessions.
@@ -87,6 +88,12 @@ impl Group {
         let pids = self.pids();
         let of = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
         Ok([of("pipeline"), of("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
+    }
+
+    /// CPU time so far of HotSpot's JIT compiler threads, nanoseconds.
+    pub fn compiler_cpu(&self) -> u64 {
+        let of = |pid| cpu_of_threads(pid, "C1 Compiler") + cpu_of_threads(pid, "C2 Compiler");
+        self.pids().into_iter().map(of).sum()
     }
 
     /// Resident memory of all of them together, MB.

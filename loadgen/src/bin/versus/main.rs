@@ -14,6 +14,7 @@ use std::{
 };
 
 mod admin;
+mod bystander;
 mod faults;
 mod group;
 mod rows;
@@ -21,14 +22,16 @@ mod scale;
 mod secure;
 mod servers;
 mod table;
+mod warmup;
 
 use group::Group;
-use rows::{Lengths, ROWS, Row};
+use rows::{Compared, Lengths, ROWS, Row};
 use servers::Make;
 use table::Spread;
 
 /// Ids of the rows that are not loads.
-const OTHER_ROWS: [&str; 5] = ["admin", "znodes", "sessions", "three-leader-kill", "three-follower-kill"];
+const OTHER_ROWS: [&str; 6] =
+    ["admin", "bystander", "znodes", "sessions", "three-leader-kill", "three-follower-kill"];
 
 /// Compare zkfast with Apache ZooKeeper
 #[derive(Debug, Parser)]
@@ -46,9 +49,12 @@ struct Arguments {
     /// Length of a measurement in seconds
     #[arg(long, default_value = "2s", value_parser = duration)]
     seconds: Duration,
-    /// Load before the first measurement of a server
-    #[arg(long, default_value = "3s", value_parser = duration)]
+    /// Shortest warm-up of Apache for each load; both servers are warmed until their rates are flat
+    #[arg(long, default_value = "10s", value_parser = duration)]
     warmup: Duration,
+    /// Longest warm-up, unless --warmup is longer; the table reports a rate that is not flat by then
+    #[arg(long, default_value = "120s", value_parser = duration)]
+    max_warmup: Duration,
     /// The zkfast binary
     #[arg(long, default_value = "target/release/zkfast")]
     zkfast: PathBuf,
@@ -127,13 +133,17 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     for make in &makes {
         make.check()?;
     }
-    let lengths =
-        Lengths { pairs: arguments.pairs, measure: arguments.seconds, first_warmup: arguments.warmup };
+    let lengths = Lengths {
+        pairs: arguments.pairs,
+        measure: arguments.seconds,
+        warmup_min: arguments.warmup,
+        warmup_max: arguments.max_warmup,
+    };
     let mut reached = true;
     let (mut head, mut kept) = (false, None);
     for row in ROWS.iter().filter(|row| wanted(row.id)) {
-        let samples = match rows::measure(row, &makes, scratch(arguments)?, lengths, &mut kept) {
-            Ok(Some(samples)) => samples,
+        let compared = match rows::measure(row, &makes, scratch(arguments)?, lengths, &mut kept) {
+            Ok(Some(compared)) => compared,
             Ok(None) => continue,
             // One that cannot form an ensemble, or lacks what TLS takes, must not keep the other rows from being measured.
             Err(error) if row.servers > 1 || row.tls => {
@@ -148,7 +158,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             head = true;
         }
         let goal = if arguments.before.is_some() { rows::NO_SLOWER } else { row.goal };
-        let (lines, row_reached) = table::show_row(&Row { goal, ..*row }, names, &samples);
+        let (lines, row_reached) = table::show_row(&Row { goal, ..*row }, names, &compared);
         print!("{lines}");
         reached &= row_reached;
     }
@@ -156,6 +166,9 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     // It sets zkfast against itself.
     if wanted("admin") && !arguments.self_test {
         reached &= beside_http(arguments, &makes[1], lengths)?;
+    }
+    if wanted("bystander") {
+        reached &= beside_saturation(arguments, &makes, names, lengths)?;
     }
     if wanted("znodes") {
         reached &= nodes(arguments, &makes, names)?;
@@ -239,6 +252,34 @@ fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::
     println!("| p99 with / p99 without | | {} | <= {UNMOVED}: {unmoved} |", times.show());
     println!("| the same where a neighbour is asked | | {} | |", at_neighbour.show());
     Ok(holds == [true; 2])
+}
+
+/// The median write of one client beside others that saturate writes. It must be no slower than on the first server.
+fn beside_saturation(
+    arguments: &Arguments,
+    makes: &[Make; 2],
+    names: [&str; 2],
+    lengths: Lengths,
+) -> anyhow::Result<bool> {
+    println!("\n| one set at a time, beside clients that saturate writes | | | goal |\n|---|---|---|---|");
+    let mut reached = true;
+    let directory = scratch(arguments)?;
+    let start = |at: usize, name| Group::start(&makes[at], &directory.path().join(name), 1);
+    let mut groups = [start(0, "a")?, start(1, "b")?];
+    for (clients, in_flight) in bystander::LOADS {
+        let Compared { samples: all, warmups } =
+            bystander::measure(&mut groups, (clients, in_flight), lengths)?;
+        let pick =
+            |of: fn(&bystander::Beside) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
+        let medians = pick(|b| b.median_ms);
+        let goal = (Spread::of(medians[0].iter().copied()).median * 1e3).ceil() / 1e3;
+        reached &= line(&format!("p50 beside {clients} x {in_flight}"), names, &medians, "ms", goal);
+        let ratio = Spread::of(medians[0].iter().zip(&medians[1]).map(|(first, second)| first / second));
+        println!("| - ratio | | p50 / {} | |", ratio.show());
+        line("- their sets a second", names, &pick(|b| b.rate), "/s", 0.0);
+        println!("| - warm-up | {} {} | {} {} | |", names[0], warmups[0], names[1], warmups[1]);
+    }
+    Ok(reached)
 }
 
 /// Measures each kind `--scale-pairs` times on a fresh directory. They take turns at being first: each leaves the machine's memory

@@ -1,6 +1,12 @@
 //! The rows of the two tables, of a server alone and of three: each a load with a goal against Apache.
 
-use crate::{group::Group, secure, servers::Make, table::Sample};
+use crate::{
+    group::Group,
+    secure,
+    servers::Make,
+    table::Sample,
+    warmup::{WarmupEnd, warm_both},
+};
 use anyhow::{Context, bail};
 use clap::Parser;
 use loadgen::{
@@ -13,6 +19,7 @@ use loadgen::{
         keys::KeySpace,
         layout,
         mix::{Pace, Plan},
+        operation::Operation,
     },
 };
 use std::{
@@ -49,7 +56,7 @@ pub enum RowLoad {
 
 impl RowLoad {
     /// As loadgen's arguments.
-    fn arguments(self) -> anyhow::Result<String> {
+    pub fn arguments(self) -> anyhow::Result<String> {
         Ok(match self {
             Self::Closed(mix, connections, in_flight) => {
                 format!("--closed --mix {mix} -c {connections} --in-flight {in_flight}")
@@ -119,41 +126,43 @@ const fn tls(row: Row) -> Row {
     Row { tls: true, ..row }
 }
 
-/// Every load row.
+/// Every load row. Consecutive rows with the same [`ServerSetup`] share their servers. Among them a heavy load comes first, because
+/// it warms Apache fastest, and a load that grows the tree comes last, because its servers are not reused.
 pub const ROWS: &[Row] = &[
-    row("set-1x1", "set", 1, 1, 2.0, 4.0, 2.0),
-    row("set-64x1", "set", 64, 1, 2.2, 4.0, 3.0),
     row("set-64x16", "set", 64, 16, 12.0, 10.0, 15.0),
-    row("create-64x16", "create", 64, 16, 12.0, 20.0, 20.0),
-    row("get-1x1", "get", 1, 1, 5.0, 0.0, 4.0),
-    row("get-64x1", "get", 64, 1, 2.2, 0.0, 4.0),
-    row("get-64x16", "get", 64, 16, 12.0, 10.0, 20.0),
-    row("mix-64x16", "get=70,set=30", 64, 16, 10.0, 0.0, 15.0),
+    row("set-64x1", "set", 64, 1, 2.2, 4.0, 3.0),
+    row("set-1x1", "set", 1, 1, 2.0, 4.0, 2.0),
     row("set-512x1", "set", 512, 1, 2.2, 0.0, 3.0),
+    of("open-50k", RowLoad::Sets(50_000), 0.0),
+    row("get-64x16", "get", 64, 16, 12.0, 10.0, 20.0),
+    row("get-64x1", "get", 64, 1, 2.2, 0.0, 4.0),
+    row("get-1x1", "get", 1, 1, 5.0, 0.0, 4.0),
+    row("mix-64x16", "get=70,set=30", 64, 16, 10.0, 0.0, 15.0),
     of("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0),
-    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 6.0),
-    of("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
     of("list-16x4", RowLoad::Scenario("large-requests", "list"), 5.0),
     of("keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0),
     of("clickhouse", RowLoad::Scenario("clickhouse-inserts", "mix"), 0.0),
+    row("create-64x16", "create", 64, 16, 12.0, 20.0, 20.0),
+    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 6.0),
+    of("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
     of("ycsb-a", RowLoad::Scenario("ycsb", "A"), 0.0),
     of("ycsb-b", RowLoad::Scenario("ycsb", "B"), 0.0),
     of("ycsb-c", RowLoad::Scenario("ycsb", "C"), 0.0),
     of("ycsb-d", RowLoad::Scenario("ycsb", "D"), 0.0),
-    of("open-50k", RowLoad::Sets(50_000), 0.0),
     // An operation is a connection, a session and its end; with TLS a full handshake too.
     row("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
     tls(row("tls-set-64x16", "set", 64, 16, 8.0, 0.0, 0.0)),
     tls(row("tls-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
     tls(row("tls-connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0)),
-    three(row("three-set-1x1", "set", 1, 1, 2.5, 2.0, 0.0)),
-    three(row("three-set-64x1", "set", 64, 1, 4.0, 8.0, 0.0)),
     three(row("three-set-64x16", "set", 64, 16, 12.0, 0.0, 15.0)),
-    three(row("three-create-64x16", "create", 64, 16, 12.0, 0.0, 15.0)),
-    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0)),
+    three(row("three-set-64x1", "set", 64, 1, 4.0, 8.0, 0.0)),
+    three(row("three-set-1x1", "set", 1, 1, 2.5, 2.0, 0.0)),
     three(of("three-open-50k", RowLoad::Sets(50_000), 0.0)),
     three(row("three-get-64x16", "get", 64, 16, 10.0, 0.0, 0.0)),
     three(row("three-mix-64x16", "get=70,set=30", 64, 16, 12.0, 0.0, 0.0)),
+    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0)),
+    three(of("three-keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0)),
+    three(row("three-create-64x16", "create", 64, 16, 10.0, 0.0, 15.0)),
 ];
 
 /// Lengths of a measurement.
@@ -163,22 +172,37 @@ pub struct Lengths {
     pub pairs: usize,
     /// Of each measurement.
     pub measure: Duration,
-    /// Load before the first measurement of a server, for the Java compiler.
-    pub first_warmup: Duration,
+    /// The shortest warm-up of Apache for each load.
+    pub warmup_min: Duration,
+    /// The longest warm-up, unless the minimum is longer.
+    pub warmup_max: Duration,
 }
 
 /// Load before each measurement, unless that is shorter.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
-/// zkfast's first warm-up at most: it has no compiler to wait for, and would create millions of znodes meanwhile.
-const ZKFAST_WARMUP: Duration = Duration::from_secs(3);
+/// The properties that rows must have in common to share their servers.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct ServerSetup {
+    servers: usize,
+    tls: bool,
+    keys: u64,
+    /// Rows with large values write gigabytes of logs, which are deleted only with the servers.
+    value_kb: usize,
+}
 
-/// Rows with so many keys share their servers with the next such row: to create the keys takes longer than to measure.
-const MANY_KEYS: u64 = 100_000;
+/// The result of a load on both sides.
+pub struct Compared<T> {
+    /// The measurements, pair by pair.
+    pub samples: [Vec<T>; 2],
+    /// How the warm-ups ended.
+    pub warmups: [WarmupEnd; 2],
+}
 
-/// The servers of both sides, halted.
+/// The servers of both sides.
 pub struct Sides {
     groups: [Group; 2],
+    setup: ServerSetup,
     /// Dropped after the servers.
     _directory: TempDir,
 }
@@ -197,7 +221,12 @@ impl Watcher for WarmedUp<'_> {
 }
 
 /// Starts both servers; `None` if the first is an earlier zkfast that does not speak TLS, and the row needs it.
-fn start(row: &Row, makes: &[Make; 2], directory: TempDir) -> anyhow::Result<Option<Sides>> {
+fn start(
+    row: &Row,
+    setup: ServerSetup,
+    makes: &[Make; 2],
+    directory: TempDir,
+) -> anyhow::Result<Option<Sides>> {
     let start = |make, name| match row.tls {
         true => secure::start(make, &directory.path().join(name)),
         false => Group::start(make, &directory.path().join(name), row.servers),
@@ -210,9 +239,7 @@ fn start(row: &Row, makes: &[Make; 2], directory: TempDir) -> anyhow::Result<Opt
         }
         first => first?,
     };
-    let groups = [first, second];
-    groups.iter().for_each(Group::pause);
-    Ok(Some(Sides { groups, _directory: directory }))
+    Ok(Some(Sides { groups: [first, second], setup, _directory: directory }))
 }
 
 /// Loads both sides alternately and returns the samples of each; `None` if the row is left out. `kept` has the servers of the row
@@ -226,39 +253,42 @@ pub fn measure(
     directory: TempDir,
     lengths: Lengths,
     kept: &mut Option<Sides>,
-) -> anyhow::Result<Option<[Vec<Sample>; 2]>> {
+) -> anyhow::Result<Option<Compared<Sample>>> {
     let arguments = row.load.arguments()?;
-    let shares = row.servers == 1 && !row.tls && settings_of(&arguments)?.plan.keys.count >= MANY_KEYS;
-    let (mut sides, first_warmup) = match kept.take().filter(|_| shares) {
-        Some(sides) => (sides, lengths.first_warmup.min(ZKFAST_WARMUP)),
-        None => match start(row, makes, directory)? {
-            Some(sides) => (sides, lengths.first_warmup),
+    let plan = settings_of(&arguments)?.plan;
+    let setup = ServerSetup {
+        servers: row.servers,
+        tls: row.tls,
+        keys: plan.keys.count,
+        value_kb: plan.values.most / 1000,
+    };
+    let mut sides = match kept.take().filter(|sides| sides.setup == setup) {
+        Some(sides) => sides,
+        None => match start(row, setup, makes, directory)? {
+            Some(sides) => sides,
             None => return Ok(None),
         },
     };
+    let warmups = warm_both(&mut sides.groups, &arguments, lengths)?;
     let mut samples = [Vec::new(), Vec::new()];
-    for pair in 0..=lengths.pairs {
+    for pair in 1..=lengths.pairs {
         for (group, samples) in sides.groups.iter_mut().zip(&mut samples) {
             group.resume()?;
-            let (warmup, measure) = match (pair, &group.make) {
-                (0, Make::Zkfast { .. }) => (first_warmup.min(ZKFAST_WARMUP), Duration::from_millis(100)),
-                (0, _) => (first_warmup, Duration::from_millis(100)),
-                _ => (WARMUP.min(lengths.measure), lengths.measure),
-            };
-            let sample = load(&arguments, group, pair, warmup, measure);
+            samples.push(load(&arguments, group, pair, WARMUP.min(lengths.measure), lengths.measure)?);
             group.pause();
-            if pair > 0 {
-                samples.push(sample?);
-            } else {
-                sample?;
-            }
         }
     }
-    *kept = shares.then_some(sides);
-    Ok(Some(samples))
+    *kept = (!grows_tree(&plan.pace)).then_some(sides);
+    Ok(Some(Compared { samples, warmups }))
 }
 
-fn settings_of(arguments: &str) -> anyhow::Result<Settings> {
+/// Whether a load creates znodes and deletes none.
+pub fn grows_tree(pace: &Pace) -> bool {
+    pace.has(Operation::Create) && !pace.has(Operation::Delete)
+}
+
+/// Parses loadgen's `arguments`.
+pub fn settings_of(arguments: &str) -> anyhow::Result<Settings> {
     CommandLine::try_parse_from(
         ["loadgen", "--keep", "--drain", "20s"].into_iter().chain(arguments.split(' ')),
     )?
@@ -266,15 +296,29 @@ fn settings_of(arguments: &str) -> anyhow::Result<Settings> {
     .settings()
 }
 
-/// Makes the nodes of a load. The keys are made once for a group; all else is the load's own.
+/// Creates the znodes of a load. The keys are shared by the loads of a group, and written again only if the size of values changes.
 fn lay_out(settings: &Settings, group: &Group) -> anyhow::Result<()> {
     let mut plan = Plan::clone(&settings.plan);
-    if group.keys.replace(plan.keys.count) == plan.keys.count {
+    let uses_keys = [Operation::Set, Operation::Get, Operation::Exists, Operation::Multi]
+        .into_iter()
+        .any(|operation| plan.pace.has(operation));
+    let keys = Some((plan.keys.count, plan.values));
+    if uses_keys && group.keys.replace(keys) == keys {
         plan.keys.count = 0;
     }
     let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
     layout::prepare(&mut client, &plan, settings.list_children, &AtomicBool::new(false))?;
     client.close();
+    Ok(())
+}
+
+/// Deletes the znodes that a mix leaves behind, which would otherwise enlarge the snapshots of all later loads.
+fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
+    if settings.plan.pace.has(Operation::Delete) || settings.plan.pace.has(Operation::Children) {
+        let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
+        client.delete_tree(&settings.plan.root)?;
+        client.close();
+    }
     Ok(())
 }
 
@@ -289,11 +333,21 @@ pub fn load(
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
+    run_load(settings_of(arguments)?, group, pair, warmup, measure)
+}
+
+/// As [`load`], with parsed arguments.
+pub fn run_load(
+    mut settings: Settings,
+    group: &Group,
+    pair: usize,
+    warmup: Duration,
+    measure: Duration,
+) -> anyhow::Result<Sample> {
     loadgen::measure::process::raise_open_files_limit();
-    let mut settings = settings_of(arguments)?;
     let plan = Arc::make_mut(&mut settings.plan);
     let is_open = matches!(plan.pace, Pace::Open { .. });
-    // What a load creates stays, so each has a root of its own.
+    // The znodes of a load may stay, so each load has a root of its own.
     plan.root = format!("/loadgen{}", group.loads.replace(group.loads.get() + 1));
     plan.keys = KeySpace { root: "/loadgen/keys".to_owned(), ..plan.keys };
     plan.seed = pair as u64;
@@ -314,6 +368,7 @@ pub fn load(
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
     let (before, after) = (warmed_up.1?, group.cpu()?);
     let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+    remove_leftovers(&settings)?;
     Ok(Sample {
         rate: report.total.rate,
         cpu_us,

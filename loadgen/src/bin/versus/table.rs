@@ -1,6 +1,6 @@
 //! Medians, ratios and the Markdown tables.
 
-use crate::rows::{Goal, Row, RowLoad};
+use crate::rows::{Compared, Goal, Row, RowLoad};
 use loadgen::units::{show_count, three_digits};
 use std::fmt::Write;
 
@@ -68,7 +68,8 @@ pub const HEAD: &str = "\
 |---|---|---|---|---|---|---|---|---|---|---|";
 
 /// The lines of one row: each server's medians, then the ratios and the goal.
-pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (String, bool) {
+pub fn show_row(row: &Row, names: [&str; 2], compared: &Compared<Sample>) -> (String, bool) {
+    let Compared { samples, warmups } = compared;
     let mut out = String::new();
     let servers = if row.servers == 1 { String::new() } else { format!("{} servers, ", row.servers) };
     let tls = if row.tls { "TLS, " } else { "" };
@@ -98,6 +99,11 @@ pub fn show_row(row: &Row, names: [&str; 2], samples: &[Vec<Sample>; 2]) -> (Str
             );
         }
     }
+    let _ = writeln!(
+        out,
+        "| {title} | - warm-up | {} {}, {} {} |||||||||",
+        names[0], warmups[0], names[1], warmups[1]
+    );
     let pairs: Vec<(Sample, Sample)> = samples[0].iter().copied().zip(samples[1].iter().copied()).collect();
     let ratio = |of: fn(&Sample) -> f64| Spread::of(pairs.iter().map(|(a, b)| of(a) / of(b).max(1e-9)));
     let rate = Spread::of(pairs.iter().map(|(a, b)| b.rate / a.rate.max(1e-9)));

@@ -1,0 +1,90 @@
+//! The latency of one client's writes while other clients saturate the server with writes.
+
+use crate::{
+    group::Group,
+    rows::{Compared, Lengths, WARMUP, load},
+    table::Spread,
+    warmup::warm_both,
+};
+use anyhow::ensure;
+use loadgen::{connection::hosts::Hosts, run};
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant},
+};
+use zkfast_wire::{Decoder, OpCode, Stat, jute};
+
+/// The saturating clients, and the requests that each has in flight.
+pub const LOADS: [(usize, usize); 2] = [(1, 5000), (50, 1000)];
+
+/// Between two writes of the bystander.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// A write counts if more transactions than this came between it and the one before: the load was running.
+const OTHER_WRITES_MIN: i64 = 10;
+
+const PATH: &str = "/bystander";
+
+/// One measurement of one server.
+#[derive(Clone, Copy, Debug)]
+pub struct Beside {
+    /// The bystander's median write, milliseconds.
+    pub median_ms: f64,
+    /// Writes of the other clients in a second.
+    pub rate: f64,
+}
+
+/// Measures both servers alternately, each while the other is halted.
+///
+/// # Errors
+/// If a write fails.
+pub fn measure(
+    groups: &mut [Group; 2],
+    (clients, in_flight): (usize, usize),
+    lengths: Lengths,
+) -> anyhow::Result<Compared<Beside>> {
+    let arguments = format!("--closed --mix set -c {clients} --in-flight {in_flight}");
+    let warmups = warm_both(groups, &arguments, lengths)?;
+    let mut all = [Vec::new(), Vec::new()];
+    for pair in 1..=lengths.pairs {
+        for (group, all) in groups.iter_mut().zip(&mut all) {
+            group.resume()?;
+            let (hosts, is_over) = (group.hosts.clone(), AtomicBool::new(false));
+            let (sample, median_ms) = thread::scope(|scope| {
+                let bystander = scope.spawn(|| write_until(&hosts, &is_over));
+                let sample = load(&arguments, group, pair, WARMUP, lengths.measure);
+                is_over.store(true, Relaxed);
+                (sample, bystander.join().expect("the bystander does not panic"))
+            });
+            group.pause();
+            all.push(Beside { rate: sample?.rate, median_ms: median_ms? });
+        }
+    }
+    Ok(Compared { samples: all, warmups })
+}
+
+/// Sets one znode again and again. Returns the median latency in milliseconds.
+fn write_until(hosts: &Hosts, is_over: &AtomicBool) -> anyhow::Result<f64> {
+    let mut client = run::connect_any(hosts, 30_000)?;
+    client.ensure_node(PATH)?;
+    let (mut latencies_ms, mut last_zxid) = (Vec::new(), i64::MAX);
+    while !is_over.load(Relaxed) {
+        let begun = Instant::now();
+        let (code, reply) = client.call(OpCode::SetData, |out| {
+            jute::put_text(out, PATH);
+            jute::put_buffer(out, Some(&[0; 100]));
+            out.extend((-1_i32).to_be_bytes());
+        })?;
+        let latency = begun.elapsed();
+        ensure!(code.is_ok(), "a set of the bystander failed with {code:?}");
+        let zxid = Stat::decode(&mut Decoder::new(&reply))?.mzxid.0;
+        if zxid - std::mem::replace(&mut last_zxid, zxid) > OTHER_WRITES_MIN {
+            latencies_ms.push(latency.as_secs_f64() * 1e3);
+        }
+        thread::sleep(PAUSE);
+    }
+    client.close();
+    ensure!(!latencies_ms.is_empty(), "no set of the bystander was answered during the load");
+    Ok(Spread::of(latencies_ms).median)
+}
