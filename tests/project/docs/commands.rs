@@ -77,7 +77,11 @@ fn words(text: &str) -> Vec<String> {
 /// A program of ours reads the line. One that lacks something may be named without it.
 fn parse<Line: Parser>(words: &[&str]) -> Option<String> {
     let error = Line::try_parse_from(words).err()?;
-    let is_wrong = error.use_stderr() && error.kind() != ErrorKind::MissingRequiredArgument;
+    let is_wrong = error.use_stderr()
+        && !matches!(
+            error.kind(),
+            ErrorKind::MissingRequiredArgument | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        );
     is_wrong.then(|| error.to_string())
 }
 

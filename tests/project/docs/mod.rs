@@ -5,12 +5,15 @@
 //! `tests/ensemble/guide.rs` the guide to an ensemble.
 
 mod commands;
+mod generated;
 mod long;
 mod page;
+mod references;
+mod runbooks;
 mod session;
 mod tables;
 
-use page::{Block, Page, anchor, root};
+use page::{Block, Page, root};
 use std::fs;
 
 const README: &str = "README.md";
@@ -18,12 +21,9 @@ const TUNING: &str = "tuning.md";
 
 /// The pages whose commands are run.
 fn pages() -> Vec<Page> {
-    let docs = fs::read_dir(root().join("docs")).expect("docs").flatten();
-    let mut paths: Vec<String> =
-        docs.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("UTF-8"))).collect();
+    let mut paths = page::files("docs");
     paths.retain(|path| path.ends_with(".md"));
-    paths.sort();
-    paths.splice(0..0, [README, TUNING, "loadgen/README.md"].map(String::from));
+    paths.splice(0..0, [README, TUNING, "CONTRIBUTING.md", "loadgen/README.md"].map(String::from));
     paths.iter().map(|path| Page::read(path)).collect()
 }
 
@@ -91,7 +91,7 @@ fn what_commands_name_exists() {
 #[test]
 fn links_lead_somewhere() {
     let mut pages = pages();
-    pages.extend(["ARCHITECTURE.md", "docs/internals/server.md", "crates/zab/PROTOCOL.md"].map(Page::read));
+    pages.extend(["ARCHITECTURE.md", "crates/zab/PROTOCOL.md"].map(Page::read));
     let mut wrong = Vec::new();
     for page in &pages {
         for (number, link) in page.links().filter(|(_, link)| !link.contains("://")) {
@@ -104,35 +104,6 @@ fn links_lead_somewhere() {
             };
             if !target.exists() || (!section.is_empty() && !has_section()) {
                 wrong.push(format!("{}:{number}: {link}", page.path));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
-}
-
-/// Danger: a comment in the code sends its reader to a section that was renamed.
-#[test]
-fn sections_that_the_code_names_exist() {
-    let mut wrong = Vec::new();
-    let mut folders = ["src", "crates", "tests", "benches", "loadgen"].map(|name| root().join(name)).to_vec();
-    while let Some(folder) = folders.pop() {
-        for path in fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path()) {
-            if path.is_dir() {
-                folders.push(path);
-                continue;
-            }
-            let Ok(text) = fs::read_to_string(&path) else { continue };
-            // A reference may go on in the next line of a comment.
-            let text = text.replace("\n///", "").replace("\n//!", "").replace("\n    ///", "");
-            for (start, _) in text.match_indices("docs/") {
-                let Some((page, rest)) = text[start..].split_once(".md, \"") else { continue };
-                if page.contains(char::is_whitespace) {
-                    continue;
-                }
-                let section = rest.split('"').next().unwrap_or_default();
-                if !Page::read(&format!("{page}.md")).anchors().contains(&anchor(section)) {
-                    wrong.push(format!("{}: {page}.md, {section:?}", path.display()));
-                }
             }
         }
     }

@@ -128,6 +128,20 @@ pub fn anchor(heading: &str) -> String {
     kept.collect::<String>().to_lowercase().replace(' ', "-")
 }
 
+/// The files in `place` and below it, from the root of the repository and sorted. A file lists itself.
+pub fn files(place: &str) -> Vec<String> {
+    let Ok(entries) = fs::read_dir(root().join(place)) else { return vec![place.to_owned()] };
+    let below = |entry: fs::DirEntry| files(&format!("{place}/{}", entry.file_name().to_string_lossy()));
+    let mut found: Vec<String> = entries.flatten().flat_map(below).collect();
+    found.sort();
+    found
+}
+
+/// The text of a file of the repository.
+pub fn text(path: &str) -> String {
+    Page::read(path).text
+}
+
 /// The root of the repository.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

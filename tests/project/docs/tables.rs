@@ -14,7 +14,7 @@ use zkfast_config::{
 use zkfast_tools::{arguments::Arguments, launch::options::ServeOptions};
 
 const KEYS: &str = "crates/config/src/keys.rs";
-const CONFIGURATION: &str = "docs/configuration.md";
+const CONFIGURATION: &str = "docs/reference/configuration.md";
 
 /// The tables of the code, and how what stands in them reaches the server.
 const TABLES: [(&str, Way); 3] =
@@ -249,7 +249,7 @@ fn unsupported_keys_warn_as_documented() {
 /// Danger: somebody builds an alert on a number that is not there.
 #[test]
 fn documented_words_and_metrics_match_the_server() {
-    let page = Page::read("docs/monitoring.md");
+    let page = Page::read("docs/reference/metrics.md");
     let described: BTreeSet<String> = rows(&page)
         .iter()
         .flat_map(|(_, _, cells)| spans(&cells[0]).map(str::to_owned).collect::<Vec<_>>())
@@ -261,8 +261,10 @@ fn documented_words_and_metrics_match_the_server() {
     for entry in fs::read_dir(root().join("src/metrics")).expect("the room").flatten() {
         sources += &fs::read_to_string(entry.path()).expect("a source");
     }
+    let guide = Page::read("docs/monitoring.md");
     for name in page
         .code_spans()
+        .chain(guide.code_spans())
         .filter_map(|(_, span)| span.strip_prefix("zk_"))
         .filter(|name| !name.contains("..."))
     {

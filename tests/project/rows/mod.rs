@@ -165,7 +165,7 @@ fn every_id_in_code_and_docs_has_a_row() {
         });
     let mut wrong = Vec::new();
     for (path, text) in comments.chain(texts(
-        &["README.md", "ARCHITECTURE.md", "tuning.md", "docs", "src", "crates", "loadgen"],
+        &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "tuning.md", "docs", "src", "crates", "loadgen"],
         ".md",
     )) {
         for (index, line) in text.lines().enumerate() {

@@ -92,7 +92,7 @@ fn the_packages_can_be_packed() {
     );
 }
 
-/// Danger: `cargo install --git` lacks a file, or wants other versions than those that were tested. docs/testing.md has the
+/// Danger: `cargo install --git` lacks a file, or wants other versions than those that were tested. docs/internals/testing.md has the
 /// command that compiles it too.
 #[test]
 fn a_clone_has_what_an_installation_needs() {

@@ -20,6 +20,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/pipeline/roles/apply.rs", "how old a transaction is by its header, for `mntr`"),
     ("src/pipeline/peers/latency.rs", "how old a transaction is by its header, for `mntr`"),
     ("src/pipeline/store.rs", "ctime and mtime of transactions"),
+    ("src/pipeline/keeper.rs", "ctime and mtime of ClickHouse Keeper's writes"),
     ("src/pipeline/state.rs", "times of the node that holds the configuration"),
     ("src/clients/activity.rs", "since when a connection stands, for `cons`"),
     ("crates/tls/src/credentials.rs", "whether a certificate is valid"),

@@ -1,0 +1,106 @@
+//! References to the manual from outside it: in comments, messages, packages and alerts, and in users' bookmarks.
+
+use super::page::{Page, anchor, files, root};
+use std::fs;
+
+/// Released pages whose content has moved. Each remains as a pointer to the new pages.
+const MOVED: [&str; 12] = [
+    "configuration",
+    "connecting",
+    "design-decisions",
+    "differences",
+    "ensemble",
+    "files",
+    "load-generator",
+    "operations",
+    "packages",
+    "security-ensemble",
+    "shell",
+    "testing",
+];
+/// Released pages that kept their content.
+const KEPT: [&str; 6] = ["backup", "internals/server", "kubernetes", "migration", "monitoring", "security"];
+
+/// The places outside the manual that may refer to it.
+const PLACES: [&str; 10] = [
+    "src",
+    "crates",
+    "tests",
+    "benches",
+    "loadgen",
+    "examples",
+    "packaging",
+    "monitoring",
+    "Cargo.toml",
+    "ARCHITECTURE.md",
+];
+
+/// The references in `text` that lead to no page, to a pointer, or to no section.
+///
+/// A section follows the page as an anchor, or after a comma in quotes. The quotes may be escaped, and the reference may
+/// continue in the next line of a comment or string.
+fn dead_references(text: &str) -> Vec<String> {
+    let lines =
+        text.lines().map(|line| line.trim().trim_start_matches(['/', '!', '#']).trim_matches([' ', '\\']));
+    let text = lines.collect::<Vec<_>>().join(" ").replace("\\\"", "\"");
+    let is_name = |char: char| char.is_ascii_alphanumeric() || "/-_".contains(char);
+    let mut dead = Vec::new();
+    for after in text.split("docs/").skip(1) {
+        let Some((name, rest)) = after.split_once(".md").filter(|(name, _)| name.chars().all(is_name)) else {
+            continue;
+        };
+        let section = match rest.strip_prefix('#') {
+            Some(rest) => rest.split(|char| !is_name(char)).next(),
+            None => rest.strip_prefix(", \"").and_then(|rest| rest.split('"').next()),
+        };
+        let path = format!("docs/{name}.md");
+        let is_alive = root().join(&path).exists()
+            && !MOVED.contains(&name)
+            && section.is_none_or(|section| Page::read(&path).anchors().contains(&anchor(section)));
+        if !is_alive {
+            dead.push(format!("{path} {}", section.unwrap_or_default()));
+        }
+    }
+    dead
+}
+
+/// Danger: a message, a comment or an alert sends its reader to a page or section that has moved.
+#[test]
+fn references_to_the_manual_are_current() {
+    let mut wrong = Vec::new();
+    for path in PLACES.into_iter().flat_map(files).filter(|path| path != file!()) {
+        let Ok(text) = fs::read_to_string(root().join(&path)) else { continue };
+        wrong.extend(dead_references(&text).into_iter().map(|reference| format!("{path}: {reference}")));
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn dead_references_are_found_in_every_form() {
+    for (text, is_dead) in [
+        ("see docs/runbooks.md, \"Diverged\n    /// members\"", false),
+        ("see docs/runbooks.md,\n    // \"Lost members\"", true),
+        (r#""See docs/runbooks.md, \"Diverged members\".""#, false),
+        (r#""See docs/runbooks.md, \"Lost members\".""#, true),
+        ("url: docs/runbooks.md#data-differs", false),
+        ("url: docs/runbooks.md#data-is-lost", true),
+        ("docs/ensemble.md", true),
+        ("docs/reference/nothing.md", true),
+    ] {
+        assert_eq!(dead_references(text).len(), usize::from(is_dead), "{text}");
+    }
+}
+
+/// Danger: a bookmark, or a message of a released binary, leads nowhere.
+#[test]
+fn released_pages_lead_to_the_current_ones() {
+    for name in KEPT {
+        assert!(root().join(format!("docs/{name}.md")).exists(), "{name}");
+    }
+    for name in MOVED {
+        let page = Page::read(&format!("docs/{name}.md"));
+        let is_pointer = |link: &str| link.split_once(".md").is_some_and(|(name, _)| MOVED.contains(&name));
+        assert!(page.links().next().is_some(), "{name} has no link");
+        assert!(!page.links().any(|(_, link)| is_pointer(link)), "{name} leads to another pointer");
+    }
+}
