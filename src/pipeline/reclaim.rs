@@ -88,7 +88,7 @@ pub(super) struct Reclaimer {
     /// Memory was given back once since the tree shrank. Readers may have held some of it then, so it is done twice.
     is_half_given_back: bool,
     next_give_back_ms: u64,
-    /// `None` without `/proc`, and in a simulation.
+    /// `None` without `/proc`.
     resident: Option<ResidentSize>,
     /// The next measurement is due at this time, or when so many bytes have been applied.
     next_measurement: (u64, u64),
@@ -99,8 +99,8 @@ pub(super) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub(super) fn new(clock: Clock) -> Self {
-        Self { resident: ResidentSize::beside(clock), ..Self::default() }
+    pub(super) fn new() -> Self {
+        Self { resident: ResidentSize::open(), ..Self::default() }
     }
 
     /// The tree was replaced by one that another thread may have built.
@@ -134,7 +134,9 @@ impl Reclaimer {
     }
 
     fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
-        let usage = self.resident.as_ref().map_or_else(Usage::default, |resident| Usage::of(resident, tree));
+        // A simulation must not depend on the size of the process that runs it.
+        let resident = self.resident.as_ref().filter(|_| context.clock.manual_time().is_none());
+        let usage = resident.map_or_else(Usage::default, |resident| Usage::of(resident, tree));
         context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| usage.resident));
         usage
     }

@@ -100,7 +100,7 @@ impl StateMachine {
             pending: PendingTransactions::default(),
             batch: ProposalsBuilder::default(),
             arena: BytesMut::new(),
-            reclaimer: Reclaimer::new(context.clock),
+            reclaimer: Reclaimer::new(),
             pins: PinWatch::default(),
             helpers: HelperWatch::default(),
             applied_bytes: 0,

@@ -116,7 +116,7 @@ impl Clock {
     }
 
     /// The underlying time source, if this is a manual clock.
-    pub(super) const fn manual_time(&self) -> Option<&'static ManualTime> {
+    pub(crate) const fn manual_time(&self) -> Option<&'static ManualTime> {
         match self.source {
             Source::Machine(_) => None,
             Source::Manual(time) => Some(time),

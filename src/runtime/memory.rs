@@ -243,11 +243,6 @@ impl ResidentSize {
         File::open("/proc/self/statm").ok().map(Self)
     }
 
-    /// `None` also in a simulation, which must not depend on the process that runs it.
-    pub(crate) fn beside(clock: super::clock::Clock) -> Option<Self> {
-        Self::open().filter(|_| clock.manual_time().is_none())
-    }
-
     /// One system call of some microseconds.
     pub(crate) fn bytes(&self) -> u64 {
         let mut text = [0; 160];

@@ -43,7 +43,11 @@ impl Server {
     }
 
     fn order(&mut self, session: i64, request: &Request<'_>) {
-        while self.fixture.pipeline.is_backed_up() {
+        for attempt in 0.. {
+            if !self.fixture.pipeline.is_backed_up() {
+                break;
+            }
+            assert!(attempt < 1_000_000, "the pipeline takes no more requests");
             self.commit();
         }
         let owners = &mut self.fixture.pipeline.owners;
