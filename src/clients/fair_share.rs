@@ -6,11 +6,12 @@
 
 use crate::runtime::messages::{ConnectionId, Step};
 
-/// Requests that a connection may have in flight however full the window is.
-pub(super) const OWN_REQUESTS: usize = 32;
+/// Requests that a connection may have in flight however full the window is. A write waits for this many of each busy connection.
+pub(super) const OWN_REQUESTS: usize = 16;
 
-/// The window with a fast disk and network: about 1 ms of the pipeline's work.
-pub(super) const WINDOW_MIN: usize = 256;
+/// The window with a fast disk and network: the pipeline flushes so few small writes itself, without waking a log thread.
+/// 256 would double both a bulk writer's rate and the other clients' latency (tuning.md, "One client beside heavy writers").
+pub(super) const WINDOW_MIN: usize = 64;
 
 /// Slow commits need more writes in flight for the same rate. Far fewer are added than the pipeline orders in a millisecond,
 /// so the window's own delay does not open it further.

@@ -43,7 +43,11 @@ pub(super) const COUNTS: &[CountMetric] = &[
         Cores(|core| core.session_renewals.get()),
         "sessions resumed on a new connection",
     ),
-    row("connection_rejected", Cores(|core| core.connections_rejected.get()), "connections beyond a limit"),
+    row(
+        "connection_rejected",
+        Cores(|core| core.connections_rejected.get()),
+        "connections that were refused",
+    ),
     row(
         "connection_drop_count",
         Cores(|core| core.connections_dropped.get()),
