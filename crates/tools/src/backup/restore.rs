@@ -208,7 +208,7 @@ fn choose_epoch(
     let chosen = if chosen <= seen && is_alone && asked.is_none() { above(seen) } else { chosen };
     if chosen <= seen {
         return Err(ToolError::Failed(format!(
-            "clients may have seen epoch {}, and would refuse a server in epoch {}; nothing was restored. Restore every server with \
+            "clients may have seen epoch {}, so a server in epoch {} would refuse them; nothing was restored. Restore every server with \
              --epoch {}",
             seen.0,
             chosen.0,
