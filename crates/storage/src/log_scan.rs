@@ -1,7 +1,8 @@
 //! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
 //!
 //! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
-//! first. The files may belong to a running zkfast: the end of a log that its writer has locked is not checked.
+//! first. The files may belong to a running server: the end of a log is not checked if its writer has locked it, or appends to it
+//! during the scan.
 
 use crate::{
     data_dirs::{NamedFile, log_zxid},
@@ -256,7 +257,10 @@ impl<'a> Reading<'a> {
             return Err(io::Error::other("it was cut while it was read"));
         }
         let verdict = tail::judge(&bytes, end, ending, last);
-        if verdict == Verdict::Clean {
+        // Apache does not lock its log. A good record where the scan found none was appended since. This check comes after the
+        // verdict, so that it sees every append that the verdict saw.
+        let has_grown = later.is_empty() && records::read(&bytes, end).is_ok();
+        if verdict == Verdict::Clean || has_grown {
             return Ok(None);
         }
         let may_be_torn =
@@ -270,5 +274,47 @@ impl<'a> Reading<'a> {
             Finding::damage(path, format!("damaged after {last}: {ending}. See zkfast log repair"))
         };
         Ok(Some(finding.at(end)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment::push_record;
+    use std::os::unix::fs::FileExt;
+
+    /// A preallocated Apache log with the transactions 1 to `last`.
+    fn apache_log(last: i64) -> Vec<u8> {
+        let mut bytes = APACHE_HEADER.to_vec();
+        for zxid in 1..=last {
+            push_record(&mut bytes, &[&[1; 12][..], &zxid.to_be_bytes(), &[1; 12]].concat());
+        }
+        bytes.resize(8192, 0);
+        bytes
+    }
+
+    /// Scans a log of one transaction whose content becomes `later` during the scan. Returns the findings.
+    fn findings_when_rewritten(later: &[u8]) -> Vec<Finding> {
+        let (file, mut findings) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+        file.as_file().write_all_at(&apache_log(1), 0).unwrap();
+        let scanned = scan(&[alone(file.path())], Zxid::ZERO, &|_| {}, |event| {
+            if let LogEvent::Finding(finding) = event {
+                findings.push(finding);
+            }
+            file.as_file().write_all_at(later, 0)
+        });
+        scanned.unwrap();
+        findings
+    }
+
+    /// Danger: the log of a running Apache server is reported as damaged, and an operator repairs it.
+    #[test]
+    fn records_appended_during_a_scan_are_no_damage() {
+        let mut grown = apache_log(3);
+        let findings = findings_when_rewritten(&grown);
+        assert!(findings.is_empty(), "{findings:?}");
+        let second = records::read(&grown, APACHE_HEADER.len()).unwrap().end;
+        grown[second + 20] ^= 1;
+        assert!(matches!(&findings_when_rewritten(&grown)[..], [Finding { is_damage: true, .. }]));
     }
 }
