@@ -25,6 +25,18 @@ fn page(server: &Server) -> String {
     }
 }
 
+/// The next page on which no core is working. An idle core also wakes, for its timers and its helpers.
+fn idle_page(server: &Server) -> String {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        let page = page(server);
+        if !page.contains("  turning") {
+            return page;
+        }
+        assert!(Instant::now() < deadline, "a core of an idle server never sleeps:\n{page}");
+    }
+}
+
 /// Danger: whoever asks a slow server for its threads ends it.
 #[test]
 fn state_dump_does_not_stop_the_server() {
@@ -37,7 +49,7 @@ fn state_dump_does_not_stop_the_server() {
         let mut client = server.client(10_000);
         client.create("/a", b"", 0).expect("a node");
         for _ in 0..2 {
-            let page = page(&server);
+            let page = idle_page(&server);
             let expected = [
                 "role      standalone, epoch 0, last zxid 0x",
                 "1 connections, 1 sessions, 0 requests not answered",
