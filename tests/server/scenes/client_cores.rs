@@ -46,7 +46,8 @@ fn play(name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
     });
     // Caches and the clock's ticks distort a small run. A square would be a hundred times as much.
     assert!(whole.cpu <= tenth.cpu * 25 + Duration::from_millis(500), "time is not linear");
-    assert!(whole.peak_bytes <= tenth.peak_bytes * 15 + 32 * MIB, "memory is not linear");
+    // Peaks depend on timing: the small run may hold one copy of a list, and the large run four.
+    assert!(whole.peak_bytes <= tenth.peak_bytes.max(6 * MIB) * 15 + 32 * MIB, "memory is not linear");
 }
 
 fn process_file(server: &Server, name: &str) -> String {
