@@ -10,15 +10,9 @@ impl Dice {
         Self(fastrand::Rng::with_seed(seed))
     }
 
-    /// The seed of this run: `ZKFAST_SEED` if set, else a new one; print it in the failure message.
+    /// The seed of this run, for the failure message: 1, or `ZKFAST_SEED`, which `tests/run --long` sets to a random number.
     pub fn seed() -> u64 {
-        match std::env::var("ZKFAST_SEED") {
-            Ok(text) => text.parse().expect("ZKFAST_SEED is a number"),
-            Err(_) => {
-                let now = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970");
-                now.as_secs() * 1_000 + u64::from(now.subsec_millis()) + u64::from(std::process::id())
-            }
-        }
+        std::env::var("ZKFAST_SEED").map_or(1, |text| text.parse().expect("ZKFAST_SEED is a number"))
     }
 
     /// 64 bits.

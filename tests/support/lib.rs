@@ -38,6 +38,11 @@ pub fn directory() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("zkfast-test-").tempdir().expect("a temporary directory")
 }
 
+/// Whether tests of large loads run at full size: `ZKFAST_SCENES=full`.
+pub fn is_full_size() -> bool {
+    std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full")
+}
+
 /// The root of the repository.
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/support is two levels down")

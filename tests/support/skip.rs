@@ -1,11 +1,36 @@
-//! Tests that this machine does not allow. Cargo counts them as passed, so `tests/run` counts them again.
+//! Reports of tests, and parts of tests, that did not run.
+//!
+//! Cargo counts a test that returns early as passed. Each function here therefore adds a line to the file that `ZKFAST_SKIPPED`
+//! names, and `tests/run` lists the lines. A test that runs only in `tests/run --long` has `#[ignore = "--long PART"]` instead.
 
 use std::{fmt::Display, fs::OpenOptions, io::Write};
 
-/// Says why this test is left out, also where its output is captured, and adds that to the file `ZKFAST_SKIPPED`.
+/// Reports that this machine cannot run the test, or a part of it. This fails the run in CI.
 pub fn because(why: impl Display) {
+    report("skipped", why);
+}
+
+/// Ends a test that this machine cannot run. `tests/run` treats this like [`because`]; `cargo test` shows a failure.
+pub fn stop(why: impl Display) -> ! {
+    report("stopped", &why);
+    panic!("{why}")
+}
+
+/// Whether to check `what`, a limit that holds only on an idle machine, such as a latency or a ratio of two measurements.
+///
+/// `tests/run --long` sets `ZKFAST_MEASURE` and runs one test at a time. Other runs report the check as not run.
+pub fn measures(what: &str) -> bool {
+    let is_measuring = std::env::var_os("ZKFAST_MEASURE").is_some() || crate::is_full_size();
+    if !is_measuring {
+        report("unmeasured", what);
+    }
+    is_measuring
+}
+
+/// Writes to stderr directly, which `cargo test` does not capture.
+fn report(kind: &str, why: impl Display) {
     let (thread, why) = (std::thread::current(), why.to_string().replace('\n', " "));
-    let line = format!("skipped {}: {why}\n", thread.name().unwrap_or("a test"));
+    let line = format!("{kind} {}: {why}\n", thread.name().unwrap_or("a test"));
     std::io::stderr().write_all(line.as_bytes()).expect("somebody reads");
     if let Some(path) = std::env::var_os("ZKFAST_SKIPPED") {
         let list = OpenOptions::new().create(true).append(true).open(path);
