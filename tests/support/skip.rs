@@ -1,7 +1,7 @@
 //! Reports of tests, and parts of tests, that did not run.
 //!
 //! Cargo counts a test that returns early as passed. Each function here therefore adds a line to the file that `ZKFAST_SKIPPED`
-//! names, and `tests/run` lists the lines. A test that runs only in `tests/run --long` has `#[ignore = "--long PART"]` instead.
+//! names, and `tests/run` lists the lines.
 
 use std::{fmt::Display, fs::OpenOptions, io::Write};
 
@@ -14,6 +14,11 @@ pub fn because(why: impl Display) {
 pub fn stop(why: impl Display) -> ! {
     report("stopped", &why);
     panic!("{why}")
+}
+
+/// Reports that the test needs a variable that `tests/run --long PART` sets.
+pub fn long_only(part: &str) {
+    report("long-only", format!("--long {part}"));
 }
 
 /// Whether to check `what`, a limit that holds only on an idle machine, such as a latency or a ratio of two measurements.

@@ -83,6 +83,7 @@ fn the_packages_can_be_packed() {
         "--workspace",
         "--no-verify",
         "--exclude=loadgen",
+        "--exclude=runner",
         "--exclude=simulators",
         "--exclude=support",
     ];
@@ -92,8 +93,8 @@ fn the_packages_can_be_packed() {
     );
 }
 
-/// Danger: `cargo install --git` lacks a file, or wants other versions than those that were tested. docs/internals/testing.md has the
-/// command that compiles it too.
+/// Danger: `cargo install --git` lacks a file, or wants other versions than those that were tested. `tests/run --long install`
+/// also compiles it.
 #[test]
 fn a_clone_has_what_an_installation_needs() {
     if !Path::new(env!("CARGO_MANIFEST_DIR")).join(".git").exists() {
