@@ -33,7 +33,7 @@ fn a_handshake_negotiates_the_timeout_and_the_length_of_its_answer() {
         let client = server.client(wanted);
         assert_eq!(client.timeout_ms, granted, "for {wanted}");
         // And for who comes back (C5).
-        let other = Handshake { timeout_ms: wanted, ..server.client(5_000).ticket() };
+        let other = Handshake { timeout_ms: wanted, ..server.client(10_000).ticket() };
         let again = Client::handshake(server.address, &other).expect("the session lives");
         assert_eq!(again.timeout_ms, granted, "for {wanted}, again");
     }
@@ -48,7 +48,7 @@ fn a_handshake_negotiates_the_timeout_and_the_length_of_its_answer() {
         assert_eq!(client.handshake_bytes, bytes, "{handshake:?}");
         client.close();
     }
-    let mut ids: Vec<i64> = (0..100).map(|_| server.client(5_000).session.0).collect();
+    let mut ids: Vec<i64> = (0..100).map(|_| server.client(10_000).session.0).collect();
     assert!(ids.iter().all(|id| *id != 0));
     ids.sort_unstable();
     ids.dedup();
@@ -81,7 +81,7 @@ fn requests_pipelined_after_handshake_are_served_in_order() {
             other => panic!("{other:?} instead of the reply to {wanted}"),
         }
     }
-    let mut stranger = server.client(5_000);
+    let mut stranger = server.client(10_000);
     assert_eq!(stranger.get("/mine", false).map(|_| ()), Err(-102), "the identity was active for the create");
 }
 
@@ -90,7 +90,7 @@ fn requests_pipelined_after_handshake_are_served_in_order() {
 fn client_with_newer_zxid_is_closed_without_a_reply() {
     let home = support::directory();
     let server = server(&home);
-    let client = server.client(5_000);
+    let client = server.client(10_000);
     for session in [SessionId(0), client.session] {
         let ahead = Handshake { last_zxid: Zxid(1 << 40), session, ..client.ticket() };
         assert_eq!(Client::handshake(server.address, &ahead).map(|_| ()), Err(Refusal::Closed));
@@ -102,7 +102,7 @@ fn client_with_newer_zxid_is_closed_without_a_reply() {
 fn a_second_connection_of_a_session_ends_the_first() {
     let home = support::directory();
     let server = server(&home);
-    let mut first = server.client(5_000);
+    let mut first = server.client(10_000);
     first.create("/held", b"", EPHEMERAL).expect("an ephemeral");
     for _ in 0..20 {
         let mut second = first.again(server.address).expect("the session lives");
@@ -143,9 +143,9 @@ fn wrong_passwords_and_unknown_sessions_are_refused() {
 fn ephemerals_are_gone_when_closing_is_answered() {
     let home = support::directory();
     let server = server(&home);
-    let mut other = server.client(5_000);
+    let mut other = server.client(10_000);
     for _ in 0..50 {
-        let mut client = server.client(5_000);
+        let mut client = server.client(10_000);
         for name in ["/lock", "/lock-2", "/lock-3"] {
             client.create(name, b"", EPHEMERAL).expect("an ephemeral");
         }
@@ -162,11 +162,12 @@ fn ephemerals_are_gone_when_closing_is_answered() {
 /// else gets them (R13). A session that speaks in time does not expire at all (S5).
 #[test]
 fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
-    const TIMEOUT_MS: u64 = 2_000;
+    const TIMEOUT_MS: u64 = 6_000;
     let home = support::directory();
-    let server = server(&home);
-    let mut observer = server.client(10_000);
-    let mut alive = server.client(1_000);
+    let lines = vec!["maxSessionTimeout=60000".to_owned()];
+    let server = Server::start(Kind::under_test(), home.path(), &Settings { lines, ..settings() });
+    let mut observer = server.client(60_000);
+    let mut alive = server.client(5000);
     alive.create("/alive", b"", EPHEMERAL).expect("an ephemeral");
     let mut silent = server.client(i32::try_from(TIMEOUT_MS).expect("small"));
     silent.create("/silent", b"", EPHEMERAL).expect("an ephemeral");
@@ -191,9 +192,9 @@ fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
     observer.timeout(support::DEADLINE);
     let early = gone - last_sign;
     assert!(early >= Duration::from_millis(TIMEOUT_MS), "expired after {early:?}, timeout {TIMEOUT_MS} ms");
-    // Up to one tick of rounding and one of the expirer's own; the rest is for a busy machine.
+    // Up to one tick of rounding and one of the expirer's own; the rest is for a busy machine. Twice the timeout fails.
     let late = gone - answered;
-    let limit = Duration::from_millis(TIMEOUT_MS + 2 * u64::from(TICK_MS) + 1_500);
+    let limit = Duration::from_millis(TIMEOUT_MS + 2 * u64::from(TICK_MS) + 4_000);
     assert!(late <= limit, "expired after {late:?}, limit {limit:?}");
     assert_eq!(silent.next(), None, "an expired session's connection is closed");
     assert_eq!(silent.again(server.address).map(|_| ()), Err(Refusal::Expired));

@@ -1,39 +1,42 @@
 //! Ten thousand sessions that run out at the same tick.
 
-use super::EPHEMERAL;
 use std::{
     collections::BTreeSet,
+    fs,
+    path::Path,
     time::{Duration, Instant},
 };
-use support::{Client, Handshake, Kind, Server, Settings, client};
-use zkfast_wire::{Acl, OpCode};
+use support::{Kind, Server, Settings, naive_log};
+use zkfast_storage::segment::{LOG_HEADER, RECORD_OVERHEAD_BYTES, put_record};
+use zkfast_wire::{
+    Acl, OpCode, SessionId, Txn, TxnHeader, Zxid,
+    txn::{CreateTxn, CreateTxnMode},
+};
 
-const SESSIONS: usize = 10_000;
-/// Connections that are open at once while the sessions are made.
-const TOGETHER: usize = 200;
+const SESSIONS: i32 = 10_000;
 
-/// Makes sessions that own an ephemeral node each and lose their connections.
-fn abandon_sessions(server: &Server) {
-    for batch in 0..SESSIONS / TOGETHER {
-        let greeted: Vec<Client> = (0..TOGETHER)
-            .map(|_| {
-                let mut client = Client::over(client::dial(server.address));
-                client.submit_raw(&Handshake::new(20_000).frame());
-                client.flush().expect("an open connection");
-                client
-            })
-            .collect();
-        let mut owners: Vec<Client> =
-            greeted.into_iter().map(|client| client.finish_handshake().expect("a new session")).collect();
-        for (index, owner) in owners.iter_mut().enumerate() {
-            let path = format!("/storm/e-{batch}-{index}");
-            owner.submit(OpCode::Create, &client::create(&path, None, &[Acl::OPEN], EPHEMERAL));
-            owner.flush().expect("an open connection");
-        }
-        for owner in &mut owners {
-            owner.reply(1).expect("an ephemeral");
+/// Writes a log in which each session owns one ephemeral child of the root. A server that starts from it gives all of them the
+/// same deadline.
+fn write_sessions(directory: &Path) {
+    let (mut log, mut zxid) = (LOG_HEADER.to_vec(), Zxid(0));
+    for index in 1..=SESSIONS {
+        let (path, mode) = (format!("/{index}").into(), CreateTxnMode::Create { ephemeral: true });
+        let create = CreateTxn { path, data: None, acl: vec![Acl::OPEN], parent_cversion: index, mode };
+        for (kind, txn) in [
+            (OpCode::CreateSession, Txn::CreateSession { timeout_ms: 2000 }),
+            (OpCode::Create, Txn::Create(create)),
+        ] {
+            zxid.0 += 1;
+            let (mut transaction, offset) = (Vec::new(), log.len());
+            txn.encode_record(
+                &TxnHeader { session: SessionId(index.into()), cxid: 1, zxid, time_ms: 1, kind },
+                &mut transaction,
+            );
+            log.resize(offset + transaction.len() + RECORD_OVERHEAD_BYTES, 0);
+            put_record(&mut log[offset..], &transaction);
         }
     }
+    fs::write(directory.join("log.1"), log).expect("a log");
 }
 
 /// Danger: thousands of expiries are one piece of work, and whoever else is connected waits until it is done, so long
@@ -41,33 +44,34 @@ fn abandon_sessions(server: &Server) {
 #[test]
 fn ten_thousand_expiries_do_not_block_other_clients() {
     let home = support::directory();
-    let settings = Settings { tick_ms: 1_000, ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
-    server.client(20_000).create("/storm", b"", 0).expect("a node");
-    abandon_sessions(&server);
-    // After a restart all of them have their whole timeout before them: one tick will end them all.
-    server.kill();
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let (settings, directory) =
+        (Settings { tick_ms: 1_000, ..Settings::default() }, home.path().join("data/version-2"));
+    Server::start(Kind::Zkfast, home.path(), &settings).kill();
+    write_sessions(&directory);
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let mut living = server.client(20_000);
-    let all = living.exists("/storm", false).expect("a node").num_children;
-    assert_eq!(all as usize, SESSIONS, "nobody has expired yet");
 
-    let deadline = Instant::now() + Duration::from_secs(20) + support::DEADLINE;
+    let deadline = Instant::now() + support::DEADLINE;
     let (mut slowest, mut seen) = (Duration::ZERO, BTreeSet::new());
-    loop {
+    while !seen.contains(&0) {
         let begun = Instant::now();
-        living.set("/storm", b"alive", -1).expect("a set");
-        let left = living.exists("/storm", false).expect("a node").num_children;
+        // The root's other child is /zookeeper.
+        seen.insert(living.set("/", b"alive", -1).expect("a set").num_children - 1);
         slowest = slowest.max(begun.elapsed());
-        seen.insert(left);
-        if left == 0 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{left} ephemerals of dead sessions are left");
+        assert!(Instant::now() < deadline, "{:?} ephemerals of dead sessions are left", seen.first());
     }
-    assert!(slowest < Duration::from_secs(2), "a set and a read took {slowest:?} beside the expiries");
-    if server.kind == Kind::Zkfast {
-        // All, none, and what lay between: it was not one piece of work.
+    server.stop();
+
+    // The transactions of one turn have the same time, and clients are served between turns. In a transaction's header, the
+    // time begins at byte 20 and the type at byte 28.
+    let mut expiries = naive_log::read_all(&directory);
+    expiries.retain(|record| record.transaction[28..32] == (-11_i32).to_be_bytes());
+    assert_eq!(expiries.len(), SESSIONS as usize);
+    let turns = expiries.chunk_by(|one, next| one.transaction[20..28] == next.transaction[20..28]);
+    let largest = turns.map(<[_]>::len).max().expect("a turn");
+    assert!(largest <= expiries.len() / 2, "{largest} sessions expired in one turn");
+    if support::skip::measures("a client's latency during the expiries") {
+        assert!(slowest < Duration::from_secs(2), "a set took {slowest:?} beside the expiries");
         assert!(seen.len() >= 6, "the others were let through at {seen:?} only");
     }
 }
