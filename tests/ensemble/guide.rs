@@ -45,12 +45,9 @@ impl Site {
     fn verb(&self, id: usize, verb: &str) -> (Option<i32>, String) {
         let mut command = match self.kind {
             Kind::Zkfast => Command::new(support::program()),
-            Kind::Apache => Command::new("/usr/share/zookeeper/bin/zkServer.sh"),
+            Kind::Apache => support::tools::zk_server(),
         };
         command.arg(verb).arg("../zoo.cfg").current_dir(self.dir(id));
-        if self.kind == Kind::Apache {
-            command.env("CLASSPATH", script::ZOOKEEPER_JAR).env("JVMFLAGS", "-Xmx384m -XX:+UseSerialGC");
-        }
         let output = script::run(&mut command);
         (output.status.code(), script::text(&output.stdout) + &script::text(&output.stderr))
     }

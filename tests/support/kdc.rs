@@ -1,6 +1,6 @@
 //! A realm of Kerberos for one test: MIT's KDC (Debian's `krb5-kdc`) on loopback, with all its files in a directory of its own.
 
-use super::{DEADLINE, script, server::free_port};
+use super::{DEADLINE, script, server::free_port, tools};
 use std::{
     fs,
     net::TcpStream,
@@ -22,13 +22,16 @@ impl Kdc {
     pub fn start(principals: &[&str]) -> Self {
         let mut kdc = Self { home: super::directory(), process: None };
         let (home, port) = (kdc.home.path().display().to_string(), free_port());
+        let modules =
+            tools::path(&format!("root/usr/lib/{}-linux-gnu/krb5/plugins/kdb", std::env::consts::ARCH));
+        let modules = modules.display();
         let config = format!(
             "[libdefaults]\ndefault_realm = {REALM}\nudp_preference_limit = 1\nrdns = false\n\
              dns_lookup_kdc = false\ndns_lookup_realm = false\ndns_canonicalize_hostname = false\n\
              qualify_shortname = \"\"\ndefault_rcache_name = file2:{home}/replays\n\
              [realms]\n{REALM} = {{\nkdc = 127.0.0.1:{port}\nkdc_listen = \"\"\nkdc_tcp_listen = 127.0.0.1:{port}\n\
              database_name = {home}/principals\nkey_stash_file = {home}/stash\n}}\n\
-             [logging]\ndefault = FILE:{home}/log\n"
+             [dbmodules]\ndb_module_dir = {modules}\n[logging]\ndefault = FILE:{home}/log\n"
         );
         fs::write(kdc.config(), config).expect("a file");
         script::transcript(kdc.tool("kdb5_util").args(["create", "-s", "-P", "master"]));
@@ -77,7 +80,7 @@ impl Kdc {
     }
 
     fn tool(&self, name: &str) -> Command {
-        let mut command = Command::new(format!("/usr/sbin/{name}"));
+        let mut command = tools::command(name);
         command.env("KRB5_CONFIG", self.config()).env("KRB5_KDC_PROFILE", self.config());
         command
     }

@@ -21,6 +21,7 @@ pub mod session;
 pub mod skip;
 mod sleepers;
 pub mod small_disk;
+pub mod tools;
 pub mod trace;
 pub mod tree;
 

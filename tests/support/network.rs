@@ -18,7 +18,7 @@ impl Namespace {
     /// Why this machine does not let the test have one.
     pub fn new() -> Result<Self, String> {
         let script = "ip link set lo up && echo up && exec cat";
-        let spawned = Command::new("unshare")
+        let spawned = crate::tools::command("unshare")
             .args(["--net", "--pid", "--mount-proc", "--fork", "--kill-child", "/bin/sh", "-c", script])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -41,7 +41,7 @@ impl Namespace {
 
     /// A program that runs in `dir` as on a host of its own.
     pub fn command(&self, program: &str, dir: &Path) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = crate::tools::command("nsenter");
         for (option, kind) in [("net", "net"), ("mount", "mnt"), ("pid", "pid_for_children")] {
             command.arg(format!("--{option}=/proc/{}/ns/{kind}", self.0.id()));
         }
@@ -56,7 +56,7 @@ impl Namespace {
 
     fn run(&self, program: &str, words: &str) -> Result<(), String> {
         let launcher = self.launcher();
-        let output = Command::new(&launcher[0])
+        let output = crate::tools::command(&launcher[0])
             .args(&launcher[1..])
             .arg(program)
             .args(words.split(' '))

@@ -1,21 +1,20 @@
-//! Programs that the tests drive: Python with kazoo, Java with Debian's ZooKeeper jars, the C client's shell.
+//! Programs that the tests drive: Python with kazoo, Java with Apache's jars, the C client's shell.
 
-use super::{DEADLINE, server};
+use super::{DEADLINE, server, tools};
 use std::{
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     time::Duration,
 };
 
-/// Debian's jar; its manifest names the jars it needs.
-pub const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
-/// The C client's shell from Debian's `zookeeper-bin`.
-pub const CLI_MT: &str = "/usr/lib/zookeeper/bin/cli_mt";
+/// For JVMs that live for seconds: a small heap, a quick start, and no file in `/tmp`.
+pub const JVM_FLAGS: [&str; 4] =
+    ["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"];
 
-/// The Python that has kazoo: the project's own environment if the install script made one.
+/// The Python that has kazoo.
 pub fn python() -> PathBuf {
-    let own = crate::repository().join(".venv/bin/python");
-    if own.exists() { own } else { "python3".into() }
+    tools::require_python_package("kazoo");
+    tools::path("python/bin/python")
 }
 
 /// A file of the tests' folder.
@@ -27,54 +26,28 @@ pub fn test_file(name: &str) -> PathBuf {
 
 /// `java` with ZooKeeper on its class path and the log on stderr, then `words`.
 pub fn java_words(words: &[&str]) -> Vec<String> {
-    // Another version of Apache's, if the environment names one.
-    let class_path = std::env::var("ZKFAST_APACHE_CLASS_PATH").unwrap_or_else(|_| {
-        assert!(
-            Path::new(ZOOKEEPER_JAR).exists(),
-            "{ZOOKEEPER_JAR} is missing: install Debian's package zookeeper"
-        );
-        // Between servers Netty tells TLS from plain text, and Debian's jar does not name this part of it.
-        format!("{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar:/usr/share/java/netty-codec.jar")
-    });
-    let mut all: Vec<String> = [
-        "java",
-        "-Xmx384m",
-        "-XX:+UseSerialGC",
-        "-XX:TieredStopAtLevel=1",
-        "-Xshare:auto",
-        "-Dorg.slf4j.simpleLogger.log.org.apache.zookeeper.server.NIOServerCnxn=warn",
-        "-cp",
-        &class_path,
-    ]
-    .map(String::from)
-    .to_vec();
+    let mut all = vec!["java".to_owned()];
+    all.extend(JVM_FLAGS.map(String::from));
+    all.push(format!("-Djava.io.tmpdir={}", std::env::temp_dir().display()));
+    all.push("-Dorg.slf4j.simpleLogger.log.org.apache.zookeeper.server.NIOServerCnxn=warn".to_owned());
+    all.extend(["-cp".to_owned(), tools::class_path()]);
     all.extend(words.iter().map(|word| (*word).to_owned()));
     all
 }
 
-/// Compiles one Java source against Debian's jars into `classes`.
+/// Compiles one Java source against Apache's and Curator's jars into `classes`.
 pub fn compile(source: &Path, classes: &Path) {
-    compile_with(source, classes, "");
-}
-
-/// The same against further jars, in the form of a class path.
-pub fn compile_with(source: &Path, classes: &Path, more_jars: &str) {
-    let jars = format!("{ZOOKEEPER_JAR}:/usr/share/java/zookeeper-jute.jar:{more_jars}");
-    let output = run(Command::new("javac").args(["-cp", &jars, "-d"]).arg(classes).arg(source));
-    assert!(output.status.success(), "javac {}: {}", source.display(), text(&output.stderr));
+    let mut javac = Command::new("javac");
+    javac.args(JVM_FLAGS.map(|flag| format!("-J{flag}"))).args(["-proc:none", "-cp", &tools::class_path()]);
+    transcript(javac.arg("-d").arg(classes).arg(source));
 }
 
 /// The command that runs a compiled class.
 pub fn java(class: &str, classes: &Path) -> Command {
-    java_with(class, classes, "")
-}
-
-/// The same with further jars, in the form of a class path.
-pub fn java_with(class: &str, classes: &Path, more_jars: &str) -> Command {
     let mut words = java_words(&[class]);
     let at = words.iter().position(|word| word == "-cp").expect("a class path") + 1;
-    words[at] = format!("{}:{}:{more_jars}", classes.display(), words[at]);
-    let mut command = Command::new(&words[0]);
+    words[at] = format!("{}:{}", words[at], classes.display());
+    let mut command = tools::command(&words[0]);
     command.args(&words[1..]);
     command
 }
@@ -88,6 +61,9 @@ pub fn run(command: &mut Command) -> Output {
 pub fn run_with_input(command: &mut Command, input: &str) -> Output {
     use std::io::{Read, Write};
     const LIMIT: Duration = DEADLINE.saturating_mul(4);
+    if command.get_envs().all(|(name, _)| name != "PATH") {
+        command.env("PATH", tools::search_path());
+    }
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

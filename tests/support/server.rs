@@ -3,7 +3,7 @@
 //! Both kinds read the same zoo.cfg. Readiness is an answer to `srvr` with a mode in it, since that is the one sign
 //! that both give; the end is the end of the process.
 
-use super::{Client, DEADLINE, sleepers};
+use super::{Client, DEADLINE, sleepers, tools};
 use socket2::{Domain, Socket, Type};
 use std::{
     cell::Cell,
@@ -24,7 +24,7 @@ use std::{
 /// Whose server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Apache ZooKeeper 3.8.0, Debian's package `zookeeper`.
+    /// Apache ZooKeeper, at the version in `tests/tools/pom.xml`.
     Apache,
     /// The binary of this package.
     Zkfast,
@@ -216,9 +216,9 @@ pub fn command(kind: Kind, config: &Path, settings: &Settings) -> Command {
     words.push(config.display().to_string());
     words.splice(0..0, settings.launcher.iter().cloned());
     let mut command = match settings.open_files_limit {
-        None => Command::new(&words[0]),
+        None => tools::command(&words[0]),
         Some(limit) => {
-            let mut shell = Command::new("/bin/sh");
+            let mut shell = tools::command("/bin/sh");
             shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]).arg(&words[0]);
             shell
         }

@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{BufRead, BufReader, Write},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
 };
 
 /// What the disk is.
@@ -63,7 +63,7 @@ impl SmallDisk {
         let mut why = String::new();
         for (flags, has_own_user) in ways {
             let script = format!("{mount} && echo mounted && exec cat");
-            let spawned = Command::new("unshare")
+            let spawned = crate::tools::command("unshare")
                 .args([flags, "/bin/sh", "-c", &script])
                 .arg(&path)
                 .arg(&image)

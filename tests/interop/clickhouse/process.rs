@@ -40,6 +40,7 @@ impl ClickHouse {
              <keeper_map_path_prefix>/maps</keeper_map_path_prefix>{top}</clickhouse>"
         );
         std::fs::write(home.path().join("config.xml"), config).expect("a file");
+        support::tools::require_python_package("chdb_core");
         let mut child = Command::new(script::python())
             .arg(script::test_file("interop/clickhouse/run_sql.py"))
             .args(["data", "config.xml"].map(|name| home.path().join(name)))

@@ -1,4 +1,4 @@
-//! A data directory changes hands between Apache ZooKeeper 3.8.0 and zkfast, after an orderly stop and after a kill:
+//! A data directory changes hands between Apache ZooKeeper and zkfast, after an orderly stop and after a kill:
 //! the tree is equal in every field, and the sessions go on. The modules test the tools that read, repair, back up and restore
 //! such directories.
 

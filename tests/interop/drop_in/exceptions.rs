@@ -1,6 +1,6 @@
-//! Where zkfast answers otherwise than Apache 3.8.0: on purpose, because the reference is 3.9.5, or not yet equal.
+//! Where zkfast answers otherwise than Apache: on purpose, or not yet equal.
 //!
-//! One row per difference: the script, the line's beginning, what 3.8.0 prints, what is right, and why. A row that no
+//! One row per difference: the script, the line's beginning, what Apache prints, what is right, and why. A row that no
 //! longer matches a line of Apache's transcript fails the test, so the table cannot outlive its reason.
 
 use support::Kind;

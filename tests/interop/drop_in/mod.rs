@@ -1,4 +1,4 @@
-//! The same script, run by an unchanged client library against Apache ZooKeeper 3.8.0 and against zkfast, must give
+//! The same script, run by an unchanged client library against Apache ZooKeeper and against zkfast, must give
 //! the same transcript.
 //!
 //! The scripts print what a program can see: results, error names, Stats with transaction ids counted from the first

@@ -157,15 +157,13 @@ const CLI_MT_COMMANDS: &[&str] = &[
 /// Its calls answer on another thread. After each command a question about a node named for that command is asked:
 /// answers come in the order of the requests, so once that answer is printed the command's own is too.
 pub fn cli_mt(address: &str) -> String {
-    let mut child = Command::new(script::CLI_MT)
+    let mut child = support::tools::command("cli_mt")
         .args(["-h", address])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap_or_else(|error| {
-            panic!("{}: {error}: install Debian's package zookeeper-bin", script::CLI_MT)
-        });
+        .unwrap_or_else(|error| panic!("cli_mt: {error}: run tests/run --install"));
     let mut stdin = child.stdin.take().expect("a pipe");
     let mut stderr = child.stderr.take().expect("a pipe");
     let (sender, receiver) = mpsc::channel();

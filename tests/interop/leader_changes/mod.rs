@@ -51,18 +51,12 @@ fn start_cluster() -> Cluster {
 fn libraries_notice_no_leader_change() {
     let rounds = std::env::var("ZKFAST_ENSEMBLE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
     let classes = support::directory();
-    let jars = ["curator-recipes", "curator-framework", "curator-client", "guava"];
-    let jars = jars.map(|jar| format!("/usr/share/java/{jar}.jar")).join(":");
-    script::compile_with(
-        &script::test_file("interop/leader_changes/LatchHolder.java"),
-        classes.path(),
-        &jars,
-    );
+    script::compile(&script::test_file("interop/leader_changes/LatchHolder.java"), classes.path());
     let mut cluster = start_cluster();
     let address = cluster.address(0).to_string();
     let kazoo = script::test_file("interop/leader_changes/kazoo_writer.py");
     let mut writers = [
-        ("Java", Writer::start(script::java_with("LatchHolder", classes.path(), &jars).arg(&address))),
+        ("Java", Writer::start(script::java("LatchHolder", classes.path()).arg(&address))),
         ("kazoo", Writer::start(Command::new(script::python()).arg(kazoo).arg(&address))),
     ];
     for (how, end) in [("stop", Cluster::stop as fn(&mut Cluster, usize)), ("kill -9", Cluster::kill)] {
@@ -91,20 +85,8 @@ fn libraries_notice_no_leader_change() {
 
 /// Danger: a leader change disconnects the Go client, or loses or repeats one of its writes.
 #[test]
-#[ignore = "needs: apt-get install golang-go golang-github-samuel-go-zookeeper-dev"]
 fn go_client_notices_no_leader_change() {
-    let home = support::directory();
-    let program = home.path().join("writer");
-    let built = Command::new("go")
-        .args(["build", "-o"])
-        .args([&program, &script::test_file("interop/leader_changes/writer.go")])
-        .envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode"), ("CGO_ENABLED", "0")])
-        .env("GOCACHE", home.path().join("cache"))
-        .status();
-    assert!(
-        built.is_ok_and(|status| status.success()),
-        "run: apt-get install golang-go golang-github-samuel-go-zookeeper-dev"
-    );
+    let program = support::tools::require("go-writer");
     let mut cluster = start_cluster();
     let mut writer = Writer::start(Command::new(program).arg(cluster.address(0).to_string()));
     for end in [Cluster::stop, Cluster::kill, Cluster::stop, Cluster::kill] {

@@ -91,7 +91,7 @@ impl Cluster {
         fs::create_dir_all(&home).expect("a home");
         let config = server::write_config(&home, port, &settings);
         fs::write(home.join("data/myid"), format!("{id}\n")).expect("myid");
-        let log = home.join("log");
+        let log = home.join("apache.log");
         let output = fs::OpenOptions::new().create(true).append(true).open(&log).expect("a log");
         let child = server::command(Kind::Apache, &config, &settings)
             .stdout(output.try_clone().expect("a second handle"))

@@ -1,5 +1,5 @@
 //! The recipes that applications are built of, as the clients' own libraries have them, with several sessions that
-//! contend: kazoo's, and Curator's where its packages are installed (`tests/run` installs them).
+//! contend: kazoo's and Curator's.
 //!
 //! Danger of all: a watch that comes late or not at all, a sequence number given twice, an ephemeral that outlives its
 //! session. Then two hold a lock, nobody leads, or an entry is lost (D1-D3, X10).
@@ -101,17 +101,9 @@ fn kazoos_tree_caches_come_to_the_same_tree() {
 #[test]
 fn curators_recipes_keep_their_promises() {
     let classes = support::directory();
-    let jars = ["curator-recipes", "curator-framework", "curator-client", "guava"];
-    let jars: Vec<String> = jars.iter().map(|jar| format!("/usr/share/java/{jar}.jar")).collect();
-    assert!(
-        std::path::Path::new(&jars[0]).exists(),
-        "{} is missing: install Debian's package libcurator-recipes-java, or run tests/run",
-        jars[0]
-    );
-    let jars = jars.join(":");
-    script::compile_with(&script::test_file("interop/recipes/CuratorRecipes.java"), classes.path(), &jars);
+    script::compile(&script::test_file("interop/recipes/CuratorRecipes.java"), classes.path());
     let home = support::directory();
     let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
-    let mut command = script::java_with("CuratorRecipes", classes.path(), &jars);
+    let mut command = script::java("CuratorRecipes", classes.path());
     assert_eq!(script::transcript(command.arg(server.address.to_string())), "ok\n");
 }

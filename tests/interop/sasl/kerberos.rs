@@ -109,6 +109,7 @@ fn logins_work_without_a_writable_directory_for_the_replay_cache() {
     let server = start(&by_default, "TMPDIR=/nowhere");
     let call =
         format!("KazooClient('localhost:{}', sasl_options=dict(mechanism='GSSAPI'))", server.address.port());
+    support::tools::require_python_package("kerberos");
     let mut kazoo = Command::new(script::python());
     kazoo.arg(script::test_file("interop/sasl/kazoo_login.py")).arg(call);
     kazoo

@@ -5,9 +5,6 @@ use super::{USERS, secure::Advice, settings};
 use std::{fs, path::Path};
 use support::{Kind, Server, kdc::Kdc, script, server::free_port};
 
-const JARS: &str = "curator-framework curator-client guava netty-buffer netty-codec netty-common netty-handler netty-resolver \
-                    netty-transport netty-transport-native-unix-common";
-
 /// A server that asks for a certificate and a login.
 fn secured(home: &Path, jaas: &str, lines: &[&str], kdc: Option<&Kdc>) -> (Server, Advice) {
     let plain = format!(
@@ -24,19 +21,14 @@ fn secured(home: &Path, jaas: &str, lines: &[&str], kdc: Option<&Kdc>) -> (Serve
 }
 
 fn java(home: &Path, advice: &Advice, jaas: &str, kdc: Option<&Kdc>) -> String {
-    let jars =
-        JARS.split(' ').map(|name| format!("/usr/share/java/{name}.jar")).collect::<Vec<_>>().join(":");
-    script::compile_with(&script::test_file("interop/sasl/Logins.java"), home, &jars);
+    script::compile(&script::test_file("interop/sasl/Logins.java"), home);
     fs::write(home.join("client.conf"), jaas).expect("a file");
     let mut flags = advice.lines("Java");
     flags.push("-Djava.security.auth.login.config=client.conf -Djava.net.preferIPv4Stack=true".to_owned());
     flags.extend(kdc.map(Kdc::java_flag));
     let hosts = advice.lines("kazoo")[0].split('"').nth(1).expect("hosts").to_owned();
     script::transcript(
-        script::java_with("Logins", home, &jars)
-            .arg(hosts)
-            .env("JDK_JAVA_OPTIONS", flags.join(" "))
-            .current_dir(home),
+        script::java("Logins", home).arg(hosts).env("JDK_JAVA_OPTIONS", flags.join(" ")).current_dir(home),
     )
 }
 

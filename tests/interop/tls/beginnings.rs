@@ -5,11 +5,10 @@ use rustls::ClientConnection;
 use socket2::SockRef;
 use std::{
     fs,
-    io::{Read, Write},
+    io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::Arc,
-    time::{Duration, Instant},
 };
 use support::{
     Client, DEADLINE,
@@ -19,7 +18,7 @@ use support::{
 
 /// What `openssl s_client` says when it asks `ruok`, with further words of its command line.
 fn s_client(secured: &Secured, address: SocketAddr, words: &str) -> String {
-    let mut command = Command::new("openssl");
+    let mut command = support::tools::command("openssl");
     command.args(["s_client", "-ign_eof", "-connect", &address.to_string(), "-CAfile", "ca.pem"]);
     command.args(words.split_whitespace()).current_dir(secured.home.path());
     let output = script::run_with_input(&mut command, "ruok");
@@ -98,15 +97,17 @@ fn stalled_handshake_is_closed_and_does_not_block_others() {
         })
         .collect();
     let mut silent = client::dial(secured.server.address);
-    let began = Instant::now();
     secured.tunnel(Some("client")).client().create("/a", b"", 0).expect("a node");
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    assert!(matches!(silent.read(&mut [0]), Ok(0) | Err(_)));
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    assert_eq!(silent.read(&mut [0]).ok(), Some(0), "a silent connection is closed");
+    // Both came before the server's timeout of 10 s for a handshake that has begun.
+    let newest = half.last().expect("a connection");
+    newest.set_nonblocking(true).expect("a socket");
+    assert_eq!(newest.peek(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+    newest.set_nonblocking(false).expect("a socket");
     for mut stream in half {
-        assert!(matches!(stream.read(&mut [0; 64]), Ok(_) | Err(_)));
+        let end = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     }
-    assert!(began.elapsed() < DEADLINE, "{:?}", began.elapsed());
 }
 
 /// Danger: long answers are cut, mixed up or held back where they are sealed in pieces, or a client that reads slowly gets
@@ -164,7 +165,7 @@ fn a_record_may_come_byte_by_byte() {
 #[test]
 fn a_client_may_ask_for_new_keys() {
     let secured = Secured::start(&["ssl.clientAuth=none"]);
-    let mut command = Command::new("openssl");
+    let mut command = support::tools::command("openssl");
     command.args(["s_client", "-connect", &secured.address.to_string()]);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("openssl");
@@ -218,22 +219,28 @@ fn handshake_storm_does_not_delay_connected_clients() {
             (connection, stream)
         })
         .collect();
-    let began = Instant::now();
-    let answered = std::thread::spawn(move || {
-        for (connection, stream) in &mut coming {
-            connection.complete_io(stream).expect("a handshake");
-        }
-        began.elapsed()
-    });
-    let mut reads = 0;
-    while !answered.is_finished() {
+    for (connection, stream) in &mut coming {
+        connection.complete_io(stream).expect("a handshake");
         connected.exists("/", false).expect("an answer");
-        reads += 1;
     }
-    let whole = answered.join().expect("300 clients");
-    println!("{CLIENTS} handshakes in {whole:?}; meanwhile {reads} reads");
-    // If its core shook hands, each read would wait for one at least.
-    assert!(reads > CLIENTS, "{reads} reads in {whole:?}");
+    let [on_handshake_threads, elsewhere] = user_ticks(secured.server.pid());
+    assert!(
+        on_handshake_threads > elsewhere,
+        "{on_handshake_threads} ticks on the handshake threads, {elsewhere} elsewhere"
+    );
+}
+
+/// The CPU time in user mode of a server's handshake threads, and of its other threads.
+fn user_ticks(pid: u32) -> [u64; 2] {
+    let mut ticks = [0; 2];
+    for task in fs::read_dir(format!("/proc/{pid}/task")).expect("a running server").flatten() {
+        let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+        if let Some((name, fields)) = stat.rsplit_once(") ") {
+            let utime: u64 = fields.split(' ').nth(11).and_then(|field| field.parse().ok()).expect("utime");
+            ticks[usize::from(!name.contains("(handshake-"))] += utime;
+        }
+    }
+    ticks
 }
 
 /// Danger: who was refused keeps the thread for handshakes to himself for as long as he talks.

@@ -7,10 +7,6 @@ use support::{
     script, server,
 };
 
-/// Of Debian's `libnetty-java`, what the client needs.
-const NETTY: [&str; 7] =
-    ["buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-unix-common"];
-
 /// A24. Danger: Patroni and the like (kazoo) cannot connect to a secured server.
 #[test]
 fn kazoo_speaks_tls() {
@@ -104,9 +100,8 @@ fn the_java_client_speaks_tls() {
     );
     let classes = support::directory();
     script::compile(&script::test_file("interop/tls/JavaTls.java"), classes.path());
-    let netty = NETTY.map(|part| format!("/usr/share/java/netty-{part}.jar")).join(":");
     for version in ["TLSv1.3", "TLSv1.2"] {
-        let mut command = script::java_with("JavaTls", classes.path(), &netty);
+        let mut command = script::java("JavaTls", classes.path());
         command
             .arg(format!("localhost:{}", secured.address.port()))
             .arg(version)

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Write},
     os::{fd::OwnedFd, unix::net::UnixStream},
-    process::{Child, Command},
+    process::Child,
 };
 use support::DEADLINE;
 
@@ -23,7 +23,7 @@ impl Browser {
         let (profile, (own, other)) = (support::directory(), UnixStream::pair().expect("sockets"));
         own.set_read_timeout(Some(4 * DEADLINE)).expect("a time limit");
         // It reads descriptor 3 and writes to 4.
-        let child = Command::new("/bin/sh")
+        let child = support::tools::command("/bin/sh")
             .args(["-c", "exec chromium \"$@\" 3<&0 4>&0 </dev/null >/dev/null 2>&1", "sh"])
             .args([
                 "--headless=new",
@@ -40,6 +40,7 @@ impl Browser {
             ])
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .arg("about:blank")
+            .envs(["HOME", "XDG_CONFIG_HOME", "XDG_CACHE_HOME"].map(|name| (name, profile.path())))
             .stdin(OwnedFd::from(other))
             .spawn()
             .expect("a shell");

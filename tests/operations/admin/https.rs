@@ -5,7 +5,6 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
     path::Path,
-    process::Command,
 };
 use support::{
     DEADLINE, Kind, Server, Settings,
@@ -28,8 +27,13 @@ pub(super) fn start(home: &Path, lines: &[&str]) -> (Server, SocketAddr, Authori
 /// The status of the answer, 0 if there is none.
 pub(super) fn curl(home: &Path, url: &str, more: &[&str]) -> u16 {
     let words = "-q -s --noproxy * --max-time 30 --cacert ca.pem -o answer -w %{http_code}".split(' ');
-    let output =
-        Command::new("curl").args(words).args(more).arg(url).current_dir(home).output().expect("curl");
+    let output = support::tools::command("curl")
+        .args(words)
+        .args(more)
+        .arg(url)
+        .current_dir(home)
+        .output()
+        .expect("curl");
     String::from_utf8_lossy(&output.stdout).parse().expect("a status")
 }
 

@@ -198,13 +198,7 @@ fn each_command_of_a_live_apache_is_answered_alike() {
         format!("admin.serverPort={port}"),
         "admin.serverAddress=127.0.0.1".to_owned(),
     ];
-    // The one jar that Debian's does not name.
-    let java_flags = vec!["-Xbootclasspath/a:/usr/share/java/servlet-api.jar".to_owned()];
-    let apache = Server::start(
-        Kind::Apache,
-        apache_home.path(),
-        &Settings { lines, java_flags, ..Settings::default() },
-    );
+    let apache = Server::start(Kind::Apache, apache_home.path(), &Settings { lines, ..Settings::default() });
     let (server, address) = start(home.path(), &[]);
     let _clients = [&apache, &server].map(|server| {
         let mut client = server.client(10_000);

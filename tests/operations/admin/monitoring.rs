@@ -6,7 +6,7 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
 };
 
 pub fn file(name: &str) -> PathBuf {
@@ -15,7 +15,7 @@ pub fn file(name: &str) -> PathBuf {
 
 /// What Debian's promtool says, and its exit code.
 pub fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
-    let mut child = Command::new("promtool")
+    let mut child = support::tools::command("promtool")
         .args(words)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

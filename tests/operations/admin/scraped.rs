@@ -14,7 +14,7 @@ use std::{
     fs,
     net::{SocketAddr, TcpStream},
     path::Path,
-    process::{Child, Command},
+    process::Child,
     time::{Duration, Instant},
 };
 use support::{
@@ -37,7 +37,7 @@ impl Prometheus {
         fs::write(home.join("prometheus.yml"), config).expect("a file");
         fs::write(home.join("alerts.yml"), rules).expect("a file");
         let address = SocketAddr::from(([127, 0, 0, 1], support::server::free_port()));
-        let child = Command::new("prometheus")
+        let child = support::tools::command("prometheus")
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--log.level=error"])
             .arg(format!("--web.listen-address={address}"))
             .current_dir(home)

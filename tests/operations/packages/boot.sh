@@ -1,12 +1,11 @@
 #!/bin/bash
 # Boots a clean Debian in QEMU, without a network, where booted.sh installs the package $1 and has systemd run it.
-# The directory $2 keeps the system and its kernel for the next run. Needs root and x86-64, and installs its tools.
+# The directory $2 keeps the system and its kernel for the next run. Needs root and x86-64.
+# `tests/run --long vm` downloads the tools and the package lists.
 set -euo pipefail
 package=$1 kept=$2 here=$(dirname "$0")
+apt=$here/../../../target/tools/apt/config
 
-if ! command -v mmdebstrap > /dev/null || ! command -v qemu-system-x86_64 > /dev/null; then
-    apt-get install -y --no-install-recommends mmdebstrap qemu-system-x86
-fi
 mkdir -p "$kept"
 if [ ! -d "$kept/system" ]; then
     # shellcheck disable=SC1091  # of the system
@@ -15,7 +14,7 @@ if [ ! -d "$kept/system" ]; then
 fi
 if [ ! -d "$kept/boot" ]; then
     # It has NVMe and ext4 built in, and needs no initrd.
-    (cd "$kept" && apt-get download "$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: //p')")
+    (cd "$kept" && apt-get -c "$apt" download "$(apt-cache -c "$apt" depends linux-image-cloud-amd64 | sed -n 's/.*Depends: //p')")
     dpkg-deb --fsys-tarfile "$kept"/linux-image-*.deb | tar -x -C "$kept" ./boot
 fi
 

@@ -71,7 +71,7 @@ fn the_entry_point_writes_what_the_official_image_writes() {
 #[test]
 fn the_pods_of_the_stateful_set_form_an_ensemble() {
     let manifest = packaging("kubernetes/zkfast.yaml");
-    let validator = script::python().with_file_name("kubernetes-validate");
+    let validator = support::tools::require("python/bin/kubernetes-validate");
     let validated = script::transcript(Command::new(validator).arg("--strict").arg(&manifest));
     assert_eq!(validated.matches(" passed for resource ").count(), 4, "{validated}");
     let as_json = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))";

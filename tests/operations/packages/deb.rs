@@ -39,7 +39,13 @@ fn the_package_installs_serves_and_keeps_its_data() {
     for path in [home.path(), &path] {
         fs::set_permissions(path, Permissions::from_mode(0o777)).expect("a mode");
     }
-    script::transcript(installation.arg(&package).arg(home.path()).env("NOTIFY_SOCKET", &path));
+    script::transcript(
+        installation
+            .arg(&package)
+            .arg(home.path())
+            .arg(support::tools::path("root"))
+            .env("NOTIFY_SOCKET", &path),
+    );
     let next = || {
         let mut bytes = [0; 256];
         socket.recv(&mut bytes).ok().map(|count| script::text(&bytes[..count]))
@@ -51,9 +57,12 @@ fn the_package_installs_serves_and_keeps_its_data() {
 /// Danger: the package needs something that only the machine of the tests has, or the unit's sandbox forbids what the server does.
 #[test]
 fn systemd_runs_it_in_a_clean_root() {
-    let Some(root) = std::env::var_os("ZKFAST_CLEAN_ROOT") else { return };
+    let Some(root) = std::env::var_os("ZKFAST_CLEAN_ROOT") else { return support::skip::long_only("vm") };
+    if !rustix::process::geteuid().is_root() || !cfg!(target_arch = "x86_64") {
+        return support::skip::because("the virtual machine needs root and x86-64");
+    }
     let home = support::directory();
-    let mut boot = Command::new("bash");
+    let mut boot = support::tools::command("bash");
     boot.arg(script::test_file("operations/packages/boot.sh")).arg(build(home.path())).arg(root);
     assert!(boot.status().expect("a shell").success());
 }

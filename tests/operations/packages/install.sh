@@ -1,13 +1,16 @@
 #!/bin/bash
 # Installs the package $1 over a copy-on-write view of this system, and runs its unit's command line as its user. $2 is for files.
+# The view includes the packages that are unpacked in $3.
 set -euo pipefail
-package=$1 scratch=$2/layers
+package=$1 scratch=$2/layers unpacked=$3
 
 mkdir "$scratch"
 mount -t tmpfs none "$scratch"
 for directory in etc usr var; do
     mkdir "$scratch/$directory" "$scratch/$directory.work"
-    mount -t overlay none -o "lowerdir=/$directory,upperdir=$scratch/$directory,workdir=$scratch/$directory.work" "/$directory"
+    lower=/$directory
+    [ ! -d "$unpacked/$directory" ] || lower+=:$unpacked/$directory
+    mount -t overlay none -o "lowerdir=$lower,upperdir=$scratch/$directory,workdir=$scratch/$directory.work" "/$directory"
 done
 if [ ! -L /lib ]; then echo "this needs a system with a merged /usr" >&2; exit 1; fi
 # This machine's systemd, if it runs one, must not hear of it.
@@ -18,7 +21,7 @@ unit=/lib/systemd/system/zkfast.service
 
 setting() { sed -n "s/^$1=//p" "$unit"; }
 # Minimal systems leave out manual pages.
-install() { dpkg --no-triggers --path-include='/usr/share/*' --install "$package"; }
+install() { dpkg --no-triggers --ignore-depends=adduser --path-include='/usr/share/*' --install "$package"; }
 
 # Runs the server for as long as the shell's command $@ takes.
 with_server() {

@@ -30,7 +30,7 @@ fn text(value: &Value) -> &str {
 /// Danger: the policy cuts off members or backups, or admits other pods to the ports that hand out all data.
 #[test]
 fn network_policy_admits_only_members_and_backups_to_internal_ports() {
-    let mut validator = Command::new(script::python().with_file_name("kubernetes-validate"));
+    let mut validator = Command::new(support::tools::require("python/bin/kubernetes-validate"));
     validator.args(["--strict", "backup.yaml", "network-policy.yaml"]).current_dir(packaging("kubernetes"));
     assert_eq!(script::transcript(&mut validator).matches(" passed for resource ").count(), 3);
 

@@ -107,11 +107,7 @@ impl Site {
     pub fn run(&self, host: usize, script: &str) -> Ran {
         let namespace = if host == OPERATOR { &self.network.hub } else { &self.network.hosts[host - 1] };
         let mut shell = namespace.command("sh", &self.root().join("own"));
-        let path = format!(
-            "{}:{}:/usr/sbin:/sbin",
-            self.root().join("bin").display(),
-            std::env::var("PATH").unwrap_or_default()
-        );
+        let path = format!("{}:{}", self.root().join("bin").display(), support::tools::search_path());
         let begun = std::time::Instant::now();
         let output = script::run(
             shell.arg("-c").arg(format!("{FUNCTIONS}{script}")).env("PATH", path).env_remove("SSH_AUTH_SOCK"),

@@ -27,7 +27,7 @@ printf '%s\n' zoo1 zoo2 zoo3 > hosts.txt
 const SSHD: &str = r#"
 chown 4242 .
 mount -t tmpfs none /run && mkdir /run/sshd && chmod 755 /run
-/usr/sbin/sshd -E "${PWD%/*}/$(hostname -I | cut -d ' ' -f 1).log" -f /dev/null -h "${PWD%/*}/host_key" -o "AuthorizedKeysFile ${PWD%/*}/authorized_keys" -o StrictModes=no -o PasswordAuthentication=no
+"$(command -v sshd)" -E "${PWD%/*}/$(hostname -I | cut -d ' ' -f 1).log" -f /dev/null -h "${PWD%/*}/host_key" -o "AuthorizedKeysFile ${PWD%/*}/authorized_keys" -o StrictModes=no -o PasswordAuthentication=no
 await sh -c 'ss -ltn | grep :22'
 "#;
 

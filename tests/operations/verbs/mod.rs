@@ -11,12 +11,10 @@ mod shell;
 use std::{
     fs,
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, Output},
 };
 use support::{Client, DEADLINE, Kind, Settings, script, server};
-
-const ZK_SERVER: &str = "/usr/share/zookeeper/bin/zkServer.sh";
 
 /// A configuration, and the process that its pid file names, ended with the test.
 struct Site {
@@ -45,13 +43,9 @@ impl Site {
     fn verb(&self, kind: Kind, verb: &str) -> (Option<i32>, String, String) {
         let mut command = match kind {
             Kind::Zkfast => Command::new(support::program()),
-            Kind::Apache => Command::new(ZK_SERVER),
+            Kind::Apache => support::tools::zk_server(),
         };
         command.arg(verb).arg(&self.config).env("ZOO_LOG_DIR", self.home.path().join("logs"));
-        if kind == Kind::Apache {
-            // The package runs as its own user and would refuse to read another's files; the class path is its own.
-            command.env("CLASSPATH", script::ZOOKEEPER_JAR).env("JVMFLAGS", "-Xmx384m -XX:+UseSerialGC");
-        }
         let Output { status, stdout, stderr } = script::run(&mut command);
         (status.code(), script::text(&stdout), script::text(&stderr))
     }
@@ -70,7 +64,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if let Some(pid) = self.pid().filter(|pid| is_running(*pid)) {
-            let _ = Command::new("/bin/kill").args(["-9", &pid.to_string()]).status();
+            let _ = Command::new("sh").args(["-c", &format!("kill -9 {pid}")]).status();
         }
     }
 }
@@ -139,8 +133,7 @@ fn a_server_s_life_is_told_in_the_words_of_zk_server_sh() {
     assert_eq!((code, last_line(&out)), (Some(0), "Stopping zookeeper ... STOPPED"), "{err}");
     assert_eq!(site.pid(), None, "the pid file is gone");
     if kind == Kind::Apache {
-        // Debian's package sets ZOO_LOG_DIR itself, and its script waits for a second only.
-        return;
+        return support::skip::because("Apache's script does not wait for the server to exit");
     }
     assert!(!is_running(next), "stop waits for the end");
     let log_dir = fs::read_dir(site.home.path().join("logs")).expect("ZOO_LOG_DIR");
@@ -152,9 +145,6 @@ fn a_server_s_life_is_told_in_the_words_of_zk_server_sh() {
 /// Danger: a host that is migrated cannot stop the server of the other kind, or does not see that it runs.
 #[test]
 fn each_kind_asks_and_stops_the_other_s_server() {
-    if !Path::new(ZK_SERVER).exists() {
-        panic!("{ZK_SERVER} is missing: install Debian's package zookeeper");
-    }
     let site = Site::new();
     for (starter, stopper) in [(Kind::Zkfast, Kind::Apache), (Kind::Apache, Kind::Zkfast)] {
         let (code, out, err) = site.verb(starter, "start");
@@ -180,7 +170,7 @@ fn each_kind_asks_and_stops_the_other_s_server() {
 fn flags_in_java_env_count() {
     let kind = Kind::under_test();
     if kind == Kind::Apache {
-        return; // Debian's script reads no java.env; Apache's own does.
+        return support::skip::because("the tests' zkEnv.sh reads no java.env");
     }
     let site = Site::new();
     let text = fs::read_to_string(&site.config).expect("zoo.cfg").replace("4lw.commands.whitelist=*\n", "");
@@ -212,7 +202,7 @@ fn flags_in_java_env_count() {
 #[test]
 fn a_server_with_the_same_file_and_another_directory_is_another_one() {
     if Kind::under_test() != Kind::Zkfast {
-        return;
+        return support::skip::because("Apache behaves differently");
     }
     let home = support::directory();
     let text = format!("dataDir=data\nclientPort={}\nclientPortAddress=127.0.0.1\n", server::free_port());
@@ -240,7 +230,7 @@ fn a_server_with_the_same_file_and_another_directory_is_another_one() {
 #[test]
 fn a_stale_pid_file_is_nobody_s_process() {
     if Kind::under_test() != Kind::Zkfast {
-        return; // Apache's script kills whoever has the number.
+        return support::skip::because("Apache's script kills whichever process has the number");
     }
     let site = Site::new();
     let mut other = Command::new("/bin/sleep").arg("1000").spawn().expect("another process");
@@ -289,7 +279,7 @@ fn a_verb_is_not_the_server_and_finds_it_without_a_pid_file() {
 #[test]
 fn a_start_that_fails_is_not_called_started() {
     if Kind::under_test() != Kind::Zkfast {
-        return;
+        return support::skip::because("Apache behaves differently");
     }
     let site = Site::new();
     fs::write(&site.config, fs::read_to_string(&site.config).expect("zoo.cfg") + "tickTime=fast\n")

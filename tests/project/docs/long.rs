@@ -17,11 +17,11 @@ pub enum Place {
     Nowhere,
 }
 
-/// `None` for what is no command, or only names one: `zkfast status`.
+/// `None` for what is no command, or only names one: `zkfast status`. `tests/run` would start these tests again.
 pub fn place(span: &str) -> Option<Place> {
     let words: Vec<&str> = span.split(' ').skip_while(|word| commands::is_setting(word)).collect();
     match words[..] {
-        ["loadgen", "compare"] => None,
+        ["loadgen", "compare"] | ["tests/run", ..] => None,
         ["loadgen", _, ..] => Some(Place::BesideServer),
         ["cargo" | "pip", _, _, ..] => Some(Place::Repository),
         [script, _, ..] if script.starts_with("tests/") || script.starts_with("benches/") => {
@@ -37,7 +37,9 @@ pub fn place(span: &str) -> Option<Place> {
 /// Types `text` in the root of the repository; whether it did what it is for.
 fn works(text: &str) -> bool {
     let mut shell = Command::new("bash");
-    shell.args(["-ec", &format!("exec 2>&1\nPATH=\"$PWD/.venv/bin:$PATH\"\n{text}")]).current_dir(root());
+    shell
+        .args(["-ec", &format!("exec 2>&1\nPATH=\"$PWD/target/tools/python/bin:$PATH\"\n{text}")])
+        .current_dir(root());
     // What cargo tells a test would have it build again.
     for (name, _) in std::env::vars() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|told| name.starts_with(told)) {
@@ -73,8 +75,9 @@ fn works_beside_server(text: &str) -> bool {
 }
 
 /// Danger: what a page recommends for a closer look has not been typed for long, and fails.
+/// `ZKFAST_DOCS_ONLY=a,b` selects the commands that contain one of these texts.
 #[test]
-#[ignore = "takes hours; ZKFAST_DOCS_ONLY=a,b chooses the commands that have one of these texts"]
+#[ignore = "--long docs"]
 fn long_commands_do_what_the_pages_say() {
     let (only, pages) = (std::env::var("ZKFAST_DOCS_ONLY").unwrap_or_default(), pages());
     let mut all: Vec<(&str, Place)> = Vec::new();

@@ -12,10 +12,14 @@ use std::{
     path::Path,
     process::{Command, ExitCode},
 };
-use support::script;
+use support::{script, tools};
 
 /// In the environment of this very program: the words of a command line of `loadgen`, which it then is.
 const LOADGEN_WORDS: &str = "DOCS_LOADGEN_WORDS";
+
+/// The directories of Debian's ZooKeeper that pages name, and their replacements in the site.
+const SYSTEM_DIRECTORIES: [(&str, &str); 3] =
+    [("/usr/share/zookeeper", "apache"), ("/etc/zookeeper/conf", "conf"), ("/var/lib/zookeeper", "data")];
 
 /// Runs the blocks of a page. `Ok` with what was printed, `Err` with why this machine does not let a test do that.
 ///
@@ -23,9 +27,12 @@ const LOADGEN_WORDS: &str = "DOCS_LOADGEN_WORDS";
 /// If a command fails.
 pub fn run(page: &Page) -> Result<String, String> {
     let site = support::directory();
-    let script = script_of(page);
+    let mut script = script_of(page);
+    for (printed, own) in SYSTEM_DIRECTORIES {
+        script = script.replace(printed, &site.path().join(own).display().to_string());
+    }
     build_site(site.path(), &script);
-    let path = std::env::var("PATH").unwrap_or_default();
+    let path = tools::search_path();
     let dirs = ["usr/local/bin", "bin"].map(|dir| site.path().join(dir).display().to_string());
     let absent = site.path().join("absent");
     let mut command = Command::new("unshare");
@@ -55,6 +62,7 @@ fn script_of(page: &Page) -> String {
             Some("serves") => Some(text.as_str()),
             Some("beside a server") => Some("\"$SITE/zkfast\"\n"),
             Some("beside Apache") => {
+                tools::require("apache/bin/zkServer.sh");
                 script += APACHE;
                 None
             }
@@ -89,10 +97,10 @@ until "$SITE/zkfast" status "$SITE/2181.cfg" > /dev/null 2>&1; do
 done
 "#;
 
-/// Debian's server runs. What it writes stays in the site: the shell has mounts of its own.
-const APACHE: &str = r#"printf '%s\n' "dataDir=$SITE/apache" clientPort=2181 > "$SITE/apache.cfg"
-mount --bind "$SITE/apache.cfg" /etc/zookeeper/conf/zoo.cfg
-mount -t tmpfs none /var/log/zookeeper
+/// Starts Apache's server as Debian installs it.
+const APACHE: &str = r#"export ZOOCFGDIR=/etc/zookeeper/conf JVMFLAGS='-XX:TieredStopAtLevel=1 -XX:-UsePerfData'
+mkdir "$ZOOCFGDIR"
+printf '%s\n' dataDir=/var/lib/zookeeper clientPort=2181 > "$ZOOCFGDIR/zoo.cfg"
 /usr/share/zookeeper/bin/zkServer.sh start
 until zkfast status "$SITE/2181.cfg" > /dev/null 2>&1; do sleep 0.2; done
 "#;
@@ -100,7 +108,6 @@ until zkfast status "$SITE/2181.cfg" > /dev/null 2>&1; do sleep 0.2; done
 /// The second and the third host are addresses of this one, and serve.
 const TWO_HOSTS: &str = r#"for id in 1 2 3; do echo "127.0.0.$id localhost zoo$id.example.org"; done > "$SITE/hosts"
 mount --bind "$SITE/hosts" /etc/hosts
-mount -t tmpfs none /var/lib/zookeeper
 for id in 2 3; do
     mkdir $id && echo $id > $id/myid
     sed "s|^dataDir=.*|dataDir=$id|; s|2181|218$id|" zoo.cfg > $id.cfg
@@ -117,6 +124,7 @@ fn build_site(site: &Path, script: &str) {
     }
     let link = |to: &Path, name: &str| symlink(to, site.join(name)).expect("a link");
     link(zkfast.as_ref(), "zkfast");
+    link(&tools::path("apache"), "apache");
     link(zkfast.as_ref(), "checkout/target/release/zkfast");
     for name in ["examples", "tests"] {
         link(&root().join(name), &format!("checkout/{name}"));
@@ -169,10 +177,13 @@ cat <&3
 "#;
 
 /// Is `loadgen` where the environment says so: the program itself is another package's, and may not be built.
+/// As an ordinary test, it checks that the options of `loadgen` are consistent.
 #[test]
 fn loadgen() {
-    use clap::Parser;
-    let Ok(words) = std::env::var(LOADGEN_WORDS) else { return };
+    use clap::{CommandFactory, Parser};
+    let Ok(words) = std::env::var(LOADGEN_WORDS) else {
+        return loadgen::args::CommandLine::command().debug_assert();
+    };
     let line = loadgen::args::CommandLine::parse_from(std::iter::once("loadgen").chain(words.lines()));
     let code = match loadgen::command::execute(line) {
         Ok(code) if code == ExitCode::SUCCESS => 0,

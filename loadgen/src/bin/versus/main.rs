@@ -58,7 +58,8 @@ struct Arguments {
     /// The zkfast binary
     #[arg(long, default_value = "target/release/zkfast")]
     zkfast: PathBuf,
-    /// A directory with the jars of Apache ZooKeeper, such as lib/ of its release [default: Debian's package]
+    /// A directory with the jars of Apache ZooKeeper, such as lib/ of its release [default: the jars that
+    /// `tests/run --install` downloads, or else Debian's package]
     #[arg(long, value_name = "DIRECTORY")]
     apache: Option<PathBuf>,
     /// Cores of zkfast
@@ -124,7 +125,10 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let zkfast = |binary: &Path| -> anyhow::Result<Make> {
         Ok(Make::Zkfast { binary: std::path::absolute(binary)?, cores: arguments.cores })
     };
-    let apache = Make::Apache { jars: arguments.apache.as_deref().map(std::path::absolute).transpose()? };
+    let downloaded = Some(Path::new(servers::DOWNLOADED_JARS)).filter(|jars| jars.exists());
+    let apache = Make::Apache {
+        jars: arguments.apache.as_deref().or(downloaded).map(std::path::absolute).transpose()?,
+    };
     let (makes, names) = match (&arguments.before, arguments.self_test) {
         (Some(before), _) => ([zkfast(before)?, zkfast(&arguments.zkfast)?], ["before", "zkfast"]),
         (None, true) => ([apache.clone(), apache], ["Apache", "Apache again"]),

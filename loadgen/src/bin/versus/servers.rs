@@ -21,6 +21,11 @@ const JAVA_HEAP: &str = "2g";
 /// The same of each of three servers on one machine.
 const JAVA_HEAP_OF_MEMBER: &str = "800m";
 
+/// Where `tests/run --install` puts the jars of `tests/tools/pom.xml`, relative to the repository.
+pub const DOWNLOADED_JARS: &str = "target/tools/apache/lib";
+/// Where it puts Java on a machine that has none.
+const DOWNLOADED_JAVA: &str = "target/tools/bin/java";
+
 /// Which server.
 #[derive(Clone, Debug)]
 pub enum Make {
@@ -57,7 +62,7 @@ impl Make {
                 bail!("{} has no zookeeper*.jar; name the directory lib/ of a release", jars.display())
             }
             Self::Apache { jars: None } if !Path::new("/usr/share/java/zookeeper.jar").exists() => {
-                bail!("Apache ZooKeeper is not installed; run: apt-get install zookeeper")
+                bail!("Apache ZooKeeper is not installed; run: tests/run --install")
             }
             Self::Zkfast { binary, .. } if !binary.exists() => {
                 bail!("{} is not there; run: cargo build --release", binary.display())
@@ -89,7 +94,8 @@ impl Make {
                     None => "/usr/share/java/zookeeper.jar:/usr/share/java/*".into(),
                 };
                 let heap = if member.is_some() { JAVA_HEAP_OF_MEMBER } else { JAVA_HEAP };
-                let mut command = Command::new("java");
+                let mut command =
+                    Command::new(fs::canonicalize(DOWNLOADED_JAVA).unwrap_or_else(|_| "java".into()));
                 command
                     .args([format!("-Xmx{heap}"), format!("-Xms{heap}")])
                     .arg("-cp")

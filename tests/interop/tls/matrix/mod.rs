@@ -35,7 +35,7 @@ impl Java {
     fn start(home: &Path) -> Self {
         script::compile(&script::test_file("interop/tls/matrix/Peer.java"), home);
         let log = home.join("java.log");
-        let mut child = Command::new("java")
+        let mut child = support::tools::command("java")
             .arg("--add-exports=java.base/sun.security.tools.keytool=ALL-UNNAMED")
             // Without its optimizing compiler Java takes several times as long for a handshake.
             .args(script::java("Peer", home).get_args().filter(|word| *word != "-XX:TieredStopAtLevel=1"))

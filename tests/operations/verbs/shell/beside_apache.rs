@@ -7,7 +7,7 @@ use support::{Kind, Settings, script};
 /// Both shells print dates in this zone.
 const ZONE: &str = "Asia/Tokyo";
 
-/// What zkCli has since 3.9, and Debian's 3.8.0 has not. `extras` holds these to fixed texts.
+/// Commands and options that zkCli has since 3.9.
 const SINCE_3_9: &str = "get\nset /a\ncreate /new\nset -b /new AAH/aGk\nget -b /new\nget -x /new\n\
                          set /new 0123456789abcdefg~\nget -x -s /new\nset /new ''\nget -x /new\ndelete /new\n";
 
@@ -45,13 +45,11 @@ impl Normalizer {
                 let shape = date[..19].replace(char::is_alphabetic, "a").replace(char::is_numeric, "9");
                 format!("{name} = {shape}{}", &date[19..date.len() - 4])
             }
-            // Their synopses are longer since 3.9.
-            _ if line.starts_with("\tget ") || line.starts_with("\tset ") => line[..4].to_owned(),
             // An improvement: no class names in front of a message.
             _ if line.starts_with("org.apache.commons.cli.") => {
                 line.split_once(": ").expect("a message").1.to_owned()
             }
-            // Events have a zxid since 3.9.
+            // The zxids of events differ between the two runs.
             _ => line.split(" zxid: ").next().unwrap_or_default().to_owned(),
         }
     }
@@ -66,10 +64,7 @@ fn bench() -> Bench {
 #[test]
 fn each_command_gives_zk_cli_s_output_and_exit_code() {
     let bench = bench();
-    let mut commands = include_str!("commands.txt").to_owned();
-    if std::env::var_os("ZKFAST_APACHE_CLASS_PATH").is_some() {
-        commands += SINCE_3_9;
-    }
+    let commands = include_str!("commands.txt").to_owned() + SINCE_3_9;
     let driver = script::test_file("operations/verbs/shell/ShellDriver.java");
     let apache =
         Ran::of(&mut java(&[driver.to_str().expect("UTF-8"), &bench.server.address.to_string()]), &commands);

@@ -51,7 +51,8 @@ fn an_idle_session_lives_and_a_stopped_one_expires() {
     let mut other = bench.server.client(10_000);
     other.exists("/idle", true).expect("the session lives");
 
-    let signal = |name: &str| Command::new("/bin/kill").args([name, &shell.child.id().to_string()]).status();
+    let signal =
+        |name: &str| Command::new("sh").args(["-c", &format!("kill {name} {}", shell.child.id())]).status();
     signal("-STOP").expect("kill");
     assert_eq!(other.event(), (2, "/idle".to_owned()));
     signal("-CONT").expect("kill");

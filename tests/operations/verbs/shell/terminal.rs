@@ -4,7 +4,6 @@ use super::Bench;
 use std::{
     fs,
     path::PathBuf,
-    process::Command,
     time::{Duration, Instant},
 };
 use support::{DEADLINE, script};
@@ -15,7 +14,7 @@ struct Terminal(PathBuf);
 impl Terminal {
     fn tmux(&self, words: &[&str]) -> String {
         script::transcript(
-            Command::new("tmux").args(["-u", "-f", "/dev/null", "-S"]).arg(&self.0).args(words),
+            support::tools::command("tmux").args(["-u", "-f", "/dev/null", "-S"]).arg(&self.0).args(words),
         )
     }
 
@@ -41,7 +40,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        let _ = Command::new("tmux").arg("-S").arg(&self.0).arg("kill-server").output();
+        let _ = support::tools::command("tmux").arg("-S").arg(&self.0).arg("kill-server").output();
     }
 }
 

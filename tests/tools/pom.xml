@@ -1,0 +1,47 @@
+<!-- The Java libraries of the tests and benchmarks. tests/tools/install copies them to target/tools/apache/lib. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>zkfast</groupId>
+  <artifactId>test-libraries</artifactId>
+  <version>0</version>
+  <packaging>pom</packaging>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.9.7</version>
+      <exclusions>
+        <!-- slf4j-simple starts faster, and needs no configuration file. -->
+        <exclusion><groupId>ch.qos.logback</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.curator</groupId><artifactId>curator-recipes</artifactId><version>5.9.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.netty</groupId><artifactId>netty-handler</artifactId><version>4.1.138.Final</version>
+    </dependency>
+    <!-- Apache's server needs these too. Keep them at the versions of ZooKeeper's parent POM. -->
+    <dependency>
+      <groupId>commons-cli</groupId><artifactId>commons-cli</artifactId><version>1.5.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.eclipse.jetty</groupId><artifactId>jetty-servlet</artifactId><version>9.4.58.v20250814</version>
+    </dependency>
+    <dependency>
+      <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.22.3</version>
+    </dependency>
+    <dependency>
+      <groupId>io.dropwizard.metrics</groupId><artifactId>metrics-core</artifactId><version>4.1.12.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.xerial.snappy</groupId><artifactId>snappy-java</artifactId><version>1.1.10.5</version>
+    </dependency>
+    <dependency>
+      <groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>2.0.13</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin><artifactId>maven-dependency-plugin</artifactId><version>3.6.1</version></plugin>
+    </plugins>
+  </build>
+</project>
