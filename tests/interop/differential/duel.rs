@@ -274,6 +274,8 @@ impl Duel {
             // Until no server of Apache's tells its leader any more what it heard with the old timeout.
             while heard_of.elapsed() < 2 * Duration::from_millis(u64::from(TICK_MS)) {
                 self.fence(slot, &[], slots, false)?;
+                // Sleeps between pings, which only keep the session alive.
+                std::thread::sleep(Duration::from_millis(50));
             }
         }
         let heard_of = Instant::now();

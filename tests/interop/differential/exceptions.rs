@@ -128,7 +128,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         id: "deleteContainer",
-        ticket: "the reaper's own operation: Apache deletes any empty node with it, whatever the ACL says",
+        ticket: "the reaper's own operation: Apache 3.9.7 closes the connection without a reply, and 3.8.0 deletes any empty node",
         until: None,
         avoided: false,
         what: "deleteContainer is refused as an unknown operation (rows OP6, G37); asked of absent nodes only",
@@ -354,10 +354,14 @@ impl Case<'_> {
                 _ => None,
             },
             "deleteContainer" => {
-                let is_refused = zkfast?.tokens.first()? == &Token::Word(self.refusal(-6)?);
-                let Token::Zxid(apache_zxid) = *apache?.tokens.get(1)? else { return None };
+                let is_refused = matches!(zkfast?.kind, Kind::Reply { err: -6, .. });
+                let apache_zxid = match (&apache?.kind, apache?.tokens.get(1)) {
+                    (Kind::End, _) => None,
+                    (_, Some(Token::Zxid(zxid))) => Some(*zxid),
+                    _ => return None,
+                };
                 (self.op() == Some(OpCode::DeleteContainer) && is_refused)
-                    .then_some(Excuse::HangUp { apache_zxid: Some(apache_zxid) })
+                    .then_some(Excuse::HangUp { apache_zxid })
             }
             "surrogates" => {
                 let (apache, zkfast) = (apache?, zkfast?);

@@ -9,7 +9,6 @@ use std::{
     fs,
     net::{Ipv4Addr, SocketAddr, TcpStream},
     process::Child,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 use support::{
@@ -19,9 +18,6 @@ use support::{
 use zkfast::peers::PeerAddresses;
 use zkfast_wire::{Ensemble, OpCode, ServerId};
 use zkfast_zab::{Config, Role};
-
-/// One ensemble at a time: two JVMs that start together take both CPUs.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 const TICK_MS: u32 = 400;
 
@@ -63,14 +59,12 @@ struct Cluster {
     home: tempfile::TempDir,
     addresses: PeerAddresses,
     observer: Option<i64>,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     fn new(count: i64, observer: Option<i64>) -> Self {
-        let turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let addresses = (1..=count).map(|id| (ServerId(id), vec![address("127.0.0.1")])).collect();
-        Self { home: support::directory(), addresses, observer, _turn: turn }
+        Self { home: support::directory(), addresses, observer }
     }
 
     fn lines(&self) -> Vec<String> {

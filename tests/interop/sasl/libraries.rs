@@ -25,7 +25,8 @@ fn java(home: &Path, advice: &Advice, jaas: &str, kdc: Option<&Kdc>) -> String {
     fs::write(home.join("client.conf"), jaas).expect("a file");
     let mut flags = advice.lines("Java");
     flags.push("-Djava.security.auth.login.config=client.conf -Djava.net.preferIPv4Stack=true".to_owned());
-    flags.extend(kdc.map(Kdc::java_flag));
+    // Since 3.9.4, Apache's client uses DIGEST-MD5 only with this flag.
+    flags.push(kdc.map_or("-Dzookeeper.fips-mode=false".to_owned(), Kdc::java_flag));
     let hosts = advice.lines("kazoo")[0].split('"').nth(1).expect("hosts").to_owned();
     script::transcript(
         script::java("Logins", home).arg(hosts).env("JDK_JAVA_OPTIONS", flags.join(" ")).current_dir(home),
@@ -57,6 +58,7 @@ fn libraries_log_in_by_kerberos() {
         java(home.path(), &advice, &kdc.section("Client", "hbase/localhost"), Some(&kdc)),
         expected.repeat(2)
     );
+    support::tools::require_python_package("kerberos");
     kdc.renew_key("zookeeper/localhost");
     let kazoo = |service: &str| {
         let mut command =

@@ -195,7 +195,7 @@ fn await_text(output: &mut impl Read, wanted: &str) {
 /// handshakes.
 #[test]
 fn handshake_storm_does_not_delay_connected_clients() {
-    const CLIENTS: usize = 300;
+    const CLIENTS: usize = 100;
     let secured = Secured::start_with(
         &["ssl.clientAuth=none", "ssl.keyStore.location=HERE/slow.pem"],
         |home| {

@@ -369,7 +369,11 @@ fn with_omitted_create(lacking: usize) -> Cluster {
     [0, 2].into_iter().for_each(|index| cluster.kill(index));
     for log in DataDirs::new(&cluster.data_dir(lacking), None).logs().expect("logs") {
         let mut bytes = b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0".to_vec();
-        for body in naive_log::read(&log.path).into_iter().map(|record| record.transaction) {
+        for mut body in naive_log::read(&log.path).into_iter().map(|record| record.transaction) {
+            if cluster.kind(lacking) == Kind::Apache && memchr::memmem::find(&body, VALUE).is_some() {
+                // Apache refuses a log with a gap, so the create becomes an error: type -1 and code -1, before the digest.
+                body.splice(28..body.len() - 12, [0xff; 8]);
+            }
             if memchr::memmem::find(&body, VALUE).is_none() {
                 bytes.extend(
                     [

@@ -71,7 +71,7 @@ public final class Peer {
             KEYS.put(words[at], X509Util.createKeyManager(words[at], words[at + 1], null));
         }
         if (!TRUST.containsKey(words[at + 2])) {
-            TRUST.put(words[at + 2], X509Util.createTrustManager(words[at + 2], words[at + 3], null, false, false, false, false));
+            TRUST.put(words[at + 2], X509Util.createTrustManager(words[at + 2], words[at + 3], null, false, false, false, false, false, false));
         }
         SSLContext context = SSLContext.getInstance("TLS");
         context.init(new KeyManager[] {KEYS.get(words[at])}, new TrustManager[] {TRUST.get(words[at + 2])}, null);
