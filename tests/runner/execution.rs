@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_pro
 use std::{
     collections::BTreeSet,
     fs::{self, File, Permissions},
-    os::unix::{fs::PermissionsExt, process::CommandExt},
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering},
@@ -52,7 +52,10 @@ pub fn run(test: &Test, options: &Options, is_interrupted: &AtomicBool) -> anyho
     File::create(&reports_path)?;
     fs::set_permissions(home.path(), Permissions::from_mode(0o1777))?;
     let started = Instant::now();
-    let mut child = Command::new(&test.program)
+    // With Linux's autogroups, a session of its own gives a test an equal share of the CPUs, however many threads others have.
+    // With one test thread, the test's output would be printed in the middle of libtest's lines.
+    let mut child = Command::new("setsid")
+        .arg(&test.program)
         .args(["--exact", &test.path, "--nocapture", "--test-threads", "2"])
         .args(options.include_ignored.then_some("--include-ignored"))
         .current_dir(&test.package)
@@ -61,7 +64,6 @@ pub fn run(test: &Test, options: &Options, is_interrupted: &AtomicBool) -> anyho
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output)
-        .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start {}", test.name))?;
     let pid = Pid::from_child(&child);

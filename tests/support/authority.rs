@@ -21,6 +21,9 @@ pub struct Authority {
 pub fn run(home: &Path, command: &str, last: &[&str]) -> String {
     let mut words = command.split_whitespace();
     let mut command = Command::new(words.next().expect("a program"));
+    if command.get_program() == "keytool" {
+        command.args(script::JVM_FLAGS.map(|flag| format!("-J{flag}")));
+    }
     script::transcript(command.args(words).args(last).current_dir(home))
 }
 

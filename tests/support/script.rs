@@ -30,6 +30,11 @@ pub fn java_words(words: &[&str]) -> Vec<String> {
     all.extend(JVM_FLAGS.map(String::from));
     all.push(format!("-Djava.io.tmpdir={}", std::env::temp_dir().display()));
     all.push("-Dorg.slf4j.simpleLogger.log.org.apache.zookeeper.server.NIOServerCnxn=warn".to_owned());
+    let archive = tools::path("apache/classes.jsa");
+    if archive.exists() {
+        // A JVM ignores the archive of another JDK or class path.
+        all.extend([format!("-XX:SharedArchiveFile={}", archive.display()), "-Xlog:cds*=off".to_owned()]);
+    }
     all.extend(["-cp".to_owned(), tools::class_path()]);
     all.extend(words.iter().map(|word| (*word).to_owned()));
     all
@@ -37,9 +42,7 @@ pub fn java_words(words: &[&str]) -> Vec<String> {
 
 /// Compiles one Java source against Apache's and Curator's jars into `classes`.
 pub fn compile(source: &Path, classes: &Path) {
-    let mut javac = Command::new("javac");
-    javac.args(JVM_FLAGS.map(|flag| format!("-J{flag}"))).args(["-proc:none", "-cp", &tools::class_path()]);
-    transcript(javac.arg("-d").arg(classes).arg(source));
+    transcript(java("com.sun.tools.javac.Main", classes).args(["-proc:none", "-d"]).arg(classes).arg(source));
 }
 
 /// The command that runs a compiled class.

@@ -38,12 +38,15 @@ unpack_packages() {
     command -v apt-get > /dev/null || { echo "This machine has no apt-get. Install the programs with its package manager."; return 1; }
     local package directory link target status=0
     configure_apt
-    apt_get update --error-on=any
-    rm -rf "$root" "$tools"/apt/archives/*.deb
+    # An unreachable third-party source does not matter. If Debian's is unreachable, the download fails.
+    apt_get update || true
+    rm -f "$tools"/apt/archives/*.deb
     # One package that this distribution lacks must not cost the others.
     apt_get install --download-only "$@" || for package; do apt_get install --download-only "$package" || status=1; done
     # Only for zkServer.sh and zkCli.sh, which Maven does not have.
     (cd "$tools/apt/archives" && apt_get download zookeeper) || status=1
+    compgen -G "$tools/apt/archives/*.deb" > /dev/null
+    rm -rf "$root"
     for directory in bin sbin lib; do
         mkdir -p "$root/etc" "$root/usr/$directory"
         ln -s "usr/$directory" "$root/$directory"
