@@ -1,0 +1,103 @@
+# shellcheck shell=bash disable=SC2154  # tests/run sources this file, and sets $target
+# The parts of `tests/run --long`. A variable that is already set overrides its value here.
+
+# The last release, from which the part `upgrade` starts.
+released=2aae038
+# The part `docs` takes hours, and runs only when it is named.
+default_parts=(seeds faults soak sizes timing upgrade applications vm install)
+
+# Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
+with() (
+    local name
+    while [[ $1 = [A-Z]*=* ]]; do
+        name=${1%%=*}
+        export "$name=${!name:-${1#*=}}"
+        shift
+    done
+    "$@"
+)
+
+# Runs tests $1 at a time against an optimized server, and shows their measurements.
+long_tests() {
+    [ -n "${ZKFAST_PROGRAM:-}" ] || cargo build --locked --release || return
+    with "ZKFAST_PROGRAM=$target/release/zkfast" \
+        run_tests --jobs "$1" --include-ignored --show-output --limit-seconds "${ZKFAST_TEST_LIMIT_SECONDS:-1800}" "${@:2}"
+}
+
+part_seeds() {
+    local status=0
+    with ZKFAST_TURNS_SEEDS=1000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" ZKFAST_CRASH_IMAGES=20000 ZKFAST_MVCC_SEEDS=600 \
+        ZKFAST_FUZZ_FRAMES=1000000 ZKFAST_TLS_FUZZ_SECONDS=120 ZKFAST_TLS_MATRIX=all ZKFAST_MEMBER_LINES=200000 \
+        ZKFAST_STREAMS=40 ZKFAST_STREAM_OPERATIONS=400 ZKFAST_ENSEMBLE_STREAMS=16 \
+        long_tests 3 simulators:: fuzz:: model:: logins:: against_naive:: quotas:: rules:: unit::zkfast_{tree,wire,zab}:: \
+        interop::{differential,tls::matrix,tls::records,drop_in::member_lines}:: || status=1
+    "$target/debug/examples/sim" --from "$ZKFAST_SEED" --seeds 2000 || status=1
+    return $status
+}
+
+part_faults() {
+    with ZKFAST_ENSEMBLE_ROUNDS=6 ZKFAST_MACHINE_ROUNDS=8 ZKFAST_KILLS=200 \
+        long_tests 4 ensemble:: interop::leader_changes:: server::kill9::
+}
+
+part_soak() {
+    with ZKFAST_SOAK_SECONDS=300 ZKFAST_OVERLAP_SECONDS=300 ZKFAST_MOVING_SECONDS=60 ZKFAST_STRAIN_SECONDS=60 \
+        ZKFAST_SCRAPE_SECONDS=60 long_tests 3 ensemble::{scenes::soak,overlap::soak,moving}:: strain_causes_no_election prometheus_sees
+}
+
+part_sizes() {
+    with ZKFAST_SCENES=full ZKFAST_CATCH_UP=1000000 ZKFAST_WATCHES=1000000 ZKFAST_DUMPED_ZNODES=1000000 \
+        ZKFAST_RESTORED_ZNODES=100000 \
+        long_tests 1 {ensemble,server}::scenes:: ensemble::{catch_up,machine::hung_threads}:: bad_input::tenants:: \
+        watches_take_little dumps_take deleted_subtree
+}
+
+# Every test that calls `skip::measures`.
+part_timing() {
+    with ZKFAST_MEASURE=1 long_tests 1 server::scenes:: ensemble::scenes::{bulk_writes,large_session,slow_snapshot}:: \
+        ensemble::silent_leader:: an_isolated_leader stalled_follower_client_core observer_that_is_20000 interop::sessions::storm::
+}
+
+part_upgrade() {
+    local source=$target/released/$released
+    if [ -z "${ZKFAST_OLD_PROGRAM:-}" ]; then
+        git cat-file -e "$released^{commit}" || { echo "The upgrade test needs a clone with the commit $released."; return 127; }
+        mkdir -p "$source"
+        git archive "$released" | tar -x -C "$source" || return
+        (cd "$source" && cargo build --locked --target-dir target) || return
+    fi
+    with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" run_tests --show-output rolling_upgrade
+}
+
+part_applications() {
+    timeout --foreground 30m tests/interop/sasl/kazoo-suite "${ZKFAST_PROGRAM:-$target/debug/zkfast}"
+}
+
+part_vm() {
+    [ "$EUID" != 0 ] || install_tools --vm
+    with "ZKFAST_CLEAN_ROOT=$target/clean-root" long_tests 1 clean_root
+}
+
+part_install() {
+    cargo install --locked --force --git "file://$PWD" zkfast --root "$target/installed" && "$target/installed/bin/zkfast" --version
+}
+
+part_docs() {
+    with ZKFAST_TEST_LIMIT_SECONDS=43200 long_tests 1 long_commands
+}
+
+run_long() {
+    local part
+    [ $# -gt 0 ] || set -- "${default_parts[@]}"
+    for part; do
+        declare -F "part_$part" > /dev/null || stop "there is no part '$part'. The parts are: ${default_parts[*]} docs"
+    done
+    export ZKFAST_SEED=${ZKFAST_SEED:-$((RANDOM << 15 | RANDOM))}
+    export PROPTEST_RNG_SEED=$ZKFAST_SEED
+    install_tools
+    build
+    say "to repeat this run: ZKFAST_SEED=$ZKFAST_SEED tests/run --long $*"
+    for part; do
+        step "$part" "part_$part"
+    done
+}
