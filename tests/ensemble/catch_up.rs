@@ -3,7 +3,7 @@
 //!
 //! By hand, with figures: `ZKFAST_CATCH_UP=1000000 cargo test --release --test ensemble catch_up -- --nocapture`.
 
-use crate::load::gap_line;
+use crate::{LONG_SESSION_MS, load::gap_line};
 use std::{
     net::SocketAddr,
     sync::atomic::{AtomicBool, Ordering},
@@ -68,7 +68,7 @@ fn await_reply(client: &mut Client) {
 
 /// Writes `count` transactions through one server.
 fn write_bulk(address: SocketAddr, work: Work, count: usize) {
-    let mut maker = Client::connect(address, 20_000);
+    let mut maker = Client::connect(address, LONG_SESSION_MS);
     for writer in 0..WRITERS {
         maker.create(&format!("/bulk-{writer}"), b"", 0).expect("a parent of the bulk");
     }
@@ -76,7 +76,7 @@ fn write_bulk(address: SocketAddr, work: Work, count: usize) {
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             scope.spawn(move || {
-                let mut client = Client::connect(address, 20_000);
+                let mut client = Client::connect(address, LONG_SESSION_MS);
                 let count = count / WRITERS;
                 for number in 0..count + UNDER_WAY {
                     if number < count {
@@ -98,7 +98,7 @@ fn write_bulk(address: SocketAddr, work: Work, count: usize) {
 
 /// Writes at a steady pace until told to stop. A write that is late because the one before it was slow counts as slow.
 fn write_steadily(address: SocketAddr, steady: u32, is_over: &AtomicBool) -> Vec<(Instant, Duration)> {
-    let mut client = Client::connect(address, 20_000);
+    let mut client = Client::connect(address, LONG_SESSION_MS);
     let begun = Instant::now() + PACE * steady / STEADY;
     let mut latencies = Vec::new();
     let path = format!("/steady-{}", client.session.0);

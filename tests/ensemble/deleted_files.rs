@@ -1,6 +1,6 @@
 //! A cleanup job empties the data directories of running members.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::fs;
 use support::{
     Kind,
@@ -12,7 +12,7 @@ use support::{
 fn members_recreate_their_files_and_survive_a_kill() {
     const NAMES: [&str; 4] = ["acceptedEpoch", "currentEpoch", "memberLines", "zkfast.origin"];
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/kept", b"value", 0).expect("a node");
     client.close();
     same_state(&cluster);
@@ -39,7 +39,7 @@ fn members_recreate_their_files_and_survive_a_kill() {
     (0..3).for_each(|index| cluster.launch(index));
     cluster.await_all();
     for index in 0..3 {
-        let (data, _) = cluster.server(index).client(20_000).get("/kept", false).expect("the node");
+        let (data, _) = cluster.server(index).client(LONG_SESSION_MS).get("/kept", false).expect("the node");
         assert_eq!(data.as_deref(), Some(&b"value"[..]));
     }
 }

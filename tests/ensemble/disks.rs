@@ -1,7 +1,7 @@
 //! Disks that are full, or that hang, under an ensemble (ZOOKEEPER-2247). A follower whose disk is full follows on, and writes
 //! when there is room; a leader hands over.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, UNREACHED_TICKS, catch_up::same_state};
 use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -33,7 +33,7 @@ struct Writer {
 impl Writer {
     fn new(cluster: &Cluster, servers: &[usize]) -> Self {
         let addresses = servers.iter().map(|index| cluster.address(*index)).collect();
-        let session = Session::new(addresses, 8_000, Duration::from_secs(3));
+        let session = Session::new(addresses, LONG_SESSION_MS, DEADLINE / 2);
         Self { session, acknowledged: Vec::new(), tried: 0 }
     }
 
@@ -63,7 +63,7 @@ impl Writer {
     }
 
     fn check(mut self, cluster: &Cluster) {
-        let mut client = cluster.server(cluster.leader()).client(8_000);
+        let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
         for path in &self.acknowledged {
             client.exists(path, false).unwrap_or_else(|code| panic!("{path} was acknowledged: {code}"));
         }
@@ -73,15 +73,10 @@ impl Writer {
     }
 }
 
-/// A disk that is full or hangs costs the machine's others time, too.
-fn alone() -> Shape {
-    Shape { alone: true, ..Shape::default() }
-}
-
 /// Danger: one full disk, the leader's, stops the writes of all.
 #[test]
 fn zookeeper_2247_a_leader_whose_disk_is_full_hands_over() {
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], alone());
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     let Some(disk) = SmallDisk::mount(cluster.home(2), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
     // The one with the larger number leads.
     launch_on(&mut cluster, 2, &disk);
@@ -119,7 +114,7 @@ fn a_follower_on_a_full_disk_follows_on_and_writes_when_there_is_room() {
     /// More than the log has reserved, and less than a follower keeps in memory.
     const WRITTEN_BYTES: usize = 26 << 20;
     // So long a leader waits for what a follower has not written.
-    let shape = Shape { sync_limit_ticks: Some(100), ..alone() };
+    let shape = Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
     let Some(disk) = SmallDisk::mount(cluster.home(0), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
     launch_on(&mut cluster, 0, &disk);
@@ -127,14 +122,14 @@ fn a_follower_on_a_full_disk_follows_on_and_writes_when_there_is_room() {
     cluster.launch(2);
     cluster.await_all();
     assert_ne!(cluster.leader(), 0, "one with a larger number leads");
-    let mut client = cluster.server(0).client(8_000);
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
     disk.fill("filler", DISK_MEBIBYTES as usize * (1 << 20));
     let mut writer = Writer::new(&cluster, &[1, 2]);
     for _ in 0..WRITTEN_BYTES / VALUE_BYTES {
         writer.write().expect("the others have room");
         client.ping();
     }
-    assert_eq!(cluster.server(0).mode().as_deref(), Some("follower"));
+    assert_eq!(cluster.mode(0).as_deref(), Some("follower"));
     same_state(&cluster);
     assert_eq!(cluster.server(0).monitor("zk_log_space_low").as_deref(), Some("1"));
     std::fs::remove_file(disk.file("filler")).expect("room again");
@@ -155,7 +150,7 @@ fn a_follower_on_a_full_disk_follows_on_and_writes_when_there_is_room() {
 /// Danger: where all disks are full the leadership goes round and round, and nobody serves reads.
 #[test]
 fn where_all_disks_are_full_somebody_leads_and_reads_go_on() {
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], alone());
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     let mut disks = Vec::new();
     for index in 0..3 {
         let Some(disk) = SmallDisk::mount(cluster.home(index), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else {
@@ -254,10 +249,10 @@ impl Drop for Hang {
 /// nobody's writes are answered.
 #[test]
 fn zookeeper_2247_a_leader_whose_disk_hangs_hands_over() {
-    let cluster = Cluster::start(&[Kind::Zkfast; 3], alone());
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default().with_short_timeouts());
     let old = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|index| *index != old).collect();
-    let mut clients: Vec<_> = (0..4).map(|_| cluster.server(old).client(20_000)).collect();
+    let mut clients: Vec<_> = (0..4).map(|_| cluster.server(old).client(LONG_SESSION_MS)).collect();
     let Some(hang) = Hang::of(cluster.server(old).pid()) else { return };
     let begun = Instant::now();
     // Long batches: whatever is written of them is on its way for longer than syncLimit.

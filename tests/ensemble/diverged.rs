@@ -1,6 +1,6 @@
 //! A member whose history is not the leader's: it stays out if it has data to lose, and joins if it has none.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::{fs, path::Path};
 use support::{
     Client, Kind, Server, Settings, client,
@@ -21,7 +21,7 @@ fn copy_files(from: &Path, to: &Path) {
 /// Servers 1 and 2 run on a backup. Server 3 is stopped, and has newer writes: `/app/newer-N`.
 fn restored_from_a_backup(shape: Shape) -> Cluster {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
-    let mut client = cluster.server(cluster.leader()).client(8000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/app", b"", 0).expect("a node");
     same_state(&cluster);
     let data = |cluster: &Cluster, index| cluster.data_dir(index).join("version-2");
@@ -45,7 +45,7 @@ fn restored_from_a_backup(shape: Shape) -> Cluster {
 
 /// Writes until a member that missed it is sent a snapshot. By that snapshot, server 3's newer znodes could have been deleted.
 fn churn(cluster: &Cluster) {
-    let mut client = cluster.server(cluster.leader()).client(8000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     let create = client::create("/app/item", None, &[zkfast_wire::Acl::OPEN], 0);
     let delete = client::path_version("/app/item", -1);
     for _ in 0..12 {
@@ -63,7 +63,7 @@ fn check_stays_out(cluster: &mut Cluster) {
     let before = refusals(cluster);
     cluster.launch(2);
     cluster.await_modes("decision", |modes| modes[2].is_some() || refusals(cluster) > before);
-    assert_eq!(cluster.modes()[2], None, "it has given its newer writes up");
+    assert_eq!(cluster.mode(2), None, "it has given its newer writes up");
     cluster.stop(2);
 }
 
@@ -82,7 +82,10 @@ fn check_recovery(mut cluster: Cluster) {
     cluster.launch(1);
     cluster.await_all();
     same_state(&cluster);
-    assert_eq!(cluster.server(1).client(8000).children("/app", false).expect("a list").0.len(), NEWER);
+    assert_eq!(
+        cluster.server(1).client(LONG_SESSION_MS).children("/app", false).expect("a list").0.len(),
+        NEWER
+    );
 }
 
 /// Danger: a member refuses to truncate its acknowledged writes, and later installs a snapshot that lacks them.
@@ -126,7 +129,7 @@ fn a_divergence_is_found_before_a_snapshot() {
 fn run_standalone(cluster: &Cluster, index: usize, is_killed: bool, work: impl FnOnce(&mut Client)) {
     fs::create_dir_all(cluster.home(index)).expect("a directory");
     let server = Server::start(Kind::Zkfast, cluster.home(index), &Settings::default());
-    work(&mut server.client(8000));
+    work(&mut server.client(LONG_SESSION_MS));
     if is_killed {
         server.kill();
     } else {
@@ -152,11 +155,11 @@ fn a_standalone_server_without_data_joins() {
         }
         (0..2).for_each(|index| cluster.launch(index));
         cluster.await_all();
-        cluster.server(cluster.leader()).client(8000).create("/real", b"", 0).expect("a node");
+        cluster.server(cluster.leader()).client(LONG_SESSION_MS).create("/real", b"", 0).expect("a node");
         cluster.launch(2);
         cluster.await_modes("decision", |modes| modes[2].is_some() || cluster.log_text(2).contains(REFUSAL));
-        assert_eq!(cluster.modes()[2].as_deref(), Some("follower"));
-        let mut names = cluster.server(2).client(8000).children("/", false).expect("a list").0;
+        assert_eq!(cluster.mode(2).as_deref(), Some("follower"));
+        let mut names = cluster.server(2).client(LONG_SESSION_MS).children("/", false).expect("a list").0;
         names.sort();
         let expected = ["first", "real", "second", "zookeeper"];
         let is_expected = |name: &&str| has_grown || !matches!(*name, "first" | "second");

@@ -3,6 +3,7 @@
 use crate::{
     history::Syncs,
     load::{Load, Plan},
+    partition::fault_length,
     rounds, summary,
 };
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn kill_9_of_a_follower_does_not_stop_writes() {
         let leader = cluster.leader();
         cluster.kill(follower);
         load.await_writes(200);
-        assert_eq!(cluster.leaders(), [leader], "one of three may die");
+        assert_eq!(cluster.leader(), leader, "one of three may die");
         cluster.launch(follower);
         cluster.await_all();
     }
@@ -59,7 +60,7 @@ fn kill_9_of_a_follower_does_not_stop_writes() {
 /// Danger: a server that was only frozen goes on as leader beside the one that was elected meanwhile.
 #[test]
 fn a_frozen_leader_that_wakes_up_leads_no_more() {
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default().with_short_timeouts());
     let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     load.await_writes(100);
     let old = cluster.leader();
@@ -82,7 +83,7 @@ fn a_frozen_leader_that_wakes_up_leads_no_more() {
 /// come back through another with their sessions (S10), none of which may be lost.
 #[test]
 fn frozen_servers_lose_nothing() {
-    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default().with_short_timeouts());
     let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     let mut dice = Dice::new(Dice::seed());
     for round in 0..rounds(2) {
@@ -91,7 +92,7 @@ fn frozen_servers_lose_nothing() {
         let frozen = if round % 2 == 0 { leader } else { (leader + 1 + dice.below(2)) % 3 };
         cluster.server(frozen).freeze(true);
         // Sleeps because the length of the fault is the point.
-        std::thread::sleep(Duration::from_millis(100 + dice.below(3_000) as u64));
+        std::thread::sleep(fault_length(round, &mut dice));
         cluster.server(frozen).freeze(false);
         cluster.await_all();
         load.await_writes(50);

@@ -1,6 +1,6 @@
 //! ClickHouse Keeper's operations in an ensemble: through learners, across leader changes, and beside Apache's servers.
 
-use crate::{leader_changes::await_that, mixed::make_lead};
+use crate::{LONG_SESSION_MS, leader_changes::await_that, mixed::make_lead};
 use std::{cell::RefCell, collections::BTreeMap, net::Ipv4Addr};
 use support::{
     Client, Kind, client,
@@ -18,7 +18,7 @@ use zkfast_wire::{
 const OURS: Kind = Kind::Zkfast;
 
 fn connect(cluster: &Cluster, index: usize) -> Client {
-    let mut client = Client::connect(cluster.address(index), 8_000);
+    let mut client = Client::connect(cluster.address(index), LONG_SESSION_MS);
     client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
     client
 }

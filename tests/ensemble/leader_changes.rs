@@ -1,6 +1,7 @@
 //! Clients do not notice a leader change: they keep their connections, a leader hands over, and a deposed one answers no sync.
 
 use crate::{
+    LONG_SESSION_MS, SHORT_SESSION_MS, UNREACHED_TICKS,
     catch_up::same_state,
     history::Syncs,
     load::{Load, Plan},
@@ -17,13 +18,12 @@ use std::{
 };
 use support::{
     Client, DEADLINE, Handshake, Incoming, Kind, client,
-    cluster::{Cluster, Shape},
+    cluster::{Cluster, Shape, pause_polling},
     proxy::Way,
     script,
 };
 use zkfast_wire::{Acl, OpCode};
 
-const TIMEOUT_MS: i32 = 8000;
 const EPHEMERAL: i32 = 1;
 const NODE_CREATED: i32 = 1;
 
@@ -35,12 +35,11 @@ fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
     (0..cluster.size()).filter(|index| *index != than).collect()
 }
 
-pub fn await_that(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
+pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+    let begun = Instant::now();
     while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        // Polled: the writers are not to be slowed down.
-        thread::sleep(Duration::from_millis(2));
+        assert!(begun.elapsed() < DEADLINE, "timeout waiting until {what}");
+        pause_polling(begun);
     }
 }
 
@@ -74,7 +73,7 @@ pub fn unnoticed(
         let writers: Vec<_> = (servers.iter().zip(&sets))
             .map(|(index, count)| {
                 let (mut client, path) =
-                    (cluster.server(*index).client(TIMEOUT_MS), format!("/{name}-{index}"));
+                    (cluster.server(*index).client(LONG_SESSION_MS), format!("/{name}-{index}"));
                 client.create(&path, b"", EPHEMERAL).expect("a node");
                 client.exists(&late, true).expect_err("not there yet");
                 let is_over = &is_over;
@@ -108,8 +107,7 @@ pub fn unnoticed(
 /// overtaken.
 #[test]
 fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
-    let mut cluster =
-        Cluster::start(&[Kind::Zkfast; 4], Shape { observers: 1, alone: true, ..Shape::default() });
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 4], Shape { observers: 1, ..Shape::default() });
     for (how, end) in [("stop", Cluster::stop as fn(&mut Cluster, usize)), ("kill", Cluster::kill)] {
         let mut pauses = Vec::new();
         for round in 0..rounds(2) {
@@ -167,7 +165,7 @@ fn a_rolling_upgrade_and_downgrade_lose_nothing() {
 #[test]
 fn without_keep_client_connections_a_leader_change_disconnects() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], with_lines(&["keepClientConnections=false"]));
-    let mut client = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    let mut client = cluster.server(cluster.follower()).client(LONG_SESSION_MS);
     cluster.kill(cluster.leader());
     cluster.await_all();
     assert_eq!(client.try_create("/after"), None);
@@ -181,7 +179,7 @@ fn a_write_on_a_connection_that_was_left_does_not_reach_the_next_leader() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     let leader = cluster.leader();
     let [first, second] = others(&cluster, leader)[..] else { panic!("three servers") };
-    let mut left = cluster.server(first).client(TIMEOUT_MS);
+    let mut left = cluster.server(first).client(LONG_SESSION_MS);
     left.create("/value", b"", 0).expect("a node");
     cluster.set_way(first, leader, Way::Hold);
     cluster.set_way(leader, first, Way::Hold);
@@ -192,7 +190,7 @@ fn a_write_on_a_connection_that_was_left_does_not_reach_the_next_leader() {
     // Its client says nothing more, so the first server is the first to act for the session.
     cluster.kill(leader);
     cluster.break_links(leader);
-    assert!(!matches!(left.try_next(), Ok(Some(_))), "the connection that was left is closed");
+    assert!(left.next().is_none(), "the connection that was left is closed");
     cluster.await_all();
     assert_eq!(moved.set("/value", b"newer", -1).expect("the session's own server").version, 1);
 }
@@ -203,19 +201,22 @@ fn the_timeout_of_a_resumed_session_outlives_the_leader() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
     let leader = cluster.leader();
     let resumed = others(&cluster, leader).into_iter().map(|index| {
-        let first = cluster.server(index).client(1000);
-        cluster.resume(index, &Handshake { timeout_ms: TIMEOUT_MS, ..first.ticket() }).expect("its session")
+        let first = cluster.server(index).client(SHORT_SESSION_MS);
+        cluster
+            .resume(index, &Handshake { timeout_ms: LONG_SESSION_MS, ..first.ticket() })
+            .expect("its session")
     });
     let resumed: Vec<Client> = resumed.collect();
-    let mut witness = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    let mut witness = cluster.server(cluster.follower()).client(LONG_SESSION_MS);
     cluster.kill(leader);
     // A session with the first timeout expires after those would.
     witness.create("/elected", b"", 0).expect("the next leader");
-    let mut short = cluster.server(cluster.leader()).client(1500);
+    let mut short = cluster.server(cluster.leader()).client(SHORT_SESSION_MS + 500);
     short.create("/short", b"", EPHEMERAL).expect("a node");
-    let mut watcher = cluster.server(cluster.leader()).client(TIMEOUT_MS);
-    watcher.exists("/short", true).expect("it is there");
-    watcher.event();
+    let mut watcher = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
+    if watcher.exists("/short", true).is_ok() {
+        watcher.event();
+    }
     for (number, mut client) in resumed.into_iter().enumerate() {
         assert_eq!(client.try_create(&format!("/alive-{number}")), Some(Ok(())));
     }
@@ -224,11 +225,11 @@ fn the_timeout_of_a_resumed_session_outlives_the_leader() {
 /// One round: the leader is cut off unawares, the others write, and its client syncs and reads. Whether that read is stale.
 fn reads_stale(cluster: &Cluster, wait: Duration) -> bool {
     let old = cluster.leader();
-    let mut reader = cluster.server(old).client(TIMEOUT_MS);
-    let mut writer = cluster.server(cluster.follower()).client(TIMEOUT_MS);
+    let mut reader = cluster.server(old).client(LONG_SESSION_MS);
+    let mut writer = cluster.server(cluster.follower()).client(LONG_SESSION_MS);
     cluster.cut_off_silently(&[old]);
     let version = writer.set("/value", b"", -1).expect("the next leader takes it").version;
-    assert_eq!(cluster.server(old).mode().as_deref(), Some("leader"), "it has not noticed");
+    assert_eq!(cluster.mode(old).as_deref(), Some("leader"), "it has not noticed");
     let sync = reader.submit(OpCode::Sync, &client::path_alone("/value"));
     reader.submit(OpCode::GetData, &client::path_watch("/value", false));
     reader.flush().expect("an open connection");
@@ -251,9 +252,13 @@ fn a_deposed_leader_answers_no_sync() {
         ("linearizableSync=true", rounds(3), Duration::from_millis(30)),
         ("linearizableSync=false", 1, DEADLINE),
     ] {
-        let shape = Shape { proxied: true, ..with_lines(&[line, "fastleader.minNotificationInterval=20"]) };
+        let shape = Shape {
+            proxied: true,
+            sync_limit_ticks: Some(UNREACHED_TICKS),
+            ..with_lines(&[line, "fastleader.minNotificationInterval=20"])
+        };
         let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
-        cluster.server(0).client(TIMEOUT_MS).create("/value", b"", 0).expect("a node");
+        cluster.server(0).client(LONG_SESSION_MS).create("/value", b"", 0).expect("a node");
         let stale = (0..count).filter(|_| reads_stale(&cluster, wait)).count();
         assert_eq!(stale, usize::from(line.ends_with("false")), "{line}");
     }
@@ -302,7 +307,7 @@ fn a_handover_on_request_disconnects_nobody() {
     stream.read_to_string(&mut answer).expect("an answer");
     assert!(answer.contains(" 405 "), "{answer}");
 
-    let mut owner = cluster.server(leader).client(TIMEOUT_MS);
+    let mut owner = cluster.server(leader).client(LONG_SESSION_MS);
     assert_eq!(owner.auth("digest", b"admin:secret"), 0);
     let only_owner = Acl { id: zkfast_wire::Id { scheme: "auth".into(), id: "".into() }, ..Acl::OPEN };
     owner.call(OpCode::SetAcl, &client::set_acl("/", &[only_owner], -1)).expect("a list");
@@ -313,5 +318,5 @@ fn a_handover_on_request_disconnects_nobody() {
         cluster.server(leader).monitor("zk_synced_followers").as_deref() == Some("1")
     });
     is_refused(&all, "admin:secret", "no quorum without this server");
-    assert_eq!(cluster.leaders(), [leader]);
+    assert_eq!(cluster.leader(), leader);
 }

@@ -1,5 +1,6 @@
 //! A server answers its clients only while nobody else can expire their sessions, and does not disconnect them otherwise.
 
+use crate::LONG_SESSION_MS;
 use std::{
     thread,
     time::{Duration, Instant},
@@ -59,7 +60,8 @@ fn check_minority(servers: usize, observers: usize, companions: usize) {
             majority.iter().any(|index| modes[*index].as_deref() == Some("leader"))
         });
         let leads = |index: &&usize| cluster.server(**index).mode().as_deref() == Some("leader");
-        let mut next = cluster.server(*majority.iter().find(leads).expect("a leader")).client(20_000);
+        let mut next =
+            cluster.server(*majority.iter().find(leads).expect("a leader")).client(LONG_SESSION_MS);
         next.exists("/lock", true).expect("a new leader gives each session its full timeout");
         next.event();
         let released = Instant::now();
@@ -86,7 +88,7 @@ fn a_learner_of_a_deposed_leader_disconnects_its_clients_in_time() {
 fn a_session_outlives_bulk_data_on_a_slow_link() {
     const SETS: usize = 30;
     let lines = vec!["maxSessionTimeout=30000".to_owned()];
-    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { alone: true, lines, ..proxied() });
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { lines, ..proxied() });
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut holder = take_lock(&cluster, follower);
     let mut neighbour = cluster.server(follower).client(30_000);
@@ -102,7 +104,7 @@ fn a_session_outlives_bulk_data_on_a_slow_link() {
         assert_eq!(ping_until(&mut holder, Duration::from_millis(20), || writes.is_finished()), None);
         assert_eq!(writes.join().expect("no panic"), Ok(()));
     });
-    cluster.server(leader).client(8000).exists("/lock", false).expect("the holder's lock");
+    cluster.server(leader).client(LONG_SESSION_MS).exists("/lock", false).expect("the holder's lock");
 }
 
 /// Danger: leases are renewed by the tick, and healthy clients whose sessions are shorter than two ticks are disconnected.

@@ -1,5 +1,6 @@
 //! Sessions whose clients die: somebody expires them, whatever happens to the servers meanwhile.
 
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::time::{Duration, Instant};
 use support::{
     DEADLINE, Incoming, Kind,
@@ -7,16 +8,13 @@ use support::{
 };
 use zkfast_wire::ErrorCode;
 
-/// The shortest that the ensembles here grant, milliseconds.
-const TIMEOUT_MS: i32 = 800;
-
 /// S8, Q45. Danger: a session that nobody hears of lives for ever, and its locks with it: because its client died before
 /// its first word on another server than the leader, or together with the leader.
 #[test]
 fn dead_clients_sessions_expire_across_leader_changes() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let follower = cluster.follower();
-    let mut silent: Vec<_> = (0..3).map(|_| cluster.server(follower).client(TIMEOUT_MS)).collect();
+    let mut silent: Vec<_> = (0..3).map(|_| cluster.server(follower).client(SHORT_SESSION_MS)).collect();
     let sessions: Vec<String> = silent.iter().map(|client| format!("0x{:x}", client.session.0)).collect();
     let is_there = |session: &String| {
         cluster.server(follower).four_letter("dump").expect("dump").contains(session.as_str())
@@ -27,16 +25,16 @@ fn dead_clients_sessions_expire_across_leader_changes() {
     while sessions.iter().any(is_there) {
         assert!(Instant::now() < deadline, "sessions that never said a word do not end");
         // Polled: nobody is told of the end of a session without a connection.
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(100));
     }
 
     let old = cluster.leader();
     for (index, path) in [(old, "/of-the-leader"), (follower, "/of-a-follower")] {
-        let mut owner = cluster.server(index).client(TIMEOUT_MS);
+        let mut owner = cluster.server(index).client(SHORT_SESSION_MS);
         owner.create(path, b"", 1).expect("an ephemeral");
     }
     cluster.kill(old);
-    let mut reader = cluster.server(cluster.leader()).client(20_000);
+    let mut reader = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     for path in ["/of-the-leader", "/of-a-follower"] {
         match reader.exists(path, true) {
             Ok(_) => {

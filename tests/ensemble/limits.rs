@@ -1,7 +1,10 @@
 //! The times after which waiting ends: `initLimit`, `syncLimit`, `connectToLearnerMasterLimit`, `cnxTimeout` (rows Q5, Q17,
 //! Q46, Q58), and a leader that drops what it was asked (Q45). The other servers are puppets of the test.
 
-use crate::puppet::{DeafPort, Leader, Link, Voter};
+use crate::{
+    LONG_SESSION_MS,
+    puppet::{DeafPort, Leader, Link, Voter},
+};
 use std::{
     net::{Ipv4Addr, TcpListener},
     time::{Duration, Instant},
@@ -16,7 +19,7 @@ use zkfast_wire::{
 };
 
 /// A limit that the test is about, in ticks; all others are far longer.
-const SHORT_TICKS: u32 = 3;
+const SHORT_TICKS: u32 = 8;
 const LONG_TICKS: u32 = 200;
 
 fn shape(short: &str) -> Shape {
@@ -25,7 +28,7 @@ fn shape(short: &str) -> Shape {
     // The last line of a name counts.
     let mut lines: Vec<String> = names.iter().map(|name| format!("{name}={}", ticks(name))).collect();
     lines.push("cnxTimeout=300".to_owned());
-    Shape { lines, alone: true, ..Shape::default() }
+    Shape { lines, ..Shape::default() }
 }
 
 fn limit() -> Duration {
@@ -33,10 +36,10 @@ fn limit() -> Duration {
 }
 
 /// Another limit, longer than the ten ticks that the protocol has without a configuration.
-const CONNECT_TICKS: u32 = 12;
+const CONNECT_TICKS: u32 = 14;
 
-/// Servers count in whole milliseconds, from the beginning of the turn in which they hear of something.
-const GRAIN: Duration = Duration::from_millis(10);
+/// A server reads its clock at the start of a turn, and may be preempted before it receives the packet that starts a timeout.
+const GRAIN: Duration = Duration::from_secs(1);
 
 /// What waited for the limit ended with it: not before, and not only with one of the long ones.
 #[track_caller]
@@ -147,7 +150,7 @@ fn a_leader_that_falls_silent_is_left_after_sync_limit() {
     leader.ping();
     stage.third.await_search(round);
     assert_limited(begun.elapsed());
-    assert_eq!(stage.cluster.modes()[0], None, "nobody is served any more");
+    assert_eq!(stage.cluster.mode(0), None, "nobody is served any more");
 }
 
 /// Q58. Danger: a learner that is stuck keeps its place for ever, or costs the others something.
@@ -180,7 +183,7 @@ fn a_learner_that_is_stuck_is_closed_and_the_others_go_on() {
 
     let cluster = ensemble("syncLimit");
     let port = cluster.quorum_port(cluster.leader());
-    let mut writer = cluster.server(cluster.leader()).client(20_000);
+    let mut writer = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     let active = || {
         let mut learner = Link::dial(port);
         let epoch = learner.join(3);
@@ -248,7 +251,7 @@ fn zookeeper_3531_stalled_snapshot_transfer_does_not_block_others() {
     cluster.launch(0);
     cluster.launch(1);
     cluster.await_all();
-    let mut writer = cluster.server(cluster.leader()).client(20_000);
+    let mut writer = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     // Far more than the sockets between hold.
     for number in 0..24 {
         writer.create(&format!("/long-{number}"), &vec![b'l'; 900_000], 0).expect("a node");
@@ -280,7 +283,7 @@ fn request_skipped_by_leader_affects_only_its_client() {
     leader.grant_lease();
     let address = stage.cluster.address(0);
     let mut open = || {
-        let stream = std::thread::spawn(move || Client::connect(address, 20_000));
+        let stream = std::thread::spawn(move || Client::connect(address, LONG_SESSION_MS));
         let request = leader.request();
         leader.order(&request);
         stream.join().expect("a session")

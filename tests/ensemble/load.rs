@@ -4,7 +4,7 @@
 //! the others. One more client watches: it must be told of a change before it sees the changed data.
 
 use crate::{
-    apaches_hole,
+    LONG_SESSION_MS, apaches_hole,
     apaches_race::{Proven, cut_by_an_old_list, has_an_old_tree, ordered_on_an_old_tree},
     history::{Action, Entry, History, Outcome, Syncs},
 };
@@ -42,7 +42,13 @@ pub struct Plan {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { clients: 6, keys: 4, timeout_ms: 8_000, timeout: Duration::from_secs(2), moves_one_in: 100 }
+        Self {
+            clients: 6,
+            keys: 4,
+            timeout_ms: LONG_SESSION_MS,
+            timeout: Duration::from_secs(2),
+            moves_one_in: 100,
+        }
     }
 }
 
@@ -263,7 +269,7 @@ pub fn gap_line(cluster: &Cluster, index: usize) -> Option<String> {
 
 /// The tree of one server, once it has everything that was committed before.
 pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
-    let mut client = Client::connect(cluster.address(index), 8_000);
+    let mut client = Client::connect(cluster.address(index), LONG_SESSION_MS);
     client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
     let mut tree = tree::read(&mut client, "/");
     client.close();

@@ -1,5 +1,6 @@
 //! Sessions that one server alone knows, and how they become the ensemble's (row S15).
 
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::time::{Duration, Instant};
 use support::{
     DEADLINE, Kind,
@@ -39,7 +40,7 @@ fn a_local_session_becomes_global_with_its_first_ephemeral() {
     let cluster = cluster(&["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"]);
     for index in [cluster.leader(), cluster.follower()] {
         let before = zxid(&cluster);
-        let mut local = cluster.server(index).client(8_000);
+        let mut local = cluster.server(index).client(LONG_SESSION_MS);
         assert_eq!(zxid(&cluster), before, "a local session is no transaction");
         assert!(!is_global(&cluster, local.session));
         let path = format!("/plain-{index}");
@@ -61,7 +62,7 @@ fn a_local_session_becomes_global_with_its_first_ephemeral() {
         let mut moved = cluster.resume(other, &local.ticket()).expect("the session elsewhere");
         moved.create(&format!("/second-{index}"), b"", 1).expect("another ephemeral");
         moved.close();
-        let mut reader = cluster.server(index).client(8_000);
+        let mut reader = cluster.server(index).client(LONG_SESSION_MS);
         reader.call(zkfast_wire::OpCode::Sync, &support::client::path_alone("/")).expect("sync");
         assert_eq!(reader.exists(&ephemeral, false).err(), Some(-101), "gone with its session");
         let before = zxid(&cluster);
@@ -75,7 +76,7 @@ fn a_local_session_becomes_global_with_its_first_ephemeral() {
 fn without_upgrading_a_local_session_makes_no_ephemerals() {
     let cluster = cluster(&["localSessionsEnabled=true"]);
     for index in [cluster.leader(), cluster.follower()] {
-        let mut local = cluster.server(index).client(1_600);
+        let mut local = cluster.server(index).client(SHORT_SESSION_MS);
         // The refusal needs no disk, and must not overtake a write.
         let set = local.submit(zkfast_wire::OpCode::SetData, &support::client::set("/", None, -1));
         let create = support::client::create("/ephemeral", None, &[zkfast_wire::Acl::OPEN], 1);
@@ -93,7 +94,7 @@ fn without_upgrading_a_local_session_makes_no_ephemerals() {
         while cluster.server(index).monitor("zk_local_sessions").as_deref() != Some("0") {
             assert!(Instant::now() < deadline, "the session does not expire");
             // Polled: nobody is told of the end of a session without a connection.
-            std::thread::sleep(Duration::from_millis(20));
+            std::thread::sleep(Duration::from_millis(100));
         }
         assert_eq!(came_back(&cluster, index, &ticket), Refusal::Expired);
     }

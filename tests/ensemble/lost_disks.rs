@@ -1,6 +1,6 @@
 //! Servers whose disks were lost, while another one still has all that there was.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::fs;
 use support::{
     Kind,
@@ -19,7 +19,7 @@ fn with_data() -> Cluster {
         (0..3).for_each(|index| cluster.launch(index));
         cluster.await_all();
     }
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     for number in 0..KEPT {
         client.create(&format!("/kept-{number}"), b"there", 0).expect("a node");
     }
@@ -35,7 +35,7 @@ fn lose_disk(cluster: &Cluster, index: usize) {
 
 /// How many nodes this server has whose names begin so.
 fn count(cluster: &Cluster, index: usize, prefix: &str) -> usize {
-    let mut client = cluster.server(index).client(20_000);
+    let mut client = cluster.server(index).client(LONG_SESSION_MS);
     client.call(OpCode::Sync, &path_alone("/")).expect("sync");
     let (children, _) = client.children("/", false).expect("the root");
     client.close();
@@ -49,7 +49,7 @@ fn await_refusal(cluster: &Cluster) {
     } else {
         cluster.server(2).await_log(&["is less than accepted epoch"]);
     }
-    assert_eq!(cluster.modes()[2], None, "it serves nobody");
+    assert_eq!(cluster.mode(2), None, "it serves nobody");
 }
 
 /// The operator decides that the third server's data is right.
@@ -72,7 +72,7 @@ fn last_copy_of_the_data_is_not_truncated() {
     let leader = cluster.leader();
     cluster.launch(2);
     await_refusal(&cluster);
-    assert_eq!(cluster.leaders(), [leader], "it costs the others nothing");
+    assert_eq!(cluster.leader(), leader, "it costs the others nothing");
     // What its log line tells an operator to do.
     for index in 0..2 {
         cluster.stop(index);
@@ -100,7 +100,7 @@ fn diverged_histories_are_both_preserved() {
         lose_disk(&cluster, index);
         cluster.launch(index);
     }
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     for number in 0..5 {
         client.create(&format!("/new-{number}"), b"there", 0).expect("a node");
     }
@@ -109,14 +109,14 @@ fn diverged_histories_are_both_preserved() {
         (0..2).for_each(|index| cluster.stop(index));
         (0..2).for_each(|index| cluster.launch(index));
         cluster.leader();
-        let mut client = cluster.server(cluster.leader()).client(20_000);
+        let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
         client.create("/new-epoch-", b"", 2).expect("a node");
         client.close();
     }
     cluster.launch(2);
     if cluster.kind(2) == Kind::Zkfast {
         await_refusal(&cluster);
-        assert_eq!(cluster.modes()[2], None, "it serves nobody");
+        assert_eq!(cluster.mode(2), None, "it serves nobody");
     }
     for index in 0..2 {
         assert_eq!(count(&cluster, index, "new-"), 10, "on server {}", index + 1);
@@ -142,7 +142,7 @@ fn directory_without_proven_zxid_is_not_emptied() {
         return;
     }
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
-    cluster.server(2).client(20_000).create("/kept", b"there", 0).expect("a node");
+    cluster.server(2).client(LONG_SESSION_MS).create("/kept", b"there", 0).expect("a node");
     (0..3).rev().for_each(|index| cluster.stop(index));
     fs::remove_file(cluster.data_dir(2).join("version-2/committedZxid")).expect("a file");
     for index in 0..2 {

@@ -1,6 +1,7 @@
 //! Observer masters (Q77): observers learn from followers.
 
 use crate::{
+    LONG_SESSION_MS, SHORT_SESSION, SHORT_SESSION_MS,
     history::Syncs,
     leader_changes::{await_that, hand_over, unnoticed},
     load::{Load, Plan},
@@ -18,7 +19,6 @@ use support::{
 };
 use zkfast_wire::OpCode;
 
-const TIMEOUT_MS: i32 = 8000;
 const EPHEMERAL: i32 = 1;
 const OURS: Kind = Kind::Zkfast;
 
@@ -100,14 +100,14 @@ fn observers_go_on_when_their_master_or_the_leader_is_killed() {
 fn pairing(master: Kind, leader: Kind) {
     let mut cluster = behind_one_master(&[master, leader, OURS, OURS, Kind::Apache], Shape::default());
     // Apache's observer touches every new session, wherever its client is.
-    let mut silent = [0, 3].map(|index| cluster.server(index).client(TIMEOUT_MS));
-    let mut idle = [4, 3].map(|observer| cluster.server(observer).client(2000));
+    let mut silent = [0, 3].map(|index| cluster.server(index).client(LONG_SESSION_MS));
+    cluster.launch(2);
+    let load = Load::start(&cluster, Plan { moves_one_in: 30, ..Plan::default() });
+    let mut idle = [4, 3].map(|observer| cluster.server(observer).client(SHORT_SESSION_MS));
     for (index, client) in idle.iter_mut().enumerate() {
         client.create(&format!("/idle-{index}"), b"", EPHEMERAL).expect("an ephemeral");
     }
-    cluster.launch(2);
-    let load = Load::start(&cluster, Plan { moves_one_in: 30, ..Plan::default() });
-    let until = Instant::now() + Duration::from_millis(3000);
+    let until = Instant::now() + SHORT_SESSION + Duration::from_secs(1);
     while Instant::now() < until {
         idle.iter_mut().for_each(Client::ping);
         // It sleeps because more than the sessions' timeout must pass.
@@ -156,12 +156,12 @@ fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
     for can_refuse in [true, false] {
         let lines = vec![format!("keepClientConnections={can_refuse}")];
         let cluster = behind_one_master(&[OURS; 5], Shape { lines, ..Shape::default() });
-        let mut reader = cluster.server(1).client(TIMEOUT_MS);
+        let mut reader = cluster.server(1).client(LONG_SESSION_MS);
         reader.create("/value", b"", 0).expect("a node");
         for (old, new) in [(3, 4), (3, 0), (0, 3)] {
             await_master(&cluster, 0);
-            let mut bystander = cluster.server(old).client(TIMEOUT_MS);
-            let mut first = cluster.server(old).client(TIMEOUT_MS);
+            let mut bystander = cluster.server(old).client(LONG_SESSION_MS);
+            let mut first = cluster.server(old).client(LONG_SESSION_MS);
             if !can_refuse {
                 // Without move records only their request numbers tell the two writes apart.
                 sync(&mut first);
@@ -187,14 +187,14 @@ fn connections_outlive_the_leader_unless_their_sessions_have_moved() {
     let mut cluster = behind_one_master(&[OURS; 5], Shape::default());
     cluster.launch(2);
     cluster.await_all();
-    let mut left = cluster.server(3).client(TIMEOUT_MS);
+    let mut left = cluster.server(3).client(LONG_SESSION_MS);
     let mut moved = cluster.resume(4, &left.ticket()).expect("the same session");
-    let mut stayed = cluster.server(3).client(TIMEOUT_MS);
+    let mut stayed = cluster.server(3).client(LONG_SESSION_MS);
     sync(&mut stayed);
     cluster.kill(1);
     cluster.leader();
     stayed.create("/stayed", b"", 0).expect("the same connection");
-    assert!(!matches!(left.try_next(), Ok(Some(_))) && !left.is_silent_for(Duration::from_millis(100)));
+    assert!(left.next().is_none(), "the connection that was left is closed");
     moved.create("/moved", b"", 0).expect("the same connection");
 }
 
@@ -233,15 +233,13 @@ fn observer_skips_a_frozen_master_after_a_handover() {
 /// Danger: an observer that is far behind at a leader change disconnects its clients, although it catches up without a snapshot.
 #[test]
 fn observer_that_is_20000_writes_behind_keeps_its_clients() {
-    let shape =
-        Shape { observers: 1, proxied: true, sync_limit_ticks: Some(300), alone: true, ..Shape::default() };
-    let mut cluster =
-        Cluster::start(&[OURS; 4], Shape { lines: vec!["maxSessionTimeout=120000".into()], ..shape });
+    let shape = Shape { observers: 1, proxied: true, sync_limit_ticks: Some(300), ..Shape::default() };
+    let mut cluster = Cluster::start(&[OURS; 4], shape);
     let leader = cluster.leader();
-    let mut waiting = cluster.server(3).client(120_000);
+    let mut waiting = cluster.server(3).client(LONG_SESSION_MS);
     waiting.create("/counted", b"", 0).expect("a node");
     cluster.set_way(leader, 3, Way::Hold);
-    let mut writer = cluster.server(leader).client(TIMEOUT_MS);
+    let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     for _ in 0..20 {
         let set = client::set("/counted", Some(b"value"), -1);
         let xids: Vec<_> = (0..1000).map(|_| writer.submit(OpCode::SetData, &set)).collect();
@@ -269,7 +267,7 @@ fn promotion_behind_a_master_disconnects_nobody() {
 #[test]
 fn session_resumed_behind_apaches_master_can_write() {
     let cluster = behind_one_master(&[Kind::Apache, OURS, OURS, OURS, OURS], Shape::default());
-    let mut first = cluster.server(1).client(TIMEOUT_MS);
+    let mut first = cluster.server(1).client(LONG_SESSION_MS);
     first.create("/value", b"", 0).expect("a node");
     let mut resumed = cluster.resume(3, &first.ticket()).expect("the same session");
     assert_eq!(resumed.set("/value", b"new", -1).expect("the same connection").version, 1);
@@ -278,8 +276,8 @@ fn session_resumed_behind_apaches_master_can_write() {
 /// Danger: an observer that reads nothing holds up its master, and with it the quorum.
 #[test]
 fn a_frozen_observer_is_closed_and_comes_back() {
-    let cluster = behind_one_master(&[OURS; 5], Shape::default());
-    let mut writer = cluster.server(0).client(TIMEOUT_MS);
+    let cluster = behind_one_master(&[OURS; 5], Shape::default().with_short_timeouts());
+    let mut writer = cluster.server(0).client(LONG_SESSION_MS);
     writer.create("/large", b"", 0).expect("a node");
     cluster.server(3).freeze(true);
     for _ in 0..40 {
@@ -288,7 +286,7 @@ fn a_frozen_observer_is_closed_and_comes_back() {
     await_that("the master has closed it", || number(&cluster, 0, "zk_synced_observers") == Some(1));
     cluster.server(3).freeze(false);
     await_master(&cluster, 0);
-    let mut reader = cluster.server(3).client(TIMEOUT_MS);
+    let mut reader = cluster.server(3).client(LONG_SESSION_MS);
     sync(&mut reader);
     assert_eq!(reader.exists("/large", false).expect("the node").version, 40);
 }
@@ -325,7 +323,7 @@ fn on_one_host_the_leader_leaves_the_port_to_a_follower() {
     // All voters have the same address for observers, so the observer cannot tell which of them it has reached.
     await_that("the follower serves the observer", || number(&cluster, 0, "zk_synced_observers") == Some(1));
     cluster.await_all();
-    cluster.server(3).client(TIMEOUT_MS).create("/through", b"", 0).expect("a relayed write");
+    cluster.server(3).client(LONG_SESSION_MS).create("/through", b"", 0).expect("a relayed write");
     assert_eq!(number(&cluster, 1, "zk_learners"), Some(1));
 }
 
@@ -359,7 +357,7 @@ fn the_port_is_protected_as_the_quorum_port_is() {
     let mut shape = secured::prepared(home.path(), secured::PASSWORDS);
     shape.lines.extend([secured::ROUNDS[2].0, "ssl.quorum.hostnameVerification=false"].map(String::from));
     let cluster = behind_one_master(&[OURS, OURS, OURS, OURS, Kind::Apache], shape);
-    cluster.server(4).client(TIMEOUT_MS).create("/through", b"", 0).expect("a relayed write");
+    cluster.server(4).client(LONG_SESSION_MS).create("/through", b"", 0).expect("a relayed write");
     let config = std::fs::read_to_string(cluster.zoo_cfg(0)).expect("zoo.cfg");
     let port = config.lines().find_map(|line| line.strip_prefix("observerMasterPort=")?.parse().ok());
     let mut plain = client::dial((Ipv4Addr::LOCALHOST, port.expect("the port")).into());

@@ -1,6 +1,7 @@
 //! Servers that do not have the same members in their configurations.
 
 use crate::{
+    LONG_SESSION_MS,
     catch_up::same_state,
     history::Syncs,
     leader_changes::await_that,
@@ -29,7 +30,7 @@ fn an_older_version_of_the_same_members_leads_and_follows() {
     cluster.launch(1);
     cluster.await_all();
     for index in 0..3 {
-        let mut client = cluster.server(index).client(20_000);
+        let mut client = cluster.server(index).client(LONG_SESSION_MS);
         client.create(&format!("/{index}"), b"", 0).expect("a node");
         client.close();
     }
@@ -68,7 +69,8 @@ fn two_of_three_are_no_quorum_of_five() {
     let kinds = [Kind::under_test(), Kind::under_test(), Kind::Apache, Kind::Apache, Kind::Apache];
     let lines = vec!["reconfigEnabled=true".to_owned()];
     let java_flags = vec!["-Dzookeeper.skipACL=yes".to_owned()];
-    let mut cluster = Cluster::new(&kinds, Shape { lines, java_flags, unnamed: 2, ..Shape::default() });
+    let shape = Shape { lines, java_flags, unnamed: 2, ..Shape::default() }.with_short_timeouts();
+    let mut cluster = Cluster::new(&kinds, shape);
     // Two elect the one with the higher id, where nobody has any history.
     cluster.launch(2);
     if Kind::under_test() == Kind::Zkfast {
@@ -88,7 +90,7 @@ fn two_of_three_are_no_quorum_of_five() {
         ReconfigRequest { joining: Some(joining.into()), leaving: None, members: None, config_id: -1 };
     let mut body = Vec::new();
     Request::Reconfig(request).encode(&mut body);
-    let mut client = cluster.server(2).client(20_000);
+    let mut client = cluster.server(2).client(LONG_SESSION_MS);
     client.call(OpCode::Reconfig, &body).expect("a quorum of the new members is in step");
     client.close();
     if Kind::under_test() == Kind::Zkfast {
@@ -96,7 +98,7 @@ fn two_of_three_are_no_quorum_of_five() {
     }
     // The new servers do not run; the old leader is out of sight.
     cluster.server(2).freeze(true);
-    let modes = || [0, 1].map(|index| cluster.server(index).mode());
+    let modes = || [0, 1].map(|index| cluster.mode(index));
     let deadline = Instant::now() + DEADLINE;
     while modes() != [None, None] {
         assert!(Instant::now() < deadline, "they follow a leader that says nothing: {:?}", modes());
@@ -173,10 +175,10 @@ fn apache_without_reconfig_joins_while_the_key_is_being_enabled() {
     cluster.launch(1);
     assert_eq!(cluster.leader(), 2);
     cluster.await_all();
-    cluster.server(1).client(20_000).create("/before", b"", 0).expect("a node");
+    cluster.server(1).client(LONG_SESSION_MS).create("/before", b"", 0).expect("a node");
     cluster.launch(0);
     // The next server to be restarted is the leader, so the two without the key must elect.
     cluster.stop(2);
     cluster.await_all();
-    cluster.server(0).client(20_000).exists("/before", false).expect("the data");
+    cluster.server(0).client(LONG_SESSION_MS).exists("/before", false).expect("the data");
 }

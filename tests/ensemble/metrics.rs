@@ -1,5 +1,6 @@
 //! What members of an ensemble tell in `mntr`, beside what Apache's tell.
 
+use crate::LONG_SESSION_MS;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -85,7 +86,7 @@ impl Names {
     pub fn look_at(&mut self, cluster: &Cluster) {
         let leader = cluster.leader();
         for index in 0..cluster.size() {
-            let mode = cluster.server(index).mode().expect("all of them serve");
+            let mode = cluster.mode(index).expect("all of them serve");
             let text = cluster.server(index).four_letter("mntr").expect("mntr");
             let kind = cluster.kind(index);
             let told = if kind == Kind::Zkfast { &mut self.zkfast } else { &mut self.apache };
@@ -182,12 +183,12 @@ fn role_name(name: &str) -> String {
 fn stalled_follower_shows_in_the_metrics() {
     const PAUSE: Duration = Duration::from_millis(600);
     // A machine that is busy shall not cost the leadership here.
-    let shape = Shape { sync_limit_ticks: Some(60), alone: true, ..Shape::default() };
+    let shape = Shape { sync_limit_ticks: Some(60), ..Shape::default() };
     let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let leader = cluster.leader();
     let slow = cluster.follower();
     let other = (0..3).find(|index| ![leader, slow].contains(index)).expect("a third one");
-    let mut writer = cluster.server(leader).client(20_000);
+    let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     write(&mut writer, 1, 100);
     cluster.server(slow).freeze(true);
     // One in a thousand is timed on its way back.

@@ -129,7 +129,7 @@ fn two_zkfast_beside_one_of_apache() {
 /// Danger: what only a dead leader of one kind logged is not cut off by a leader of the other (TRUNC, both ways).
 #[test]
 fn uncommitted_proposals_are_truncated_between_zkfast_and_apache() {
-    // The largest id leads an ensemble that is started whole.
+    // The last server leads first.
     partition::cut_off(&[zkfast(), zkfast(), Kind::Apache]);
     partition::cut_off(&[Kind::Apache, Kind::Apache, zkfast()]);
 }

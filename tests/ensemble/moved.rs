@@ -1,5 +1,6 @@
 //! Sessions that went to another server while their old connection stands.
 
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::time::{Duration, Instant};
 use support::{
     Client, DEADLINE, Handshake, Incoming, Kind, Refusal, client,
@@ -15,7 +16,7 @@ fn a_write_on_the_old_connection_of_a_session_ends_that_connection() {
     let leader = cluster.leader();
     let followers: Vec<usize> = (0..cluster.size()).filter(|index| *index != leader).collect();
     let ways = [(followers[0], followers[1]), (followers[0], leader), (leader, followers[0])];
-    let mut reader = cluster.server(leader).client(8_000);
+    let mut reader = cluster.server(leader).client(LONG_SESSION_MS);
     reader.create("/there", b"", 0).expect("a node");
     reader.create("/there/child", b"", 0).expect("a node");
     let acl = [Acl::OPEN];
@@ -28,7 +29,7 @@ fn a_write_on_the_old_connection_of_a_session_ends_that_connection() {
     ];
     for (old, new) in ways {
         for (op, body) in &writes {
-            let mut first = cluster.server(old).client(8_000);
+            let mut first = cluster.server(old).client(LONG_SESSION_MS);
             let mut second = cluster.resume(new, &first.ticket()).expect("the same session");
             second.call(OpCode::Sync, &client::path_alone("/")).expect("it speaks here now");
             first.submit(*op, body);
@@ -55,10 +56,10 @@ fn the_end_of_a_session_on_its_old_connection_is_answered() {
     let zkfast = Kind::under_test();
     for kinds in [[zkfast; 3], [zkfast, zkfast, Kind::Apache], [zkfast, Kind::Apache, Kind::Apache]] {
         let cluster = Cluster::start(&kinds, Shape::default());
-        let mut reader = cluster.server(cluster.leader()).client(8_000);
+        let mut reader = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
         let pairs = (0..cluster.size()).flat_map(|old| (0..cluster.size()).map(move |new| (old, new)));
         for (old, new) in pairs.filter(|(old, new)| old != new) {
-            let mut first = cluster.server(old).client(8_000);
+            let mut first = cluster.server(old).client(LONG_SESSION_MS);
             let path = format!("/ends-{old}-{new}");
             first.create(&path, b"", 1).expect("an ephemeral");
             let mut second = cluster.resume(new, &first.ticket()).expect("the same session");
@@ -82,7 +83,7 @@ fn the_end_of_a_session_on_its_old_connection_is_answered() {
 fn a_ping_to_the_leader_ends_the_old_connection() {
     let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut first = cluster.server(leader).client(8_000);
+    let mut first = cluster.server(leader).client(LONG_SESSION_MS);
     let mut second = cluster.resume(follower, &first.ticket()).expect("the same session");
     second.call(OpCode::Sync, &client::path_alone("/")).expect("it speaks here now");
     let deadline = Instant::now() + DEADLINE;
@@ -103,23 +104,21 @@ fn a_ping_to_the_leader_ends_the_old_connection() {
 #[test]
 fn a_session_that_comes_back_with_another_timeout_expires_by_it() {
     const SESSIONS: usize = 8;
-    const LONG_MS: i32 = 100_000;
-    let lines = vec!["maxSessionTimeout=100000".to_owned()];
-    // A machine that stands still for some seconds shall not cost the leadership here.
-    let shape = Shape { lines, sync_limit_ticks: Some(60), ..Shape::default() };
-    let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
+    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let leader = cluster.leader();
     let followers: Vec<usize> = (0..cluster.size()).filter(|index| *index != leader).collect();
-    let mut reader = cluster.server(leader).client(LONG_MS);
+    let mut reader = cluster.server(leader).client(LONG_SESSION_MS);
     let ways = [
         (followers[0], followers[0]),
         (followers[0], followers[1]),
         (followers[0], leader),
         (leader, followers[0]),
     ];
+    let mut expected = Vec::new();
     for (old, new) in ways {
         let names: Vec<String> = (0..SESSIONS).map(|index| format!("/{old}{new}-{index}")).collect();
-        let mut clients: Vec<Client> = (0..SESSIONS).map(|_| cluster.server(old).client(LONG_MS)).collect();
+        let mut clients: Vec<Client> =
+            (0..SESSIONS).map(|_| cluster.server(old).client(LONG_SESSION_MS)).collect();
         for (name, client) in names.iter().zip(&mut clients) {
             client.create(name, b"", 1).expect("an ephemeral");
         }
@@ -129,20 +128,20 @@ fn a_session_that_comes_back_with_another_timeout_expires_by_it() {
         }
         // They are heard of at all times between what servers tell each other of them.
         for client in &mut clients {
-            let last = Instant::now() + Duration::from_millis(u64::from(TICK_MS) / SESSIONS as u64);
-            while Instant::now() < last {
-                client.ping();
-            }
+            // Sleeps to spread the sessions over a tick.
+            std::thread::sleep(Duration::from_millis(u64::from(TICK_MS) / SESSIONS as u64));
+            client.ping();
             // It does not say what it has seen: the other server may be behind, and would send it away (C6).
-            let short = Handshake { timeout_ms: 1, last_zxid: Zxid(0), ..client.ticket() };
+            let short = Handshake { timeout_ms: SHORT_SESSION_MS, last_zxid: Zxid(0), ..client.ticket() };
             let mut back = cluster.resume(new, &short).expect("the same session");
             back.ping();
         }
-        drop(clients);
-        let mut gone: Vec<String> = (0..SESSIONS).map(|_| reader.event().1).collect();
-        gone.sort_unstable();
-        assert_eq!(gone, names, "from {old} to {new}");
+        expected.extend(names);
     }
+    let mut gone: Vec<String> = expected.iter().map(|_| reader.event().1).collect();
+    gone.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(gone, expected);
 }
 
 /// S2, C10. Danger: whoever knows the number of a session, which every log and every `dump` tells, takes over the session
@@ -152,7 +151,7 @@ fn a_session_moves_with_its_password_alone() {
     let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     cluster.leader();
     for (old, new) in (0..cluster.size()).flat_map(|old| (0..cluster.size()).map(move |new| (old, new))) {
-        let mut owner = cluster.server(old).client(8_000);
+        let mut owner = cluster.server(old).client(LONG_SESSION_MS);
         let path = format!("/owned-{old}-{new}");
         owner.create(&path, b"", 1).expect("an ephemeral");
         let ticket = owner.ticket();

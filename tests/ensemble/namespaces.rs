@@ -8,7 +8,7 @@ use crate::{
 use std::time::{Duration, Instant};
 use support::{
     DEADLINE, Kind,
-    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
     network::{Namespace, Network, address},
     server::four_letter_within,
 };
@@ -19,7 +19,7 @@ fn mode_at_home(network: &Network, cluster: &Cluster, index: usize) -> Option<St
     std::thread::scope(|scope| {
         let asked = scope.spawn(|| {
             network.hosts[index].enter();
-            four_letter_within(address, "srvr", Duration::from_millis(500))
+            four_letter_within(address, "srvr", DEADLINE)
         });
         let answer = asked.join().expect("the asking thread")?;
         answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
@@ -32,7 +32,7 @@ fn await_end(network: &Network, cluster: &Cluster, index: usize, mode: &str) -> 
     while mode_at_home(network, cluster, index).as_deref() == Some(mode) {
         assert!(begun.elapsed() < DEADLINE, "server {} goes on as {mode}", index + 1);
         // Polled: servers tell nobody when their role changes.
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(Duration::from_millis(50));
     }
     begun.elapsed()
 }
@@ -60,14 +60,13 @@ fn run(network: &Network) {
     let shape = Shape {
         hosts: (0..3).map(address).collect(),
         launchers: network.hosts.iter().map(Namespace::launcher).collect(),
-        alone: true,
         ..Shape::default()
     };
-    let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
+    let cluster = Cluster::start(&[Kind::under_test(); 3], shape.with_short_timeouts());
     let plan = Plan { timeout: Duration::from_millis(700), ..Plan::default() };
     let load = Load::start(&cluster, plan);
     load.await_writes(50);
-    let limit = Duration::from_millis(u64::from(TICK_MS * (SYNC_LIMIT_TICKS + 2)));
+    let limit = Duration::from_millis(u64::from(TICK_MS * (SHORT_SYNC_LIMIT_TICKS + 2)));
 
     let old = cluster.leader();
     let moment = load.now();

@@ -1,5 +1,6 @@
 //! Requests that a server can hardly read, or hardly carry out, from clients of a zkfast server that follows Apache's leader.
 
+use crate::LONG_SESSION_MS;
 use bytes::BufMut;
 use support::{
     Client, Incoming, Kind, client,
@@ -94,8 +95,8 @@ fn apache_leader_skips_no_forwarded_request() {
     let cluster = Cluster::start(&[zkfast, Kind::Apache, Kind::Apache], Shape::default());
     let leader = cluster.leader();
     assert_eq!(cluster.kind(leader), Kind::Apache);
-    let mut other = cluster.server(0).client(20_000);
-    let mut odd = cluster.server(0).client(20_000);
+    let mut other = cluster.server(0).client(LONG_SESSION_MS);
+    let mut odd = cluster.server(0).client(LONG_SESSION_MS);
     other.create("/other", b"", 0).expect("a node");
     let acl = [Acl::OPEN];
     let writes = [
@@ -125,8 +126,8 @@ fn leader_rejects_unknown_forwarded_request() {
     let zkfast = Kind::under_test();
     let cluster = Cluster::start(&[Kind::Apache, zkfast, zkfast], Shape::default());
     assert_eq!(cluster.kind(cluster.leader()), zkfast);
-    let mut odd = cluster.server(0).client(20_000);
-    let mut other = cluster.server(0).client(20_000);
+    let mut odd = cluster.server(0).client(LONG_SESSION_MS);
+    let mut other = cluster.server(0).client(LONG_SESSION_MS);
     // reconfig: nobody joins, nobody leaves, no new members, whatever the configuration is.
     let nothing = (-1_i32).to_be_bytes();
     let body = [&nothing[..], &nothing, &nothing, &(-1_i64).to_be_bytes()].concat();

@@ -1,6 +1,7 @@
 //! Networks that come apart and together again.
 
 use crate::{
+    LONG_SESSION_MS,
     history::Syncs,
     load::{self, Load, Plan},
     rounds,
@@ -8,12 +9,20 @@ use crate::{
 use std::time::{Duration, Instant};
 use support::{
     Dice, Kind, client,
-    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
     proxy::Way,
 };
 
 fn proxied() -> Shape {
-    Shape { proxied: true, ..Shape::default() }
+    Shape { proxied: true, ..Shape::default() }.with_short_timeouts()
+}
+
+const SYNC_LIMIT: Duration = Duration::from_millis((TICK_MS * SHORT_SYNC_LIMIT_TICKS) as u64);
+
+/// A random time: above the short syncLimit in rounds 0, 2, 4 and so on, and below it in the others.
+pub fn fault_length(round: usize, dice: &mut Dice) -> Duration {
+    let percent = if round.is_multiple_of(2) { 110 + dice.below(20) } else { 5 + dice.below(95) };
+    SYNC_LIMIT * percent as u32 / 100
 }
 
 /// Connections of clients count as lost early, so that they leave a server that cannot answer.
@@ -24,7 +33,7 @@ fn impatient() -> Plan {
 /// Danger: a leader that nobody hears goes on serving for ever, and its clients with it.
 #[test]
 fn an_isolated_leader_stops_serving_within_sync_limit() {
-    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape { alone: true, ..proxied() });
+    let cluster = Cluster::start(&[Kind::under_test(); 3], proxied());
     let load = Load::start(&cluster, impatient());
     load.await_writes(100);
     let old = cluster.leader();
@@ -34,7 +43,7 @@ fn an_isolated_leader_stops_serving_within_sync_limit() {
     cluster.await_modes("end of the isolated leader", |modes| modes[old].as_deref() != Some("leader"));
     let time = begun.elapsed();
     // Two ticks for the leader to look, as it does once a tick, and for this test to ask.
-    let limit = Duration::from_millis(u64::from(TICK_MS * (SYNC_LIMIT_TICKS + 2)));
+    let limit = Duration::from_millis(u64::from(TICK_MS * (SHORT_SYNC_LIMIT_TICKS + 2)));
     println!(
         "an isolated leader stopped after {:.3} s; the others took writes after {:.3} s",
         time.as_secs_f64(),
@@ -85,7 +94,7 @@ fn partitions_and_healing_lose_nothing() {
             }
         };
         // Sleeps because the length of the fault is the point: from below to above syncLimit.
-        std::thread::sleep(Duration::from_millis(300 + dice.below(3_000) as u64));
+        std::thread::sleep(fault_length(round, &mut dice));
         if dice.one_in(3) {
             cluster.break_links(one);
         }
@@ -116,15 +125,15 @@ fn uncommitted_proposals_of_dead_leader_are_truncated() {
 /// The scene of the test above, also for mixed ensembles: kills whoever leads, twice. The first one comes back before
 /// anybody wrote, so that its log need only be cut (TRUNC); the second one after writes of a new epoch, which Apache
 /// answers with a snapshot.
-pub fn cut_off(kinds: &[Kind]) {
+pub fn cut_off(kinds: &[Kind; 3]) {
     // Enough transactions in memory that their number is no reason for a snapshot.
     let lines = vec!["commitLogCount=100000".into()];
     let shape = Shape { proxied: true, lines, ..Shape::default() };
-    let mut cluster = Cluster::start(kinds, shape);
+    let mut cluster = Cluster::start_led_by_last(kinds, shape);
     for (path, others_write) in [("/never-committed", false), ("/never-committed-either", true)] {
         some_writes(&cluster);
         let old = cluster.leader();
-        let mut client = cluster.server(old).client(8_000);
+        let mut client = cluster.server(old).client(LONG_SESSION_MS);
         for other in (0..cluster.size()).filter(|other| *other != old) {
             cluster.set_way(old, other, Way::Hold);
         }

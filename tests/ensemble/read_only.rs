@@ -1,5 +1,6 @@
 //! A member without a leader that serves reads (rows S16, S17, C7).
 
+use crate::LONG_SESSION_MS;
 use support::{
     Client, Kind,
     client::{self, Handshake, Incoming, Refusal, dial, path_alone},
@@ -11,7 +12,7 @@ use zkfast_wire::{Acl, OpCode, SessionId};
 const READ_ONLY: &str = "-Dreadonlymode.enabled=true";
 
 fn reader() -> Handshake {
-    Handshake { read_only: Some(true), ..Handshake::new(8_000) }
+    Handshake { read_only: Some(true), ..Handshake::new(LONG_SESSION_MS) }
 }
 
 /// One server of three is left, and a node `/kept`.
@@ -23,7 +24,7 @@ fn left_alone(lines: &[&str]) -> (Cluster, usize, Handshake) {
     };
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let left = cluster.follower();
-    let mut writer = cluster.server(left).client(8_000);
+    let mut writer = cluster.server(left).client(LONG_SESSION_MS);
     writer.create("/kept", b"data", 0).expect("create");
     let ticket = writer.ticket();
     for other in (0..3).filter(|index| *index != left) {
@@ -42,7 +43,7 @@ fn a_server_without_a_leader_serves_reads_and_nothing_else() {
     let text = server::four_letter(address, "srvr").expect("srvr");
     assert!(text.contains("READ-ONLY mode; serving only read-only clients\n"), "{text}");
 
-    let refused = Client::handshake(address, &Handshake::new(8_000));
+    let refused = Client::handshake(address, &Handshake::new(LONG_SESSION_MS));
     assert_eq!(refused.err(), Some(Refusal::Closed), "a client that may want to write");
     let global = Client::handshake(address, &Handshake { read_only: Some(true), ..ticket });
     assert_eq!(global.err(), Some(Refusal::Closed), "a session of the whole ensemble");
@@ -75,7 +76,7 @@ fn a_server_without_a_leader_serves_reads_and_nothing_else() {
     cluster.await_all();
     assert_eq!(client.next(), None, "who only reads is sent away, to find a server that takes writes");
     assert_eq!(server::four_letter(address, "isro").as_deref(), Some("rw"));
-    let mut writer = cluster.server(left).client(8_000);
+    let mut writer = cluster.server(left).client(LONG_SESSION_MS);
     assert_eq!(writer.get("/kept", false).expect("a read").0.as_deref(), Some(&b"data"[..]));
     writer.set("/kept", b"other", -1).expect("a write");
 }

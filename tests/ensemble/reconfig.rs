@@ -1,6 +1,7 @@
 //! Members change while the ensemble runs. With `ZKFAST_UNDER_TEST=apache` the tests of codes and files show what Apache does.
 
 use crate::{
+    LONG_SESSION_MS,
     history::Syncs,
     leader_changes::{await_that, unnoticed},
     load::{Load, Plan},
@@ -18,7 +19,6 @@ use support::{
 use zkfast_wire::{Ensemble, OpCode, Request, request::ReconfigRequest};
 
 const CONFIG: &str = "/zookeeper/config";
-const TIMEOUT_MS: i32 = 8000;
 const DATA_CHANGED: i32 = 3;
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
 
@@ -62,7 +62,7 @@ fn ids(servers: &[usize]) -> String {
 
 /// The members that a server shows, by index.
 fn members_at(cluster: &Cluster, index: usize) -> Vec<usize> {
-    let mut session = Session::new(vec![cluster.address(index)], TIMEOUT_MS, Duration::from_secs(2));
+    let mut session = Session::new(vec![cluster.address(index)], LONG_SESSION_MS, Duration::from_secs(2));
     loop {
         assert!(session.connect(DEADLINE), "server {} takes no session", index + 1);
         if let Ok((text, _)) = session.sync("/").and_then(|()| session.get(CONFIG, false)) {
@@ -74,7 +74,7 @@ fn members_at(cluster: &Cluster, index: usize) -> Vec<usize> {
 
 /// Asks server `at` for a change until it is done. Apache's servers drop the caller of some changes.
 pub fn change(cluster: &Cluster, at: usize, joining: &str, leaving: &[usize]) {
-    let mut session = Session::new(vec![cluster.address(at)], TIMEOUT_MS, Duration::from_secs(5));
+    let mut session = Session::new(vec![cluster.address(at)], LONG_SESSION_MS, DEADLINE / 2);
     let deadline = Instant::now() + DEADLINE;
     loop {
         assert!(session.connect(DEADLINE) && Instant::now() < deadline, "no change at server {}", at + 1);
@@ -174,7 +174,7 @@ fn mixed_ensemble_is_reconfigured_under_either_leader() {
 /// Q68, Q69. Danger: clients are disconnected when a server joins, changes its role, or succeeds a removed leader.
 #[test]
 fn reconfig_is_transparent_to_clients() {
-    let mut cluster = start(&[Kind::Zkfast; 4], 3, Shape { alone: true, ..shape() });
+    let mut cluster = start(&[Kind::Zkfast; 4], 3, shape());
     cluster.launch_knowing(3, &[0, 1, 2, 3]);
     cluster.await_all();
     let mut pauses = Vec::new();
@@ -194,7 +194,7 @@ fn reconfig_is_transparent_to_clients() {
                 &[0, 1, 2, 3],
                 &format!("step{round}-{number}"),
                 |cluster| {
-                    let mut client = cluster.server(follower).client(TIMEOUT_MS);
+                    let mut client = cluster.server(follower).client(LONG_SESSION_MS);
                     client
                         .call(OpCode::Reconfig, &body(&joining, &ids(leaving.as_slice()), "", -1))
                         .expect("a change");
@@ -222,7 +222,7 @@ fn codes_replies_and_files_are_apaches() {
         Shape { lines: lines_of_all.map(String::from).to_vec(), ..shape() },
     );
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let [mut admin, mut stranger] = [(); 2].map(|()| cluster.server(follower).client(20_000));
+    let [mut admin, mut stranger] = [(); 2].map(|()| cluster.server(follower).client(LONG_SESSION_MS));
     assert_eq!(admin.auth("digest", b"super:test"), 0);
     let first = parse(&stranger.get(CONFIG, true).expect("the members").0.expect("text"));
     assert_eq!(first.version, 1 << 32);
@@ -258,7 +258,7 @@ fn codes_replies_and_files_are_apaches() {
     assert!(beside("dynamic.100000000").exists() && !beside("dynamic.next").exists());
 
     // Three of four are needed, so the first of these is not committed while one is frozen.
-    let mut admin = cluster.server(leader).client(20_000);
+    let mut admin = cluster.server(leader).client(LONG_SESSION_MS);
     assert_eq!(admin.auth("digest", b"super:test"), 0);
     cluster.server(follower).freeze(true);
     let xids = [(); 2].map(|()| admin.submit(OpCode::Reconfig, &body("", "4", "", -1)));
@@ -288,7 +288,7 @@ fn a_line_that_loses_its_client_port_leaves_it_in_zoo_cfg() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let with_ports = lines(&cluster, &[0, 1, 2]);
     let without_ports: Vec<&str> = with_ports.split(',').filter_map(|line| line.split(';').next()).collect();
-    let mut client = cluster.server(leader).client(TIMEOUT_MS);
+    let mut client = cluster.server(leader).client(LONG_SESSION_MS);
     for members in [with_ports.clone(), without_ports.join(","), with_ports] {
         client.call(OpCode::Reconfig, &body("", "", &members, -1)).expect("a change");
         let zoo_cfg = || fs::read_to_string(cluster.zoo_cfg(follower)).expect("zoo.cfg");
@@ -302,7 +302,7 @@ fn a_line_that_loses_its_client_port_leaves_it_in_zoo_cfg() {
 
 /// Whether these servers go without a leader for longer than an election and its retries take.
 fn stay_without_leader(cluster: &Cluster, servers: &[usize]) {
-    let modes = || servers.iter().filter_map(|index| cluster.server(*index).mode()).collect::<Vec<_>>();
+    let modes = || servers.iter().filter_map(|index| cluster.mode(*index)).collect::<Vec<_>>();
     await_that("they have lost their leader", || modes().is_empty());
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(2) {
@@ -315,7 +315,7 @@ fn stay_without_leader(cluster: &Cluster, servers: &[usize]) {
 /// Danger: after {1, 2, 3} has grown to five, 2 and 3 are a majority of their own, though one of them never heard of it.
 #[test]
 fn two_of_the_first_three_are_no_majority_of_five() {
-    let mut cluster = start(&[Kind::Zkfast; 5], 1, shape());
+    let mut cluster = start(&[Kind::Zkfast; 5], 1, shape().with_short_timeouts());
     let mut members = vec![0];
     grow(&mut cluster, &mut members, &[1, 2], &[]);
     cluster.kill(2);
@@ -330,7 +330,7 @@ fn two_of_the_first_three_are_no_majority_of_five() {
     stay_without_leader(&cluster, &[1, 2]);
     cut(&cluster, &[1, 2], true);
     cut(&cluster, &[0, 3, 4], false);
-    let mut session = Session::new(vec![cluster.address(3)], TIMEOUT_MS, Duration::from_secs(2));
+    let mut session = Session::new(vec![cluster.address(3)], LONG_SESSION_MS, Duration::from_secs(2));
     while !matches!(session.create("/three-of-five", b"", 0), Ok(()) | Err(Failure::Refused(-110))) {
         assert!(session.connect(DEADLINE), "three of five serve");
     }
@@ -365,7 +365,7 @@ fn a_leader_that_dies_with_an_unseen_change_comes_back() {
     let mut cluster = start(&[Kind::Zkfast; 5], 3, shape());
     let leader = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
-    let mut client: Client = cluster.server(leader).client(TIMEOUT_MS);
+    let mut client: Client = cluster.server(leader).client(LONG_SESSION_MS);
     others.iter().for_each(|index| cluster.server(*index).freeze(true));
     let joining = lines(&cluster, &[3, 4]);
     client.submit(OpCode::Reconfig, &body(&joining, "", "", -1));
@@ -392,7 +392,7 @@ fn growth_by_rolling_restart_makes_no_second_majority() {
     let mut cluster = start(&[Kind::Zkfast; 5], 3, Shape::default());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let old: Vec<usize> = (0..3).filter(|index| *index != follower).collect();
-    cluster.server(leader).client(TIMEOUT_MS).create("/before", b"", 0).expect("a node");
+    cluster.server(leader).client(LONG_SESSION_MS).create("/before", b"", 0).expect("a node");
     cluster.stop(follower);
     // The old ones are out of sight at first, and a second restart does not help either.
     old.iter().for_each(|index| cluster.server(*index).freeze(true));
@@ -403,7 +403,7 @@ fn growth_by_rolling_restart_makes_no_second_majority() {
     stay_without_leader(&cluster, &[3, 4, follower]);
     old.iter().for_each(|index| cluster.server(*index).freeze(false));
     cluster.await_all();
-    cluster.server(4).client(TIMEOUT_MS).exists("/before", false).expect("the data");
+    cluster.server(4).client(LONG_SESSION_MS).exists("/before", false).expect("the data");
 }
 
 /// Danger: the leader dies while it promotes an observer that the new quorum needs, and the survivors hold elections for ever.
@@ -412,7 +412,7 @@ fn survivors_complete_the_promotion_of_an_observer() {
     let mut cluster = start(&[Kind::Zkfast; 4], 4, Shape { observers: 1, ..shape() });
     let leader = cluster.leader();
     let (logs_it, misses_it) = ((leader + 1) % 3, (leader + 2) % 3);
-    let mut client = cluster.server(leader).client(TIMEOUT_MS);
+    let mut client = cluster.server(leader).client(LONG_SESSION_MS);
     cluster.server(misses_it).freeze(true);
     client.submit(OpCode::Reconfig, &body(&lines(&cluster, &[3]).replace(":observer", ""), "", "", -1));
     client.flush().expect("an open connection");
@@ -432,7 +432,7 @@ fn a_server_that_is_killed_while_it_is_added_again_starts() {
     grow(&mut cluster, &mut vec![0], &[1], &[]);
     change(&cluster, 0, "", &[1]);
     await_that("its files are new", || !dynamic_file(&cluster, 1).contains("server.2="));
-    let mut client = cluster.server(0).client(TIMEOUT_MS);
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
     cluster.server(1).freeze(true);
     client.submit(OpCode::Reconfig, &body(&lines(&cluster, &[1]), "", "", -1));
     client.flush().expect("an open connection");
@@ -451,7 +451,7 @@ fn a_server_that_is_killed_while_it_is_added_again_starts() {
 fn empty_joiners_wait_for_a_paused_member() {
     for shape in [shape(), Shape { lines: vec!["standaloneEnabled=false".to_owned()], ..Shape::default() }] {
         let mut cluster = start(&[Kind::Zkfast; 3], 1, shape);
-        cluster.server(0).client(TIMEOUT_MS).create("/before", b"", 0).expect("a node");
+        cluster.server(0).client(LONG_SESSION_MS).create("/before", b"", 0).expect("a node");
         cluster.server(0).freeze(true);
         [1, 2].into_iter().for_each(|index| cluster.launch(index));
         for index in [1, 2] {
@@ -460,6 +460,6 @@ fn empty_joiners_wait_for_a_paused_member() {
         cluster.server(0).freeze(false);
         cluster.await_all();
         assert_eq!(cluster.leader(), 0);
-        cluster.server(2).client(TIMEOUT_MS).exists("/before", false).expect("the data");
+        cluster.server(2).client(LONG_SESSION_MS).exists("/before", false).expect("the data");
     }
 }

@@ -2,7 +2,7 @@
 //! room for a hundred transactions (`testingonly.initialZxid`): a data directory alone brings nobody near the end, for each
 //! epoch begins a counter of its own.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -83,7 +83,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
     const VERSIONS: i32 = 150;
     let mut watchers: Vec<_> = (0..cluster.size())
         .map(|index| {
-            let mut watcher = cluster.server(index).client(20_000);
+            let mut watcher = cluster.server(index).client(LONG_SESSION_MS);
             watcher.create(&format!("/alive-{index}"), b"", 1).expect("an ephemeral");
             watcher.create(&format!("/busy-{index}"), b"", 0).expect("a node");
             watcher.exists("/late", true).expect_err("not there yet");
@@ -93,7 +93,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
     std::thread::scope(|scope| {
         for index in 0..cluster.size() {
             for copy in 0..2 {
-                let client = cluster.server(index).client(20_000);
+                let client = cluster.server(index).client(LONG_SESSION_MS);
                 scope.spawn(move || {
                     let path = format!("/busy-{index}-{copy}");
                     let mut client = client;
@@ -128,7 +128,7 @@ fn clients_keep_their_connections_over_the_end_of_an_epoch() {
 fn the_last_counter_of_an_epoch_is_followed_by_the_next_epoch() {
     let lines = vec![HUNDRED_LEFT.to_owned()];
     let cluster = Cluster::start(&[Kind::under_test(); 3], Shape { lines, ..Shape::default() });
-    let mut session = Session::new(cluster.addresses(), 20_000, Duration::from_secs(2));
+    let mut session = Session::new(cluster.addresses(), LONG_SESSION_MS, DEADLINE / 3);
     assert!(session.connect(DEADLINE), "a session");
     session.create("/counted", b"", 0).expect("a node");
     let mut last = 0;

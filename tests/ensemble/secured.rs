@@ -47,8 +47,6 @@ pub fn prepared(home: &Path, jaas: &str) -> Shape {
             "fips-mode=false".to_owned(),
         ],
         java_flags: vec![format!("-Djava.security.auth.login.config={home}/jaas.conf")],
-        // A Java that has just started takes its time for the first handshake.
-        sync_limit_ticks: Some(20),
         ..Shape::default()
     }
 }
@@ -56,13 +54,7 @@ pub fn prepared(home: &Path, jaas: &str) -> Shape {
 /// The last server, which is alone of its kind, leads; then one of the others does. Every learner gets a snapshot.
 fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     shape.lines.extend([ROUNDS[2].0, "forceSnapshotSync=true"].map(String::from));
-    // Two make a quorum, and of these the larger id leads.
-    let mut cluster = Cluster::new(&kinds, shape.clone());
-    cluster.launch(2);
-    cluster.launch(1);
-    cluster.leader();
-    cluster.launch(0);
-    cluster.await_all();
+    let mut cluster = Cluster::start_led_by_last(&kinds, shape);
     for last_leads in [true, false] {
         // While nobody writes: a learner of Apache 3.8 that joins under load trips again and again (ZOOKEEPER-4394).
         make_lead(&mut cluster, |_, index| (index == 2) == last_leads);
@@ -128,11 +120,11 @@ fn strangers_are_refused_and_the_log_says_why() {
     cluster.await_all();
     shape.lines.push("quorum.auth.learner.saslLoginContext=Elsewhere".to_owned());
     cluster.set_lines(shape.lines);
-    let modes = cluster.modes();
+    let modes = [cluster.mode(0), cluster.mode(1), None];
     cluster.launch(2);
     cluster.server(1).await_log(&["refused 127.0.0.1", "member/elsewhere@", "host of a server line"]);
     cluster.server(2).await_log(&["server 2 cannot be reached", "the login there failed"]);
-    assert_eq!(cluster.modes(), modes);
+    assert_eq!([0, 1, 2].map(|index| cluster.mode(index)), modes);
 }
 
 /// A27, A28. Danger: whoever follows the guide has to stop the service, or loses writes.

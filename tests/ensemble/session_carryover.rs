@@ -1,11 +1,11 @@
 //! A new leader takes over the sessions with the right timeouts and owners.
 
+use crate::SHORT_SESSION_MS;
 use support::{
     Client, Handshake, Kind,
     cluster::{Cluster, Shape},
 };
 
-const SHORT_MS: i32 = 3000;
 const LONG_MS: i32 = 300_000;
 const EPHEMERAL: i32 = 1;
 
@@ -18,7 +18,7 @@ fn shape() -> Shape {
 }
 
 fn resume_with_long_timeout(cluster: &Cluster, index: usize) -> Client {
-    let first = cluster.server(index).client(SHORT_MS);
+    let first = cluster.server(index).client(SHORT_SESSION_MS);
     cluster.resume(index, &Handshake { timeout_ms: LONG_MS, ..first.ticket() }).expect("its session")
 }
 
@@ -26,7 +26,7 @@ fn resume_with_long_timeout(cluster: &Cluster, index: usize) -> Client {
 fn await_short_expiry(cluster: &Cluster) {
     let leader = cluster.server(cluster.leader());
     let mut watcher = leader.client(LONG_MS);
-    leader.client(SHORT_MS).create("/short", b"", EPHEMERAL).expect("an ephemeral");
+    leader.client(SHORT_SESSION_MS).create("/short", b"", EPHEMERAL).expect("an ephemeral");
     if watcher.exists("/short", true).is_ok() {
         watcher.event();
     }
@@ -52,7 +52,7 @@ fn longer_timeout_of_resumed_session_is_replicated() {
 fn follower_of_apache_grants_only_the_logged_timeout() {
     let cluster = Cluster::start(&[Kind::Zkfast, Kind::Apache], shape());
     assert_eq!(cluster.leader(), 1);
-    assert_eq!(resume_with_long_timeout(&cluster, 0).timeout_ms, SHORT_MS);
+    assert_eq!(resume_with_long_timeout(&cluster, 0).timeout_ms, SHORT_SESSION_MS);
 }
 
 /// S11, S12. Danger: an Apache learner touches every session in its DIFF, and the leader takes it for their owner.

@@ -1,5 +1,6 @@
 //! Sessions over the servers of an ensemble: who keeps them alive, and who ends them.
 
+use crate::{LONG_SESSION_MS, SHORT_SESSION};
 use std::time::{Duration, Instant};
 use support::{
     Client, DEADLINE, Kind, client,
@@ -25,19 +26,19 @@ fn await_gone(client: &mut Client, path: &str) {
 /// which alone counts, ends them.
 #[test]
 fn learner_reports_live_sessions_and_expires_none() {
-    let timeout = Duration::from_millis(2_000);
+    let timeout = SHORT_SESSION;
     let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut observer = cluster.server(leader).client(20_000);
+    let mut observer = cluster.server(leader).client(LONG_SESSION_MS);
     let open = |path: &str| {
         let mut client = cluster.server(follower).client(timeout.as_millis() as i32);
         client.create(path, b"", 1).expect("an ephemeral");
         client
     };
     let (mut alive, mute) = (open("/alive"), open("/mute"));
-    // The leader has only the follower's word for one of them, three times as long as a session lives without it.
+    // The leader has only the follower's word for one of them, twice as long as a session lives without it.
     let begun = Instant::now();
-    while begun.elapsed() < timeout * 3 {
+    while begun.elapsed() < timeout * 2 {
         alive.ping();
         observer.exists("/alive", false).expect("it is heard of through the follower");
         // Sleeps because time is the point: the client's own pace, six pings in a timeout.

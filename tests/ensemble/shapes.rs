@@ -2,6 +2,7 @@
 //! addresses, listening everywhere, a leader that serves no clients (rows Q1, Q4, Q7, Q11, Q17, Q79, T44).
 
 use crate::{
+    LONG_SESSION_MS,
     history::Syncs,
     load::{Load, Plan},
     metrics,
@@ -83,7 +84,7 @@ fn groups_and_weights_decide() {
     ];
     let lines = lines.iter().map(|line| (*line).to_owned()).collect();
     let mut cluster = Cluster::start(&[Kind::under_test(); 5], Shape { lines, ..Shape::default() });
-    let mut client = cluster.server(2).client(8_000);
+    let mut client = cluster.server(2).client(LONG_SESSION_MS);
     client.create("/weighed", b"", 0).expect("a write");
     // Two of five by heads, both groups by weight.
     for index in [1, 2, 4] {
@@ -94,7 +95,7 @@ fn groups_and_weights_decide() {
         found.sort_unstable();
         found == ["follower", "leader"]
     });
-    let mut client = cluster.server(0).client(8_000);
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
     client.set("/weighed", b"two", -1).expect("two servers are a quorum");
     drop(client);
     // Four of five by heads, but not the weight of the second group.
@@ -109,13 +110,13 @@ fn groups_and_weights_decide() {
 fn works(kinds: &[Kind; 3], shape: Shape) -> Cluster {
     let mut cluster = Cluster::start(kinds, shape);
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut client = cluster.server(follower).client(8_000);
+    let mut client = cluster.server(follower).client(LONG_SESSION_MS);
     client.create("/there", b"", 0).expect("a write");
     cluster.kill(leader);
     cluster.leader();
     cluster.launch(leader);
     cluster.await_all();
-    let mut client = cluster.server(leader).client(8_000);
+    let mut client = cluster.server(leader).client(LONG_SESSION_MS);
     client.call(OpCode::Sync, &path_alone("/")).expect("sync");
     client.exists("/there", false).expect("the write");
     cluster
@@ -157,11 +158,11 @@ fn a_leader_may_leave_clients_to_the_others() {
     cluster.await_modes("two followers and a leader that does not serve", |modes| {
         modes.iter().filter(|mode| mode.as_deref() == Some("follower")).count() == 2
     });
-    let leader = cluster.modes().iter().position(Option::is_none).expect("the leader");
+    let leader = (0..3).find(|index| cluster.mode(*index).is_none()).expect("the leader");
     let follower = (0..3).find(|index| *index != leader).expect("a follower");
-    let mut client = cluster.server(follower).client(8_000);
+    let mut client = cluster.server(follower).client(LONG_SESSION_MS);
     client.create("/there", b"", 1).expect("a write through a follower");
-    let handshake = support::client::Handshake::new(8_000);
+    let handshake = support::client::Handshake::new(LONG_SESSION_MS);
     let refused = Client::handshake_if_up(cluster.address(leader), &handshake);
     assert!(!matches!(refused, Some(Ok(_))), "the leader takes no clients");
     client.close();
@@ -173,7 +174,7 @@ fn clients_read_the_configuration() {
     let zkfast = Kind::under_test();
     let cluster = Cluster::start(&[zkfast, zkfast, Kind::Apache], Shape::default());
     let read = |index: usize| {
-        let mut client = cluster.server(index).client(8_000);
+        let mut client = cluster.server(index).client(LONG_SESSION_MS);
         let (data, stat) = client.get("/zookeeper/config", false).expect("the configuration");
         (
             String::from_utf8(data.unwrap_or_default()).expect("text"),

@@ -3,7 +3,7 @@
 //! The servers have the timeouts of Apache's sample configuration, so syncLimit is 10 s. `ZKFAST_ENSEMBLE_ROUNDS=30` repeats each
 //! fault, and `ZKFAST_STRAIN_SECONDS=600` makes the strains last, with a million ephemerals.
 
-use crate::{rounds, summary};
+use crate::{LONG_SESSION_MS, rounds, summary};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -19,7 +19,6 @@ use zkfast_wire::{Acl, OpCode, Xid};
 
 const SYNC_LIMIT: Duration = Duration::from_secs(10);
 const LOCK_TIMEOUT_MS: i32 = 2000;
-const TIMEOUT_MS: i32 = 40_000;
 const EPHEMERAL: i32 = 1;
 
 fn shape() -> Shape {
@@ -118,9 +117,9 @@ fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
     // These two clients run on the leader's host, and so reach it during the fault.
     network.hosts[old].enter();
     let [mut holder, mut reader] =
-        [LOCK_TIMEOUT_MS, TIMEOUT_MS].map(|timeout_ms| cluster.server(old).client(timeout_ms));
+        [LOCK_TIMEOUT_MS, LONG_SESSION_MS].map(|timeout_ms| cluster.server(old).client(timeout_ms));
     network.hub.enter();
-    let mut rival = cluster.server(others(old)[0]).client(TIMEOUT_MS);
+    let mut rival = cluster.server(others(old)[0]).client(LONG_SESSION_MS);
     rival.create("/value", b"old", EPHEMERAL).expect("a znode");
     holder.create("/lock", b"", EPHEMERAL).expect("the lock");
     rival.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
@@ -129,7 +128,7 @@ fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
     thread::scope(|scope| {
         let holder = scope.spawn(|| hold(holder));
         let writers = others(old).map(|index| {
-            let client = cluster.server(index).client(TIMEOUT_MS);
+            let client = cluster.server(index).client(LONG_SESSION_MS);
             scope.spawn(|| {
                 write_until(client, || is_over.load(Ordering::Relaxed) || begun.elapsed() > DEADLINE)
             })
@@ -216,7 +215,7 @@ fn assert_leader_stays(cluster: &Cluster, excused: Option<usize>, scene: impl Fn
 fn bear(name: &str, cluster: &Cluster, excused: Option<usize>, strain: impl FnOnce(usize, Instant)) {
     assert_leader_stays(cluster, excused, |leader| {
         let index = others(leader).into_iter().find(|index| Some(*index) != excused).expect("two followers");
-        let client = cluster.server(index).client(TIMEOUT_MS);
+        let client = cluster.server(index).client(LONG_SESSION_MS);
         let end = Instant::now() + Duration::from_secs(strain_seconds().unwrap_or(3));
         thread::scope(|scope| {
             let writer = scope.spawn(|| write_until(client, || Instant::now() > end));
@@ -271,7 +270,7 @@ fn strain_causes_no_election() {
             let cluster = start(shape());
             bear("large sessions end", &cluster, None, |leader, end| {
                 while Instant::now() < end {
-                    end_large_session(cluster.server(leader).client(TIMEOUT_MS));
+                    end_large_session(cluster.server(leader).client(LONG_SESSION_MS));
                 }
             });
         });

@@ -1,6 +1,6 @@
 //! Starts of a member that cannot succeed, and one that must.
 
-use crate::reconfig;
+use crate::{LONG_SESSION_MS, reconfig};
 use std::{fs, net::TcpListener};
 use support::{
     Kind, Settings,
@@ -66,7 +66,7 @@ fn members_serve_in_spite_of_harmless_mistakes() {
     (0..3).for_each(|index| cluster.launch(index));
     cluster.await_all();
     cluster.server(0).await_log(&["server.1 and server.4 have the same address"]);
-    cluster.server(0).client(10_000).create("/a", b"", 0).expect("three of four voters serve");
+    cluster.server(0).client(LONG_SESSION_MS).create("/a", b"", 0).expect("three of four voters serve");
     cluster.kill(2);
     cluster.await_modes("two of four voters do not serve", |modes| modes.iter().all(Option::is_none));
 }
@@ -77,7 +77,7 @@ fn a_leader_stays_when_its_host_is_respelt() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], reconfig::shape());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let epoch = |cluster: &Cluster, path: &str| {
-        let mut client = cluster.server(leader).client(10_000);
+        let mut client = cluster.server(leader).client(LONG_SESSION_MS);
         client.create(path, b"", 0).expect("a node");
         client.exists(path, false).expect("its stat").czxid.epoch()
     };
@@ -102,7 +102,7 @@ fn a_name_that_does_not_resolve_is_no_reason_to_stop() {
     cluster.launch(0);
     cluster.launch(1);
     cluster.await_all();
-    cluster.server(1).client(6_000).close();
+    cluster.server(1).client(LONG_SESSION_MS).close();
 }
 
 /// Danger: a server whom no learner can reach has the longest history, so the others elect it again and again.
@@ -113,7 +113,7 @@ fn a_server_without_its_quorum_port_is_not_elected() {
     cluster.launch(0);
     cluster.launch(1);
     cluster.await_all();
-    let mut client = cluster.server(0).client(20_000);
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
     client.create("/history", b"", 0).expect("a quorum is there");
     client.close();
     cluster.kill(0);

@@ -1,7 +1,7 @@
 //! What a follower has on its disk before it says so: the server is watched while it says so to the kernel
 //! (PROTOCOL.md, "durable first"; ZOOKEEPER-4643, 3911, 3701).
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -79,13 +79,13 @@ fn logged(calls: &[Call], directory: &Path, text: &str) -> usize {
 #[test]
 fn deposed_leader_persists_truncation_and_epoch_before_ack() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { proxied: true, ..Shape::default() });
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/kept", b"", 0).expect("a node");
     client.close();
     same_state(&cluster);
     let old = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|index| *index != old).collect();
-    let mut client = cluster.server(old).client(20_000);
+    let mut client = cluster.server(old).client(LONG_SESSION_MS);
     client.get("/kept", false).expect("a session");
     // They hear nothing, and the leader does not know it yet: what it is asked now only its own log gets.
     for other in &others {
@@ -112,7 +112,7 @@ fn deposed_leader_persists_truncation_and_epoch_before_ack() {
     // What was on its way is lost.
     cluster.break_links(old);
     cluster.heal();
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/later", b"", 0).expect("a node of the next reign");
     let home = support::directory();
     let trace = home.path().join("trace");

@@ -1,6 +1,6 @@
 //! A server whose directory was lost, and one whose peer does not read.
 
-use crate::catch_up::same_state;
+use crate::{LONG_SESSION_MS, UNREACHED_TICKS, catch_up::same_state};
 use std::time::{Duration, Instant};
 use support::{
     Kind,
@@ -14,7 +14,7 @@ use zkfast_wire::OpCode;
 #[test]
 fn wiped_server_neither_leads_nor_truncates_others() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     for number in 0..50 {
         client.create(&format!("/kept-{number}"), b"there", 0).expect("a node");
     }
@@ -33,7 +33,7 @@ fn wiped_server_neither_leads_nor_truncates_others() {
     cluster.launch(1);
     cluster.await_all();
     for index in 0..3 {
-        let mut client = cluster.server(index).client(20_000);
+        let mut client = cluster.server(index).client(LONG_SESSION_MS);
         let (children, _) = client.children("/", false).expect("the root");
         let kept = children.iter().filter(|name| name.starts_with("kept-")).count();
         assert_eq!(kept, 50, "on server {}", index + 1);
@@ -50,9 +50,12 @@ const LONG_WRITES: usize = 40;
 /// waits as well.
 #[test]
 fn a_peer_that_does_not_read_costs_the_others_nothing() {
-    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape { proxied: true, ..Shape::default() });
+    // No timeout closes the link for a leader that waits.
+    let lines = vec![format!("initLimit={UNREACHED_TICKS}")];
+    let shape = Shape { proxied: true, lines, sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let (leader, deaf) = (cluster.leader(), cluster.follower());
-    let mut client = cluster.server(leader).client(20_000);
+    let mut client = cluster.server(leader).client(LONG_SESSION_MS);
     client.create("/long", b"", 0).expect("a node");
     cluster.set_way(leader, deaf, Way::Hold);
     let begun = Instant::now();
@@ -113,7 +116,7 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
         cluster.launch(index);
     }
     cluster.await_all();
-    let mut client = cluster.server(cluster.leader()).client(20_000);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/kept", b"there", 0).expect("a node");
     client.close();
     let vouched = |cluster: &Cluster, index: usize| cluster.data_dir(index).join("initialize").exists();
@@ -145,7 +148,7 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
     cluster.launch(2);
     cluster.await_all();
     for index in 0..3 {
-        let mut client = cluster.server(index).client(20_000);
+        let mut client = cluster.server(index).client(LONG_SESSION_MS);
         client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
         client.get("/kept", false).expect("what the third server held");
         client.close();
@@ -154,5 +157,5 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
     cluster.kill(1);
     cluster.launch(1);
     cluster.await_all();
-    cluster.server(1).client(20_000).get("/kept", false).expect("what it was given");
+    cluster.server(1).client(LONG_SESSION_MS).get("/kept", false).expect("what it was given");
 }

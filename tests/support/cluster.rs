@@ -11,7 +11,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -20,26 +20,25 @@ use std::{
 /// tickTime of every ensemble here, milliseconds.
 pub const TICK_MS: u32 = 400;
 
-/// syncLimit in ticks: how long an isolated leader may go on.
-pub const SYNC_LIMIT_TICKS: u32 = 5;
+/// The default syncLimit in ticks, 10 s. A process that stalls on a busy machine does not reach it.
+pub const SYNC_LIMIT_TICKS: u32 = 25;
 
-/// Ensembles mostly wait, so two run beside one another, unless times are what the test is about.
-static TURNS: RwLock<()> = RwLock::new(());
+/// The default leaderTimeout, which is as long.
+const LEADER_TIMEOUT_MS: u32 = SYNC_LIMIT_TICKS * TICK_MS;
 
-/// While it is kept, ensembles run beside this one, or none does.
-enum Turn {
-    Shared { _turn: RwLockReadGuard<'static, ()> },
-    Alone { _turn: RwLockWriteGuard<'static, ()> },
-}
+/// syncLimit for tests that wait for it, 3.2 s.
+pub const SHORT_SYNC_LIMIT_TICKS: u32 = 8;
 
-impl Turn {
-    fn take(is_alone: bool) -> Self {
-        if is_alone {
-            Self::Alone { _turn: TURNS.write().unwrap_or_else(PoisonError::into_inner) }
-        } else {
-            Self::Shared { _turn: TURNS.read().unwrap_or_else(PoisonError::into_inner) }
-        }
-    }
+/// leaderTimeout for tests that wait for it.
+pub const SHORT_LEADER_TIMEOUT_MS: u32 = 2500;
+
+/// The default maxSessionTimeout. Test clients send no pings, so a session that must not expire requests this timeout.
+pub const LONG_SESSION_MS: i32 = 120_000;
+
+/// Sleeps between two polls of a wait that started at `begun`. A long wait polls less often, to save CPU time.
+pub fn pause_polling(begun: Instant) {
+    // Polled: the callers wait for changes that have no notification.
+    std::thread::sleep((begun.elapsed() / 8).clamp(Duration::from_millis(5), Duration::from_millis(100)));
 }
 
 struct Member {
@@ -74,8 +73,8 @@ pub struct Shape {
     pub second_host: Option<&'static str>,
     /// syncLimit, if not [`SYNC_LIMIT_TICKS`].
     pub sync_limit_ticks: Option<u32>,
-    /// No other ensemble runs meanwhile: the test is about times, or hangs what others need.
-    pub alone: bool,
+    /// leaderTimeout, if not 10 s.
+    pub leader_timeout_ms: Option<u32>,
     /// Where each server is, for its clients and the others, if not all are on 127.0.0.1.
     pub hosts: Vec<Ipv4Addr>,
     /// Words in front of the command of each server.
@@ -84,6 +83,18 @@ pub struct Shape {
     pub versioned: u8,
     /// The last so many servers are in no configuration until [`Cluster::name_all`].
     pub unnamed: u8,
+}
+
+impl Shape {
+    /// For tests that wait until a silent server is detected. Both timeouts still outlast a stall of 2 s.
+    #[must_use]
+    pub fn with_short_timeouts(self) -> Self {
+        Self {
+            sync_limit_ticks: Some(SHORT_SYNC_LIMIT_TICKS),
+            leader_timeout_ms: Some(SHORT_LEADER_TIMEOUT_MS),
+            ..self
+        }
+    }
 }
 
 /// The proxies through which one server dials another, and the two directions of all their connections.
@@ -105,13 +116,11 @@ pub struct Cluster {
     launcher: Vec<String>,
     directory: tempfile::TempDir,
     is_kept: AtomicBool,
-    _turn: Turn,
 }
 
 impl Cluster {
     /// Directories, ports and proxies of an ensemble; nothing runs yet.
     pub fn new(kinds: &[Kind], shape: Shape) -> Self {
-        let turn = Turn::take(shape.alone);
         let home = crate::directory();
         let members = kinds.iter().enumerate().map(|(index, kind)| Member {
             kind: *kind,
@@ -132,7 +141,6 @@ impl Cluster {
             launcher: Vec::new(),
             directory: home,
             is_kept: AtomicBool::new(false),
-            _turn: turn,
         };
         if cluster.shape.proxied {
             cluster.connect();
@@ -175,6 +183,18 @@ impl Cluster {
         for index in 0..cluster.members.len() {
             cluster.launch(index);
         }
+        cluster.await_all();
+        cluster
+    }
+
+    /// Three servers, of which the last leads. With [`Self::start`], the leader depends on which servers are up first.
+    pub fn start_led_by_last(kinds: &[Kind; 3], shape: Shape) -> Self {
+        let mut cluster = Self::new(kinds, shape);
+        // Two make a quorum, and the larger id wins.
+        cluster.launch(2);
+        cluster.launch(1);
+        assert_eq!(cluster.leader(), 2);
+        cluster.launch(0);
         cluster.await_all();
         cluster
     }
@@ -238,8 +258,16 @@ impl Cluster {
             std::fs::write(&path, lines.join("\n")).expect("a file");
             lines = vec![format!("dynamicConfigFile={}", path.display())];
         }
-        lines.push("initLimit=25".to_owned());
-        lines.push(format!("syncLimit={}", self.shape.sync_limit_ticks.unwrap_or(SYNC_LIMIT_TICKS)));
+        for (key, value) in [
+            ("initLimit=", 25),
+            ("syncLimit=", self.shape.sync_limit_ticks.unwrap_or(SYNC_LIMIT_TICKS)),
+            ("leaderTimeout=", self.shape.leader_timeout_ms.unwrap_or(LEADER_TIMEOUT_MS)),
+            ("maxSessionTimeout=", LONG_SESSION_MS.cast_unsigned()),
+        ] {
+            if !self.shape.lines.iter().any(|line| line.starts_with(key)) {
+                lines.push(format!("{key}{value}"));
+            }
+        }
         lines.extend(self.shape.lines.iter().cloned());
         if self.observes(index) {
             lines.push("peerType=observer".to_owned());
@@ -346,10 +374,10 @@ impl Cluster {
     /// Takes a session up on this server, once it has seen what the client has: until then it says nothing (C6), and
     /// client libraries try again.
     pub fn resume(&self, index: usize, ticket: &Handshake) -> Result<Client, Refusal> {
-        let deadline = Instant::now() + DEADLINE;
+        let begun = Instant::now();
         loop {
             match Client::handshake(self.address(index), ticket) {
-                Err(Refusal::Closed) if Instant::now() < deadline => {}
+                Err(Refusal::Closed) if begun.elapsed() < DEADLINE => pause_polling(begun),
                 outcome => return outcome,
             }
         }
@@ -385,7 +413,13 @@ impl Cluster {
         self.members[index].server.take().unwrap_or_else(|| panic!("server {} runs", index + 1)).ended()
     }
 
-    /// What every server says that it is; `None` for one that serves nobody.
+    /// The mode of a server that is not frozen, for assertions: unlike [`Self::modes`], this waits for a slow reply.
+    pub fn mode(&self, index: usize) -> Option<String> {
+        let reply = self.server(index).four_letter("srvr")?;
+        reply.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+    }
+
+    /// The mode of every server, for polling. `None` if the server is not serving, or is slow to reply.
     pub fn modes(&self) -> Vec<Option<String>> {
         self.members.iter().map(|member| member.server.as_ref().and_then(Server::mode)).collect()
     }
@@ -433,15 +467,14 @@ impl Cluster {
 
     /// Waits until the modes of all servers are as wanted.
     pub fn await_modes(&self, what: &str, wanted: impl Fn(&[Option<String>]) -> bool) {
-        let deadline = Instant::now() + DEADLINE;
+        let begun = Instant::now();
         loop {
             let modes = self.modes();
             if wanted(&modes) {
                 return;
             }
-            assert!(Instant::now() < deadline, "no {what}: {modes:?}");
-            // Polled: servers tell nobody when their role changes.
-            std::thread::sleep(Duration::from_millis(5));
+            assert!(begun.elapsed() < DEADLINE, "no {what}: {modes:?}");
+            pause_polling(begun);
         }
     }
 

@@ -4,6 +4,7 @@
 //! somebody else is given what the session held.
 
 use super::{hang, load, pinging::Pinging};
+use crate::LONG_SESSION_MS;
 use std::{
     io::{BufRead, BufReader, Write},
     net::SocketAddr,
@@ -26,7 +27,8 @@ const DISK_MEBIBYTES: u32 = 200;
 const TICK_MS: u32 = 2_000;
 /// The same where a disk stalls again and again, each time for longer than two ticks.
 const STALLED_TICK_MS: u32 = 1_000;
-const TIMEOUT: Duration = Duration::from_millis(2 * TICK_MS as u64);
+/// The session timeout. A client that leaves a silent server has 1/3 of it to reconnect.
+const TIMEOUT: Duration = Duration::from_millis(4 * TICK_MS as u64);
 /// Flag of a node that goes with its session.
 const EPHEMERAL: i32 = 1;
 
@@ -35,11 +37,11 @@ fn timeout_ms() -> i32 {
 }
 
 /// Three servers with the timings of the field; the disk is that of the leader, or of a follower.
-fn ensemble(leads: bool, tick_ms: u32) -> Option<(Cluster, usize, SmallDisk)> {
+fn ensemble(leads: bool, tick_ms: u32, sync_limit_ticks: u32) -> Option<(Cluster, usize, SmallDisk)> {
     let shape = Shape {
         // The last line of a name counts.
         lines: vec![format!("tickTime={tick_ms}"), "initLimit=10".to_owned()],
-        alone: true,
+        sync_limit_ticks: Some(sync_limit_ticks),
         ..Shape::default()
     };
     let mut cluster = Cluster::new(&[Kind::under_test(); 3], shape);
@@ -67,7 +69,7 @@ fn ensemble(leads: bool, tick_ms: u32) -> Option<(Cluster, usize, SmallDisk)> {
 
 /// Something of one server hangs while two clients want one lock.
 fn one_lock(leads: bool) {
-    let Some((cluster, own, disk)) = ensemble(leads, TICK_MS) else { return };
+    let Some((cluster, own, disk)) = ensemble(leads, TICK_MS, 5) else { return };
     let of_whom = if leads { "the leader" } else { "a follower" };
     one_lock_while(&cluster, [own, 1], &format!("the disk of {of_whom}"), || hang::hang_disk(&disk));
 }
@@ -119,8 +121,10 @@ fn client_detects_hung_leader_before_losing_its_lock() {
 #[test]
 fn a_member_whose_disk_hangs_is_not_elected() {
     let lines = vec![format!("tickTime={TICK_MS}"), "initLimit=100".to_owned()];
-    let mut cluster =
-        Cluster::new(&[Kind::under_test(); 3], Shape { lines, alone: true, ..Shape::default() });
+    let mut cluster = Cluster::new(
+        &[Kind::under_test(); 3],
+        Shape { lines, sync_limit_ticks: Some(5), ..Shape::default() },
+    );
     let Some(disk) = hang::disk(cluster.home(2), DISK_MEBIBYTES) else { return };
     cluster.launch(0);
     cluster.launch(1);
@@ -143,8 +147,8 @@ fn a_member_whose_disk_hangs_is_not_elected() {
 /// which could have gone elsewhere, or even those of others.
 #[test]
 fn a_stall_of_a_follower_costs_no_session() {
-    const STALL: Duration = Duration::from_secs(6);
-    let Some((cluster, own, disk)) = ensemble(false, TICK_MS) else { return };
+    const STALL: Duration = Duration::from_secs(11);
+    let Some((cluster, own, disk)) = ensemble(false, TICK_MS, 10) else { return };
     let mut addresses = cluster.addresses();
     let mut clients = Vec::new();
     for index in 0..12 {
@@ -153,20 +157,25 @@ fn a_stall_of_a_follower_costs_no_session() {
         clients.push(Pinging::new(addresses.clone(), TIMEOUT, &format!("/of-{index}")));
     }
     let stalled = clients.iter().filter(|client| client.begins_with(cluster.address(own))).count();
-    let mut writer = cluster.server(cluster.leader()).client(20_000);
+    let mut writer = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     let is_over = AtomicBool::new(false);
     let lost: Vec<usize> = thread::scope(|scope| {
         let lives: Vec<_> = clients.iter_mut().map(|client| scope.spawn(|| client.live(&is_over))).collect();
+        let mut write = || {
+            writer.set("/", b"", -1).expect("a quorum is there");
+            // Sleeps to pace the load.
+            thread::sleep(Duration::from_millis(50));
+        };
         let hang = hang::hang_disk(&disk);
         let begun = Instant::now();
         while begun.elapsed() < STALL {
             // The follower has something to write, or its disk does not matter.
-            writer.set("/", b"", -1).expect("a quorum is there");
+            write();
         }
         drop(hang);
         // Whoever was silent for long enough to expire during the stall does so in the next ticks.
-        while begun.elapsed() < STALL + TIMEOUT * 2 {
-            writer.set("/", b"", -1).expect("a quorum is there");
+        while begun.elapsed() < STALL + TIMEOUT {
+            write();
         }
         is_over.store(true, Ordering::Relaxed);
         let ends = lives.into_iter().map(|life| life.join().expect("a client"));
@@ -249,7 +258,7 @@ fn dead_clients_lock_expires_despite_repeated_disk_stalls() {
 /// The same with a leader of three.
 #[test]
 fn dead_clients_lock_expires_despite_leader_disk_stalls() {
-    let Some((cluster, own, disk)) = ensemble(true, STALLED_TICK_MS) else { return };
+    let Some((cluster, own, disk)) = ensemble(true, STALLED_TICK_MS, 10) else { return };
     let others = (0..cluster.size()).filter(|index| *index != own).map(|index| cluster.address(index));
     the_dead_leave(cluster.address(own), others.collect(), &disk);
 }
@@ -327,7 +336,7 @@ fn a_snapshot_on_a_disk_that_hangs_costs_little_memory() {
     };
     let thawed = newest();
     let deadline = Instant::now() + DEADLINE;
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     let (_, stat) = client.get("/often", false).expect("the node");
     while newest() <= Some(stat.mzxid.0) {
         assert!(

@@ -2,6 +2,7 @@
 //! and the other servers hear that it lives.
 
 use super::{hang, hung_disks::one_lock_while, load};
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::{
     net::SocketAddr,
     thread,
@@ -34,13 +35,13 @@ fn ensemble_with(cores: u32) -> Option<Cluster> {
         return None;
     }
     server::ask_for_cores(cores);
-    let shape = Shape { lines: vec!["maxSessionTimeout=100000".to_owned()], alone: true, ..Shape::default() };
+    let shape = Shape { lines: vec!["maxSessionTimeout=100000".to_owned()], ..Shape::default() };
     Some(Cluster::start(&[Kind::Zkfast; 3], shape))
 }
 
 /// One write after the other, by whichever client core of this server answers. How many, and the longest pause between two.
 fn write_for(address: SocketAddr, path: &str, count: usize) -> (usize, Duration) {
-    let mut session = Session::new(vec![address], 8_000, TIMEOUT);
+    let mut session = Session::new(vec![address], LONG_SESSION_MS, TIMEOUT);
     let (mut done, mut pause, mut last) = (0, Duration::ZERO, Instant::now());
     while done < count && last.elapsed() < PAUSE_MAX {
         let outcome = if session.connect(TIMEOUT) { session.set(path, b"") } else { Err(Failure::Lost) };
@@ -82,12 +83,12 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
     let Some(cluster) = ensemble() else { return };
     let leader = cluster.leader();
     let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
-    let mut setup = cluster.server(followers[0]).client(8_000);
+    let mut setup = cluster.server(followers[0]).client(LONG_SESSION_MS);
     let paths: Vec<String> = (0..4).map(|index| format!("/node-{index}")).collect();
     for path in &paths {
         setup.create(path, b"", 0).expect("a node");
     }
-    let mut dying = cluster.server(followers[1]).client(2_000);
+    let mut dying = cluster.server(followers[1]).client(SHORT_SESSION_MS);
     dying.create("/lock", b"", 1).expect("a lock");
     let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
     let servers = [leader, followers[0], followers[1], followers[1]];
@@ -102,8 +103,11 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
     println!("by the leader, by a follower, by the other one, and again: {outcomes:.1?}");
     drop(dying);
     let died = Instant::now();
-    let mut looking =
-        Session::new(followers.iter().map(|index| cluster.address(*index)).collect(), 8_000, TIMEOUT);
+    let mut looking = Session::new(
+        followers.iter().map(|index| cluster.address(*index)).collect(),
+        LONG_SESSION_MS,
+        TIMEOUT,
+    );
     let mut is_free = false;
     while !is_free && died.elapsed() < PAUSE_MAX {
         looking.connect(TIMEOUT);
@@ -132,7 +136,7 @@ fn the_only_client_core_stalls_and_comes_back() {
     const WRITES: usize = 5_000;
     let Some(cluster) = ensemble_with(2) else { return };
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    cluster.server(follower).client(8_000).create("/node", b"", 0).expect("a node");
+    cluster.server(follower).client(LONG_SESSION_MS).create("/node", b"", 0).expect("a node");
     let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
     assert_eq!(write_for(cluster.address(follower), "/node", WRITES).0, WRITES, "while it stands still");
     // The kernel tells of this one while nobody listens.
@@ -160,10 +164,10 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
     const GROWTH_MEBIBYTES: u64 = 250;
     let Some(cluster) = ensemble() else { return };
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut writer = cluster.server(leader).client(8_000);
+    let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     writer.create("/told", b"old", 0).expect("a node");
     // Some of them are on the core that will stand still. Their sessions outlive that.
-    let mut clients: Vec<Client> = (0..8).map(|_| cluster.server(follower).client(100_000)).collect();
+    let mut clients: Vec<Client> = (0..8).map(|_| cluster.server(follower).client(LONG_SESSION_MS)).collect();
     for client in &mut clients {
         client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
         client.get("/told", true).expect("the node");

@@ -1,5 +1,6 @@
 //! Many writes that leave nothing in the tree: one node, set again and again, with a bounded number under way.
 
+use crate::LONG_SESSION_MS;
 use std::net::SocketAddr;
 use support::{Client, client};
 use zkfast_wire::OpCode;
@@ -9,7 +10,7 @@ const WINDOW: usize = 500;
 
 /// Sets `path` so many times to values of `bytes` bytes; the last one is in the tree when this returns.
 pub fn set_often(address: SocketAddr, path: &str, count: usize, bytes: usize) {
-    let mut client = Client::connect(address, 20_000);
+    let mut client = Client::connect(address, LONG_SESSION_MS);
     // There already, if this is called again.
     let _ = client.create(path, b"", 0);
     let value = vec![b'v'; bytes];

@@ -4,6 +4,7 @@
 //! client asks now: it may come before that, or never.
 
 use super::rounds;
+use crate::LONG_SESSION_MS;
 use std::{
     net::{Shutdown, SocketAddr},
     time::Duration,
@@ -40,7 +41,7 @@ struct Resumed {
 
 impl Resumed {
     fn play(address: SocketAddr, path: String, way: Old, answered: usize) -> Self {
-        let mut old = Client::connect(address, 10_000);
+        let mut old = Client::connect(address, LONG_SESSION_MS);
         old.create(&path, b"", 0).expect("a node");
         for number in 0..WRITES {
             let body = client::set(&path, Some(number.to_string().as_bytes()), -1);
@@ -78,7 +79,7 @@ fn play(address: SocketAddr, story: &str) -> Vec<String> {
             (0..count).map(|round| Resumed::play(address, name(round), way, round % 4 * 100)).collect();
         // A sleep, since nothing must happen: an older write that is still on its way comes within this time.
         std::thread::sleep(Duration::from_millis(200));
-        let mut reader = Client::connect(address, 10_000);
+        let mut reader = Client::connect(address, LONG_SESSION_MS);
         let value = |resumed: &Resumed| reader.get(&resumed.path, false).expect("the node").0.expect("data");
         let wrong: Vec<String> = all
             .iter()

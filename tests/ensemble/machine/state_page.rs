@@ -1,6 +1,7 @@
 //! SIGQUIT, with which support scripts ask for a thread dump when a server seems to hang: it lives on, and tells what it does.
 
 use super::hang;
+use crate::LONG_SESSION_MS;
 use std::time::{Duration, Instant};
 use support::{DEADLINE, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, OpCode};
@@ -46,7 +47,7 @@ fn state_dump_does_not_stop_the_server() {
     for cores in [1, 3] {
         let home = support::directory();
         let mut server = Server::start(Kind::Zkfast, home.path(), &Settings { cores, ..Settings::default() });
-        let mut client = server.client(10_000);
+        let mut client = server.client(LONG_SESSION_MS);
         client.create("/a", b"", 0).expect("a node");
         for _ in 0..2 {
             let page = idle_page(&server);
@@ -79,7 +80,7 @@ fn state_dump_reports_hung_threads() {
     let Some(disk) = hang::disk(home.path(), 100) else { return };
     let settings = Settings { cores: 3, launcher: disk.launcher(), ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     client.create("/a", b"", 0).expect("a node");
 
     let hanging = hang::hang_disk(&disk);

@@ -16,6 +16,7 @@ mod locks;
 mod roamer;
 mod worker;
 
+use crate::LONG_SESSION_MS;
 use std::{
     net::SocketAddr,
     thread,
@@ -82,7 +83,7 @@ fn sessions_that_move_between_servers_keep_their_order() {
 
 /// One round: all clients at work, then what they left is checked.
 fn play(seed: u64, addresses: &[SocketAddr]) {
-    let mut setup = Client::connect(addresses[0], 8_000);
+    let mut setup = Client::connect(addresses[0], LONG_SESSION_MS);
     for path in [worker::COUNTER, worker::SEQUENCE, worker::HOMES, locks::PARENT] {
         setup.create(path, b"0", 0).expect("a fresh tree");
     }
@@ -112,7 +113,7 @@ fn play(seed: u64, addresses: &[SocketAddr]) {
         sum(|worker| worker.locks.taken),
     );
     let mut checkers: Vec<Client> =
-        addresses.iter().map(|address| Client::connect(*address, 8_000)).collect();
+        addresses.iter().map(|address| Client::connect(*address, LONG_SESSION_MS)).collect();
     for checker in &mut checkers {
         checker.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
         worker::check_counter(checker, &workers);

@@ -1,5 +1,6 @@
 //! A session whose connection breaks when its owner says so, and goes on elsewhere.
 
+use crate::LONG_SESSION_MS;
 use std::{
     net::{Shutdown, SocketAddr},
     time::Instant,
@@ -31,7 +32,7 @@ impl Roamer {
     /// A new session with one of the servers.
     pub fn new(mut dice: Dice, addresses: &[SocketAddr]) -> Self {
         let at = dice.below(addresses.len());
-        let client = Client::connect(addresses[at], 8_000);
+        let client = Client::connect(addresses[at], LONG_SESSION_MS);
         Self { dice, client, connections: 1, addresses: addresses.to_vec(), at, left: Vec::new() }
     }
 

@@ -85,8 +85,7 @@ fn slow_backup_of_a_follower_is_cancelled() {
         return;
     }
     let ports = [(); 3].map(|()| free_port());
-    let mut cluster =
-        Cluster::new(&[Kind::Zkfast; 3], Shape { sync_limit_ticks: Some(25), ..Shape::default() });
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     for (index, port) in ports.into_iter().enumerate() {
         cluster.set_lines(vec![TIMEOUT_LINE.to_owned(), "memoryLimit=96m".to_owned(), admin_lines(port)]);
         cluster.launch(index);

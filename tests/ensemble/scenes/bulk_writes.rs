@@ -21,7 +21,7 @@ fn ensemble() -> Cluster {
     ask_for_cores(4);
     let limit = if is_full() { "memoryLimit=1g" } else { "memoryLimit=128m" };
     let lines = [limit, TIMEOUT_LINE].map(String::from).to_vec();
-    let shape = Shape { proxied: true, lines, sync_limit_ticks: Some(25), ..Shape::default() };
+    let shape = Shape { proxied: true, lines, ..Shape::default() };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     for (from, to) in (0..3).flat_map(|from| (0..3).map(move |to| (from, to))) {
         cluster.set_way(from, to, Way::Rate(LINK_BYTES_PER_SECOND));

@@ -8,7 +8,7 @@ use super::{
 };
 use std::time::Duration;
 use support::{
-    Client, Handshake, Kind, Server, Settings, client,
+    Client, Handshake, Kind, Refusal, Server, Settings, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
@@ -33,7 +33,10 @@ fn owner(server: &Server, count: usize) -> Client {
 /// The session gets the shortest timeout, and its client goes away.
 fn abandon(server: &Server, owner: Client) {
     let ticket = Handshake { timeout_ms: 1, ..owner.ticket() };
-    drop(Client::handshake(server.address, &ticket).expect("the session"));
+    // On a busy machine the session or its lease may expire before the reply.
+    await_that("the session is resumed", || {
+        Client::handshake(server.address, &ticket).err() != Some(Refusal::Closed)
+    });
 }
 
 fn expire(count: usize, limit_mib: u64) -> Cost {
@@ -100,7 +103,7 @@ fn deleting_a_million_ephemerals_does_not_stall_writes() {
 fn apache_replicates_and_replays_close_of_large_session() {
     // A small `jute.maxbuffer` shortens the list.
     let (lines, java_flags) = (vec![TIMEOUT_LINE.to_owned()], vec!["-Djute.maxbuffer=40000".to_owned()]);
-    let shape = Shape { lines, java_flags, sync_limit_ticks: Some(25), ..Shape::default() };
+    let shape = Shape { lines, java_flags, ..Shape::default() };
     let mut cluster = Cluster::new(&[Kind::Zkfast, Kind::Zkfast, Kind::Apache], shape);
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();

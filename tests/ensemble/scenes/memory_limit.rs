@@ -137,7 +137,7 @@ fn the_smallest_voter_limits_the_ensemble() {
     let mut launchers = vec![Vec::new(); small];
     launchers.push(container.launcher());
     let lines = [TIMEOUT_LINE, "forceSnapshotSync=true"].map(String::from).to_vec();
-    let shape = Shape { lines, launchers, sync_limit_ticks: Some(25), ..Shape::default() };
+    let shape = Shape { lines, launchers, ..Shape::default() };
     let mut cluster = Cluster::new(&vec![Kind::Zkfast; small + 1], shape);
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();
@@ -172,7 +172,7 @@ fn observer_that_cannot_hold_the_tree_stops_and_returns() {
     let container = Container::new(64);
     let launchers = vec![Vec::new(), Vec::new(), Vec::new(), container.launcher()];
     let lines = [TIMEOUT_LINE, "forceSync=no"].map(String::from).to_vec();
-    let shape = Shape { lines, launchers, observers: 1, sync_limit_ticks: Some(25), ..Shape::default() };
+    let shape = Shape { lines, launchers, observers: 1, ..Shape::default() };
     let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
     let (observer, mut client) =
         (cluster.server(OBSERVER), cluster.server(cluster.leader()).client(TIMEOUT_MS));

@@ -13,8 +13,9 @@ mod probe;
 mod slow_snapshot;
 mod soak;
 
-use std::time::{Duration, Instant};
-use support::{Client, DEADLINE, Kind, Server, cluster::Cluster};
+use crate::leader_changes::await_that;
+use std::time::Duration;
+use support::{Client, Kind, Server, cluster::Cluster};
 use zkfast_wire::OpCode;
 
 const MIB: u64 = 1 << 20;
@@ -23,8 +24,8 @@ const MIB: u64 = 1 << 20;
 const QUOTA_EXCEEDED: i32 = -125;
 
 /// The session timeout of clients that must keep their sessions, milliseconds, and the line that allows it.
-const TIMEOUT_MS: i32 = 20_000;
-const TIMEOUT_LINE: &str = "maxSessionTimeout=20000";
+const TIMEOUT_MS: i32 = crate::LONG_SESSION_MS;
+const TIMEOUT_LINE: &str = "maxSessionTimeout=120000";
 
 fn is_full() -> bool {
     std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full")
@@ -77,15 +78,6 @@ fn pipeline(
 
 fn metric(server: &Server, name: &str) -> u64 {
     server.monitor(name).and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name}"))
-}
-
-fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "it is not so that {what}");
-        // Polled: metrics and the kernel's counts announce no change.
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// How often each server has looked for a leader. A follower that loses its link does, too.

@@ -1,6 +1,7 @@
 //! A member receives a snapshot over a slow link while its leader takes snapshots and purges. It must join at the first attempt.
 
-use super::{Cost, TIMEOUT_LINE, TIMEOUT_MS, await_that, grows_linearly, pipeline, probe::Probe};
+use super::{Cost, TIMEOUT_MS, await_that, grows_linearly, pipeline, probe::Probe};
+use crate::UNREACHED_TICKS;
 use std::time::Instant;
 use support::{
     Kind, client,
@@ -23,10 +24,12 @@ fn files(cluster: &Cluster, index: usize, prefix: &str) -> impl Iterator<Item = 
 #[test]
 fn the_log_after_the_snapshot_is_not_purged() {
     grows_linearly("a slow snapshot", 500, 10_000, |snap_count| {
-        let lines =
-            [format!("snapCount={snap_count}"), "forceSnapshotSync=true".to_owned(), TIMEOUT_LINE.to_owned()];
-        let shape =
-            Shape { proxied: true, lines: lines.to_vec(), sync_limit_ticks: Some(25), ..Shape::default() };
+        let lines = [
+            format!("snapCount={snap_count}"),
+            "forceSnapshotSync=true".to_owned(),
+            format!("initLimit={UNREACHED_TICKS}"),
+        ];
+        let shape = Shape { proxied: true, lines: lines.to_vec(), ..Shape::default() };
         let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
         let (leader, late) = (cluster.leader(), cluster.follower());
         cluster.kill(late);

@@ -150,7 +150,6 @@ fn memory_stays_flat_and_recovers_from_the_limit() {
         lines: [TIMEOUT_LINE, "extendedTypesEnabled=true", "snapCount=20000"].map(String::from).to_vec(),
         java_flags: vec!["-Dznode.container.checkIntervalMs=1000".to_owned()],
         launchers: containers.iter().map(Container::launcher).collect(),
-        sync_limit_ticks: Some(25),
         ..Shape::default()
     };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
