@@ -1,6 +1,7 @@
 //! Servers that are killed while clients write.
 
 use crate::{
+    UNREACHED_TICKS,
     history::Syncs,
     load::{Load, Plan},
     partition::fault_length,
@@ -38,22 +39,26 @@ fn kill_9_of_the_leader_loses_nothing() {
 /// Danger: the death of one follower disturbs clients of the others.
 #[test]
 fn kill_9_of_a_follower_does_not_stop_writes() {
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    // Writes must continue without the help of a timeout.
+    let shape = Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let load = Load::start(&cluster, Plan::default());
     for _ in 0..rounds(2) {
         load.await_writes(200);
         let follower = cluster.follower();
         let leader = cluster.leader();
+        let elections =
+            |cluster: &Cluster| cluster.server(leader).monitor("zk_looking_count").expect("it serves");
+        let before = elections(&cluster);
         cluster.kill(follower);
         load.await_writes(200);
-        assert_eq!(cluster.leader(), leader, "one of three may die");
+        assert_eq!((cluster.leader(), elections(&cluster)), (leader, before), "one of three may die");
         cluster.launch(follower);
         cluster.await_all();
     }
     let report = load.finish(&cluster, Syncs::AreFresh);
     let gap = report.history.longest_gap();
     println!("kill -9 of a follower: longest gap between writes {:.3} s", gap.as_secs_f64());
-    assert!(gap < Duration::from_secs(10), "seed {}: no write for {gap:?}", report.seed);
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }
 

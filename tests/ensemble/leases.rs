@@ -1,6 +1,6 @@
 //! A server answers its clients only while nobody else can expire their sessions, and does not disconnect them otherwise.
 
-use crate::LONG_SESSION_MS;
+use crate::{LONG_SESSION_MS, UNREACHED_TICKS};
 use std::{
     thread,
     time::{Duration, Instant},
@@ -12,12 +12,12 @@ use support::{
 };
 use zkfast_wire::{OpCode, Xid};
 
-const TIMEOUT_MS: i32 = 4000;
+const TIMEOUT_MS: i32 = 6000;
 const EPHEMERAL: i32 = 1;
 
-/// Links through proxies, and a syncLimit of 20 s: several times a session's timeout.
+/// Links through proxies, and a syncLimit that disconnects no client.
 fn proxied() -> Shape {
-    Shape { proxied: true, sync_limit_ticks: Some(50), ..Shape::default() }
+    Shape { proxied: true, sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() }
 }
 
 fn take_lock(cluster: &Cluster, index: usize) -> Client {
@@ -32,13 +32,16 @@ fn is_ping_answered(client: &mut Client) -> bool {
     client.flush().is_ok() && matches!(client.try_next(), Ok(Some(Incoming::Reply { .. })))
 }
 
-/// Pings until `is_done`. Returns when the server disconnected the client, if it did.
+/// Pings until `is_done`. If the server disconnects the client first, returns when the last answered ping was sent.
 fn ping_until(client: &mut Client, pause: Duration, is_done: impl Fn() -> bool) -> Option<Instant> {
-    let deadline = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + 2 * DEADLINE;
+    let mut answered = Instant::now();
     while !is_done() {
+        let sent = Instant::now();
         if !is_ping_answered(client) {
-            return Some(Instant::now());
+            return Some(answered);
         }
+        answered = sent;
         assert!(Instant::now() < deadline, "the client is still answered");
         // Sleeps between two pings, as a client library does.
         thread::sleep(pause);
@@ -59,14 +62,14 @@ fn check_minority(servers: usize, observers: usize, companions: usize) {
         cluster.await_modes("new leader", |modes| {
             majority.iter().any(|index| modes[*index].as_deref() == Some("leader"))
         });
-        let leads = |index: &&usize| cluster.server(**index).mode().as_deref() == Some("leader");
+        let leads = |index: &&usize| cluster.mode(**index).as_deref() == Some("leader");
         let mut next =
             cluster.server(*majority.iter().find(leads).expect("a leader")).client(LONG_SESSION_MS);
         next.exists("/lock", true).expect("a new leader gives each session its full timeout");
         next.event();
         let released = Instant::now();
-        let disconnected = holder.join().expect("no panic").expect("it pings until it is disconnected");
-        assert!(disconnected < released, "two holders for {:?}", disconnected - released);
+        let answered = holder.join().expect("no panic").expect("it pings until it is disconnected");
+        assert!(answered < released, "two holders for {:?}", answered - released);
     });
 }
 
@@ -86,14 +89,13 @@ fn a_learner_of_a_deposed_leader_disconnects_its_clients_in_time() {
 /// answered, or the follower has to disconnect it.
 #[test]
 fn a_session_outlives_bulk_data_on_a_slow_link() {
-    const SETS: usize = 30;
-    let lines = vec!["maxSessionTimeout=30000".to_owned()];
-    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { lines, ..proxied() });
+    const SETS: usize = 24;
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], proxied());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut holder = take_lock(&cluster, follower);
-    let mut neighbour = cluster.server(follower).client(30_000);
+    let mut neighbour = cluster.server(follower).client(LONG_SESSION_MS);
     neighbour.create("/bulk", b"", 0).expect("a node");
-    cluster.set_way(follower, leader, Way::Rate(3_000_000));
+    cluster.set_way(follower, leader, Way::Rate(2_000_000));
     thread::scope(|scope| {
         let writes = scope.spawn(|| {
             let body = client::set("/bulk", Some(&vec![b'x'; 1_000_000]), -1);
@@ -110,16 +112,15 @@ fn a_session_outlives_bulk_data_on_a_slow_link() {
 /// Danger: leases are renewed by the tick, and healthy clients whose sessions are shorter than two ticks are disconnected.
 #[test]
 fn sessions_shorter_than_a_tick_keep_their_connections() {
-    let lines = ["tickTime=6000", "minSessionTimeout=4000"].map(String::from).to_vec();
+    let lines = ["tickTime=9000", "minSessionTimeout=6000"].map(String::from).to_vec();
     let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { lines, ..Shape::default() });
-    let end = Instant::now() + Duration::from_secs(7);
+    let end = Instant::now() + Duration::from_secs(10);
     thread::scope(|scope| {
         for index in 0..3 {
             let mut client = cluster.server(index).client(TIMEOUT_MS);
             assert_eq!(client.timeout_ms, TIMEOUT_MS);
             scope.spawn(move || {
-                let disconnected =
-                    ping_until(&mut client, Duration::from_millis(1300), || Instant::now() > end);
+                let disconnected = ping_until(&mut client, Duration::from_secs(2), || Instant::now() > end);
                 assert_eq!(disconnected, None, "on server {}", index + 1);
             });
         }

@@ -4,11 +4,12 @@
 use crate::{
     history::Syncs,
     load::{Load, Plan},
+    partition::DETECTION_MAX,
 };
 use std::time::{Duration, Instant};
 use support::{
     DEADLINE, Kind,
-    cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    cluster::{Cluster, Shape},
     network::{Namespace, Network, address},
     server::four_letter_within,
 };
@@ -66,7 +67,6 @@ fn run(network: &Network) {
     let plan = Plan { timeout: Duration::from_millis(700), ..Plan::default() };
     let load = Load::start(&cluster, plan);
     load.await_writes(50);
-    let limit = Duration::from_millis(u64::from(TICK_MS * (SHORT_SYNC_LIMIT_TICKS + 2)));
 
     let old = cluster.leader();
     let moment = load.now();
@@ -78,7 +78,7 @@ fn run(network: &Network) {
         time.as_secs_f64(),
         writes.as_secs_f64()
     );
-    assert!(time < limit, "{time:?} is more than {limit:?}");
+    assert!(time < DETECTION_MAX, "{time:?} is more than {DETECTION_MAX:?}");
     network.link(old, true);
     cluster.await_all();
     load.await_writes(50);
@@ -97,7 +97,7 @@ fn run(network: &Network) {
         let mode = if index == leader { "leader" } else { "follower" };
         let time = await_end(network, &cluster, index, mode);
         println!("{mode} {} stopped after {:.3} s", index + 1, time.as_secs_f64());
-        assert!(time < limit, "{time:?} is more than {limit:?}");
+        assert!(time < DETECTION_MAX, "{time:?} is more than {DETECTION_MAX:?}");
     }
     let healed = load.now();
     (0..3).for_each(|index| network.link(index, true));

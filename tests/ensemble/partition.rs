@@ -3,6 +3,7 @@
 use crate::{
     LONG_SESSION_MS,
     history::Syncs,
+    leader_changes::await_that,
     load::{self, Load, Plan},
     rounds,
 };
@@ -18,6 +19,9 @@ fn proxied() -> Shape {
 }
 
 const SYNC_LIMIT: Duration = Duration::from_millis((TICK_MS * SHORT_SYNC_LIMIT_TICKS) as u64);
+
+/// A server must detect a partition within this time: the short syncLimit with a wide margin, but less than initLimit.
+pub const DETECTION_MAX: Duration = SYNC_LIMIT.saturating_mul(3);
 
 /// A random time: above the short syncLimit in rounds 0, 2, 4 and so on, and below it in the others.
 pub fn fault_length(round: usize, dice: &mut Dice) -> Duration {
@@ -40,10 +44,15 @@ fn an_isolated_leader_stops_serving_within_sync_limit() {
     cluster.isolate(old);
     let begun = Instant::now();
     let moment = load.now();
-    cluster.await_modes("end of the isolated leader", |modes| modes[old].as_deref() != Some("leader"));
+    await_that("the leader steps down", || cluster.mode(old).as_deref() != Some("leader"));
     let time = begun.elapsed();
     // Two ticks for the leader to look, as it does once a tick, and for this test to ask.
-    let limit = Duration::from_millis(u64::from(TICK_MS * (SHORT_SYNC_LIMIT_TICKS + 2)));
+    let tight = SYNC_LIMIT + Duration::from_millis(u64::from(2 * TICK_MS));
+    let limit = if support::skip::measures("a leader steps down within syncLimit + 2 ticks") {
+        tight
+    } else {
+        DETECTION_MAX
+    };
     println!(
         "an isolated leader stopped after {:.3} s; the others took writes after {:.3} s",
         time.as_secs_f64(),
@@ -170,17 +179,11 @@ fn some_writes(cluster: &Cluster) {
 /// Waits until a log file of this server has these bytes.
 fn await_logged(cluster: &Cluster, index: usize, bytes: &[u8]) {
     let dir = cluster.data_dir(index).join("version-2");
-    let deadline = Instant::now() + support::DEADLINE;
-    loop {
+    await_that("the proposal is logged", || {
         let files = std::fs::read_dir(&dir).expect("version-2").flatten().map(|file| file.path());
         let logs = files
             .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.")));
         let mut texts = logs.filter_map(|path| std::fs::read(path).ok());
-        if texts.any(|text| text.windows(bytes.len()).any(|window| window == bytes)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "server {} does not log it", index + 1);
-        // Polled: a log tells nobody what it has.
-        std::thread::sleep(Duration::from_millis(2));
-    }
+        texts.any(|text| memchr::memmem::find(&text, bytes).is_some())
+    });
 }

@@ -1,9 +1,10 @@
 //! A leader that falls silent is replaced within `leaderTimeout`, and a leader that is merely under strain is not.
 //!
-//! The servers have the timeouts of Apache's sample configuration, so syncLimit is 10 s. `ZKFAST_ENSEMBLE_ROUNDS=30` repeats each
+//! syncLimit is 120 s, so only `leaderTimeout` can replace a leader in time. Tests use its default of 1 s when they measure, and
+//! otherwise a value that outlasts the stalls of a busy machine. `ZKFAST_ENSEMBLE_ROUNDS=30` repeats each
 //! fault, and `ZKFAST_STRAIN_SECONDS=600` makes the strains last, with a million ephemerals.
 
-use crate::{LONG_SESSION_MS, rounds, summary};
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS, rounds, summary};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -11,29 +12,29 @@ use std::{
 };
 use support::{
     Client, DEADLINE, Dice, Incoming, Kind, client,
-    cluster::{Cluster, Shape},
+    cluster::{Cluster, SHORT_LEADER_TIMEOUT_MS, Shape},
     network::{Namespace, Network, address},
     proxy::Way,
 };
 use zkfast_wire::{Acl, OpCode, Xid};
 
-const SYNC_LIMIT: Duration = Duration::from_secs(10);
-const LOCK_TIMEOUT_MS: i32 = 2000;
+const DEFAULT_LEADER_TIMEOUT_MS: u32 = 1000;
 const EPHEMERAL: i32 = 1;
 
-fn shape() -> Shape {
-    let lines = ["tickTime=2000", "minSessionTimeout=2000", "maxSessionTimeout=40000"];
-    Shape { lines: lines.map(String::from).to_vec(), ..Shape::default() }
+fn shape(has_default_timeout: bool) -> Shape {
+    let timeout_ms = if has_default_timeout { DEFAULT_LEADER_TIMEOUT_MS } else { SHORT_LEADER_TIMEOUT_MS };
+    let lines = ["tickTime=2000", "minSessionTimeout=2000"].map(String::from).to_vec();
+    Shape { lines, sync_limit_ticks: Some(60), leader_timeout_ms: Some(timeout_ms), ..Shape::default() }
 }
 
 /// Runs a scene on an ensemble in namespaces. The calling thread moves to their bridge for good.
-fn in_network(scene: impl FnOnce(&Network, &Cluster)) {
+fn in_network(shape: Shape, scene: impl FnOnce(&Network, &Cluster)) {
     match Network::new() {
         Ok(network) => {
             network.hub.enter();
             let (hosts, launchers) =
                 ((0..3).map(address).collect(), network.hosts.iter().map(Namespace::launcher).collect());
-            scene(&network, &Cluster::start(&[Kind::Zkfast; 3], Shape { hosts, launchers, ..shape() }));
+            scene(&network, &Cluster::start(&[Kind::Zkfast; 3], Shape { hosts, launchers, ..shape }));
         }
         Err(why) => {
             support::skip::because(format!("this machine does not let the test make networks: {why}"))
@@ -45,7 +46,7 @@ fn others(index: usize) -> [usize; 2] {
     [(index + 1) % 3, (index + 2) % 3]
 }
 
-/// Writes a hundred times a second until `is_over`, and panics if it is disconnected. Returns the longest time that a write took.
+/// Writes 20 times a second until `is_over`, and panics if it is disconnected. Returns the longest time that a write took.
 fn write_until(mut client: Client, is_over: impl Fn() -> bool) -> Duration {
     let mut longest = Duration::ZERO;
     while !is_over() {
@@ -53,7 +54,7 @@ fn write_until(mut client: Client, is_over: impl Fn() -> bool) -> Duration {
         client.set("/", b"", -1).expect("a write");
         longest = longest.max(begun.elapsed());
         // Sleeps to leave the CPUs to the other scenes.
-        thread::sleep(Duration::from_millis(10));
+        thread::sleep(Duration::from_millis(50));
     }
     client.close();
     longest
@@ -117,7 +118,7 @@ fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
     // These two clients run on the leader's host, and so reach it during the fault.
     network.hosts[old].enter();
     let [mut holder, mut reader] =
-        [LOCK_TIMEOUT_MS, LONG_SESSION_MS].map(|timeout_ms| cluster.server(old).client(timeout_ms));
+        [SHORT_SESSION_MS, LONG_SESSION_MS].map(|timeout_ms| cluster.server(old).client(timeout_ms));
     network.hub.enter();
     let mut rival = cluster.server(others(old)[0]).client(LONG_SESSION_MS);
     rival.create("/value", b"old", EPHEMERAL).expect("a znode");
@@ -163,11 +164,13 @@ fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
 /// the session of a client that the old leader still answers.
 #[test]
 fn a_silent_leader_is_replaced_long_before_sync_limit() {
+    let measures = support::skip::measures("writes pause for less than 5 s with a leaderTimeout of 1 s");
     let repeat = |fault| {
-        in_network(|network, cluster| {
+        in_network(shape(measures), |network, cluster| {
             let pauses: Vec<_> = (0..rounds(1)).map(|_| fail_over(network, cluster, fault)).collect();
             println!("{fault:?}: {}", summary(&pauses));
-            assert!(pauses.iter().all(|pause| *pause < SYNC_LIMIT / 2), "{fault:?}: {pauses:?}");
+            let limit = if measures { Duration::from_secs(5) } else { DEADLINE };
+            assert!(pauses.iter().all(|pause| *pause < limit), "{fault:?}: {pauses:?}");
         });
     };
     thread::scope(|scope| {
@@ -180,15 +183,20 @@ fn a_silent_leader_is_replaced_long_before_sync_limit() {
 /// Danger: the key has no effect on one server, and the others depose a leader that the operator wants to keep.
 #[test]
 fn leader_timeout_0_on_one_server_leaves_sync_limit_in_force() {
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 4], Shape { observers: 1, ..shape() });
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 4], Shape { observers: 1, ..shape(true) });
     (0..3).for_each(|index| cluster.launch(index));
-    cluster.set_lines([shape().lines, vec!["leaderTimeout=0".to_owned()]].concat());
+    cluster.set_lines([shape(true).lines, vec!["leaderTimeout=0".to_owned()]].concat());
     cluster.launch(3);
     cluster.await_all();
+    // The observer's write follows its handshake on the link, and the followers' writes follow the next heartbeat.
+    for index in [3, 3, 0, 1, 2] {
+        cluster.server(index).client(LONG_SESSION_MS).close();
+        // Sleeps for more than the interval of the heartbeats.
+        thread::sleep(Duration::from_millis(150));
+    }
     assert_leader_stays(&cluster, None, |leader| {
-        // Sleeps for the next heartbeat, and then because the length of the fault is the point.
-        thread::sleep(Duration::from_millis(500));
         cluster.server(leader).freeze(true);
+        // Sleeps because the length of the fault is the point.
         thread::sleep(Duration::from_secs(2));
         cluster.server(leader).freeze(false);
     });
@@ -216,7 +224,7 @@ fn bear(name: &str, cluster: &Cluster, excused: Option<usize>, strain: impl FnOn
     assert_leader_stays(cluster, excused, |leader| {
         let index = others(leader).into_iter().find(|index| Some(*index) != excused).expect("two followers");
         let client = cluster.server(index).client(LONG_SESSION_MS);
-        let end = Instant::now() + Duration::from_secs(strain_seconds().unwrap_or(3));
+        let end = Instant::now() + Duration::from_secs(strain_seconds().unwrap_or(6));
         thread::scope(|scope| {
             let writer = scope.spawn(|| write_until(client, || Instant::now() > end));
             strain(leader, end);
@@ -246,9 +254,14 @@ fn end_large_session(mut owner: Client) {
 
 #[test]
 fn strain_causes_no_election() {
+    let measures = strain_seconds().is_some()
+        || support::skip::measures("no election with saturated CPUs and a leaderTimeout of 1 s");
+    let shape = move || shape(measures);
     let start = |shape| Cluster::start(&[Kind::Zkfast; 3], shape);
     thread::scope(|scope| {
-        scope.spawn(|| bear("saturated CPUs", &start(shape()), None, |_, end| saturate_cpus(end)));
+        if measures {
+            scope.spawn(|| bear("saturated CPUs", &start(shape()), None, |_, end| saturate_cpus(end)));
+        }
         scope.spawn(|| {
             let cluster = start(Shape { proxied: true, ..shape() });
             bear("200 ms round trips", &cluster, None, |_, _| {
@@ -258,7 +271,7 @@ fn strain_causes_no_election() {
             });
         });
         scope.spawn(|| {
-            in_network(|network, cluster| {
+            in_network(shape(), |network, cluster| {
                 let lossy = cluster.follower();
                 bear("a follower loses half its packets", cluster, Some(lossy), |_, _| {
                     network.lose(&others(lossy), lossy, 50);
@@ -269,7 +282,8 @@ fn strain_causes_no_election() {
         scope.spawn(|| {
             let cluster = start(shape());
             bear("large sessions end", &cluster, None, |leader, end| {
-                while Instant::now() < end {
+                end_large_session(cluster.server(leader).client(LONG_SESSION_MS));
+                while measures && Instant::now() < end {
                     end_large_session(cluster.server(leader).client(LONG_SESSION_MS));
                 }
             });

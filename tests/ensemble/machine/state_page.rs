@@ -1,7 +1,7 @@
 //! SIGQUIT, with which support scripts ask for a thread dump when a server seems to hang: it lives on, and tells what it does.
 
 use super::hang;
-use crate::LONG_SESSION_MS;
+use crate::{LONG_SESSION_MS, leader_changes::await_that};
 use std::time::{Duration, Instant};
 use support::{DEADLINE, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, OpCode};
@@ -26,16 +26,18 @@ fn page(server: &Server) -> String {
     }
 }
 
-/// The next page on which no core is working. An idle core also wakes, for its timers and its helpers.
-fn idle_page(server: &Server) -> String {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let page = page(server);
-        if !page.contains("  turning") {
-            return page;
-        }
-        assert!(Instant::now() < deadline, "a core of an idle server never sleeps:\n{page}");
-    }
+/// The first page that contains all of `expected`. A page shows one instant, and even an idle core wakes for its timers.
+fn await_page(server: &Server, expected: &[&str]) -> String {
+    let mut last = String::new();
+    await_that(&format!("a page has {expected:?}"), || {
+        last = page(server);
+        expected.iter().all(|words| last.contains(words))
+    });
+    last
+}
+
+fn settings(cores: u32) -> Settings {
+    Settings { cores, lines: vec![format!("maxSessionTimeout={LONG_SESSION_MS}")], ..Settings::default() }
 }
 
 /// Danger: whoever asks a slow server for its threads ends it.
@@ -46,12 +48,11 @@ fn state_dump_does_not_stop_the_server() {
     }
     for cores in [1, 3] {
         let home = support::directory();
-        let mut server = Server::start(Kind::Zkfast, home.path(), &Settings { cores, ..Settings::default() });
+        let mut server = Server::start(Kind::Zkfast, home.path(), &settings(cores));
         let mut client = server.client(LONG_SESSION_MS);
         client.create("/a", b"", 0).expect("a node");
         for _ in 0..2 {
-            let page = idle_page(&server);
-            let expected = [
+            let mut expected = vec![
                 "role      standalone, epoch 0, last zxid 0x",
                 "1 connections, 1 sessions, 0 requests not answered",
                 "log.1 has 0.0 of ",
@@ -59,9 +60,10 @@ fn state_dump_does_not_stop_the_server() {
                 "client-0  asleep",
                 "log-preparer",
             ];
-            for words in expected {
-                assert!(page.contains(words), "{words:?} is not in {page}");
+            if cores > 1 {
+                expected.extend(["pipeline  asleep", "client-1  asleep"]);
             }
+            let page = await_page(&server, &expected);
             assert_eq!(page.contains("pipeline  asleep"), cores > 1, "{page}");
         }
         client.set("/a", b"on", -1).expect("it goes on");
@@ -78,7 +80,7 @@ fn state_dump_reports_hung_threads() {
     }
     let home = support::directory();
     let Some(disk) = hang::disk(home.path(), 100) else { return };
-    let settings = Settings { cores: 3, launcher: disk.launcher(), ..Settings::default() };
+    let settings = Settings { launcher: disk.launcher(), ..settings(3) };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let mut client = server.client(LONG_SESSION_MS);
     client.create("/a", b"", 0).expect("a node");
@@ -87,24 +89,12 @@ fn state_dump_reports_hung_threads() {
     client.submit(OpCode::Create, &client::create("/b", None, &[Acl::OPEN], 0));
     client.flush().expect("an open connection");
     assert!(client.is_silent_for(Duration::from_millis(1_200)), "the disk hangs");
-    let told = page(&server);
-    assert!(
-        told.contains("bytes has been under way for 1") && told.contains("1 requests not answered"),
-        "{told}"
-    );
+    await_page(&server, &["bytes has been under way for ", "1 requests not answered"]);
     drop(hanging);
     client.next().expect("the answer, now that the disk works");
 
-    // Either of the pipeline's two threads may take its turns now.
-    let mut seen = [false; 2];
-    for thread in ["client-1", "pipeline", "pipeline-2"] {
-        let Some(hanging) = hang::hang_thread(server.pid(), thread) else { return };
-        // Sleeps: longer than any core that runs is not seen.
-        std::thread::sleep(Duration::from_millis(1_500));
-        let page = page(&server);
-        seen[0] |= page.contains("client-1  NOT SEEN for ");
-        seen[1] |= page.contains("pipeline  NOT SEEN for ");
-        drop(hanging);
+    for thread in ["client-1", "pipeline"] {
+        let Some(_hanging) = hang::hang_thread(server.pid(), thread) else { return };
+        await_page(&server, &[&format!("{thread}  NOT SEEN for ")]);
     }
-    assert_eq!(seen, [true; 2], "a client core, and the pipeline");
 }

@@ -60,6 +60,7 @@ fn backup_of_a_full_server_stays_within_the_limit() {
     let probe = Probe::start(&server);
     expect(zkfast(home.path(), &format!("backup all --server http://127.0.0.1:{port}")), 0, "Wrote");
     let seen = probe.finish();
+    println!("the backup took {} MiB", seen.grown_bytes() / MIB);
     assert!(
         seen.grown_bytes() < 16 * MIB && seen.peak_bytes < container.limit_bytes,
         "{} MiB",

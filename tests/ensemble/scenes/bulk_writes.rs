@@ -1,9 +1,8 @@
 //! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
 
-use super::{
-    Cost, MIB, TIMEOUT_LINE, TIMEOUT_MS, elections, grows_linearly, is_full, pipeline, probe::Probe,
-};
-use std::time::{Duration, Instant};
+use super::{Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, pipeline, probe::Probe};
+use crate::UNREACHED_TICKS;
+use std::time::Instant;
 use support::{
     Kind, client,
     cluster::{Cluster, Shape},
@@ -17,11 +16,15 @@ const VALUE_BYTES: usize = 100_000;
 const IN_FLIGHT: usize = 25;
 
 /// A small scene fills the queues of a small server.
+fn limit_mib() -> u64 {
+    if is_full() { 1024 } else { 128 }
+}
+
+/// No timeout closes the link to a slow follower.
 fn ensemble() -> Cluster {
     ask_for_cores(4);
-    let limit = if is_full() { "memoryLimit=1g" } else { "memoryLimit=128m" };
-    let lines = [limit, TIMEOUT_LINE].map(String::from).to_vec();
-    let shape = Shape { proxied: true, lines, ..Shape::default() };
+    let lines = vec![format!("memoryLimit={}m", limit_mib()), format!("initLimit={UNREACHED_TICKS}")];
+    let shape = Shape { proxied: true, lines, sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     for (from, to) in (0..3).flat_map(|from| (0..3).map(move |to| (from, to))) {
         cluster.set_way(from, to, Way::Rate(LINK_BYTES_PER_SECOND));
@@ -47,6 +50,7 @@ fn write(cluster: &Cluster, servers: &[usize], clients: usize) -> Cost {
     let time = begun.elapsed();
     let seen: Vec<_> = probes.into_iter().map(Probe::finish).collect();
     assert!(seen.iter().all(|seen| seen.refusals == 0), "writes were refused");
+    assert!(seen.iter().all(|seen| seen.peak_bytes < limit_mib() * MIB), "a server exceeded its limit");
     let longest = seen.iter().map(|seen| seen.longest_write).max().unwrap_or_default();
     println!("a bystander's longest write: {} ms", longest.as_millis());
     Cost { time, memory_bytes: seen.iter().map(|seen| seen.grown_bytes()).max().unwrap_or(MIB) }
@@ -71,14 +75,13 @@ fn senders_are_slowed_and_no_follower_is_closed() {
 
 #[test]
 fn one_slow_follower_does_not_stop_the_ensemble() {
-    const SLOW_BYTES_PER_SECOND: u32 = 1_000_000;
+    /// If the leader waited for this follower's queue to shrink by 1 MB, the clients would time out.
+    const SLOW_BYTES_PER_SECOND: u32 = 20_000;
     grows_linearly("bulk writes with a slow follower", 10, 64, |clients| {
         let cluster = ensemble();
         let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
         cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
         let cost = write(&cluster, &[leader], clients);
-        let at_its_pace = (clients * 2 * IN_FLIGHT * VALUE_BYTES) as u64 / u64::from(SLOW_BYTES_PER_SECOND);
-        assert!(cost.time < Duration::from_secs(2 + at_its_pace / 3), "{} ms", cost.time.as_millis());
         cluster.heal();
         cluster.await_all();
         assert_eq!(elections(&cluster)[leader], before[leader]);

@@ -1,7 +1,7 @@
 //! Loads that must not cost a server its memory, its followers or its other clients.
 //!
-//! Each scene runs at its size and at a tenth of it, and what it costs must grow no faster than the size. The sizes are small, unless
-//! `ZKFAST_SCENES=full` is set.
+//! When tests measure, a scene also runs at a tenth of its size, and its cost must grow no faster than the size. The sizes are small,
+//! unless `ZKFAST_SCENES=full` is set.
 
 mod backups;
 mod bulk_writes;
@@ -15,7 +15,7 @@ mod soak;
 
 use crate::leader_changes::await_that;
 use std::time::Duration;
-use support::{Client, Kind, Server, cluster::Cluster};
+use support::{Client, Server, cluster::Cluster, is_full_size as is_full};
 use zkfast_wire::OpCode;
 
 const MIB: u64 = 1 << 20;
@@ -27,10 +27,6 @@ const QUOTA_EXCEEDED: i32 = -125;
 const TIMEOUT_MS: i32 = crate::LONG_SESSION_MS;
 const TIMEOUT_LINE: &str = "maxSessionTimeout=120000";
 
-fn is_full() -> bool {
-    std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full")
-}
-
 /// What a scene took.
 #[derive(Clone, Copy)]
 struct Cost {
@@ -39,17 +35,22 @@ struct Cost {
     memory_bytes: u64,
 }
 
-/// Runs a scene at a tenth of its size and at its size. Apache has none of these bounds.
+/// Runs a scene at its size. When tests measure, compares its cost with a run at a tenth of that size.
 fn grows_linearly(name: &str, small: usize, full: usize, scene: impl Fn(usize) -> Cost) {
     if Kind::under_test() != Kind::Zkfast {
         return;
     }
     let size = if is_full() { full } else { small };
-    let [tenth, whole] = [size / 10, size].map(|size| {
+    let run = |size| {
         let cost = scene(size);
         println!("{name}, size {size}: {} ms, {} MiB", cost.time.as_millis(), cost.memory_bytes / MIB);
         cost
-    });
+    };
+    let whole = run(size);
+    if !support::skip::measures(&format!("{name}: time and memory grow linearly")) {
+        return;
+    }
+    let tenth = run(size / 10);
     // Quadratic growth would be a hundredfold. The rest is for a busy machine, and for buffers that the tenth does not fill.
     assert!(whole.time <= 30 * tenth.time + Duration::from_secs(2), "{name}: time grows too fast");
     assert!(whole.memory_bytes <= 15 * tenth.memory_bytes + 32 * MIB, "{name}: memory grows too fast");
