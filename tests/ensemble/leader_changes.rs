@@ -9,6 +9,7 @@ use crate::{
     rounds, summary,
 };
 use std::{
+    fs,
     io::{Read, Write},
     net::TcpStream,
     process::Command,
@@ -128,25 +129,44 @@ fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
     same_state(&cluster);
 }
 
-/// The runbook's upgrade, and the way back, under load. `ZKFAST_OLD_PROGRAM` names the earlier build; without it this is a rolling
-/// restart. Danger: the two builds do not understand each other, whichever leads.
+/// Danger: a restart of one server after the other, under load, loses a write or a session.
+#[test]
+fn a_rolling_restart_loses_nothing() {
+    roll(support::program());
+}
+
+/// The runbook's upgrade, and the way back, under load. `ZKFAST_OLD_PROGRAM` names the earlier build. Danger: the two builds do
+/// not understand each other, whichever leads.
 #[test]
 fn a_rolling_upgrade_and_downgrade_lose_nothing() {
-    let old = std::env::var("ZKFAST_OLD_PROGRAM").ok().filter(|path| !path.is_empty());
-    let old = old.unwrap_or_else(|| support::program().to_owned());
+    let Some(old) = std::env::var("ZKFAST_OLD_PROGRAM").ok().filter(|path| !path.is_empty()) else {
+        return support::skip::long_only("upgrade");
+    };
+    let [old_bytes, new_bytes] = [&old, support::program()].map(|path| fs::read(path).expect(path));
+    assert!(old_bytes != new_bytes, "ZKFAST_OLD_PROGRAM is the build under test");
+    roll(&old);
+}
+
+/// Starts three servers of the program `old`. Restarts each with the program under test, and then each with `old`.
+fn roll(old: &str) {
     let launch = |cluster: &mut Cluster, index: usize, program: &str| {
         // The shell puts this program in place of the first word.
         let launcher = ["sh", "-c", r#"shift; exec "$0" "$@""#, program].map(String::from).to_vec();
         let myid = cluster.data_dir(index).join("myid");
-        std::fs::create_dir_all(cluster.data_dir(index)).expect("a directory");
+        fs::create_dir_all(cluster.data_dir(index)).expect("a directory");
         cluster.launch_behind(index, launcher, &myid);
+        let (link, wanted) =
+            (format!("/proc/{}/exe", cluster.server(index).pid()), fs::canonicalize(program).expect(program));
+        await_that(&format!("the server runs {program}"), || {
+            fs::read_link(&link).is_ok_and(|path| path == wanted)
+        });
     };
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
-    (0..3).for_each(|index| launch(&mut cluster, index, &old));
+    (0..3).for_each(|index| launch(&mut cluster, index, old));
     cluster.await_all();
     let load = Load::start(&cluster, Plan { moves_one_in: 20, ..Plan::default() });
     // Up with the leader last, and back with the leader first.
-    for (program, leader_place) in [(support::program(), 2), (&old, 0)] {
+    for (program, leader_place) in [(support::program(), 2), (old, 0)] {
         let leader = cluster.leader();
         let mut order = others(&cluster, leader);
         order.insert(leader_place, leader);

@@ -138,9 +138,6 @@ fn diverged_histories_are_both_preserved() {
 /// The same in the first epoch, with a directory that does not say what is committed: Apache's, or one of format 1.
 #[test]
 fn directory_without_proven_zxid_is_not_emptied() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
     cluster.server(2).client(LONG_SESSION_MS).create("/kept", b"there", 0).expect("a node");
     (0..3).rev().for_each(|index| cluster.stop(index));

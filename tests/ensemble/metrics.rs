@@ -147,7 +147,7 @@ impl Names {
     /// What Apache's tell in a role, ours tell too; or it is named above with the reason.
     pub fn compare(&self) {
         if Kind::under_test() == Kind::Apache {
-            return;
+            return support::skip::because("comparing the names of metrics needs zkfast servers");
         }
         let absent: BTreeSet<&str> = ABSENT.iter().flat_map(|(_, names)| names.split_whitespace()).collect();
         let is_named = |name: &str| {

@@ -12,9 +12,6 @@ use support::{
 /// are ours (O5, O6): 2 for the configuration, 14 for a port of the ensemble.
 #[test]
 fn misconfigured_member_fails_with_a_reason() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let ports: Vec<u16> = (0..6).map(|_| server::free_port()).collect();
     let line = |id: usize| format!("server.{id}=127.0.0.1:{}:{}", ports[id * 2 - 2], ports[id * 2 - 1]);

@@ -43,9 +43,6 @@ fn settings(cores: u32) -> Settings {
 /// Danger: whoever asks a slow server for its threads ends it.
 #[test]
 fn state_dump_does_not_stop_the_server() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for cores in [1, 3] {
         let home = support::directory();
         let mut server = Server::start(Kind::Zkfast, home.path(), &settings(cores));
@@ -75,9 +72,6 @@ fn state_dump_does_not_stop_the_server() {
 /// Danger: the page waits for those of whom it should tell that they hang.
 #[test]
 fn state_dump_reports_hung_threads() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let Some(disk) = hang::disk(home.path(), 100) else { return };
     let settings = Settings { launcher: disk.launcher(), ..settings(3) };

@@ -46,9 +46,6 @@ fn expect((code, text): (Option<i32>, String), expected: i32, words: &str) {
 /// Danger: the buffers of a backup pile up, and the kernel kills an idle server. `check` takes a compressed snapshot for a small tree.
 #[test]
 fn backup_of_a_full_server_stays_within_the_limit() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let (home, container, port) =
         (support::directory(), Container::new(if is_full() { 256 } else { 128 }), free_port());
     let lines =
@@ -82,9 +79,6 @@ fn backup_of_a_full_server_stays_within_the_limit() {
 #[test]
 fn slow_backup_of_a_follower_is_cancelled() {
     const VALUE_BYTES: usize = 100_000;
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let ports = [(); 3].map(|()| free_port());
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     for (index, port) in ports.into_iter().enumerate() {
@@ -137,9 +131,6 @@ fn forged_backup(payload: &[u8], length: u32) -> Vec<u8> {
 /// Danger: a tool allocates what a small file claims, or many times what a line holds, and aborts.
 #[test]
 fn tools_name_impossible_sizes() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let claims_4_gb = b"\xff\xff\xff\xff\x0f\0x";
     for (length, words) in [(7, "claims an impossible length"), (u32::MAX, "truncated")] {

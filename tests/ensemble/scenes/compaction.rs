@@ -42,9 +42,6 @@ pub fn thin_out(client: &mut Client, queue: &str, count: usize) {
 /// when it replays all that. Or the gaps that sets leave in a recovered tree are never used again.
 #[test]
 fn fragmented_memory_is_compacted() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let (home, container) = (support::directory(), Container::new(if is_full() { 256 } else { 128 }));
     let lines = [TIMEOUT_LINE, "forceSync=no"].map(String::from).to_vec();
     let settings =

@@ -94,19 +94,14 @@ fn standalone(limit_mib: u64) {
 
 #[test]
 fn a_server_refuses_growth_and_recovers() {
-    if Kind::under_test() == Kind::Zkfast {
-        // There is no smaller limit than 64 MiB.
-        let limits_mib = if is_full() { &[64, 640][..] } else { &[64] };
-        limits_mib.iter().copied().for_each(standalone);
-    }
+    // There is no smaller limit than 64 MiB.
+    let limits_mib = if is_full() { &[64, 640][..] } else { &[64] };
+    limits_mib.iter().copied().for_each(standalone);
 }
 
 /// Danger: after a restart the tree lies in memory of threads that sleep. What sets free there is not used again, until all are refused.
 #[test]
 fn the_memory_of_a_recovered_tree_is_used_again() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let paths = || (0..26_000).map(|number| format!("/{number}"));
     let lines = [TIMEOUT_LINE, "memoryLimit=128m", "forceSync=no"].map(String::from).to_vec();
     let (home, settings) = (support::directory(), Settings { cores: 3, lines, ..Settings::default() });
@@ -129,9 +124,6 @@ fn the_memory_of_a_recovered_tree_is_used_again() {
 /// own tree.
 #[test]
 fn the_smallest_voter_limits_the_ensemble() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let small = 2;
     let container = Container::new(if is_full() { 256 } else { 64 });
     let mut launchers = vec![Vec::new(); small];
@@ -166,9 +158,6 @@ fn the_smallest_voter_limits_the_ensemble() {
 #[test]
 fn observer_that_cannot_hold_the_tree_stops_and_returns() {
     const OBSERVER: usize = 3;
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let container = Container::new(64);
     let launchers = vec![Vec::new(), Vec::new(), Vec::new(), container.launcher()];
     let lines = [TIMEOUT_LINE, "forceSync=no"].map(String::from).to_vec();

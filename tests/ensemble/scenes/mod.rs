@@ -37,9 +37,6 @@ struct Cost {
 
 /// Runs a scene at its size. When tests measure, compares its cost with a run at a tenth of that size.
 fn grows_linearly(name: &str, small: usize, full: usize, scene: impl Fn(usize) -> Cost) {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let size = if is_full() { full } else { small };
     let run = |size| {
         let cost = scene(size);

@@ -1,7 +1,7 @@
 //! Three servers of 256 MiB under every operation and size, slow readers and expiring sessions, for `ZKFAST_SOAK_SECONDS`. Their memory
 //! stays flat, there is no election, and bystanders keep their sessions. Then the tree grows past the limit, and deleting recovers.
 //!
-//! A second soak keeps one server's tree full while everything else competes for its memory. It is short without the variable.
+//! A second soak keeps one server's tree full while everything else competes for its memory. Both are short without the variable.
 
 use super::{
     MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that,
@@ -11,6 +11,7 @@ use super::{
     elections, memory_limit, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
+use crate::SHORT_SESSION_MS;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{
     io::{Read, Write},
@@ -36,13 +37,21 @@ const KEYS: usize = 2000;
 /// The first so many of them get large values.
 const LARGE_KEYS: usize = 20;
 
-/// Calls `step` at this interval until `end`.
+fn soak_seconds() -> Option<u64> {
+    let text = std::env::var("ZKFAST_SOAK_SECONDS").ok()?;
+    Some(text.parse().expect("ZKFAST_SOAK_SECONDS is a number"))
+}
+
+/// Calls `step` at this interval until `end`, and at least once.
 fn paced(interval: Duration, end: Instant, mut step: impl FnMut()) {
-    while Instant::now() < end {
+    loop {
         let next = Instant::now() + interval;
         step();
         // It sleeps to keep the rate: no event is awaited.
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
+        if Instant::now() >= end {
+            return;
+        }
     }
 }
 
@@ -125,7 +134,7 @@ fn slow_readers(addresses: &[SocketAddr], mut dice: Dice, end: Instant) {
 /// Sessions that make ephemerals and go silent.
 fn expiring_sessions(addresses: &[SocketAddr], mut dice: Dice, end: Instant) {
     paced(Duration::from_secs(1), end, || {
-        let mut client = Client::connect(addresses[dice.below(addresses.len())], 4000);
+        let mut client = Client::connect(addresses[dice.below(addresses.len())], SHORT_SESSION_MS);
         let create = (OpCode::Create, client::create("/sessions/", Some(&[7; 100]), &[Acl::OPEN], 3));
         let multis = if dice.one_in(10) { 50 } else { 1 };
         let multi = (OpCode::Multi, client::multi(&vec![create; 100]));
@@ -139,11 +148,24 @@ fn median(samples: &[u64]) -> u64 {
     sorted[sorted.len() / 2]
 }
 
+/// Checks that the sizes of server `index` do not grow. Returns the size at which it has settled.
+fn check_flat(samples: &[[u64; 3]], index: usize) -> u64 {
+    let samples: Vec<u64> = samples.iter().map(|sizes| sizes[index]).collect();
+    let quarters: Vec<u64> = samples.chunks_exact(samples.len() / 4).take(4).map(median).collect();
+    println!(
+        "server {}: MiB by quarter {:?}",
+        index + 1,
+        Vec::from_iter(quarters.iter().map(|bytes| bytes / MIB))
+    );
+    // The first quarter is the warm-up.
+    assert!(quarters[3] <= quarters[1] + quarters[1] / 10 + 8 * MIB, "server {} grows", index + 1);
+    quarters[3]
+}
+
 #[test]
 fn memory_stays_flat_and_recovers_from_the_limit() {
-    let Ok(seconds) = std::env::var("ZKFAST_SOAK_SECONDS") else { return };
-    let seconds =
-        seconds.parse().ok().filter(|seconds| *seconds >= 8).expect("ZKFAST_SOAK_SECONDS is 8 or more");
+    assert!(soak_seconds().is_none_or(|seconds| seconds >= 8), "ZKFAST_SOAK_SECONDS is 8 or more");
+    let seconds = soak_seconds().unwrap_or(3);
     ask_for_cores(4);
     let containers = [(); 3].map(|()| Container::new(LIMIT_MIB));
     let shape = Shape {
@@ -174,28 +196,20 @@ fn memory_stays_flat_and_recovers_from_the_limit() {
         scope.spawn(move || expiring_sessions(addresses, dice(4), end));
         paced(Duration::from_millis(500), end, || samples.push(sizes()));
     });
-    let mut settled = [0; 3];
-    for index in 0..3 {
-        let samples: Vec<u64> = samples.iter().map(|sizes| sizes[index]).collect();
-        let quarters: Vec<u64> = samples.chunks_exact(samples.len() / 4).take(4).map(median).collect();
-        println!(
-            "server {}: MiB by quarter {:?}",
-            index + 1,
-            Vec::from_iter(quarters.iter().map(|bytes| bytes / MIB))
-        );
-        // The first quarter is the warm-up.
-        assert!(quarters[3] <= quarters[1] + quarters[1] / 10 + 8 * MIB, "server {} grows", index + 1);
-        assert_eq!(metric(cluster.server(index), "zk_memory_refused_count"), 0);
-        settled[index] = quarters[3];
-    }
+    assert!((0..3).all(|index| metric(cluster.server(index), "zk_memory_refused_count") == 0));
+    let emptied_max = if soak_seconds().is_some() {
+        [0, 1, 2].map(|index| check_flat(&samples, index) + 16 * MIB)
+    } else {
+        // A short run ends during the warm-up.
+        support::skip::long_only("soak");
+        [LIMIT_MIB * MIB / 2; 3]
+    };
 
     let mut client = cluster.server(cluster.follower()).client(TIMEOUT_MS);
     memory_limit::fill(&mut client, LIMIT_MIB * MIB);
     let full = sizes();
     memory_limit::empty(&mut client);
-    await_that("the memory is given back", || {
-        sizes().iter().zip(settled).all(|(now, before)| *now < before + 16 * MIB)
-    });
+    await_that("the memory is given back", || sizes().iter().zip(emptied_max).all(|(now, max)| *now < max));
     for ((probe, full), after) in probes.into_iter().zip(full).zip(sizes()) {
         let seen = probe.finish();
         println!(
@@ -284,9 +298,7 @@ fn list(server: &Server, admin_port: u16, end: Instant) {
         "console/export?path=/",
         "console/tree?find=x&deep=true",
     ];
-    let mut round = 0;
-    paced(Duration::from_millis(500), end, || {
-        round += 1;
+    let list_once = |round: usize| {
         server.four_letter(["wchs", "wchc", "cons", "dump"][round % 4]);
         let (mut stream, mut answer) =
             (TcpStream::connect(("127.0.0.1", admin_port)).expect("an AdminServer"), Vec::new());
@@ -296,17 +308,20 @@ fn list(server: &Server, admin_port: u16, end: Instant) {
             .expect("a request");
         stream.read_to_end(&mut answer).expect("an answer");
         assert!(answer.starts_with(b"HTTP/1.1 ") && !answer.starts_with(b"HTTP/1.1 404"), "{target}");
+    };
+    let mut round = 0;
+    paced(Duration::from_millis(500), end, || {
+        list_once(round);
+        round += 1;
     });
+    // A short run on a busy machine has not reached every target.
+    (round..targets.len()).for_each(list_once);
 }
 
 /// Danger: things that each stay within their budget exceed the limit together, or make the server refuse a bystander's writes.
 #[test]
 fn full_tree_survives_churn_watches_tls_backups_and_listings() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
-    let seconds = std::env::var("ZKFAST_SOAK_SECONDS")
-        .map_or(6, |text| text.parse().expect("ZKFAST_SOAK_SECONDS is a number"));
+    let seconds = soak_seconds().unwrap_or(3);
     let (home, container, seed) = (support::directory(), Container::new(LIMIT_MIB), Dice::seed());
     println!("ZKFAST_SEED={seed}");
     let (authority, admin_port, secure_port) = (Authority::new(home.path()), free_port(), free_port());
