@@ -215,7 +215,8 @@ impl Hang {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        let mut tracer = spawned.expect("strace");
+        let mut tracer =
+            spawned.inspect_err(|error| support::skip::because(format!("strace: {error}"))).ok()?;
         let traced = |pid: u32| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             !status.contains("TracerPid:\t0\n")

@@ -93,6 +93,7 @@ pub struct Network {
 impl Network {
     pub fn new() -> Result<Self, String> {
         let hub = Namespace::new()?;
+        hub.run("nft", "list ruleset")?;
         hub.ip("link add bridge0 type bridge")?;
         hub.ip("addr add 10.99.0.254/24 dev bridge0")?;
         hub.ip("link set bridge0 up")?;

@@ -1,11 +1,12 @@
 //! Disks and threads that stand still for as long as a test wants.
 //!
-//! Who makes them stand still is a shell that waits for the end of its input and hears no signal. So they go on when the
+//! Who makes them stand still is a shell that waits for the end of its input in its own process group. So they go on when the
 //! test ends, however it ends: a frozen disk keeps every process that writes to it from ending, kill -9 or not.
 
 use std::{
     fs,
     io::{BufRead, BufReader},
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
@@ -22,8 +23,9 @@ impl Hang {
     /// `script` makes something stand still, says "hangs", waits for the end of its input, and lets it go on.
     fn by(script: &str, words: &[&str]) -> Result<Self, String> {
         let mut shell = Command::new("/bin/sh")
-            .args(["-c", &format!("trap '' HUP INT TERM; {script}")])
+            .args(["-c", &format!("trap '' HUP INT PIPE TERM; {script}")])
             .args(words)
+            .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -95,7 +97,8 @@ pub fn hang_thread(pid: u32, name: &str) -> Option<Hang> {
         // Behind a slow write the other one has its turns.
         thread = format!("{thread} {}", thread_id(pid, "pipeline-2"));
     }
-    let first = "mkdir \"$0\" && for task in $1; do echo $task > \"$0/tasks\"; done && echo FROZEN > \"$0/freezer.state\" &&
+    let first = "mkdir \"$0\" || exit 1
+        for task in $1; do echo $task > \"$0/tasks\"; done && echo FROZEN > \"$0/freezer.state\" &&
         until grep -q FROZEN \"$0/freezer.state\"; do sleep 0.01; done && echo hangs && cat
         echo THAWED > \"$0/freezer.state\"
         # With those that it has started since, which belong to its group.
@@ -105,7 +108,8 @@ pub fn hang_thread(pid: u32, name: &str) -> Option<Hang> {
         done; exit 1";
     // The whole process goes into a group of the test's own, and the thread into one below it.
     let second = "old=$(sed -n 's/^0:://p' \"/proc/$2/cgroup\")
-        mkdir \"$0\" && echo \"$2\" > \"$0/cgroup.procs\" && mkdir \"$0/thread\" &&
+        mkdir \"$0\" || exit 1
+        echo \"$2\" > \"$0/cgroup.procs\" && mkdir \"$0/thread\" &&
         echo threaded > \"$0/thread/cgroup.type\" && for task in $1; do echo $task > \"$0/thread/cgroup.threads\"; done &&
         echo 1 > \"$0/thread/cgroup.freeze\" &&
         until grep -q 'frozen 1' \"$0/thread/cgroup.events\"; do sleep 0.01; done && echo hangs && cat

@@ -3,13 +3,16 @@
 use super::MIB;
 use std::{
     fs,
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
 };
 
 /// It lies below the test's own cgroup, whose limits go on to hold. Drop it after its server.
 pub struct Container {
     group: Option<PathBuf>,
+    remover: Option<Child>,
     pub limit_bytes: u64,
 }
 
@@ -21,7 +24,8 @@ impl Container {
                 "no memory cgroup can be made ({why}): judging by memoryLimit and the peak size"
             ));
         });
-        Self { group: group.ok(), limit_bytes }
+        let group = group.ok();
+        Self { remover: group.as_deref().map(spawn_remover), group, limit_bytes }
     }
 
     /// Words in front of the server's command. In a cgroup the server must find its limit by itself.
@@ -36,10 +40,26 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
-        if let Some(Err(error)) = self.group.as_ref().map(fs::remove_dir) {
-            eprintln!("a cgroup is left: {error}");
+        // `wait` closes the shell's input.
+        if self.remover.as_mut().is_some_and(|shell| !shell.wait().is_ok_and(|status| status.success())) {
+            eprintln!("a cgroup is left: {:?}", self.group);
         }
     }
+}
+
+/// Starts a shell that removes the cgroup at the end of its input, and therefore also if the test's process group is killed.
+fn spawn_remover(group: &Path) -> Child {
+    let script = r#"trap '' HUP INT TERM; cat
+        for round in $(seq 100); do rmdir "$0" && exit 0; kill -9 $(cat "$0/cgroup.procs"); sleep 0.1; done; exit 1"#;
+    Command::new("/bin/sh")
+        .args(["-c", script])
+        .arg(group)
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("a shell")
 }
 
 fn make_group(limit_bytes: u64) -> Result<PathBuf, String> {
