@@ -2,6 +2,9 @@
 //!
 //! Each has a session, an ephemeral node that must live as long as the session, and a few registers that it shares with
 //! the others. One more client watches: it must be told of a change before it sees the changed data.
+//!
+//! To save CPU time, the clients run at full speed only during [`Load::await_writes`] and just after it, when tests inject their
+//! faults. With `ZKFAST_ENSEMBLE_ROUNDS` they always do.
 
 use crate::{
     LONG_SESSION_MS, apaches_hole,
@@ -19,7 +22,7 @@ use std::{
 };
 use support::{
     Client, DEADLINE, Dice, Kind,
-    cluster::Cluster,
+    cluster::{Cluster, pause_polling},
     session::{Failure, Session},
     tree,
 };
@@ -52,6 +55,12 @@ impl Default for Plan {
     }
 }
 
+/// The pause between two requests of a client outside a burst.
+const PACE: Duration = Duration::from_millis(50);
+
+/// How long a burst continues after [`Load::await_writes`].
+const BURST_TAIL: Duration = Duration::from_millis(30);
+
 /// Every load of this process has nodes of its own.
 static LOADS: AtomicUsize = AtomicUsize::new(0);
 
@@ -64,6 +73,9 @@ struct Shared {
     root: String,
     begun: Instant,
     is_over: AtomicBool,
+    is_paced: bool,
+    /// Until then the clients run at full speed.
+    burst_end: Mutex<Instant>,
     entries: Mutex<Vec<Entry>>,
     /// What a client saw that cannot be, beside the registers.
     complaints: Mutex<Vec<String>>,
@@ -73,6 +85,17 @@ struct Shared {
 impl Shared {
     fn complain(&self, what: String) {
         self.complaints.lock().expect("no holder panics").push(what);
+    }
+
+    fn burst_for(&self, time: Duration) {
+        *self.burst_end.lock().expect("no holder panics") = Instant::now() + time;
+    }
+
+    /// Pauses a client outside a burst. The start of a burst unparks it.
+    fn pace(&self) {
+        if self.is_paced && Instant::now() > *self.burst_end.lock().expect("no holder panics") {
+            std::thread::park_timeout(PACE);
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -124,6 +147,8 @@ impl Load {
             root,
             begun: Instant::now(),
             is_over: AtomicBool::new(false),
+            is_paced: std::env::var_os("ZKFAST_ENSEMBLE_ROUNDS").is_none(),
+            burst_end: Mutex::new(Instant::now()),
             entries: Mutex::default(),
             complaints: Mutex::default(),
             expired: AtomicUsize::new(0),
@@ -149,9 +174,12 @@ impl Load {
     /// Waits until `count` writes are acknowledged that began after the call, at most the common deadline.
     pub fn await_writes(&self, count: usize) {
         let moment = self.now();
+        self.shared.burst_for(DEADLINE);
+        self.clients.iter().for_each(|client| client.thread().unpark());
         self.await_enough(&format!("{count} writes"), || {
             (self.acknowledged_after(moment).len() >= count).then_some(())
         });
+        self.shared.burst_for(BURST_TAIL);
     }
 
     /// Waits until a write is acknowledged that began after `moment`; how long that took from `moment` on.
@@ -162,14 +190,13 @@ impl Load {
     }
 
     fn await_enough<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> T {
-        let deadline = Instant::now() + DEADLINE;
+        let begun = Instant::now();
         loop {
             if let Some(result) = look() {
                 return result;
             }
-            assert!(Instant::now() < deadline, "no {what} within {DEADLINE:?}, seed {}", self.seed);
-            // Polled: the clients are not to be slowed down by telling.
-            std::thread::sleep(Duration::from_millis(2));
+            assert!(begun.elapsed() < DEADLINE, "no {what} within {DEADLINE:?}, seed {}", self.seed);
+            pause_polling(begun);
         }
     }
 
@@ -278,6 +305,16 @@ pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
     tree
 }
 
+/// Tries the next server, unless the session is connected.
+fn connect(session: &mut Session) -> bool {
+    let is_connected = session.connect(Duration::ZERO);
+    if !is_connected {
+        // Polled: a server does not announce that it serves again.
+        std::thread::sleep(Duration::from_millis(15));
+    }
+    is_connected
+}
+
 fn value_of(data: &[u8]) -> u64 {
     data.try_into().map_or(0, u64::from_be_bytes)
 }
@@ -306,7 +343,8 @@ impl<'a> Worker<'a> {
         let mut connections = 0;
         let mut alive = 0;
         while !self.shared.is_over() {
-            if !self.session.connect(Duration::from_millis(200)) {
+            self.shared.pace();
+            if !connect(&mut self.session) {
                 continue;
             }
             if self.session.connections != connections {
@@ -397,12 +435,13 @@ fn watch(plan: &Plan, addresses: Vec<SocketAddr>, shared: &Shared) {
     let path = key_path(&shared.root, 0);
     let mut session = Session::new(addresses, plan.timeout_ms, plan.timeout);
     while !shared.is_over() {
-        if !session.connect(Duration::from_millis(200)) {
+        if !connect(&mut session) {
             continue;
         }
         session.take_events();
         let Ok((_, watched)) = session.get(&path, true) else { continue };
         while !shared.is_over() {
+            shared.pace();
             let Ok((_, stat)) = session.get(&path, false) else { break };
             let is_told = !session.take_events().is_empty();
             if let Some(complaint) = data_before_watch(watched.version, stat.version, is_told) {

@@ -74,11 +74,17 @@ fn play(scene: impl Fn() -> Report) -> Report {
     report
 }
 
-/// A leader of `leading`, then every other server away for a while.
+/// A leader of `leading`, then one follower of each kind away for a while.
 fn learners_come_back(cluster: &mut Cluster, load: &Load, leading: Kind, sync: Sync) {
     let leader = make_lead(cluster, |cluster, index| cluster.kind(index) == leading);
-    for follower in (0..cluster.size()).filter(|index| *index != leader) {
-        for missed in [20, 1_000] {
+    let mut followers = Vec::from_iter((0..cluster.size()).filter(|index| *index != leader));
+    followers.dedup_by_key(|index| cluster.kind(*index));
+    // A restart of Apache under Apache tests nothing of zkfast.
+    followers.retain(|index| [leading, cluster.kind(*index)].contains(&zkfast()));
+    // The number of missed writes does not change a snapshot.
+    let counts = if sync == Sync::Diff { &[20, 1_000][..] } else { &[20] };
+    for follower in followers {
+        for &missed in counts {
             cluster.kill(follower);
             load.await_writes(missed);
             cluster.launch(follower);
@@ -100,10 +106,11 @@ fn mix(kinds: &[Kind; 3], sync: Sync) {
 fn mixed(kinds: &[Kind; 3], sync: Sync) -> Report {
     let mut cluster = Cluster::start(kinds, sync.shape());
     let load = Load::start(&cluster, Plan { moves_one_in: 30, ..Plan::default() });
-    let mut leading = vec![Kind::Apache];
-    if zkfast() != Kind::Apache {
-        leading.push(zkfast());
-    }
+    // Starting with the kind that leads already saves restarts.
+    let mut leading = vec![Kind::Apache, zkfast()];
+    leading.dedup();
+    let first = cluster.kind(cluster.leader());
+    leading.sort_by_key(|kind| *kind != first);
     for kind in leading {
         learners_come_back(&mut cluster, &load, kind, sync);
     }

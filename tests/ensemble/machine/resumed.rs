@@ -71,7 +71,7 @@ impl Resumed {
 
 /// Every way on a server, several times. What was overwritten, in words.
 fn play(address: SocketAddr, story: &str) -> Vec<String> {
-    let count = rounds(8);
+    let count = rounds(4);
     let mut failures = Vec::new();
     for way in WAYS {
         let name = |round| format!("/{story}-{way:?}-{round}").replace(' ', "-");

@@ -31,8 +31,8 @@ use worker::{Shared, Worker};
 use zkfast_wire::OpCode;
 
 const CLIENTS: usize = 8;
-/// Of one round.
-const ROUND: Duration = Duration::from_secs(4);
+/// Of each client in one round.
+const STEPS: usize = 100;
 
 /// From 2, one client core, to 7.
 fn cores(dice: &mut Dice) -> u32 {
@@ -60,7 +60,8 @@ fn sessions_that_move_between_the_cores_of_one_server_keep_their_order() {
     repeat(|seed| {
         let mut dice = Dice::new(seed);
         let home = support::directory();
-        let settings = Settings { cores: cores(&mut dice), ..Settings::default() };
+        let lines = vec![format!("maxSessionTimeout={LONG_SESSION_MS}")];
+        let settings = Settings { cores: cores(&mut dice), lines, ..Settings::default() };
         let server = Server::start(Kind::under_test(), home.path(), &settings);
         play(seed, &[server.address]);
     });
@@ -88,14 +89,13 @@ fn play(seed: u64, addresses: &[SocketAddr]) {
         setup.create(path, b"0", 0).expect("a fresh tree");
     }
     let shared = Shared::default();
-    let until = Instant::now() + ROUND;
     let workers: Vec<Worker> = thread::scope(|scope| {
         let lives: Vec<_> = (0..CLIENTS)
             .map(|index| {
                 let shared = &shared;
                 scope.spawn(move || {
                     let mut worker = Worker::new(index, seed, addresses);
-                    while Instant::now() < until {
+                    for _ in 0..STEPS {
                         worker.step(shared);
                     }
                     worker
