@@ -3,7 +3,7 @@
 
 use crate::{LONG_SESSION_MS, UNREACHED_TICKS, catch_up::same_state};
 use std::{
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 use support::{
@@ -200,7 +200,7 @@ struct Hang(Child);
 impl Hang {
     fn of(pid: u32) -> Option<Self> {
         let delays = "inject=pwrite64,pwritev,pwritev2,fdatasync:delay_enter=20000000";
-        let spawned = Command::new("strace")
+        let spawned = support::tools::command("strace")
             .args([
                 "-qq",
                 "-f",

@@ -5,11 +5,7 @@ use crate::{
     load::{Load, Plan},
     mixed::make_lead,
 };
-use std::{
-    fs,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{fs, path::Path, process::Stdio};
 use support::{
     Kind,
     authority::{Authority, SERVER},
@@ -109,7 +105,7 @@ fn strangers_are_refused_and_the_log_says_why() {
     cluster.launch(0);
     cluster.server(0).await_log(&["listening on", "for learners"]);
     let port = format!("127.0.0.1:{}", cluster.quorum_port(0));
-    Command::new("openssl")
+    support::tools::command("openssl")
         .args(["s_client", "-quiet", "-connect", &port])
         .stdin(Stdio::null())
         .output()

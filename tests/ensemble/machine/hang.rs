@@ -8,7 +8,7 @@ use std::{
     io::{BufRead, BufReader},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     sync::atomic::{AtomicU32, Ordering},
 };
 use support::{
@@ -22,7 +22,7 @@ pub struct Hang(Child);
 impl Hang {
     /// `script` makes something stand still, says "hangs", waits for the end of its input, and lets it go on.
     fn by(script: &str, words: &[&str]) -> Result<Self, String> {
-        let mut shell = Command::new("/bin/sh")
+        let mut shell = support::tools::command("/bin/sh")
             .args(["-c", &format!("trap '' HUP INT PIPE TERM; {script}")])
             .args(words)
             .process_group(0)
