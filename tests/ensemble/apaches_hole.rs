@@ -1,4 +1,5 @@
 //! A hole that a member of Apache's 3.8.0 leaves in its own log (ZOOKEEPER-4409), and how to tell that it was that.
+//! Version 3.9.7 has the fix, so this applies only to an older peer in `ZKFAST_APACHE_CLASS_PATH`.
 //!
 //! When a follower loses its leader, the thread that writes its log may die of an acknowledgement that it cannot send. What it had
 //! not written is in the tree all the same, so the next leader is told that the follower has it. After a restart it is gone, and

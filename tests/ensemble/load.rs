@@ -266,7 +266,7 @@ impl Load {
                 .filter(|path| path.contains("/alive-"))
                 .map(|path| format!("{path} outlives its session")),
         );
-        // Apache 3.8.0 finds its own digests wrong after some restarts, so only our own ensembles are held to it.
+        // Apache's own race (`apaches_race`) causes digest mismatches, so only ensembles without Apache are checked.
         if (0..cluster.size()).all(|index| cluster.kind(index) == Kind::Zkfast) {
             for index in (0..cluster.size()).filter(|index| cluster.is_running(*index)) {
                 let count = cluster.server(index).monitor("zk_digest_mismatches_count");
@@ -300,7 +300,7 @@ pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
     client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
     let mut tree = tree::read(&mut client, "/");
     client.close();
-    // Kept by each server for itself in Apache 3.8, and no part of the replicated state.
+    // Kept by each server for itself in Apache, and no part of the replicated state.
     tree.remove("/zookeeper/config");
     tree
 }

@@ -65,7 +65,7 @@ const ABSENT: &[(&str, &str)] = &[
     ("a thread that fails ends the process", "unrecoverable_error_count"),
 ];
 
-/// Names that a member has for its role. Of Apache's they are those of 3.8.0, and for an observer of 3.9.
+/// Names that a member has for its role. Apache 3.9 has them too.
 const EVERY_MEMBER: &str = "peer_state quorum_size looking_count diff_count snap_count revalidate_count \
     quit_leading_due_to_disloyal_voter learner_proposal_received_count learner_commit_received_count proposal_count \
     commit_count avg_election_time cnt_election_time max_election_time min_election_time sum_election_time \

@@ -86,7 +86,7 @@ fn outcome(client: &mut Client) -> Option<i32> {
 }
 
 /// Q45, C27. Danger: Apache's leader passes a request over (it has no transaction, and no answer), and this server's client
-/// waits for good, or loses its connection for what could have been refused. Of what Apache's 3.8.0 passes over, multis that
+/// waits for good, or loses its connection for what could have been refused. Of what Apache passes over, multis that
 /// it stumbles over, nothing gets that far: its learner here refuses it. So what happens where a leader does pass
 /// something over is tried with a puppet alone (`limits`).
 #[test]

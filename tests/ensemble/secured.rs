@@ -52,7 +52,7 @@ fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     shape.lines.extend([ROUNDS[2].0, "forceSnapshotSync=true"].map(String::from));
     let mut cluster = Cluster::start_led_by_last(&kinds, shape);
     for last_leads in [true, false] {
-        // While nobody writes: a learner of Apache 3.8 that joins under load trips again and again (ZOOKEEPER-4394).
+        // While nobody writes: a learner of an older Apache that joins under load trips again and again (ZOOKEEPER-4394).
         make_lead(&mut cluster, |_, index| (index == 2) == last_leads);
         let load = Load::start(&cluster, Plan::default());
         load.await_writes(100);
@@ -69,11 +69,13 @@ fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     }
 }
 
-/// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. Version 3.8 speaks TLS 1.2.
+/// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. This one uses TLS 1.2.
 #[test]
 fn one_zkfast_beside_two_of_apache_with_tls_and_passwords() {
     let home = support::directory();
-    both_kinds_lead([Kind::Apache, Kind::Apache, Kind::under_test()], prepared(home.path(), PASSWORDS));
+    let mut shape = prepared(home.path(), PASSWORDS);
+    shape.lines.push("ssl.quorum.protocol=TLSv1.2\nssl.quorum.enabledProtocols=TLSv1.2".to_owned());
+    both_kinds_lead([Kind::Apache, Kind::Apache, Kind::under_test()], shape);
 }
 
 fn with_kerberos(home: &Path, kdc: &Kdc, more_sections: &str) -> Shape {

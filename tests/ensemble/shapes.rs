@@ -138,7 +138,7 @@ fn servers_have_several_addresses() {
     let zkfast = Kind::under_test();
     let lines = ["multiAddress.enabled=true", "cnxTimeout=2000", "tcpKeepAlive=true"];
     let lines = lines.iter().map(|line| (*line).to_owned()).collect();
-    // Apache 3.8.0 takes it as a Java property alone.
+    // Older versions of Apache accept this key only as a Java property.
     let java_flags = vec!["-Dzookeeper.multiAddress.enabled=true".to_owned()];
     let shape = Shape { lines, java_flags, second_host: Some("127.0.0.2"), ..Shape::default() };
     works(&[zkfast, zkfast, Kind::Apache], shape);
