@@ -259,7 +259,7 @@ impl Cluster {
             lines = vec![format!("dynamicConfigFile={}", path.display())];
         }
         for (key, value) in [
-            ("initLimit=", 25),
+            ("initLimit=", 25 * self.start_factor()),
             ("syncLimit=", self.shape.sync_limit_ticks.unwrap_or(SYNC_LIMIT_TICKS)),
             ("leaderTimeout=", self.shape.leader_timeout_ms.unwrap_or(LEADER_TIMEOUT_MS)),
             ("maxSessionTimeout=", LONG_SESSION_MS.cast_unsigned()),
@@ -460,6 +460,11 @@ impl Cluster {
         });
     }
 
+    /// The factor for waits that include a server's start. Java needs 2 s of CPU time for it, which is long on a busy machine.
+    fn start_factor(&self) -> u32 {
+        if self.members.iter().any(|member| member.kind == Kind::Apache) { 3 } else { 1 }
+    }
+
     /// Whether the server has no vote.
     fn observes(&self, index: usize) -> bool {
         index + self.shape.observers >= self.size()
@@ -473,7 +478,7 @@ impl Cluster {
             if wanted(&modes) {
                 return;
             }
-            assert!(begun.elapsed() < DEADLINE, "no {what}: {modes:?}");
+            assert!(begun.elapsed() < DEADLINE * self.start_factor(), "no {what}: {modes:?}");
             pause_polling(begun);
         }
     }
