@@ -189,6 +189,7 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
         }
     });
     let grown = server.resident_kib().saturating_sub(before) / 1_024;
+    assert!(grown < GROWTH_MEBIBYTES, "a stalled client core made the follower grow by {grown} MiB");
     server.await_log(&["has not run for "]);
     let (stalled_ms, kept) = given_up(&cluster.log_text(follower)).expect("it is given up");
     println!(
@@ -219,10 +220,6 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
         }
     }
     println!("{told} of {} clients heard the event, the others that their connection ended", clients.len());
-    assert!(
-        grown < GROWTH_MEBIBYTES,
-        "one client core of a follower stands still, and {WRITES} writes of {BYTES} bytes to four nodes cost it {grown} MiB"
-    );
     assert!(kept < KEPT_MEBIBYTES_MAX, "{kept} MiB were retained for the core before its eviction");
     // A burst of writes between two checks breaks this bound on a busy machine.
     if support::skip::measures("a stalled core that retains 48 MiB is evicted within 500 ms") {
