@@ -301,14 +301,18 @@ fn request_skipped_by_leader_affects_only_its_client() {
     let wanted = other.submit(OpCode::Create, &create("/ordered"));
     other.submit(OpCode::Create, &create("/behind"));
     other.flush().expect("a connection");
-    let ordered = leader.request();
+    let (ordered, behind) = (leader.request(), leader.request());
     assert_eq!((dropped.session, ordered.session), (passed_over.session, other.session));
     leader.order(&ordered);
     other.reply(wanted).expect("the answer of the one that was ordered");
-    let behind = leader.request();
     leader.order(&behind);
     other.reply(wanted + 1).expect("and of what came behind it");
+    // The learner sends a sync to find out whether the first request will still be ordered.
+    assert_eq!(leader.request().op, ForwardedRequest::SYNC);
+    leader.link.say(&Packet::Sync);
     assert!(passed_over.next().is_none(), "the other's connection ends, so that its client asks again");
+    stage.cluster.server(0).await_log(&["the leader did not order 1 requests"]);
+    other.ping();
 }
 
 /// Danger: a leader of another version, or a broken one, proposes what is no transaction. It is logged and acknowledged; all its
