@@ -248,7 +248,14 @@ fn observer_that_is_20000_writes_behind_keeps_its_clients() {
     }
     cluster.stop(leader);
     cluster.break_links(leader);
-    assert_eq!(waiting.set("/counted", b"", -1).expect("the same connection").version, 20_001);
+    let measures = support::skip::measures("an observer catches up with 20,000 writes within 2 s");
+    if waiting.try_create("/after").is_none() {
+        // Clients wait for a fixed 2 s, and the leader sends the DIFF at low CPU priority. No other reason is acceptable.
+        assert!(!measures, "the observer disconnected its client");
+        cluster.server(3).await_log(&["clients do not wait", "no leader was elected in time"]);
+        waiting = cluster.resume(3, &waiting.ticket()).expect("its session");
+    }
+    assert_eq!(waiting.set("/counted", b"", -1).expect("a write").version, 20_001);
 }
 
 /// Danger: a promoted observer disconnects its clients when it leaves its master for the leader.

@@ -23,7 +23,12 @@ fn limit_mib() -> u64 {
 /// No timeout closes the link to a slow follower.
 fn ensemble() -> Cluster {
     ask_for_cores(4);
-    let lines = vec![format!("memoryLimit={}m", limit_mib()), format!("initLimit={UNREACHED_TICKS}")];
+    let lines = vec![
+        format!("memoryLimit={}m", limit_mib()),
+        format!("initLimit={UNREACHED_TICKS}"),
+        // A follower that was disconnected catches up with the small tree, not with the long log.
+        "forceSnapshotSync=true".to_owned(),
+    ];
     let shape = Shape { proxied: true, lines, sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     for (from, to) in (0..3).flat_map(|from| (0..3).map(move |to| (from, to))) {
