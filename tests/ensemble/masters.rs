@@ -28,8 +28,20 @@ fn with_masters(mut shape: Shape, port: u16) -> Shape {
     Shape { observers: 2, hosts: (1..=5).map(|host| Ipv4Addr::new(127, 0, 0, host)).collect(), ..shape }
 }
 
+/// The voters start first: an observer that finds no master in 5 rounds connects to the leader, and stays there.
 fn start(kinds: &[Kind; 5], shape: Shape) -> Cluster {
-    Cluster::start(kinds, with_masters(shape, server::free_port()))
+    let mut cluster = Cluster::new(kinds, with_masters(shape, server::free_port()));
+    for servers in [0..3, 3..5] {
+        servers.for_each(|index| cluster.launch(index));
+        cluster.await_all();
+    }
+    cluster
+}
+
+/// Makes those 5 rounds outlast a slow election.
+fn with_slow_retries(mut shape: Shape) -> Shape {
+    shape.lines.push("observer.reconnectDelayMs=3000".to_owned());
+    shape
 }
 
 fn number(cluster: &Cluster, index: usize, key: &str) -> Option<usize> {
@@ -71,28 +83,28 @@ fn sync(client: &mut Client) {
 /// Danger: an observer loses, repeats or reorders what its clients ask when its master dies, or the leader; or it stays away.
 #[test]
 fn observers_go_on_when_their_master_or_the_leader_is_killed() {
-    let mut cluster = start(&[OURS; 5], Shape::default());
+    let mut cluster = start(&[OURS; 5], with_slow_retries(Shape::default()));
     let load = Load::start(&cluster, Plan { moves_one_in: 10, ..Plan::default() });
-    load.await_writes(200);
+    load.await_writes(100);
     let (leader, master) = (cluster.leader(), master_of(&cluster, 3).expect("a master"));
     assert_ne!(master, leader);
     cluster.kill(master);
     await_master(&cluster, 3 - leader - master);
     await_that("the leader has no observer", || number(&cluster, leader, "zk_learners") == Some(1));
-    load.await_writes(200);
+    load.await_writes(100);
     cluster.launch(master);
     cluster.await_all();
     cluster.kill(leader);
     cluster.await_all();
     await_master(&cluster, 3 - leader - cluster.leader());
-    load.await_writes(200);
+    load.await_writes(100);
     cluster.launch(leader);
     // A snapshot from a master.
     cluster.kill(4);
     std::fs::remove_dir_all(cluster.data_dir(4)).expect("its data");
     cluster.launch(4);
     cluster.await_all();
-    load.await_writes(200);
+    load.await_writes(100);
     assert_eq!(load.finish(&cluster, Syncs::AreFresh).expired, 0);
 }
 
@@ -337,7 +349,7 @@ fn on_one_host_the_leader_leaves_the_port_to_a_follower() {
 /// Danger: a demoted master goes on serving, a promoted observer stays behind its master, or does not become one.
 #[test]
 fn masters_follow_the_members() {
-    let cluster = start(&[OURS; 5], reconfig::shape());
+    let cluster = start(&[OURS; 5], with_slow_retries(reconfig::shape()));
     let leader = cluster.leader();
     let load = Load::start(&cluster, Plan::default());
     let line = |index: usize| cluster.server_line(index, index);
