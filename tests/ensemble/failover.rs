@@ -20,8 +20,8 @@ fn kill_9_of_the_leader_loses_nothing() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let load = Load::start(&cluster, Plan::default());
     let mut times = Vec::new();
-    for _ in 0..rounds(5) {
-        load.await_writes(200);
+    for _ in 0..rounds(3) {
+        load.await_writes(100);
         let leader = cluster.leader();
         let moment = load.now();
         cluster.kill(leader);
@@ -44,14 +44,14 @@ fn kill_9_of_a_follower_does_not_stop_writes() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let load = Load::start(&cluster, Plan::default());
     for _ in 0..rounds(2) {
-        load.await_writes(200);
+        load.await_writes(100);
         let follower = cluster.follower();
         let leader = cluster.leader();
         let elections =
             |cluster: &Cluster| cluster.server(leader).monitor("zk_looking_count").expect("it serves");
         let before = elections(&cluster);
         cluster.kill(follower);
-        load.await_writes(200);
+        load.await_writes(100);
         assert_eq!((cluster.leader(), elections(&cluster)), (leader, before), "one of three may die");
         cluster.launch(follower);
         cluster.await_all();

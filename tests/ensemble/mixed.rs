@@ -122,6 +122,10 @@ fn mixed(kinds: &[Kind; 3], sync: Sync) -> Report {
 #[test]
 fn one_zkfast_beside_two_of_apache() {
     mix(&[Kind::Apache, Kind::Apache, zkfast()], Sync::Diff);
+}
+
+#[test]
+fn one_zkfast_beside_two_of_apache_with_snapshots() {
     mix(&[Kind::Apache, Kind::Apache, zkfast()], Sync::Snapshot);
 }
 
@@ -129,14 +133,23 @@ fn one_zkfast_beside_two_of_apache() {
 #[test]
 fn two_zkfast_beside_one_of_apache() {
     mix(&[zkfast(), Kind::Apache, zkfast()], Sync::Diff);
+}
+
+#[test]
+fn two_zkfast_beside_one_of_apache_with_snapshots() {
     mix(&[zkfast(), Kind::Apache, zkfast()], Sync::Snapshot);
 }
 
-/// Danger: what only a dead leader of one kind logged is not cut off by a leader of the other (TRUNC, both ways).
+/// Danger: what only a dead leader of one kind logged is not cut off by a leader of the other (TRUNC).
 #[test]
 fn uncommitted_proposals_are_truncated_between_zkfast_and_apache() {
     // The last server leads first.
     partition::cut_off(&[zkfast(), zkfast(), Kind::Apache]);
+}
+
+/// The same in the other direction.
+#[test]
+fn uncommitted_proposals_of_zkfast_are_truncated_by_apache() {
     partition::cut_off(&[Kind::Apache, Kind::Apache, zkfast()]);
 }
 
@@ -179,10 +192,12 @@ fn migrated() -> Report {
 /// after it has begun, while clients write.
 #[test]
 fn leaders_of_both_kinds_take_turns() {
-    for kinds in [[zkfast(), Kind::Apache, zkfast()], [Kind::Apache, zkfast(), Kind::Apache]] {
-        let report = play(|| took_turns(&kinds));
-        println!("{kinds:?}: {} writes", report.history.acknowledged().len());
-    }
+    play(|| took_turns(&[zkfast(), Kind::Apache, zkfast()]));
+}
+
+#[test]
+fn leaders_take_turns_with_a_majority_of_apache() {
+    play(|| took_turns(&[Kind::Apache, zkfast(), Kind::Apache]));
 }
 
 fn took_turns(kinds: &[Kind; 3]) -> Report {

@@ -164,10 +164,15 @@ fn an_ensemble_grows_shrinks_and_is_replaced_under_load() {
 
 /// Danger: a packet of a change, or the designated leader, is understood by one kind of server only.
 #[test]
-fn mixed_ensemble_is_reconfigured_under_either_leader() {
+fn mixed_ensemble_is_reconfigured_under_a_zkfast_leader() {
     let (ours, theirs) = (Kind::under_test(), Kind::Apache);
     // The last to join succeeds the first leader, unless that one is Apache's, which may choose any.
     tour(&[ours, theirs, ours, theirs, ours, ours, theirs, theirs, theirs], rounds(0).min(3));
+}
+
+#[test]
+fn mixed_ensemble_is_reconfigured_under_an_apache_leader() {
+    let (ours, theirs) = (Kind::under_test(), Kind::Apache);
     tour(&[theirs, ours, ours, ours, theirs, theirs, ours, ours, ours], rounds(0).min(3));
 }
 

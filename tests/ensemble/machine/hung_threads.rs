@@ -23,6 +23,14 @@ const THREAD: &str = "client-0";
 /// How long one answer may take before a client goes elsewhere.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The log line when the pipeline stops delivering to that core.
+const EVICTED: &str = "client core 0 has not run for ";
+
+/// A lane holds 4,096 batches. A small run does not fill it, but awaits the eviction that keeps it from filling.
+fn writes_beside_a_stalled_core() -> usize {
+    if support::is_full_size() { 5_000 } else { 200 }
+}
+
 fn ensemble(shape: Shape) -> Cluster {
     ensemble_with(server::cores_of_the_run().unwrap_or(0).max(CORES_MIN), shape)
 }
@@ -79,8 +87,7 @@ fn stall_pipeline(leads: bool) {
 /// anywhere, no session opens, no lock of the dead is free, and nobody elects, for pings go on.
 #[test]
 fn a_stalled_client_core_of_the_leader_stops_nobody() {
-    /// Each of four clients; a lane has room for 4,096 batches.
-    const WRITES: usize = 3_000;
+    let writes = writes_beside_a_stalled_core();
     let cluster = ensemble(Shape::default());
     let leader = cluster.leader();
     let followers: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
@@ -97,11 +104,12 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
         let writers: Vec<_> = servers
             .iter()
             .zip(&paths)
-            .map(|(index, path)| scope.spawn(|| write_for(cluster.address(*index), path, WRITES)))
+            .map(|(index, path)| scope.spawn(|| write_for(cluster.address(*index), path, writes)))
             .collect();
         writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
     });
     println!("by the leader, by a follower, by the other one, and again: {outcomes:.1?}");
+    cluster.server(leader).await_log(&[EVICTED]);
     drop(dying);
     let died = Instant::now();
     let mut looking = Session::new(
@@ -123,8 +131,8 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
     );
     drop(hang);
     assert!(
-        outcomes.iter().all(|(done, _)| *done == WRITES) && is_free,
-        "one client core of the leader stands still. Of {WRITES} writes each, by the leader, a follower and twice the other one, \
+        outcomes.iter().all(|(done, _)| *done == writes) && is_free,
+        "one client core of the leader stands still. Of {writes} writes each, by the leader, a follower and twice the other one, \
          so many were done, with the longest pause: {outcomes:.1?}; then a dead client's lock was {}",
         if is_free { "free" } else { "still taken" }
     );
@@ -133,13 +141,15 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
 /// R5. Danger: the leader's only client core, which listens itself, takes the ensemble with it; or lets nobody in afterwards.
 #[test]
 fn the_only_client_core_stalls_and_comes_back() {
-    /// More than a lane has room for.
-    const WRITES: usize = 5_000;
+    let writes = writes_beside_a_stalled_core();
     let cluster = ensemble_with(2, Shape::default());
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.server(follower).client(LONG_SESSION_MS).create("/node", b"", 0).expect("a node");
     let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
-    assert_eq!(write_for(cluster.address(follower), "/node", WRITES).0, WRITES, "while it stands still");
+    for when in ["before the eviction", "after the eviction"] {
+        assert_eq!(write_for(cluster.address(follower), "/node", writes).0, writes, "{when}");
+        cluster.server(leader).await_log(&[EVICTED]);
+    }
     // The kernel tells of this one while nobody listens.
     let _waiting = client::dial(cluster.address(leader));
     drop(hang);

@@ -108,7 +108,7 @@ fn the_memory_of_a_recovered_tree_is_used_again() {
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let creates =
         paths().map(|path| (OpCode::Create, client::create(&path, Some(&[7; 2000]), &[Acl::OPEN], 0)));
-    assert_eq!(pipeline(&mut server.client(TIMEOUT_MS), 20, creates), Ok(()));
+    assert_eq!(pipeline(&mut server.client(TIMEOUT_MS), 200, creates), Ok(()));
     assert!(server.stop().success());
 
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
