@@ -351,13 +351,19 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
         return Some(memory_guard::REFUSAL);
     }
     let is_answered = match write.op {
-        // Apache's leader drops a multi that has an operation without a path, and never answers it.
-        OpCode::Multi => node.has_recording_leader() || decode().is_ok(),
+        // Apache's leader drops a multi that has an operation without a path or a create with a null ACL, and never answers it.
+        OpCode::Multi => node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request)),
         // The leader may have changed since the client core took it.
         OpCode::KEEPER => !node.leader_lacks_keeper_writes(),
         _ => true,
     };
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
+}
+
+/// Whether a multi has a create whose ACL is null, which Apache 3.9 cannot deserialize.
+fn has_null_acl(request: &Request<'_>) -> bool {
+    let Request::Multi(parts) = request else { return false };
+    parts.iter().any(|part| matches!(part, Request::Create(_, create) if create.acl.is_none()))
 }
 
 /// Closes the connections of clients that will get no answer.
