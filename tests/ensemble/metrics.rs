@@ -62,6 +62,7 @@ const ABSENT: &[(&str, &str)] = &[
         "\
         socket_closing_time cnxn_closed_without_zk_server_running",
     ),
+    ("restores are not timed (docs/reference/differences.md)", "restore_time"),
     ("a thread that fails ends the process", "unrecoverable_error_count"),
 ];
 
@@ -157,8 +158,9 @@ impl Names {
                 || absent.iter().any(|end| end.ends_with("_per_namespace") && bare.ends_with(end))
         };
         for role in ["leader", "follower", "observer"] {
-            let missing: Vec<_> = self.apache[role].difference(&self.zkfast[role]).collect();
-            assert!(missing.iter().all(|name| is_named(name)), "{role}: {missing:#?}");
+            let missing: Vec<_> =
+                self.apache[role].difference(&self.zkfast[role]).filter(|name| !is_named(name)).collect();
+            assert!(missing.is_empty(), "{role}: {missing:#?}");
         }
         let told = self.zkfast.values().flatten();
         let needless: Vec<_> = told
