@@ -1,6 +1,6 @@
 //! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
 
-use super::{Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, pipeline, probe::Probe};
+use super::{Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, metric, pipeline, probe::Probe};
 use crate::UNREACHED_TICKS;
 use std::time::Instant;
 use support::{
@@ -88,8 +88,10 @@ fn one_slow_follower_does_not_stop_the_ensemble() {
         cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
         let cost = write(&cluster, &[leader], clients);
         cluster.heal();
+        // The follower serves until the end of its old link has reached it.
+        cluster.server(slow).await_log(&["looking for a leader: the link is down"]);
         cluster.await_all();
-        assert_eq!(elections(&cluster)[leader], before[leader]);
+        assert_eq!(metric(cluster.server(leader), "zk_looking_count"), before[leader]);
         cost
     });
 }
