@@ -351,11 +351,10 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
         return Some(memory_guard::REFUSAL);
     }
     let is_answered = match write.op {
-        // Apache's leader drops a multi that has an operation without a path or a create with a null ACL, and never answers it.
-        OpCode::Multi => node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request)),
         // The leader may have changed since the client core took it.
         OpCode::KEEPER => !node.leader_lacks_keeper_writes(),
-        _ => true,
+        // An Apache leader uses up a zxid for a write that it cannot deserialize, and never answers it.
+        _ => node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request)),
     };
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
 }
