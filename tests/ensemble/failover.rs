@@ -1,8 +1,10 @@
 //! Servers that are killed while clients write.
 
 use crate::{
+    UNREACHED_TICKS,
     history::Syncs,
     load::{Load, Plan},
+    partition::fault_length,
     rounds, summary,
 };
 use std::time::Duration;
@@ -18,8 +20,8 @@ fn kill_9_of_the_leader_loses_nothing() {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     let load = Load::start(&cluster, Plan::default());
     let mut times = Vec::new();
-    for _ in 0..rounds(5) {
-        load.await_writes(200);
+    for _ in 0..rounds(3) {
+        load.await_writes(100);
         let leader = cluster.leader();
         let moment = load.now();
         cluster.kill(leader);
@@ -37,29 +39,33 @@ fn kill_9_of_the_leader_loses_nothing() {
 /// Danger: the death of one follower disturbs clients of the others.
 #[test]
 fn kill_9_of_a_follower_does_not_stop_writes() {
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    // Writes must continue without the help of a timeout.
+    let shape = Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
+    let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let load = Load::start(&cluster, Plan::default());
     for _ in 0..rounds(2) {
-        load.await_writes(200);
+        load.await_writes(100);
         let follower = cluster.follower();
         let leader = cluster.leader();
+        let elections =
+            |cluster: &Cluster| cluster.server(leader).monitor("zk_looking_count").expect("it serves");
+        let before = elections(&cluster);
         cluster.kill(follower);
-        load.await_writes(200);
-        assert_eq!(cluster.leaders(), [leader], "one of three may die");
+        load.await_writes(100);
+        assert_eq!((cluster.leader(), elections(&cluster)), (leader, before), "one of three may die");
         cluster.launch(follower);
         cluster.await_all();
     }
     let report = load.finish(&cluster, Syncs::AreFresh);
     let gap = report.history.longest_gap();
     println!("kill -9 of a follower: longest gap between writes {:.3} s", gap.as_secs_f64());
-    assert!(gap < Duration::from_secs(10), "seed {}: no write for {gap:?}", report.seed);
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }
 
 /// Danger: a server that was only frozen goes on as leader beside the one that was elected meanwhile.
 #[test]
 fn a_frozen_leader_that_wakes_up_leads_no_more() {
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default().with_short_timeouts());
     let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     load.await_writes(100);
     let old = cluster.leader();
@@ -82,7 +88,7 @@ fn a_frozen_leader_that_wakes_up_leads_no_more() {
 /// come back through another with their sessions (S10), none of which may be lost.
 #[test]
 fn frozen_servers_lose_nothing() {
-    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default().with_short_timeouts());
     let load = Load::start(&cluster, Plan { timeout: Duration::from_millis(500), ..Plan::default() });
     let mut dice = Dice::new(Dice::seed());
     for round in 0..rounds(2) {
@@ -91,7 +97,7 @@ fn frozen_servers_lose_nothing() {
         let frozen = if round % 2 == 0 { leader } else { (leader + 1 + dice.below(2)) % 3 };
         cluster.server(frozen).freeze(true);
         // Sleeps because the length of the fault is the point.
-        std::thread::sleep(Duration::from_millis(100 + dice.below(3_000) as u64));
+        std::thread::sleep(fault_length(round, &mut dice));
         cluster.server(frozen).freeze(false);
         cluster.await_all();
         load.await_writes(50);

@@ -2,9 +2,12 @@
 //!
 //! Each has a session, an ephemeral node that must live as long as the session, and a few registers that it shares with
 //! the others. One more client watches: it must be told of a change before it sees the changed data.
+//!
+//! To save CPU time, the clients run at full speed only during [`Load::await_writes`] and just after it, when tests inject their
+//! faults. With `ZKFAST_ENSEMBLE_ROUNDS` they always do.
 
 use crate::{
-    apaches_hole,
+    LONG_SESSION_MS, apaches_hole,
     apaches_race::{Proven, cut_by_an_old_list, has_an_old_tree, ordered_on_an_old_tree},
     history::{Action, Entry, History, Outcome, Syncs},
 };
@@ -19,7 +22,7 @@ use std::{
 };
 use support::{
     Client, DEADLINE, Dice, Kind,
-    cluster::Cluster,
+    cluster::{Cluster, pause_polling},
     session::{Failure, Session},
     tree,
 };
@@ -42,9 +45,21 @@ pub struct Plan {
 
 impl Default for Plan {
     fn default() -> Self {
-        Self { clients: 6, keys: 4, timeout_ms: 8_000, timeout: Duration::from_secs(2), moves_one_in: 100 }
+        Self {
+            clients: 6,
+            keys: 4,
+            timeout_ms: LONG_SESSION_MS,
+            timeout: Duration::from_secs(2),
+            moves_one_in: 100,
+        }
     }
 }
+
+/// The pause between two requests of a client outside a burst.
+const PACE: Duration = Duration::from_millis(50);
+
+/// How long a burst continues after [`Load::await_writes`].
+const BURST_TAIL: Duration = Duration::from_millis(30);
 
 /// Every load of this process has nodes of its own.
 static LOADS: AtomicUsize = AtomicUsize::new(0);
@@ -58,6 +73,9 @@ struct Shared {
     root: String,
     begun: Instant,
     is_over: AtomicBool,
+    is_paced: bool,
+    /// Until then the clients run at full speed.
+    burst_end: Mutex<Instant>,
     entries: Mutex<Vec<Entry>>,
     /// What a client saw that cannot be, beside the registers.
     complaints: Mutex<Vec<String>>,
@@ -67,6 +85,17 @@ struct Shared {
 impl Shared {
     fn complain(&self, what: String) {
         self.complaints.lock().expect("no holder panics").push(what);
+    }
+
+    fn burst_for(&self, time: Duration) {
+        *self.burst_end.lock().expect("no holder panics") = Instant::now() + time;
+    }
+
+    /// Pauses a client outside a burst. The start of a burst unparks it.
+    fn pace(&self) {
+        if self.is_paced && Instant::now() > *self.burst_end.lock().expect("no holder panics") {
+            std::thread::park_timeout(PACE);
+        }
     }
 
     fn is_over(&self) -> bool {
@@ -118,6 +147,8 @@ impl Load {
             root,
             begun: Instant::now(),
             is_over: AtomicBool::new(false),
+            is_paced: std::env::var_os("ZKFAST_ENSEMBLE_ROUNDS").is_none(),
+            burst_end: Mutex::new(Instant::now()),
             entries: Mutex::default(),
             complaints: Mutex::default(),
             expired: AtomicUsize::new(0),
@@ -143,9 +174,12 @@ impl Load {
     /// Waits until `count` writes are acknowledged that began after the call, at most the common deadline.
     pub fn await_writes(&self, count: usize) {
         let moment = self.now();
+        self.shared.burst_for(DEADLINE);
+        self.clients.iter().for_each(|client| client.thread().unpark());
         self.await_enough(&format!("{count} writes"), || {
             (self.acknowledged_after(moment).len() >= count).then_some(())
         });
+        self.shared.burst_for(BURST_TAIL);
     }
 
     /// Waits until a write is acknowledged that began after `moment`; how long that took from `moment` on.
@@ -156,14 +190,13 @@ impl Load {
     }
 
     fn await_enough<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> T {
-        let deadline = Instant::now() + DEADLINE;
+        let begun = Instant::now();
         loop {
             if let Some(result) = look() {
                 return result;
             }
-            assert!(Instant::now() < deadline, "no {what} within {DEADLINE:?}, seed {}", self.seed);
-            // Polled: the clients are not to be slowed down by telling.
-            std::thread::sleep(Duration::from_millis(2));
+            assert!(begun.elapsed() < DEADLINE, "no {what} within {DEADLINE:?}, seed {}", self.seed);
+            pause_polling(begun);
         }
     }
 
@@ -233,7 +266,7 @@ impl Load {
                 .filter(|path| path.contains("/alive-"))
                 .map(|path| format!("{path} outlives its session")),
         );
-        // Apache 3.8.0 finds its own digests wrong after some restarts, so only our own ensembles are held to it.
+        // Apache's own race (`apaches_race`) causes digest mismatches, so only ensembles without Apache are checked.
         if (0..cluster.size()).all(|index| cluster.kind(index) == Kind::Zkfast) {
             for index in (0..cluster.size()).filter(|index| cluster.is_running(*index)) {
                 let count = cluster.server(index).monitor("zk_digest_mismatches_count");
@@ -263,13 +296,23 @@ pub fn gap_line(cluster: &Cluster, index: usize) -> Option<String> {
 
 /// The tree of one server, once it has everything that was committed before.
 pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
-    let mut client = Client::connect(cluster.address(index), 8_000);
+    let mut client = Client::connect(cluster.address(index), LONG_SESSION_MS);
     client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
     let mut tree = tree::read(&mut client, "/");
     client.close();
-    // Kept by each server for itself in Apache 3.8, and no part of the replicated state.
+    // Kept by each server for itself in Apache, and no part of the replicated state.
     tree.remove("/zookeeper/config");
     tree
+}
+
+/// Tries the next server, unless the session is connected.
+fn connect(session: &mut Session) -> bool {
+    let is_connected = session.connect(Duration::ZERO);
+    if !is_connected {
+        // Polled: a server does not announce that it serves again.
+        std::thread::sleep(Duration::from_millis(15));
+    }
+    is_connected
 }
 
 fn value_of(data: &[u8]) -> u64 {
@@ -300,7 +343,8 @@ impl<'a> Worker<'a> {
         let mut connections = 0;
         let mut alive = 0;
         while !self.shared.is_over() {
-            if !self.session.connect(Duration::from_millis(200)) {
+            self.shared.pace();
+            if !connect(&mut self.session) {
                 continue;
             }
             if self.session.connections != connections {
@@ -391,12 +435,13 @@ fn watch(plan: &Plan, addresses: Vec<SocketAddr>, shared: &Shared) {
     let path = key_path(&shared.root, 0);
     let mut session = Session::new(addresses, plan.timeout_ms, plan.timeout);
     while !shared.is_over() {
-        if !session.connect(Duration::from_millis(200)) {
+        if !connect(&mut session) {
             continue;
         }
         session.take_events();
         let Ok((_, watched)) = session.get(&path, true) else { continue };
         while !shared.is_over() {
+            shared.pace();
             let Ok((_, stat)) = session.get(&path, false) else { break };
             let is_told = !session.take_events().is_empty();
             if let Some(complaint) = data_before_watch(watched.version, stat.version, is_told) {

@@ -1,5 +1,6 @@
 //! What members of an ensemble tell in `mntr`, beside what Apache's tell.
 
+use crate::LONG_SESSION_MS;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -61,10 +62,11 @@ const ABSENT: &[(&str, &str)] = &[
         "\
         socket_closing_time cnxn_closed_without_zk_server_running",
     ),
+    ("restores are not timed (docs/reference/differences.md)", "restore_time"),
     ("a thread that fails ends the process", "unrecoverable_error_count"),
 ];
 
-/// Names that a member has for its role. Of Apache's they are those of 3.8.0, and for an observer of 3.9.
+/// Names that a member has for its role. Apache 3.9 has them too.
 const EVERY_MEMBER: &str = "peer_state quorum_size looking_count diff_count snap_count revalidate_count \
     quit_leading_due_to_disloyal_voter learner_proposal_received_count learner_commit_received_count proposal_count \
     commit_count avg_election_time cnt_election_time max_election_time min_election_time sum_election_time \
@@ -85,7 +87,7 @@ impl Names {
     pub fn look_at(&mut self, cluster: &Cluster) {
         let leader = cluster.leader();
         for index in 0..cluster.size() {
-            let mode = cluster.server(index).mode().expect("all of them serve");
+            let mode = cluster.mode(index).expect("all of them serve");
             let text = cluster.server(index).four_letter("mntr").expect("mntr");
             let kind = cluster.kind(index);
             let told = if kind == Kind::Zkfast { &mut self.zkfast } else { &mut self.apache };
@@ -146,7 +148,7 @@ impl Names {
     /// What Apache's tell in a role, ours tell too; or it is named above with the reason.
     pub fn compare(&self) {
         if Kind::under_test() == Kind::Apache {
-            return;
+            return support::skip::because("comparing the names of metrics needs zkfast servers");
         }
         let absent: BTreeSet<&str> = ABSENT.iter().flat_map(|(_, names)| names.split_whitespace()).collect();
         let is_named = |name: &str| {
@@ -156,8 +158,9 @@ impl Names {
                 || absent.iter().any(|end| end.ends_with("_per_namespace") && bare.ends_with(end))
         };
         for role in ["leader", "follower", "observer"] {
-            let missing: Vec<_> = self.apache[role].difference(&self.zkfast[role]).collect();
-            assert!(missing.iter().all(|name| is_named(name)), "{role}: {missing:#?}");
+            let missing: Vec<_> =
+                self.apache[role].difference(&self.zkfast[role]).filter(|name| !is_named(name)).collect();
+            assert!(missing.is_empty(), "{role}: {missing:#?}");
         }
         let told = self.zkfast.values().flatten();
         let needless: Vec<_> = told
@@ -182,12 +185,12 @@ fn role_name(name: &str) -> String {
 fn stalled_follower_shows_in_the_metrics() {
     const PAUSE: Duration = Duration::from_millis(600);
     // A machine that is busy shall not cost the leadership here.
-    let shape = Shape { sync_limit_ticks: Some(60), alone: true, ..Shape::default() };
+    let shape = Shape { sync_limit_ticks: Some(60), ..Shape::default() };
     let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let leader = cluster.leader();
     let slow = cluster.follower();
     let other = (0..3).find(|index| ![leader, slow].contains(index)).expect("a third one");
-    let mut writer = cluster.server(leader).client(20_000);
+    let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     write(&mut writer, 1, 100);
     cluster.server(slow).freeze(true);
     // One in a thousand is timed on its way back.

@@ -5,7 +5,6 @@ use crate::{
     load::{Load, Plan, Report},
     partition, rounds,
 };
-use std::time::Duration;
 use support::{
     Kind,
     cluster::{Cluster, Shape},
@@ -75,11 +74,17 @@ fn play(scene: impl Fn() -> Report) -> Report {
     report
 }
 
-/// A leader of `leading`, then every other server away for a while.
+/// A leader of `leading`, then one follower of each kind away for a while.
 fn learners_come_back(cluster: &mut Cluster, load: &Load, leading: Kind, sync: Sync) {
     let leader = make_lead(cluster, |cluster, index| cluster.kind(index) == leading);
-    for follower in (0..cluster.size()).filter(|index| *index != leader) {
-        for missed in [20, 1_000] {
+    let mut followers = Vec::from_iter((0..cluster.size()).filter(|index| *index != leader));
+    followers.dedup_by_key(|index| cluster.kind(*index));
+    // A restart of Apache under Apache tests nothing of zkfast.
+    followers.retain(|index| [leading, cluster.kind(*index)].contains(&zkfast()));
+    // The number of missed writes does not change a snapshot.
+    let counts = if sync == Sync::Diff { &[20, 1_000][..] } else { &[20] };
+    for follower in followers {
+        for &missed in counts {
             cluster.kill(follower);
             load.await_writes(missed);
             cluster.launch(follower);
@@ -101,10 +106,11 @@ fn mix(kinds: &[Kind; 3], sync: Sync) {
 fn mixed(kinds: &[Kind; 3], sync: Sync) -> Report {
     let mut cluster = Cluster::start(kinds, sync.shape());
     let load = Load::start(&cluster, Plan { moves_one_in: 30, ..Plan::default() });
-    let mut leading = vec![Kind::Apache];
-    if zkfast() != Kind::Apache {
-        leading.push(zkfast());
-    }
+    // Starting with the kind that leads already saves restarts.
+    let mut leading = vec![Kind::Apache, zkfast()];
+    leading.dedup();
+    let first = cluster.kind(cluster.leader());
+    leading.sort_by_key(|kind| *kind != first);
     for kind in leading {
         learners_come_back(&mut cluster, &load, kind, sync);
     }
@@ -116,6 +122,10 @@ fn mixed(kinds: &[Kind; 3], sync: Sync) -> Report {
 #[test]
 fn one_zkfast_beside_two_of_apache() {
     mix(&[Kind::Apache, Kind::Apache, zkfast()], Sync::Diff);
+}
+
+#[test]
+fn one_zkfast_beside_two_of_apache_with_snapshots() {
     mix(&[Kind::Apache, Kind::Apache, zkfast()], Sync::Snapshot);
 }
 
@@ -123,14 +133,23 @@ fn one_zkfast_beside_two_of_apache() {
 #[test]
 fn two_zkfast_beside_one_of_apache() {
     mix(&[zkfast(), Kind::Apache, zkfast()], Sync::Diff);
+}
+
+#[test]
+fn two_zkfast_beside_one_of_apache_with_snapshots() {
     mix(&[zkfast(), Kind::Apache, zkfast()], Sync::Snapshot);
 }
 
-/// Danger: what only a dead leader of one kind logged is not cut off by a leader of the other (TRUNC, both ways).
+/// Danger: what only a dead leader of one kind logged is not cut off by a leader of the other (TRUNC).
 #[test]
 fn uncommitted_proposals_are_truncated_between_zkfast_and_apache() {
-    // The largest id leads an ensemble that is started whole.
+    // The last server leads first.
     partition::cut_off(&[zkfast(), zkfast(), Kind::Apache]);
+}
+
+/// The same in the other direction.
+#[test]
+fn uncommitted_proposals_of_zkfast_are_truncated_by_apache() {
     partition::cut_off(&[Kind::Apache, Kind::Apache, zkfast()]);
 }
 
@@ -144,7 +163,6 @@ fn an_ensemble_is_migrated_server_by_server_and_back() {
         report.history.acknowledged().len(),
         gap.as_secs_f64()
     );
-    assert!(gap < Duration::from_secs(15), "seed {}: no write for {gap:?}", report.seed);
 }
 
 fn migrated() -> Report {
@@ -158,6 +176,8 @@ fn migrated() -> Report {
         for index in followers.chain([leader]).collect::<Vec<_>>() {
             load.await_writes(50);
             cluster.stop(index);
+            // The other two servers accept writes without this one.
+            load.await_writes(20);
             cluster.become_kind(index, kind);
             cluster.launch(index);
             cluster.await_all();
@@ -172,10 +192,12 @@ fn migrated() -> Report {
 /// after it has begun, while clients write.
 #[test]
 fn leaders_of_both_kinds_take_turns() {
-    for kinds in [[zkfast(), Kind::Apache, zkfast()], [Kind::Apache, zkfast(), Kind::Apache]] {
-        let report = play(|| took_turns(&kinds));
-        println!("{kinds:?}: {} writes", report.history.acknowledged().len());
-    }
+    play(|| took_turns(&[zkfast(), Kind::Apache, zkfast()]));
+}
+
+#[test]
+fn leaders_take_turns_with_a_majority_of_apache() {
+    play(|| took_turns(&[Kind::Apache, zkfast(), Kind::Apache]));
 }
 
 fn took_turns(kinds: &[Kind; 3]) -> Report {

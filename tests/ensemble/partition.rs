@@ -1,19 +1,32 @@
 //! Networks that come apart and together again.
 
 use crate::{
+    LONG_SESSION_MS,
     history::Syncs,
+    leader_changes::await_that,
     load::{self, Load, Plan},
     rounds,
 };
 use std::time::{Duration, Instant};
 use support::{
     Dice, Kind, client,
-    cluster::{Cluster, SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
     proxy::Way,
 };
 
 fn proxied() -> Shape {
-    Shape { proxied: true, ..Shape::default() }
+    Shape { proxied: true, ..Shape::default() }.with_short_timeouts()
+}
+
+const SYNC_LIMIT: Duration = Duration::from_millis((TICK_MS * SHORT_SYNC_LIMIT_TICKS) as u64);
+
+/// A server must detect a partition within this time: the short syncLimit with a wide margin, but less than initLimit.
+pub const DETECTION_MAX: Duration = SYNC_LIMIT.saturating_mul(3);
+
+/// A random time: above the short syncLimit in rounds 0, 2, 4 and so on, and below it in the others.
+pub fn fault_length(round: usize, dice: &mut Dice) -> Duration {
+    let percent = if round.is_multiple_of(2) { 110 + dice.below(20) } else { 5 + dice.below(95) };
+    SYNC_LIMIT * percent as u32 / 100
 }
 
 /// Connections of clients count as lost early, so that they leave a server that cannot answer.
@@ -24,17 +37,22 @@ fn impatient() -> Plan {
 /// Danger: a leader that nobody hears goes on serving for ever, and its clients with it.
 #[test]
 fn an_isolated_leader_stops_serving_within_sync_limit() {
-    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape { alone: true, ..proxied() });
+    let cluster = Cluster::start(&[Kind::under_test(); 3], proxied());
     let load = Load::start(&cluster, impatient());
     load.await_writes(100);
     let old = cluster.leader();
     cluster.isolate(old);
     let begun = Instant::now();
     let moment = load.now();
-    cluster.await_modes("end of the isolated leader", |modes| modes[old].as_deref() != Some("leader"));
+    await_that("the leader steps down", || cluster.mode(old).as_deref() != Some("leader"));
     let time = begun.elapsed();
     // Two ticks for the leader to look, as it does once a tick, and for this test to ask.
-    let limit = Duration::from_millis(u64::from(TICK_MS * (SYNC_LIMIT_TICKS + 2)));
+    let tight = SYNC_LIMIT + Duration::from_millis(u64::from(2 * TICK_MS));
+    let limit = if support::skip::measures("a leader steps down within syncLimit + 2 ticks") {
+        tight
+    } else {
+        DETECTION_MAX
+    };
     println!(
         "an isolated leader stopped after {:.3} s; the others took writes after {:.3} s",
         time.as_secs_f64(),
@@ -85,7 +103,7 @@ fn partitions_and_healing_lose_nothing() {
             }
         };
         // Sleeps because the length of the fault is the point: from below to above syncLimit.
-        std::thread::sleep(Duration::from_millis(300 + dice.below(3_000) as u64));
+        std::thread::sleep(fault_length(round, &mut dice));
         if dice.one_in(3) {
             cluster.break_links(one);
         }
@@ -116,15 +134,15 @@ fn uncommitted_proposals_of_dead_leader_are_truncated() {
 /// The scene of the test above, also for mixed ensembles: kills whoever leads, twice. The first one comes back before
 /// anybody wrote, so that its log need only be cut (TRUNC); the second one after writes of a new epoch, which Apache
 /// answers with a snapshot.
-pub fn cut_off(kinds: &[Kind]) {
+pub fn cut_off(kinds: &[Kind; 3]) {
     // Enough transactions in memory that their number is no reason for a snapshot.
     let lines = vec!["commitLogCount=100000".into()];
     let shape = Shape { proxied: true, lines, ..Shape::default() };
-    let mut cluster = Cluster::start(kinds, shape);
+    let mut cluster = Cluster::start_led_by_last(kinds, shape);
     for (path, others_write) in [("/never-committed", false), ("/never-committed-either", true)] {
         some_writes(&cluster);
         let old = cluster.leader();
-        let mut client = cluster.server(old).client(8_000);
+        let mut client = cluster.server(old).client(LONG_SESSION_MS);
         for other in (0..cluster.size()).filter(|other| *other != old) {
             cluster.set_way(old, other, Way::Hold);
         }
@@ -161,17 +179,11 @@ fn some_writes(cluster: &Cluster) {
 /// Waits until a log file of this server has these bytes.
 fn await_logged(cluster: &Cluster, index: usize, bytes: &[u8]) {
     let dir = cluster.data_dir(index).join("version-2");
-    let deadline = Instant::now() + support::DEADLINE;
-    loop {
+    await_that("the proposal is logged", || {
         let files = std::fs::read_dir(&dir).expect("version-2").flatten().map(|file| file.path());
         let logs = files
             .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.")));
         let mut texts = logs.filter_map(|path| std::fs::read(path).ok());
-        if texts.any(|text| text.windows(bytes.len()).any(|window| window == bytes)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "server {} does not log it", index + 1);
-        // Polled: a log tells nobody what it has.
-        std::thread::sleep(Duration::from_millis(2));
-    }
+        texts.any(|text| memchr::memmem::find(&text, bytes).is_some())
+    });
 }

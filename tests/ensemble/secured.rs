@@ -5,11 +5,7 @@ use crate::{
     load::{Load, Plan},
     mixed::make_lead,
 };
-use std::{
-    fs,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{fs, path::Path, process::Stdio};
 use support::{
     Kind,
     authority::{Authority, SERVER},
@@ -47,8 +43,6 @@ pub fn prepared(home: &Path, jaas: &str) -> Shape {
             "fips-mode=false".to_owned(),
         ],
         java_flags: vec![format!("-Djava.security.auth.login.config={home}/jaas.conf")],
-        // A Java that has just started takes its time for the first handshake.
-        sync_limit_ticks: Some(20),
         ..Shape::default()
     }
 }
@@ -56,15 +50,9 @@ pub fn prepared(home: &Path, jaas: &str) -> Shape {
 /// The last server, which is alone of its kind, leads; then one of the others does. Every learner gets a snapshot.
 fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     shape.lines.extend([ROUNDS[2].0, "forceSnapshotSync=true"].map(String::from));
-    // Two make a quorum, and of these the larger id leads.
-    let mut cluster = Cluster::new(&kinds, shape.clone());
-    cluster.launch(2);
-    cluster.launch(1);
-    cluster.leader();
-    cluster.launch(0);
-    cluster.await_all();
+    let mut cluster = Cluster::start_led_by_last(&kinds, shape);
     for last_leads in [true, false] {
-        // While nobody writes: a learner of Apache 3.8 that joins under load trips again and again (ZOOKEEPER-4394).
+        // While nobody writes: a learner of an older Apache that joins under load trips again and again (ZOOKEEPER-4394).
         make_lead(&mut cluster, |_, index| (index == 2) == last_leads);
         let load = Load::start(&cluster, Plan::default());
         load.await_writes(100);
@@ -81,11 +69,13 @@ fn both_kinds_lead(kinds: [Kind; 3], mut shape: Shape) {
     }
 }
 
-/// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. Version 3.8 speaks TLS 1.2.
+/// A27, A28, O28, O34. Danger: a secured ensemble of Apache's cannot take a zkfast in. This one uses TLS 1.2.
 #[test]
 fn one_zkfast_beside_two_of_apache_with_tls_and_passwords() {
     let home = support::directory();
-    both_kinds_lead([Kind::Apache, Kind::Apache, Kind::under_test()], prepared(home.path(), PASSWORDS));
+    let mut shape = prepared(home.path(), PASSWORDS);
+    shape.lines.push("ssl.quorum.protocol=TLSv1.2\nssl.quorum.enabledProtocols=TLSv1.2".to_owned());
+    both_kinds_lead([Kind::Apache, Kind::Apache, Kind::under_test()], shape);
 }
 
 fn with_kerberos(home: &Path, kdc: &Kdc, more_sections: &str) -> Shape {
@@ -117,7 +107,7 @@ fn strangers_are_refused_and_the_log_says_why() {
     cluster.launch(0);
     cluster.server(0).await_log(&["listening on", "for learners"]);
     let port = format!("127.0.0.1:{}", cluster.quorum_port(0));
-    Command::new("openssl")
+    support::tools::command("openssl")
         .args(["s_client", "-quiet", "-connect", &port])
         .stdin(Stdio::null())
         .output()
@@ -128,11 +118,11 @@ fn strangers_are_refused_and_the_log_says_why() {
     cluster.await_all();
     shape.lines.push("quorum.auth.learner.saslLoginContext=Elsewhere".to_owned());
     cluster.set_lines(shape.lines);
-    let modes = cluster.modes();
+    let modes = [cluster.mode(0), cluster.mode(1), None];
     cluster.launch(2);
     cluster.server(1).await_log(&["refused 127.0.0.1", "member/elsewhere@", "host of a server line"]);
     cluster.server(2).await_log(&["server 2 cannot be reached", "the login there failed"]);
-    assert_eq!(cluster.modes(), modes);
+    assert_eq!([0, 1, 2].map(|index| cluster.mode(index)), modes);
 }
 
 /// A27, A28. Danger: whoever follows the guide has to stop the service, or loses writes.

@@ -8,7 +8,7 @@ use super::{
 };
 use std::time::Duration;
 use support::{
-    Client, Handshake, Kind, Server, Settings, client,
+    Client, Handshake, Kind, Refusal, Server, Settings, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
@@ -33,7 +33,10 @@ fn owner(server: &Server, count: usize) -> Client {
 /// The session gets the shortest timeout, and its client goes away.
 fn abandon(server: &Server, owner: Client) {
     let ticket = Handshake { timeout_ms: 1, ..owner.ticket() };
-    drop(Client::handshake(server.address, &ticket).expect("the session"));
+    // On a busy machine the session or its lease may expire before the reply.
+    await_that("the session is resumed", || {
+        Client::handshake(server.address, &ticket).err() != Some(Refusal::Closed)
+    });
 }
 
 fn expire(count: usize, limit_mib: u64) -> Cost {
@@ -86,8 +89,8 @@ fn closing_large_session_stays_within_the_memory_limit() {
 
 #[test]
 fn deleting_a_million_ephemerals_does_not_stall_writes() {
-    if is_full() {
-        grows_linearly("ephemerals", 0, 1_000_000, |count| {
+    if support::skip::measures("no request takes 1.5 s while a million ephemerals are deleted") {
+        grows_linearly("ephemerals", 1_000_000, 1_000_000, |count| {
             let cost = expire(count, 2048);
             assert!(cost.time < Duration::from_millis(1500), "a request took {} ms", cost.time.as_millis());
             cost
@@ -100,7 +103,7 @@ fn deleting_a_million_ephemerals_does_not_stall_writes() {
 fn apache_replicates_and_replays_close_of_large_session() {
     // A small `jute.maxbuffer` shortens the list.
     let (lines, java_flags) = (vec![TIMEOUT_LINE.to_owned()], vec!["-Djute.maxbuffer=40000".to_owned()]);
-    let shape = Shape { lines, java_flags, sync_limit_ticks: Some(25), ..Shape::default() };
+    let shape = Shape { lines, java_flags, ..Shape::default() };
     let mut cluster = Cluster::new(&[Kind::Zkfast, Kind::Zkfast, Kind::Apache], shape);
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();
