@@ -1,6 +1,7 @@
 //! One server, with the tests' own client.
 
 mod bad_input;
+mod common;
 mod durability;
 mod filesystems;
 mod kill9;

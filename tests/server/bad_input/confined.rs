@@ -47,9 +47,6 @@ fn works_or_says_why(launcher: &[&str], words: &[&str], refused_cores: u32) {
 /// Danger: in a container whose seccomp profile forbids io_uring, as Docker's does, the server hangs or panics.
 #[test]
 fn without_io_uring_it_works() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let python = script::python().display().to_string();
     let forbid = script::test_file("server/bad_input/forbid_io_uring.py").display().to_string();
     for error in ["EPERM", "ENOSYS", "KILL"] {
@@ -60,9 +57,6 @@ fn without_io_uring_it_works() {
 /// Danger: the limit on locked memory of a plain container (64 KiB, or nothing) shows up as "Cannot allocate memory".
 #[test]
 fn with_little_lockable_memory_it_works() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for limit in ["--memlock=0:0", "--memlock=65536:65536"] {
         works_or_says_why(&["prlimit", limit], &[], 0);
     }
@@ -71,18 +65,12 @@ fn with_little_lockable_memory_it_works() {
 /// Danger: a limit on the size of files kills the server by a signal that leaves no word.
 #[test]
 fn a_limit_on_file_sizes_is_named_at_start() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     works_or_says_why(&["prlimit", "--fsize=1048576:1048576"], &["File too large", "ulimit -f"], 2);
 }
 
 /// Danger: the unwritable directory of another user is met only when the first client writes.
 #[test]
 fn a_directory_of_somebody_else_is_named_at_start() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     // Root may write anywhere: as root, become somebody who may not.
     let is_root = rustix::process::geteuid().is_root();

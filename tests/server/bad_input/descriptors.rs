@@ -61,9 +61,6 @@ fn await_more(home: &Path, prefix: &str, before: usize, mut meanwhile: impl FnMu
 /// server ends.
 #[test]
 fn connection_flood_leaves_descriptors_for_the_log() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     raise_own_file_limit();
     let home = support::directory();
     let settings = settings(Some(300));
@@ -89,9 +86,6 @@ fn connection_flood_leaves_descriptors_for_the_log() {
 /// Danger: a moment without descriptors, whoever took them, ends the server with the advice to look at the disk.
 #[test]
 fn without_descriptors_writes_go_on_and_the_rest_waits() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let settings = settings(None);
     let mut server = Server::start(Kind::Zkfast, home.path(), &settings);

@@ -63,9 +63,6 @@ fn create_when_there_is_room(client: &mut Client, path: &str) {
 }
 
 fn a_disk_runs_full(medium: Medium) {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), medium, DISK_MEBIBYTES, "rw") else { return };
     disk.fill("filler", 10 << 20);
@@ -162,9 +159,6 @@ fn on_a_full_ext4_reads_go_on_and_nothing_is_lost() {
 /// Danger: a server on a disk that was remounted read-only after an error seems to start.
 #[test]
 fn a_read_only_disk_is_named_at_start() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 1, "ro") else { return };
     let Err((status, text)) = Server::start_or_refuse(Kind::Zkfast, home.path(), &on(&disk)) else {
@@ -177,9 +171,6 @@ fn a_read_only_disk_is_named_at_start() {
 /// Danger: the disk fails under a running server, which goes on acknowledging, or ends as if all were well (R15, P35).
 #[test]
 fn a_write_that_fails_ends_the_server_and_loses_nothing() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     // With one core the log is written through a ring, with two by the pipeline's own thread.
     for cores in [1, 2] {
         let home = support::directory();

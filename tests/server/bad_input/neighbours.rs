@@ -6,9 +6,6 @@ use support::{Kind, Server, Settings, server};
 /// Danger: two servers that are started at the same moment listen on one port, and clients find now one, now the other.
 #[test]
 fn of_two_servers_that_start_together_one_has_the_port() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for round in 0..10 {
         let port = server::free_port();
         let homes = [support::directory(), support::directory()];
@@ -56,7 +53,7 @@ fn with_own_cpus(cores: u32, words: &str) -> Settings {
 #[test]
 fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
     let cpus = fs::read_to_string("/sys/devices/system/cpu/present").unwrap_or_default();
-    if Kind::under_test() != Kind::Zkfast || !cpus.starts_with("0-") {
+    if !cpus.starts_with("0-") {
         support::skip::because("one CPU is everybody's");
         return;
     }
@@ -86,7 +83,7 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
 /// Danger: a core that busy-polls for a single client misses other work, or keeps polling after that client has stopped.
 #[test]
 fn cores_sleep_after_their_only_client_stops() {
-    if Kind::under_test() != Kind::Zkfast || thread::available_parallelism().map_or(1, usize::from) < 2 {
+    if thread::available_parallelism().map_or(1, usize::from) < 2 {
         support::skip::because("on one CPU no core looks for work");
         return;
     }

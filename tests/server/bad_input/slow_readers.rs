@@ -183,10 +183,7 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
     const CLIENTS: u64 = 20;
     const READS: u64 = 12;
     let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
-    if server.kind != Kind::Zkfast {
-        return;
-    }
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
     let mut good = server.client(30_000);
     good.create("/large", &vec![7; 2 * VALUE_BYTES], 0).expect("a node");
     good.create("/small", b"", 0).expect("a node");

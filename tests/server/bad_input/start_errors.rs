@@ -37,9 +37,6 @@ fn zkfast_with(home: &Path, name: &str, text: &str) -> Command {
 /// Danger: an operator is left with a stack trace, or with a server that runs somehow.
 #[test]
 fn startup_error_has_cause_and_hint() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let settings = Settings::default();
     let running = Server::start(Kind::Zkfast, home.path(), &settings);
@@ -67,10 +64,8 @@ fn startup_error_has_cause_and_hint() {
 /// Danger: the command of every example refuses to start on a small machine.
 #[test]
 fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
-    if Kind::under_test() != Kind::Zkfast
-        || thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 64)
-    {
-        return;
+    if thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 64) {
+        return support::skip::because("this machine has a CPU for each of 64 cores");
     }
     let home = support::directory();
     let launcher = [
@@ -93,7 +88,7 @@ fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
 fn a_lock_file_of_root_keeps_nobody_out() {
     let program = Path::new(support::program());
     let is_root = rustix::process::geteuid().is_root();
-    if Kind::under_test() != Kind::Zkfast || !is_root || !may_be_reached_by_all(program) {
+    if !is_root || !may_be_reached_by_all(program) {
         support::skip::because("only root can leave a file for another user");
         return;
     }
@@ -127,9 +122,6 @@ fn a_lock_file_of_root_keeps_nobody_out() {
 /// O6. Danger: a supervisor that knows Apache's exit codes takes a wrong owner for a crash, and restarts for ever.
 #[test]
 fn directories_that_cannot_be_written_end_with_their_own_code() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let (data, log) = (home.path().join("data"), home.path().join("log"));
     let text = format!(
@@ -154,9 +146,6 @@ fn directories_that_cannot_be_written_end_with_their_own_code() {
 /// it wrote today.
 #[test]
 fn one_directory_under_two_names_is_one() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     fs::create_dir(home.path().join("data")).expect("a directory");
     symlink(home.path().join("data"), home.path().join("logs")).expect("a second name");
@@ -174,9 +163,6 @@ fn one_directory_under_two_names_is_one() {
 /// Danger: a typing error in zoo.cfg starts a server with other values than its owner meant.
 #[test]
 fn a_bad_zoo_cfg_is_refused_and_an_unknown_key_is_named() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let data = home.path().join("data");
     let base = format!("dataDir={}\nclientPort={}\n", data.display(), server::free_port());

@@ -7,9 +7,6 @@ use support::{Client, Handshake, Kind, Server, Settings, client};
 const EACH_WAY: [u32; 3] = [1, 2, 4];
 
 fn with_cores(each: &[u32], lines: &[&str], scene: impl Fn(&Server)) {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for &cores in each {
         let home = support::directory();
         let lines =

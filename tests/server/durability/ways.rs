@@ -1,5 +1,6 @@
 //! The ways in which the log is written, and what a killed server leaves to the next.
 
+use crate::common::has_io_uring;
 use std::fs::{self, File};
 use support::{Kind, Server, Settings, script};
 use zkfast_storage::{
@@ -18,6 +19,9 @@ fn write_method_is_reported_and_configurable() {
         (1, true, "auto", 8, "threads with 1 write"),
         (2, true, "io_uring", 8, "threads with 1 write"),
     ] {
+        if told.starts_with("io_uring") && !has_io_uring() {
+            continue;
+        }
         let home = support::directory();
         let launcher =
             forbid.iter().filter(|_| is_forbidden).map(|word| word.display().to_string()).collect();

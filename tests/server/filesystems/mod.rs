@@ -36,9 +36,6 @@ struct Ground {
 
 impl Ground {
     fn new(medium: Medium, cores: u32) -> Option<Self> {
-        if Kind::under_test() != Kind::Zkfast {
-            return None;
-        }
         let home = support::directory();
         let disk = SmallDisk::mount(home.path(), medium, DISK_MEBIBYTES, "rw")?;
         let settings = Settings { cores, launcher: disk.launcher(), ..Settings::default() };
@@ -305,9 +302,6 @@ fn reads_continue_on_full_xfs_after_a_copy() {
 /// R15. Danger: a server that was killed on a full disk does not start again, or takes writes for which it has no room.
 #[test]
 fn a_server_starts_on_a_full_disk_and_serves_reads() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 40, "rw") else { return };
     let lines = vec!["maxSessionTimeout=60000".to_owned()];

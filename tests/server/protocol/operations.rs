@@ -377,10 +377,6 @@ fn identities_are_proved_and_obeyed() {
 /// O81, O105. Danger: an operator who watches the quotas of Apache 3.9 by namespace sees none of them here.
 #[test]
 fn quotas_are_reported_by_namespace() {
-    // Debian's 3.8 does not tell them yet.
-    if Kind::under_test() == Kind::Apache {
-        return;
-    }
     let home = support::directory();
     let settings = Settings { lines: vec!["enforceQuota=true".into()], ..Settings::default() };
     let server = Server::start(Kind::under_test(), home.path(), &settings);

@@ -1,5 +1,6 @@
 //! The append side of the log on real file systems.
 
+use crate::common::has_io_uring;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use std::{
     os::fd::{AsRawFd, OwnedFd},
@@ -182,6 +183,9 @@ fn each_write_method_leaves_the_same_records() {
     for (way, is_in_place) in
         [LogWay::Ring, LogWay::Threads].into_iter().flat_map(|way| [(way, false), (way, true)])
     {
+        if way == LogWay::Ring && !has_io_uring() {
+            continue;
+        }
         let mut fixture = open(|config| {
             config.writes = LogWriteKeys { way: Some(way), ..LogWriteKeys::default() };
             config.writes_in_place = is_in_place;

@@ -36,9 +36,6 @@ fn write(client: &mut Client, bytes: u64) {
 /// P8. Danger: each of a hundred small ensembles takes 128 MiB before anybody writes.
 #[test]
 fn a_new_directory_takes_little_and_apache_opens_it() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let server = Server::start(Kind::Zkfast, home.path(), &defaults());
     let mut client = server.client(10_000);
@@ -63,9 +60,6 @@ fn a_new_directory_takes_little_and_apache_opens_it() {
 #[test]
 fn a_server_leaves_room_on_a_small_disk() {
     const DISK_MEBIBYTES: u32 = 160;
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
     let settings = Settings { launcher: disk.launcher(), ..defaults() };
@@ -94,9 +88,6 @@ fn a_server_leaves_room_on_a_small_disk() {
 /// O27. Danger: files go on which somebody counts: in a directory that Apache made, or where zoo.cfg says that they stay.
 #[test]
 fn default_purge_keeps_foreign_and_explicitly_retained_files() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for (first, line) in [(Kind::Apache, ""), (Kind::Zkfast, "autopurge.purgeInterval=0"), (Kind::Zkfast, "")]
     {
         let home = support::directory();
@@ -127,9 +118,6 @@ fn default_purge_keeps_foreign_and_explicitly_retained_files() {
 /// P13. Danger: a server that was killed replays the same log at each start from then on, though it was stopped in order since.
 #[test]
 fn a_stop_leaves_nothing_to_replay() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let server = Server::start(Kind::Zkfast, home.path(), &defaults());
     server.client(10_000).create("/a", b"", 0).expect("create");

@@ -10,9 +10,6 @@ const HUGE_KIB_MAX: u64 = 20 << 10;
 /// Danger: each helper thread holds a huge page for the few bytes that it needs.
 #[test]
 fn helpers_keep_no_huge_pages() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
     if !mode.contains("[madvise]") {
         return skip::because("this machine gives huge pages to nobody, or also where nobody asks for them");
@@ -41,9 +38,6 @@ fn helpers_keep_no_huge_pages() {
 fn large_multis_do_not_leak() {
     const ZNODES: usize = 100;
     const MULTIS: usize = 2500;
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let home = support::directory();
     let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
     let mut client = server.client(20_000);
