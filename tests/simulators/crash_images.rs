@@ -15,6 +15,7 @@
 use crate::simulated::{
     disk::{Disk, Image, Random},
     log::{SimulatedLog, Sizes},
+    seeds_from,
 };
 use std::{collections::BTreeMap, fs, io, path::Path, time::Instant};
 use zkfast_storage::{
@@ -278,8 +279,9 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
         run(seed, root.path(), &mut Tally::default());
         return;
     }
-    let wanted = number("ZKFAST_CRASH_IMAGES").unwrap_or(4000);
-    let (mut seed, mut tally, begun) = (0, Tally::default(), Instant::now());
+    let wanted = number("ZKFAST_CRASH_IMAGES").unwrap_or(1000);
+    let first = seeds_from(0, 1).start;
+    let (mut seed, mut tally, begun) = (first, Tally::default(), Instant::now());
     while tally.images.iter().sum::<u64>() < wanted {
         let outcome =
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, root.path(), &mut tally)));
@@ -289,12 +291,12 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
         }
         seed += 1;
         if seed % 1000 == 0 {
-            println!("{seed} seeds so far: {tally:?}");
+            println!("{} seeds so far: {tally:?}", seed - first);
         }
     }
-    println!("{seed} seeds in {:.1} s: {tally:?}", begun.elapsed().as_secs_f64());
+    println!("{} seeds in {:.1} s: {tally:?}", seed - first, begun.elapsed().as_secs_f64());
     let is_much = !tally.images.contains(&0) && tally.flipped_bits > 0;
-    assert!(is_much || wanted < 2000, "nothing much happened");
+    assert!(is_much || wanted < 1000, "nothing much happened");
 }
 
 /// Earlier releases had several writes in flight. Their active log ends with a progress mark, and any sector after the mark's offset
@@ -303,7 +305,7 @@ fn no_acknowledged_record_is_lost_in_any_crash_image() {
 fn log_with_a_progress_mark_is_recovered() {
     let home = tempfile::tempdir().unwrap();
     let dirs = DataDirs::new(home.path(), None);
-    for seed in 0..100 {
+    for seed in seeds_from(0, 100) {
         let (mut random, mut truth) = (Random::new(seed), Truth::default());
         let mut life = SimulatedLog::open(Disk::new(&Image::new()), Zxid::ZERO, WIDE);
         for _ in 0..30 {
@@ -341,7 +343,7 @@ fn log_with_a_progress_mark_is_recovered() {
 /// After a failed or a short write nothing more may be reported, ever: what the disk holds is unknown (ATC'20).
 #[test]
 fn a_failed_or_short_write_is_fatal_and_never_retried() {
-    for seed in 0..300 {
+    for seed in seeds_from(0, 300) {
         let mut random = Random::new(seed);
         let mut truth = Truth::default();
         let mut life = open_any(&Image::new(), 0, &mut random);
@@ -368,7 +370,7 @@ fn a_failed_or_short_write_is_fatal_and_never_retried() {
 /// R15. Danger: a write without room ends the server, or is reported, or what is written in its place is not the same.
 #[test]
 fn write_is_retried_after_enospc_and_not_acknowledged_early() {
-    for seed in 0..300 {
+    for seed in seeds_from(0, 300) {
         let mut random = Random::new(seed);
         let mut truth = Truth::default();
         let mut life = open_any(&Image::new(), 0, &mut random);

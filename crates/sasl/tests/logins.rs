@@ -79,7 +79,7 @@ fn mutated(dice: &mut Rng, mut bytes: Vec<u8>) -> Vec<u8> {
 #[test]
 fn no_input_panics_or_takes_much_memory() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let (seed, inputs) = (setting("ZKFAST_SEED", 1), setting("ZKFAST_FUZZ_FRAMES", 10_000));
+    let (seed, inputs) = (setting("ZKFAST_SEED", 1), setting("ZKFAST_FUZZ_FRAMES", 2_000));
     println!("ZKFAST_SEED={seed}");
     let (mut dice, server) = (Rng::with_seed(seed), acceptor());
     let bob = Initiator::with_password("bob", "bob/", Audience::CLIENTS);

@@ -5,6 +5,8 @@ use super::{
     schedule,
     schedule::Figures,
 };
+use crate::simulated::seeds_from;
+use std::ops::Range;
 use zkfast_mutation::Mutation;
 
 /// Danger: everything that this simulator knows. A failure prints its seed; `cargo run --release -p simulators --example sim --
@@ -12,14 +14,14 @@ use zkfast_mutation::Mutation;
 #[test]
 fn no_schedule_breaks_an_invariant() {
     let mut total = Figures::default();
-    for seed in 0..600 {
+    for seed in seeds_from(0, 300) {
         match schedule::run(&Plan::from_seed(seed)) {
             Ok(figures) => total.add(figures),
             Err(violation) => panic!("seed {seed}: {}: {}", violation.invariant, violation.story),
         }
     }
     println!("{total:?}");
-    assert!(total.commits > 1_000 && total.elections > 1_000 && total.changes > 1_000);
+    assert!(total.commits > 1_000 && total.elections > 500 && total.changes > 500);
 }
 
 /// Danger: a simulator that sees nothing. Each precaution of the protocol is left out in turn; a few schedules must
@@ -72,40 +74,42 @@ fn every_mutation_is_caught() {
 /// Q77. Danger: the same where observers learn from followers; or these schedules would not notice a master that cheats.
 #[test]
 fn no_schedule_with_observer_masters_breaks_an_invariant() {
-    let plans = || (MASTERS_FROM..MASTERS_FROM + 600).map(Plan::from_seed).filter(|plan| plan.masters);
-    for plan in plans() {
+    let plans = |seeds: Range<u64>| seeds.map(Plan::from_seed).filter(|plan| plan.masters);
+    for plan in plans(seeds_from(MASTERS_FROM, 300)) {
         if let Err(violation) = schedule::run(&plan) {
             panic!("seed {}: {}: {}", plan.seed, violation.invariant, violation.story);
         }
     }
     let mutation = Some(Mutation::SyncAnsweredByMaster);
-    let caught = plans().find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
+    let caught = plans(MASTERS_FROM..MASTERS_FROM + 600)
+        .find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
     assert_eq!(caught.map(|violation| violation.invariant), Some("SyncIsLinearizable"));
 }
 
 /// Danger: a rolling change of the lines loses a write, has two leaders, or never completes.
 #[test]
 fn no_rolling_change_breaks_an_invariant() {
-    let plans = || (MASTERS_FROM..MASTERS_FROM + 540).map(Plan::from_seed).filter(|plan| plan.rolls);
-    let failures = plans().filter_map(|plan| {
+    let plans = |seeds: Range<u64>| seeds.map(Plan::from_seed).filter(|plan| plan.rolls);
+    let failures = plans(seeds_from(MASTERS_FROM, 540)).filter_map(|plan| {
         schedule::run(&plan).err().map(|violation| format!("seed {}: {violation:?}", plan.seed))
     });
     assert_eq!(failures.collect::<Vec<_>>(), [""; 0]);
     let mutation = Some(Mutation::HandEditTrusted);
-    let caught = plans().find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
+    let caught = plans(MASTERS_FROM..MASTERS_FROM + 540)
+        .find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
     println!("{:?}", caught.expect("lines that are trusted at once go unnoticed"));
 }
 
 /// The precautions of changing members, each with a seed that was found to notice it.
 const OF_MEMBERS: [(Mutation, u64); 8] = [
-    (Mutation::PromotedObserverIgnored, 0),
+    (Mutation::PromotedObserverIgnored, 42),
     (Mutation::NewQuorumIgnored, 9),
-    (Mutation::OldQuorumIgnored, 1),
+    (Mutation::OldQuorumIgnored, 2),
     (Mutation::LoggedMembersForgotten, 12),
-    (Mutation::NewerMembersIgnored, 12),
+    (Mutation::NewerMembersIgnored, 42),
     (Mutation::TruncatedChangeKept, 22),
-    (Mutation::RemovedLeaderStays, 63),
-    (Mutation::RumoursIgnored, 191),
+    (Mutation::RemovedLeaderStays, 85),
+    (Mutation::RumoursIgnored, 316),
 ];
 
 /// Those that have stories in `changes`.

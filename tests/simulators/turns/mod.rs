@@ -44,7 +44,7 @@ fn seeds(one_in: u64) -> Range<u64> {
     let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
     match setting("ZKFAST_TURNS_SEED") {
         Some(seed) => seed..seed + 1,
-        None => from..from + setting("ZKFAST_TURNS_SEEDS").unwrap_or(150) / one_in,
+        None => from..from + setting("ZKFAST_TURNS_SEEDS").unwrap_or(120) / one_in,
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The search begins at a seed that is known to find it, and goes round all below 10,000: a change of the servers that moves the
 //! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning, and
-//! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone.
+//! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone. A `ZKFAST_TURNS_FROM` of 10,000 or more does not move the search.
 
 use super::{
     caught, last_copy,
@@ -15,7 +15,7 @@ const SEEDS: u64 = 10_000;
 
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
-    ("LeftConnectionObeyed", 29),
+    ("LeftConnectionObeyed", 34),
     ("DiskAwaited", 28),
     ("ExpiryPutOff", 59),
     ("CoreAwaited", 66),
@@ -32,7 +32,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
-    ("LaneOvertaken", 196),
+    ("LaneOvertaken", 749),
 ];
 
 /// Turns an ordinary plan into one about something that ordinary plans seldom come to.
@@ -40,19 +40,19 @@ type Focus = fn(Plan) -> Plan;
 
 /// The same for those that need such plans.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 56),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 77),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 82),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 128),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 37),
+    ("PulseUnheard", |plan| plan.with_resets(5), 43),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
     ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 110),
-    ("EndToldEarly", Plan::with_lasting_resets, 348),
-    ("UnknownToldEnded", Plan::with_lasting_resets, 367),
-    ("OwnerAloneHeard", Plan::with_stalls, 2115),
+    ("EndToldEarly", Plan::with_lasting_resets, 370),
+    ("UnknownToldEnded", Plan::with_lasting_resets, 419),
+    ("OwnerAloneHeard", Plan::with_stalls, 2367),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 307),
-    ("SyncUnconfirmed", Plan::with_deposed_leaders, 6),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 339),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 49),
     ("TouchesUnawaited", Plan::with_stalls, 972),
 ];
 
@@ -79,7 +79,7 @@ fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<Mutation>) -> O
         if super::left_out().is_some_and(|chosen| Some(chosen) != left_out) {
             continue;
         }
-        let from = setting("ZKFAST_TURNS_FROM").unwrap_or(*known).min(SEEDS);
+        let from = setting("ZKFAST_TURNS_FROM").filter(|from| *from < SEEDS).unwrap_or(*known);
         let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, trouble(seed, left_out)?)));
         let (seed, told) = found.unwrap_or_else(|| panic!("no seed notices {name}"));
         println!("{name} is found by seed {seed}: {told}");
