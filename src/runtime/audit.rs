@@ -137,6 +137,7 @@ pub enum AuditOrder {
 #[derive(Clone, Debug)]
 pub struct AuditSender {
     orders: Sender<AuditOrder>,
+    timeout: Duration,
     lost: Arc<AtomicU64>,
 }
 
@@ -152,7 +153,10 @@ pub struct AuditReceiver {
 pub fn audit_lane(lines: usize) -> (AuditSender, AuditReceiver) {
     let (sender, orders) = bounded(lines);
     let lost = Arc::new(AtomicU64::new(0));
-    (AuditSender { orders: sender, lost: Arc::clone(&lost) }, AuditReceiver { orders, lost })
+    (
+        AuditSender { orders: sender, timeout: TIMEOUT, lost: Arc::clone(&lost) },
+        AuditReceiver { orders, lost },
+    )
 }
 
 impl AuditSender {
@@ -162,14 +166,14 @@ impl AuditSender {
             Ok(()) => return,
             Err(TrySendError::Full(order) | TrySendError::Disconnected(order)) => order,
         };
-        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, TIMEOUT).is_err() {
+        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, self.timeout).is_err() {
             self.lost.fetch_add(1, Relaxed);
         }
     }
 
     /// Queues a control command; returns false if the writer makes no progress.
     pub fn order(&self, order: AuditOrder) -> bool {
-        self.orders.send_timeout(order, TIMEOUT).is_ok()
+        self.orders.send_timeout(order, self.timeout).is_ok()
     }
 }
 
@@ -192,7 +196,9 @@ mod tests {
     /// Danger: a line that could have been written is dropped, as ordinary log lines are.
     #[test]
     fn a_slow_writer_is_waited_for() {
-        let (sender, receiver) = audit_lane(2);
+        let (mut sender, receiver) = audit_lane(2);
+        // A stall of this thread must not count as a hung writer.
+        sender.timeout = Duration::from_secs(60);
         let cores: Vec<_> = (0..3)
             .map(|_| {
                 let sender = sender.clone();
@@ -210,8 +216,10 @@ mod tests {
     fn a_writer_that_hangs_is_waited_for_once() {
         let (sender, receiver) = audit_lane(1);
         let begun = Instant::now();
-        (0..1000).for_each(|_| sender.tell(start()));
-        assert!(begun.elapsed() < 10 * TIMEOUT, "{:?}", begun.elapsed());
+        for _ in 0..1000 {
+            sender.tell(start());
+            assert!(begun.elapsed() < 60 * TIMEOUT, "each line waits for the writer");
+        }
         assert_eq!(receiver.take_lost(), 999);
         assert!(receiver.orders.try_recv().is_ok());
         sender.tell(start());

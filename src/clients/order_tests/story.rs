@@ -1,6 +1,7 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
+use crate::runtime::clock::ManualTime;
 
 /// A core, and the pipeline that the test plays.
 pub(super) struct Story {
@@ -49,7 +50,7 @@ impl Story {
     /// With a lane for so many submissions.
     pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut EdgeConfig)) -> Self {
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
-        let mut config = EdgeConfig::new(&cfg, 1, false, Clock::start());
+        let mut config = EdgeConfig::new(&cfg, 1, false, Clock::manual(ManualTime::begin()));
         change(&mut config);
         let throttle = cfg.protection.connection_throttle.clone();
         let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));

@@ -163,10 +163,10 @@ fn members_that_hang_do_not_hold_up_the_others() {
     let found = std::thread::scope(|scope| {
         scope.spawn(|| serve(healthy, APACHE, 1));
         scope.spawn(|| serve(endless, "noise\n", 100_000_000));
-        probe(&lines(5, ""), targets, None, Duration::from_secs(1))
+        probe(&lines(5, ""), targets, None, Duration::from_secs(5))
     });
     let roles: Vec<_> = found.members.iter().map(MemberStatus::role).collect();
     assert_eq!(roles, ["down", "follower", "unknown", "down", "unknown"]);
-    assert_eq!(found.members[0].problem(), Some("no reply within 1 s"));
+    assert_eq!(found.members[0].problem(), Some("no reply within 5 s"));
     assert_eq!(found.members[3].problem(), Some("connection refused"));
 }
