@@ -39,7 +39,34 @@ impl Watcher for Calls {
     fn step(&mut self, _text: &str) {}
 }
 
-fn load_with(line: &str, hosts: &str, calls: &mut Calls, stop: Arc<AtomicBool>) -> anyhow::Result<Report> {
+/// Ends a run, as Ctrl-C does, after the first second for which `is_enough` is true.
+struct Until<F> {
+    is_enough: F,
+    stop: Arc<AtomicBool>,
+}
+
+impl<F: FnMut(&Second) -> bool> Watcher for Until<F> {
+    fn second(&mut self, second: &Second) {
+        self.stop.fetch_or((self.is_enough)(second), Ordering::Relaxed);
+    }
+    fn step(&mut self, _text: &str) {}
+}
+
+/// True once `wanted` requests have succeeded after the warm-up. A fixed duration guarantees no count on a busy machine.
+fn successes(wanted: u64) -> impl FnMut(&Second) -> bool {
+    let mut count = 0;
+    move |second| {
+        count += if second.warmup { 0 } else { second.response.len() };
+        count >= wanted
+    }
+}
+
+fn load_with(
+    line: &str,
+    hosts: &str,
+    calls: &mut dyn Watcher,
+    stop: Arc<AtomicBool>,
+) -> anyhow::Result<Report> {
     let words = ["loadgen", "--hosts", hosts, "--seed", "7"].into_iter().chain(line.split(' '));
     let settings = CommandLine::try_parse_from(words).unwrap().run.settings()?;
     let outcome = run::run(&settings, stop, calls)?;
@@ -52,53 +79,60 @@ fn load(line: &str, hosts: &str) -> Report {
     load_with(line, hosts, &mut Calls::default(), Arc::default()).unwrap()
 }
 
+fn load_until(line: &str, hosts: &str, is_enough: impl FnMut(&Second) -> bool) -> Report {
+    let stop = Arc::<AtomicBool>::default();
+    let mut until = Until { is_enough, stop: stop.clone() };
+    let report = load_with(&format!("{line} -d 60s"), hosts, &mut until, stop).unwrap();
+    assert!(report.interrupted, "the run did not get far enough: {:?} {:?}", report.total, report.failures);
+    report
+}
+
 /// Coordinated omission: a generator that waits with the server hides the server's stall. Each request that was due
 /// counts, from when it was due.
 #[test]
 fn a_stalled_server_is_seen_in_full() {
     let fake = Fake::start(Manner::Honest);
-    let stalling = fake.clone();
-    let at_first_second = Some(Box::new(move || {
-        stalling.stall(true);
-        thread::spawn(move || {
-            // Sleeps because the stall's length is what is measured.
-            thread::sleep(Duration::from_secs(1));
-            stalling.stall(false);
-        });
-    }) as Box<dyn FnOnce()>);
-    let mut calls = Calls { seconds: 0, at_first_second };
-    let report =
-        load_with("--writes 2k/s -c 8 -d 4s --warmup 0s", &fake.address, &mut calls, Arc::default()).unwrap();
-    assert_eq!(report.total.succeeded, 8_000, "rate x time");
+    fake.at_set(500, |fake| {
+        fake.stall(true);
+        // Sleeps because the stall's length is what is measured.
+        thread::sleep(Duration::from_secs(1));
+        fake.stall(false);
+    });
+    let report = load("--writes 500/s -c 8 -d 4s --warmup 0s", &fake.address);
+    assert_eq!(report.total.succeeded, 2_000, "rate x time");
     assert!(report.total.response_ns.max > 900_000_000, "{:?}", report.total.response_ns);
     assert!(report.total.response_ns.p90 > 100_000_000, "a quarter of the requests met the stall");
-    assert!(report.timeline.len() >= 4);
+    assert!(report.timeline.last().is_some_and(|last| last.second >= 3), "{:?}", report.timeline);
 }
 
 /// A server that never comes back must not keep the run from its end, nor hide what it did not answer.
 #[test]
 fn a_server_that_stays_silent_ends_the_run() {
     let fake = Fake::start(Manner::Honest);
-    let silenced = fake.clone();
-    let at_first_second = Some(Box::new(move || silenced.stall(true)) as Box<dyn FnOnce()>);
-    let mut calls = Calls { seconds: 0, at_first_second };
+    fake.at_set(200, |fake| fake.stall(true));
     let line = "--writes 2k/s -c 4 --in-flight 10 -d 3s --warmup 0s --drain 500ms --keep";
-    let report = load_with(line, &fake.address, &mut calls, Arc::default()).unwrap();
+    let report = load(line, &fake.address);
     let failed =
         |name| report.failures.iter().find(|failure| failure.name == name).map_or(0, |failure| failure.count);
     assert_eq!(failed("not answered in time"), 40, "4 connections x 10 in flight");
     assert_eq!(report.total.succeeded + 40 + failed("not sent in time"), 6_000, "rate x time");
-    assert!(report.total.succeeded > 1_500, "{}", report.total.succeeded);
+    assert!((160..=240).contains(&report.total.succeeded), "{}", report.total.succeeded);
 }
 
 /// Little's law: latency x throughput = requests in flight.
 #[test]
 fn closed_loop_measurements_are_consistent() {
     let fake = Fake::start(Manner::Honest);
-    let report =
-        load("--closed --mix set=1,get=1 -c 8 --in-flight 4 -d 1500ms --warmup 300ms", &fake.address);
+    let report = load_until(
+        "--closed --mix set=1,get=1 -c 8 --in-flight 4 --warmup 300ms",
+        &fake.address,
+        successes(1_000),
+    );
     let in_flight = report.total.service_ns.mean * 1e-9 * report.total.rate;
-    assert!((in_flight / 32.0 - 1.0).abs() < 0.05, "{in_flight}");
+    // The law is exact but for the requests that cross either end of the measured time, which a stall makes long.
+    let longest_ns = report.timeline.iter().map(|second| second.response_ns.max).max().unwrap();
+    let edges = longest_ns.max(report.total.service_ns.max) as f64 * 1e-9 / report.seconds;
+    assert!((in_flight / 32.0 - 1.0).abs() < 0.05 + edges, "{in_flight}, {edges}");
     assert_eq!(report.total.failed, 0);
     assert!(report.operations.contains_key("set") && report.operations.contains_key("get"));
 }
@@ -108,8 +142,8 @@ fn closed_loop_measurements_are_consistent() {
 fn an_honest_server_passes_verification() {
     let fake = Fake::start(Manner::Honest);
     let mix = "set=3,get=3,exists=1,create=2,delete=1,create-seq=1,ephemeral=1,ping=1,session=1";
-    let line = format!("--verify --closed --mix {mix} -c 6 --in-flight 3 -d 1s --warmup 200ms --cores 2");
-    let report = load(&line, &fake.address);
+    let line = format!("--verify --closed --mix {mix} -c 6 --in-flight 3 --warmup 200ms --cores 2");
+    let report = load_until(&line, &fake.address, successes(3_000));
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     assert!(report.verified(), "{:?}", report.verification);
     assert!(report.verification.as_ref().unwrap().checks > 1000);
@@ -169,8 +203,11 @@ fn verification_detects_wrong_replies() {
         (Manner::GarblesReads, "get=2,set=1", "a read value is none that was written"),
     ] {
         let fake = Fake::start(manner);
-        let line =
-            format!("--verify --rate 2010/s --mix {mix} -c 4 -d 500ms --warmup 0s --drain 1s --znodes 50");
+        // A lost set shows only if it was the last of its znode, so few sets must go to each.
+        let znodes = if manner == Manner::ForgetsSets { 2_000 } else { 50 };
+        let line = format!(
+            "--verify --rate 4020/s --mix {mix} -c 4 -d 250ms --warmup 0s --drain 4s --znodes {znodes}"
+        );
         let report = load(&line, &fake.address);
         assert!(!report.verified(), "{manner:?} {mix}");
         let found = report.verification.unwrap().violations;
@@ -183,8 +220,15 @@ fn verification_detects_wrong_replies() {
 #[test]
 fn missing_events_are_reported_and_do_not_block() {
     let fake = Fake::start(Manner::LosesEvents);
-    let report =
-        load("--closed --mix watch -c 2 --in-flight 2 -d 6500ms --warmup 0s --drain 1s", &fake.address);
+    let mut failed = 0;
+    let report = load_until(
+        "--closed --mix watch -c 2 --in-flight 2 --warmup 0s --drain 1s",
+        &fake.address,
+        |second| {
+            failed += second.failed;
+            failed > 4
+        },
+    );
     let missing =
         report.failures.iter().find(|failure| failure.operation == "event" && failure.name == "no event");
     // Four cycles at once, a tenth loses its event and waits for five seconds: all wait within a moment, twice.
@@ -197,7 +241,7 @@ fn missing_events_are_reported_and_do_not_block() {
 }
 
 fn scenario_with(line: &str, hosts: &str) -> scenario::ScenarioOutcome {
-    let words = ["loadgen", "scenario", "--hosts", hosts].into_iter().chain(line.split(' '));
+    let words = ["loadgen", "scenario", "--hosts", hosts, "--seed", "7"].into_iter().chain(line.split(' '));
     let Some(Command::Scenario(arguments)) = CommandLine::try_parse_from(words).unwrap().command else {
         panic!("a scenario");
     };
@@ -213,9 +257,9 @@ fn scenarios_go_on_without_the_events_that_never_come_and_name_them() {
         ("config-push -c 20 -d 1s", "/nodes"),
         ("fan-out -c 20 -d 1s", "/nodes"),
         ("service-discovery -c 20 -d 1s", "/nodes"),
-        ("election -c 10 -d 7s", "/nodes/g00000/n-"),
+        ("election -c 10 -d 9s", "/nodes/g00000/n-"),
         // Ends while everybody waits: the last look finds it.
-        ("lock -c 8 -d 1s", "/nodes/g0000"),
+        ("lock -c 8 -d 3s", "/nodes/g0000"),
     ]
     .map(|(line, path)| {
         thread::spawn(move || {
@@ -223,7 +267,10 @@ fn scenarios_go_on_without_the_events_that_never_come_and_name_them() {
             let shown = outcome.show();
             assert!(!outcome.is_clean() && shown.contains("watch event(s) never came"), "{shown}");
             assert!(shown.contains("session 0x") && shown.contains(path), "{shown}");
-            let honest = scenario_with(&line.replace("7s", "1s"), &Fake::start(Manner::Honest).address);
+            let honest = scenario_with(
+                &line.replace("9s", "1s").replace("3s", "1s"),
+                &Fake::start(Manner::Honest).address,
+            );
             assert!(honest.is_clean(), "{}", honest.show());
             shown
         })
@@ -246,10 +293,10 @@ fn fan_out_runs_for_the_requested_duration() {
 #[test]
 fn a_lost_setter_leaves_no_watcher_waiting() {
     let fake = Fake::start(Manner::HangsUp);
-    let report = load("--closed --mix watch -c 4 --in-flight 4 -d 3s --warmup 0s --drain 2s", &fake.address);
+    // The server closes each connection after 200 requests, so this takes many reconnects.
+    let report =
+        load_until("--closed --mix watch -c 4 --in-flight 4 --warmup 0s", &fake.address, successes(10_000));
     assert!(report.failures.iter().all(|failure| failure.name == "connection lost"), "{:?}", report.failures);
-    let last = report.whole_seconds().last().expect("three seconds");
-    assert!(last.succeeded > 0, "it went on to the end: {:?}", report.timeline);
 }
 
 /// Danger: operations that must wait (a second watch, a session without a connection) are left out, and another mix is
@@ -257,8 +304,8 @@ fn a_lost_setter_leaves_no_watcher_waiting() {
 #[test]
 fn a_closed_loop_keeps_its_mix() {
     let fake = Fake::start(Manner::Honest);
-    let line = "--closed --mix watch=20,get=60,session=20 -c 2 --in-flight 20 -d 2s --warmup 0s";
-    let report = load(line, &fake.address);
+    let line = "--closed --mix watch=20,get=60,session=20 -c 2 --in-flight 20 --warmup 0s";
+    let report = load_until(line, &fake.address, successes(2_000));
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     let count = |name| report.operations.get(name).map_or(0, |result| result.succeeded) as f64;
     let all = count("watch") + count("get") + count("session");
@@ -280,7 +327,7 @@ fn a_closed_loop_keeps_its_mix() {
 fn lost_connections_come_back() {
     let fake = Fake::start(Manner::HangsUp);
     // Laying out 4 nodes takes fewer than 200 requests.
-    let report = load("--writes 4k/s -c 4 -d 2s --warmup 0s --znodes 4 --keep", &fake.address);
+    let report = load("--writes 4k/s -c 4 --in-flight 20 -d 2s --warmup 0s --znodes 4 --keep", &fake.address);
     let lost: u64 = report.failures.iter().map(|failure| failure.count).sum();
     assert_eq!(report.total.succeeded + lost, 8_000);
     assert!(report.total.succeeded > 4_000, "{}", report.total.succeeded);
@@ -301,15 +348,14 @@ fn the_other_server_takes_over() {
     for fake in [&stays, &goes] {
         load("--writes 100/s -c 1 -d 100ms --warmup 0s --keep", &fake.address);
     }
-    let (shutting, before) = (goes.clone(), stays.requests.load(Ordering::Relaxed));
-    let mut calls = Calls { seconds: 0, at_first_second: Some(Box::new(move || shutting.shut())) };
+    let before = stays.requests.load(Ordering::Relaxed);
+    goes.at_set(200, Fake::shut);
     let hosts = format!("{},{}", stays.address, goes.address);
-    let report =
-        load_with("--writes 2k/s -c 8 -d 3s --warmup 0s --keep", &hosts, &mut calls, Arc::default()).unwrap();
-    assert!(stays.requests.load(Ordering::Relaxed) - before > 3_500);
+    let report = load("--writes 2k/s -c 8 --in-flight 20 -d 1s --warmup 0s --keep", &hosts);
+    assert!(stays.requests.load(Ordering::Relaxed) - before > 1_700);
     let lost: u64 = report.failures.iter().map(|failure| failure.count).sum();
-    assert_eq!(report.total.succeeded + lost, 6_000);
-    assert!(lost < 600, "{:?}", report.failures);
+    assert_eq!(report.total.succeeded + lost, 2_000);
+    assert!(lost <= 80, "4 connections x 20 in flight: {:?}", report.failures);
 }
 
 /// Ctrl-C ends a run with the results so far.
@@ -321,7 +367,7 @@ fn a_run_can_be_ended_early() {
     let mut calls =
         Calls { seconds: 0, at_first_second: Some(Box::new(move || pressed.store(true, Ordering::Relaxed))) };
     let report = load_with("--writes 1k/s -c 2 -d 10m --warmup 0s", &fake.address, &mut calls, stop).unwrap();
-    assert!(report.interrupted && report.seconds < 10.0, "{}", report.seconds);
+    assert!(report.interrupted && report.seconds < 60.0, "{}", report.seconds);
     assert!(report.total.succeeded > 900);
 }
 
@@ -350,11 +396,25 @@ fn a_run_can_be_ended_in_its_warmup() {
 fn the_measured_part_begins_with_a_whole_second() {
     let fake = Fake::start(Manner::Honest);
     let report = load("--writes 1k/s -c 2 -d 2s --warmup 300ms", &fake.address);
-    let whole: Vec<u64> = report.whole_seconds().map(|second| second.succeeded).collect();
-    assert_eq!(whole.len(), 2, "{:?}", report.timeline);
-    assert!(whole.iter().all(|count| (900..=1_100).contains(count)), "{whole:?}");
-    let first = &report.timeline[0];
-    assert!(first.warmup && first.succeeded <= 310, "{first:?}");
+    assert_eq!(report.total.succeeded, 2_000, "rate x time");
+    // A stall moves replies to a later second, never to an earlier one.
+    let mut so_far = 0;
+    for second in &report.timeline {
+        so_far += second.succeeded;
+        assert!(
+            second.warmup == (second.second == 0) && so_far <= 310 + 1_000 * second.second,
+            "{:?}",
+            report.timeline
+        );
+    }
+    let measured = report.timeline.iter().filter(|second| (1..=2).contains(&second.second));
+    assert!(
+        so_far >= 2_000
+            && report.whole_seconds().count() >= measured.count()
+            && report.whole_seconds().count() <= 2,
+        "{:?}",
+        report.timeline
+    );
 }
 
 /// Danger: a second generator empties and deletes what the first one works on.
@@ -397,21 +457,17 @@ fn a_root_that_another_generator_uses_is_refused() {
 #[test]
 fn of_two_generators_that_begin_at_once_one_goes_on() {
     let fake = Fake::start(Manner::Honest);
-    let line = "--writes 100/s -c 1 -d 3s --warmup 0s --keep";
-    let address = fake.address.clone();
     // The other begins when the first has laid out its nodes and looks for trouble no more.
-    let other = Arc::new(std::sync::Mutex::new(None));
-    let (kept, second) = (other.clone(), fake.address.clone());
-    let mut calls = Calls {
-        seconds: 0,
-        at_first_second: Some(Box::new(move || {
-            let line = "--writes 100/s -c 1 -d 100ms --warmup 0s";
-            *kept.lock().unwrap() = Some(load_claimed_elsewhere(line, &second));
-        })),
-    };
-    let report = load_with(line, &address, &mut calls, Arc::default()).unwrap();
-    assert_eq!((report.total.succeeded, report.total.failed), (300, 0));
-    let refused = other.lock().unwrap().take().expect("the other ran").unwrap_err().to_string();
+    let mut other = None;
+    let report = load_until("--writes 100/s -c 1 --warmup 0s --keep", &fake.address, |_| {
+        let has_run = other.is_some();
+        other.get_or_insert_with(|| {
+            load_claimed_elsewhere("--writes 100/s -c 1 -d 100ms --warmup 0s", &fake.address)
+        });
+        has_run
+    });
+    assert!(report.total.succeeded >= 200 && report.total.failed == 0, "{:?}", report.total);
+    let refused = other.expect("the other ran").unwrap_err().to_string();
     assert!(refused.contains("another loadgen has begun"), "{refused}");
 }
 

@@ -71,6 +71,9 @@ struct Nodes {
     watches: BTreeMap<(String, bool), Vec<Wire>>,
 }
 
+/// The number of sets until an action, and the action.
+type Trigger = (u64, fn(&Fake));
+
 /// The server. It runs until the test process ends.
 pub struct Fake {
     pub address: String,
@@ -82,6 +85,7 @@ pub struct Fake {
     stalled: Mutex<bool>,
     released: Condvar,
     shut: AtomicBool,
+    trigger: Mutex<Option<Trigger>>,
 }
 
 impl Fake {
@@ -97,6 +101,7 @@ impl Fake {
             stalled: Mutex::new(false),
             released: Condvar::new(),
             shut: AtomicBool::new(false),
+            trigger: Mutex::default(),
         });
         let server = fake.clone();
         thread::spawn(move || {
@@ -106,6 +111,21 @@ impl Fake {
             }
         });
         fake
+    }
+
+    /// Calls `act` before the `count`th set from now is executed. Unlike a time, this is the same point of a run on any machine.
+    pub fn at_set(&self, count: u64, act: fn(&Self)) {
+        *self.trigger.lock().unwrap() = Some((count, act));
+    }
+
+    fn count_set(&self) {
+        let due = self.trigger.lock().unwrap().take_if(|(left, _)| {
+            *left -= 1;
+            *left == 0
+        });
+        if let Some((_, act)) = due {
+            act(self);
+        }
     }
 
     /// Stops or continues answering.
@@ -179,6 +199,9 @@ impl Fake {
         let header = RequestHeader::decode(&mut decoder).unwrap();
         let op = OpCode::from_i32(header.op).unwrap();
         let request = Request::decode(op, &mut decoder).unwrap();
+        if op == OpCode::SetData {
+            self.count_set();
+        }
         let mut nodes = self.nodes.lock().unwrap();
         let zxid = if op.is_write() {
             self.zxid.fetch_add(1, Ordering::SeqCst) + 1

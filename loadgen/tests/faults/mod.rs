@@ -1,41 +1,17 @@
 //! Servers that are gone or answer nonsense, and outputs that cannot be written: a run must not look good then.
 
-use crate::fake::{Fake, Manner};
-use clap::Parser;
-
-use loadgen::{
-    args::CommandLine,
-    measure::timeline::Second,
-    output::{
-        compare::{self, budget},
-        report::Report,
-    },
-    run::{self, Watcher},
+use crate::{
+    fake::{Fake, Manner},
+    load,
+};
+use loadgen::output::{
+    compare::{self, budget},
+    report::Report,
 };
 use std::{
     fs::{File, OpenOptions},
     process::{Command, Stdio},
-    sync::Arc,
 };
-
-/// Acts when the first second is over.
-struct Acts<F>(Option<F>);
-
-impl<F: FnOnce()> Watcher for Acts<F> {
-    fn second(&mut self, _second: &Second) {
-        if let Some(act) = self.0.take() {
-            act();
-        }
-    }
-    fn step(&mut self, _text: &str) {}
-}
-
-fn load(line: &str, fake: &Fake, at_first_second: impl FnOnce()) -> Report {
-    let words = ["loadgen", "--hosts", &fake.address, "--seed", "7"].into_iter().chain(line.split(' '));
-    let settings = CommandLine::try_parse_from(words).unwrap().run.settings().unwrap();
-    let outcome = run::run(&settings, Arc::default(), &mut Acts(Some(at_first_second))).unwrap();
-    Report::new(&settings, &outcome)
-}
 
 fn failed(report: &Report, name: &str) -> u64 {
     report.failures.iter().filter(|failure| failure.name == name).map(|failure| failure.count).sum()
@@ -49,8 +25,9 @@ fn is_over(report: &Report, text: &str) -> bool {
 #[test]
 fn a_closed_loop_without_a_server_has_failed() {
     let fake = Fake::start(Manner::Honest);
-    let line = "--closed -c 4 --znodes 10 -d 4s --warmup 0s --drain 200ms --keep";
-    let report = load(line, &fake, || fake.shut());
+    let line = "--closed --mix set -c 4 --znodes 10 -d 4s --warmup 0s --drain 200ms --keep";
+    fake.at_set(20, Fake::shut);
+    let report = load(line, &fake.address);
     assert_eq!(failed(&report, "connection lost"), 4, "what was in flight: {:?}", report.failures);
     assert!(report.total.succeeded > 0 && report.losses.lost == 4, "{:?}", report.losses);
     let without = report.losses.without_server_seconds;
@@ -68,8 +45,9 @@ fn a_closed_loop_without_a_server_has_failed() {
 #[test]
 fn a_server_that_dies_in_the_warmup_is_seen() {
     let fake = Fake::start(Manner::Honest);
-    let line = "--closed --in-flight 3 -c 4 --znodes 10 -d 1s --warmup 3s --drain 200ms --keep";
-    let report = load(line, &fake, || fake.shut());
+    let line = "--closed --mix set --in-flight 3 -c 4 --znodes 10 -d 1s --warmup 4s --drain 200ms --keep";
+    fake.at_set(20, Fake::shut);
+    let report = load(line, &fake.address);
     assert_eq!((report.total.succeeded, failed(&report, "no connection")), (0, 12), "{:?}", report.failures);
     assert!((0.99..=1.01).contains(&report.losses.without_server_seconds), "{:?}", report.losses);
     assert!(is_over(&report, "errors>0") && report.failed().is_some());
@@ -80,8 +58,9 @@ fn a_server_that_dies_in_the_warmup_is_seen() {
 #[test]
 fn a_server_that_stands_still_from_the_warmup_on_is_seen() {
     let fake = Fake::start(Manner::Honest);
-    let line = "--closed --in-flight 3 -c 4 --znodes 10 -d 500ms --warmup 3s --drain 200ms --keep";
-    let report = load(line, &fake, || fake.stall(true));
+    let line = "--closed --mix set --in-flight 3 -c 4 --znodes 10 -d 500ms --warmup 4s --drain 200ms --keep";
+    fake.at_set(20, |fake| fake.stall(true));
+    let report = load(line, &fake.address);
     assert_eq!((report.total.succeeded, failed(&report, "not answered in time")), (0, 12));
     assert_eq!(report.failed(), Some("nothing succeeded"));
 }
@@ -90,12 +69,15 @@ fn a_server_that_stands_still_from_the_warmup_on_is_seen() {
 #[test]
 fn a_reply_to_another_request_loses_none() {
     let fake = Fake::start(Manner::WrongNumbers);
-    let report = load("--verify --writes 1k/s -c 4 --znodes 10 -d 2s --warmup 0s", &fake, || {});
+    let report = load(
+        "--verify --writes 1k/s -c 4 --in-flight 10 --znodes 10 -d 2s --warmup 0s --drain 60s",
+        &fake.address,
+    );
     let lost = failed(&report, "protocol error");
     assert!(lost >= 10, "{:?}", report.failures);
     assert_eq!(report.total.succeeded + report.total.failed, 2_000, "rate x time: {:?}", report.failures);
     assert_eq!(report.timeline.last().map(|second| second.in_flight), Some(0));
-    assert!(report.timeline.len() <= 8, "nothing is waited for at the end: {}", report.timeline.len());
+    assert!(report.timeline.len() < 30, "nothing is waited for at the end: {}", report.timeline.len());
     assert!(report.losses.reasons["protocol error"] >= 10, "{:?}", report.losses);
     assert!(
         report.remarks.iter().any(|remark| remark.contains("a reply to request")),
@@ -110,7 +92,7 @@ fn a_reply_to_another_request_loses_none() {
 #[test]
 fn a_reply_that_does_not_decode_has_failed() {
     let fake = Fake::start(Manner::ShortAnswers);
-    let report = load("--writes 1k/s -c 4 --znodes 10 -d 1s --warmup 0s --keep", &fake, || {});
+    let report = load("--writes 1k/s -c 4 --znodes 10 -d 1s --warmup 0s --keep", &fake.address);
     assert_eq!(failed(&report, "a reply does not decode"), 20, "{:?}", report.failures);
     assert_eq!(report.total.succeeded, 980);
 }
@@ -120,7 +102,8 @@ fn a_reply_that_does_not_decode_has_failed() {
 fn send_buffer_is_bounded_when_the_server_does_not_read() {
     let fake = Fake::start(Manner::Honest);
     let line = "--writes 500/s --value 900k -c 2 --znodes 2 -d 4s --warmup 0s --drain 200ms --keep";
-    let report = load(line, &fake, || fake.stall(true));
+    fake.at_set(20, |fake| fake.stall(true));
+    let report = load(line, &fake.address);
     let (unanswered, unsent) = (failed(&report, "not answered in time"), failed(&report, "not sent in time"));
     assert_eq!(report.total.succeeded + unanswered + unsent, 2_000, "rate x time");
     assert!((1..300).contains(&unanswered), "128 MiB and what the sockets hold: {unanswered}");
@@ -131,9 +114,9 @@ fn send_buffer_is_bounded_when_the_server_does_not_read() {
 #[test]
 fn a_short_run_has_its_cpu_time() {
     let fake = Fake::start(Manner::Honest);
-    for line in ["--writes 1k/s -d 10ms", "--closed -d 1ms", "--writes 200/s -d 100ms"] {
+    for line in ["--writes 1k/s -d 10ms", "--writes 10k/s -d 1ms", "--writes 200/s -d 100ms"] {
         let pid = std::process::id();
-        let report = load(&format!("{line} --pid {pid} -c 1 --znodes 2 --warmup 0s --keep"), &fake, || {});
+        let report = load(&format!("{line} --pid {pid} -c 1 --znodes 2 --warmup 0s --keep"), &fake.address);
         assert!(report.client_cpu_ns_per_operation > 0.0 && report.client_utilisation > 0.0, "{line}");
         assert!(report.server_cpu_ns_per_operation.is_some(), "{line}");
     }
@@ -152,7 +135,7 @@ fn failed_output_does_not_affect_other_outputs() {
         let json = home.path().join(name);
         let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
             .args(["--hosts", &fake.address, "--writes", "100/s", "-d", "300ms", "--warmup", "0s", "--quiet"])
-            .args(["--znodes", "2", "-c", "1"])
+            .args(["--znodes", "2", "-c", "1", "--seed", "7"])
             .arg("--json")
             .arg(&json)
             .stdout(stdout)

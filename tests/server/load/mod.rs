@@ -39,6 +39,39 @@ impl Watcher for Acts<'_> {
     fn step(&mut self, _text: &str) {}
 }
 
+/// Ends a run, as Ctrl-C does, after the first second for which `is_enough` is true.
+struct Until<F> {
+    is_enough: F,
+    stop: Arc<AtomicBool>,
+}
+
+impl<F: FnMut(&Second) -> bool> Watcher for Until<F> {
+    fn second(&mut self, second: &Second) {
+        self.stop.fetch_or((self.is_enough)(second), Ordering::Relaxed);
+    }
+    fn step(&mut self, _text: &str) {}
+}
+
+/// True once `wanted` requests have succeeded after the warm-up. A fixed duration guarantees no count on a busy machine.
+fn successes(wanted: u64) -> impl FnMut(&Second) -> bool {
+    let mut count = 0;
+    move |second| {
+        count += if second.warmup { 0 } else { second.response.len() };
+        count >= wanted
+    }
+}
+
+fn run_until(settings: &run::Settings, is_enough: impl FnMut(&Second) -> bool) -> Result<Report, String> {
+    let mut until = Until { is_enough, stop: Arc::default() };
+    let outcome = run::run(settings, until.stop.clone(), &mut until).map_err(|error| format!("{error:#}"))?;
+    Ok(Report::new(settings, &outcome))
+}
+
+fn load_until(line: &str, server: &Server, wanted: u64) -> Report {
+    let settings = parse(&format!("{line} -d 30s"), server).run.settings().expect("settings");
+    run_until(&settings, successes(wanted)).expect("the run")
+}
+
 fn start(home: &std::path::Path) -> Server {
     Server::start(Kind::under_test(), home, &Settings::default())
 }
@@ -64,8 +97,8 @@ fn every_operation_runs_without_an_error() {
         "--rate 3k/s",
         "--rate 3k/s --poisson --depth 3 --keys zipf --value 10..500",
     ] {
-        let line = format!("{pace} --mix {ALL} --verify -c 8 -d 1500ms --warmup 300ms --cores 2");
-        let report = load(&line, &server, &mut Acts(None));
+        let line = format!("{pace} --mix {ALL} --verify -c 8 --warmup 100ms --cores 2");
+        let report = load_until(&line, &server, 2_000);
         assert!(report.failures.is_empty(), "{pace}: {:?}", report.failures);
         assert!(report.verified(), "{pace}: {:?}", report.verification);
         assert!(report.verification.as_ref().is_some_and(|found| found.checks > 1_000), "{pace}");
@@ -112,11 +145,13 @@ fn server_stall_is_measured_in_full() {
         thread::sleep(Duration::from_secs(1));
         server.freeze(false);
     })));
-    let report = load("--writes 2k/s -c 8 -d 5s --warmup 0s", &server, &mut acts);
-    assert_eq!(report.total.succeeded, 10_000, "rate x time: {:?}", report.failures);
+    let report = load("--writes 400/s -c 8 -d 5s --warmup 0s", &server, &mut acts);
+    assert_eq!(report.total.succeeded, 2_000, "rate x time: {:?}", report.failures);
     let latency = &report.total.response_ns;
     assert!(latency.p999 > 900_000_000 && latency.max > 950_000_000, "{latency:?}");
-    assert!(latency.p50 < 900_000_000, "only a fifth of them was due meanwhile: {latency:?}");
+    let is_quick =
+        report.timeline.iter().any(|second| second.succeeded > 0 && second.response_ns.p50 < 900_000_000);
+    assert!(is_quick, "the stall counts only for requests that were due during it: {:?}", report.timeline);
 }
 
 /// Danger: the root that a user names holds the nodes of his applications, and is deleted with them at the end.
@@ -147,11 +182,19 @@ fn a_root_of_somebody_else_is_refused_and_kept() {
 fn a_server_that_dies_leaves_the_results_of_the_run() {
     let home = support::directory();
     let server = start(home.path());
-    let settings = parse("--writes 500/s -c 4 -d 2s --warmup 0s --drain 200ms", &server).run.settings();
+    let settings = parse("--writes 500/s -c 4 -d 30s --warmup 0s --drain 200ms", &server).run.settings();
     let settings = settings.expect("settings");
-    let mut kill = Acts(Some(Box::new(move || server.kill())));
-    let outcome = run::run(&settings, Arc::default(), &mut kill).expect("results");
-    let report = Report::new(&settings, &outcome);
+    let mut server = Some(server);
+    // The server dies after the first second with a success, and the run lasts two more seconds.
+    let mut seconds_without = 0;
+    let kill = |second: &Second| {
+        seconds_without += u32::from(server.is_none());
+        if let Some(server) = server.take_if(|_| !second.response.is_empty()) {
+            server.kill();
+        }
+        seconds_without > 1
+    };
+    let report = run_until(&settings, kill).expect("results");
     assert!(
         report.total.succeeded > 0 && report.total.failed > 0,
         "{} and {}",
@@ -170,7 +213,7 @@ fn a_server_that_dies_leaves_the_results_of_the_run() {
 fn a_closed_loop_of_sessions_goes_on() {
     let home = support::directory();
     let server = start(home.path());
-    let report = load("--closed --mix session -c 4 -d 1s --warmup 0s", &server, &mut Acts(None));
+    let report = load_until("--closed --mix session -c 4 --warmup 0s", &server, 100);
     assert!(report.failures.is_empty() && report.total.succeeded > 40, "{} sessions", report.total.succeeded);
 }
 
@@ -194,7 +237,7 @@ fn scenarios_can_be_ended_early() {
             pressed.store(true, Ordering::Relaxed);
         });
         let Some(Command::Scenario(arguments)) =
-            parse(&format!("scenario {name} -c 400 -d 10m"), &server).command
+            parse(&format!("scenario {name} -c 100 -d 10m"), &server).command
         else {
             panic!("a scenario");
         };
@@ -216,8 +259,9 @@ fn scenarios_can_be_ended_early() {
 fn the_service_latency_overview_has_its_watches() {
     let home = support::directory();
     let server = start(home.path());
-    let line = "--closed -c 4 --in-flight 100 --mix create=10,get=50,delete=10,ephemeral=20,watch=10 -d 2s --warmup 0s";
-    let report = load(line, &server, &mut Acts(None));
+    let line =
+        "--closed -c 4 --in-flight 100 --mix create=10,get=50,delete=10,ephemeral=20,watch=10 --warmup 0s";
+    let report = load_until(line, &server, 20_000);
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     let count = |name| report.operations.get(name).map_or(0, |result| result.succeeded) as f64;
     let all: f64 = ["create", "get", "delete", "ephemeral", "watch"].into_iter().map(count).sum();

@@ -1,9 +1,9 @@
 //! The generator over TLS and with a login.
 
-use super::{ALL, Acts};
+use super::{ALL, run_until, successes};
 use clap::Parser;
-use loadgen::{args::CommandLine, output::report::Report, run};
-use std::{fs, path::Path, sync::Arc};
+use loadgen::{args::CommandLine, output::report::Report};
+use std::{fs, path::Path};
 use support::{
     Kind, Server, Settings,
     authority::{self, Authority},
@@ -13,14 +13,12 @@ use support::{
 /// A short run that checks what it is told; `HERE` stands for `home`.
 fn load(home: &Path, port: u16, line: &str) -> Result<Report, String> {
     let line = format!(
-        "loadgen --hosts 127.0.0.1:{port} --closed --verify -c 4 --znodes 8 -d 500ms --warmup 0s {line}"
+        "loadgen --hosts 127.0.0.1:{port} --closed --verify -c 4 --znodes 8 -d 30s --seed 7 --warmup 0s {line}"
     );
     let line = line.replace("HERE", &home.display().to_string());
     let arguments = CommandLine::try_parse_from(line.split_whitespace()).expect("a valid command line").run;
-    let report = arguments.settings().and_then(|settings| {
-        Ok(Report::new(&settings, &run::run(&settings, Arc::default(), &mut Acts(None))?))
-    });
-    let report = report.map_err(|error| format!("{error:#}"))?;
+    let settings = arguments.settings().map_err(|error| format!("{error:#}"))?;
+    let report = run_until(&settings, successes(100))?;
     assert!(
         report.failures.is_empty() && report.verified() && report.total.succeeded > 0,
         "{line}\n{}",
