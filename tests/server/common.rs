@@ -1,6 +1,59 @@
 //! Helpers that make a test's result independent of the machine and its load.
 
-use support::skip;
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
+use support::{DEADLINE, Server, Settings, skip};
+
+/// A session timeout that outlasts any test. The tests' client sends no pings while it is idle.
+pub const LONG_SESSION_MS: i32 = 600_000;
+
+/// Allows sessions of [`LONG_SESSION_MS`].
+pub fn long_sessions(mut settings: Settings) -> Settings {
+    settings.lines.push(format!("maxSessionTimeout={LONG_SESSION_MS}"));
+    settings
+}
+
+/// For a cap on resident memory: long sessions, and a memory limit below 1 GiB, at which the server uses no huge pages.
+///
+/// With huge pages, each thread grows in steps of 2 MiB, at times that the kernel chooses.
+pub fn small_pages() -> Settings {
+    long_sessions(Settings { lines: vec!["memoryLimit=1000m".into()], ..Settings::default() })
+}
+
+/// The peak of the server's resident memory, in KiB.
+pub fn peak_kib(server: &Server) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a running server");
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+    peak.expect("the peak").parse().expect("a number")
+}
+
+/// A number from `mntr`, or 0 if `mntr` does not list it yet.
+pub fn metric(server: &Server, name: &str) -> u64 {
+    server.monitor(name).map_or(0, |value| value.parse().expect("a number"))
+}
+
+/// Waits for a condition, and fails after [`DEADLINE`].
+#[track_caller]
+pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        // Polled: memory, metrics and thread states announce no change.
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits until each thread of the server has been seen asleep. A thread that spins stays runnable, however little CPU it gets.
+pub fn await_idle(server: &Server) {
+    for task in fs::read_dir(format!("/proc/{}/task", server.pid())).expect("a running server").flatten() {
+        let read = |name| fs::read_to_string(task.path().join(name)).unwrap_or_default();
+        await_that(&format!("thread {} is idle", read("comm").trim()), || {
+            read("stat").rsplit_once(") ").is_none_or(|(_, state)| state.starts_with('S'))
+        });
+    }
+}
 
 /// Whether this machine allows io_uring. Without it the log falls back to threads, which is reported as a skipped part.
 pub fn has_io_uring() -> bool {

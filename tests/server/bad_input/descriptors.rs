@@ -2,6 +2,7 @@
 //! another reason, the server waits for some (row R6).
 
 use super::raise_own_file_limit;
+use crate::common::{LONG_SESSION_MS, long_sessions};
 use std::{
     net::TcpStream,
     path::Path,
@@ -17,7 +18,7 @@ const VALUES: usize = 48;
 /// Snapshots, and with them changes of segments, after few transactions.
 fn settings(open_files_limit: Option<u32>) -> Settings {
     let lines = vec!["preAllocSize=8192".into(), "maxClientCnxns=0".into()];
-    Settings { open_files_limit, snap_count: 20, lines, ..Settings::default() }
+    long_sessions(Settings { open_files_limit, snap_count: 20, lines, ..Settings::default() })
 }
 
 /// What is open stays open, whatever the limit.
@@ -65,7 +66,7 @@ fn connection_flood_leaves_descriptors_for_the_log() {
     let home = support::directory();
     let settings = settings(Some(300));
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     let mut besiegers: Vec<TcpStream> = Vec::new();
     for _ in 0..500 {
         let besieger = TcpStream::connect_timeout(&server.address, Duration::from_millis(200));
@@ -80,7 +81,7 @@ fn connection_flood_leaves_descriptors_for_the_log() {
     drop(besiegers);
     server.kill();
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    all_are_there(&mut server.client(10_000), "besieged");
+    all_are_there(&mut server.client(LONG_SESSION_MS), "besieged");
 }
 
 /// Danger: a moment without descriptors, whoever took them, ends the server with the advice to look at the disk.
@@ -89,7 +90,7 @@ fn without_descriptors_writes_go_on_and_the_rest_waits() {
     let home = support::directory();
     let settings = settings(None);
     let mut server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     limit_files(&server, 3);
     let snapshots = count(home.path(), "snapshot.");
     fill_a_segment(&mut client, "short");
@@ -114,11 +115,12 @@ fn without_descriptors_writes_go_on_and_the_rest_waits() {
     limit_files(&server, 1000);
     await_more(home.path(), "snapshot.", snapshots, || client.ping());
     fill_a_segment(&mut client, "after");
-    await_more(home.path(), "log.", segments, || {});
+    // The log rolls at the first write after the next segment is ready.
+    await_more(home.path(), "log.", segments, || _ = client.set("/", b"", -1).expect("a write"));
     assert!(server.is_running());
     server.kill();
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     for prefix in ["short", "still-short", "after"] {
-        all_are_there(&mut server.client(10_000), prefix);
+        all_are_there(&mut server.client(LONG_SESSION_MS), prefix);
     }
 }

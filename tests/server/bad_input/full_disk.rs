@@ -2,6 +2,7 @@
 //!
 //! Apache ends with an exception where zkfast refuses writes, so these do not run against Apache.
 
+use crate::common::{LONG_SESSION_MS, await_idle, long_sessions};
 use std::{
     process::Command,
     time::{Duration, Instant},
@@ -21,7 +22,7 @@ const VALUE_BYTES: usize = 64 << 10;
 const EPHEMERAL: i32 = 1;
 
 fn on(disk: &SmallDisk) -> Settings {
-    Settings { launcher: disk.launcher(), ..Settings::default() }
+    long_sessions(Settings { launcher: disk.launcher(), ..Settings::default() })
 }
 
 /// Creates nodes until the server refuses or ends; the answers so far, and what the last one was.
@@ -72,13 +73,13 @@ fn a_disk_runs_full(medium: Medium) {
     assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("0"));
 
     // Locks of two clients: one leaves when the disk is full, one is never heard of again.
-    let mut leaving = server.client(10_000);
+    let mut leaving = server.client(LONG_SESSION_MS);
     leaving.create("/lock-of-leaving", b"", EPHEMERAL).expect("a lock");
     let mut dying = server.client(5_000);
     dying.create("/lock-of-dying", b"", EPHEMERAL).expect("a lock");
 
     // Full: refused by its name, while everything that was taken is there and the reads go on.
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     let mut acknowledged = Vec::new();
     let code = create_until_refused(&mut client, &mut acknowledged);
     assert_eq!(code, Some(ErrorCode::SYSTEM_ERROR.0), "refused, not cut off");
@@ -137,7 +138,7 @@ fn a_disk_runs_full(medium: Medium) {
         Ok(server) => server,
         Err((status, text)) => panic!("there is room, and the start fails with {status}: {text}"),
     };
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     all_are_there(&mut client, &acknowledged);
     client.exists("/again", false).expect("acknowledged before the kill");
     create_when_there_is_room(&mut client, "/after");
@@ -174,11 +175,11 @@ fn a_write_that_fails_ends_the_server_and_loses_nothing() {
     // With one core the log is written through a ring, with two by the pipeline's own thread.
     for cores in [1, 2] {
         let home = support::directory();
-        let settings = Settings { cores, ..Settings::default() };
+        let settings = long_sessions(Settings { cores, ..Settings::default() });
         let mut server = Server::start(Kind::Zkfast, home.path(), &settings);
-        let mut client = server.client(10_000);
+        let mut client = server.client(LONG_SESSION_MS);
         let mut acknowledged = Vec::new();
-        wait_until_nothing_is_written(server.pid());
+        wait_until_nothing_is_written(&server);
         // From here on every write behind the first megabyte of a file fails with EFBIG.
         let limit = "--fsize=1048576:1048576";
         let limited = Command::new("prlimit").args(["--pid", &server.pid().to_string(), limit]).status();
@@ -195,12 +196,13 @@ fn a_write_that_fails_ends_the_server_and_loses_nothing() {
         assert!(!text.contains("panicked"), "{text}");
 
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
-        all_are_there(&mut server.client(10_000), &acknowledged);
+        all_are_there(&mut server.client(LONG_SESSION_MS), &acknowledged);
     }
 }
 
 /// The helper that prepares the next segment must be through, or it would be the one that meets the limit.
-fn wait_until_nothing_is_written(pid: u32) {
+fn wait_until_nothing_is_written(server: &Server) {
+    let pid = server.pid();
     let written = || {
         let text = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("a running server");
         text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok()).expect("wchar")
@@ -211,6 +213,8 @@ fn wait_until_nothing_is_written(pid: u32) {
         assert!(Instant::now() < deadline, "an idle server goes on writing");
         // Polled: nobody tells when the segment is ready.
         std::thread::sleep(Duration::from_millis(20));
+        // A helper that waits for a CPU or the disk writes nothing either.
+        await_idle(server);
         let now = written();
         same = if now == last { same + 1 } else { 0 };
         last = now;

@@ -11,6 +11,7 @@ mod start_errors;
 mod tenants;
 mod waiting;
 
+use crate::common::{await_that, metric, small_pages};
 use bytes::BufMut;
 use std::{
     io::{Read, Write},
@@ -109,6 +110,8 @@ fn beside_a_good_client(server: &Server, offend: impl FnOnce(&AtomicU64)) {
                 good.get("/good", false).expect("a get");
                 slowest = slowest.max(begun.elapsed());
                 answers.fetch_add(1, Ordering::Relaxed);
+                // Sleeps to leave the CPU to the server and the offender.
+                thread::sleep(Duration::from_millis(2));
             }
             slowest
         });
@@ -118,7 +121,10 @@ fn beside_a_good_client(server: &Server, offend: impl FnOnce(&AtomicU64)) {
         if let Err(panic) = offended {
             std::panic::resume_unwind(panic);
         }
-        assert!(slowest < Duration::from_secs(5), "the good client waited {slowest:?}");
+        assert!(
+            slowest < Duration::from_secs(10),
+            "the good client waited {slowest:?}, a whole session timeout"
+        );
     });
 }
 
@@ -128,7 +134,8 @@ fn progress(answers: &AtomicU64, why: &str) {
     let deadline = Instant::now() + support::DEADLINE;
     while answers.load(Ordering::Relaxed) < wanted {
         assert!(Instant::now() < deadline, "the good client gets no answers beside {why}");
-        thread::yield_now();
+        // Polled: the counter wakes nobody.
+        thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -136,7 +143,7 @@ fn progress(answers: &AtomicU64, why: &str) {
 #[test]
 fn offenders_are_closed_and_the_others_do_not_notice() {
     let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::start(Kind::under_test(), home.path(), &small_pages());
     let mut dice = Dice::new(7);
     beside_a_good_client(&server, |answers| {
         let mut ports = Vec::new();
@@ -161,6 +168,8 @@ fn offenders_are_closed_and_the_others_do_not_notice() {
             }
         }
         progress(answers, "840 offences");
+        // The good client, and the connection of `mntr`.
+        await_that("the offenders are gone", || metric(&server, "zk_num_alive_connections") <= 2);
         let grown = server.resident_kib().saturating_sub(before);
         let limit = if server.kind == Kind::Zkfast { 16 * 1024 } else { 200 * 1024 };
         assert!(grown < limit, "840 offences cost {grown} KiB");
@@ -281,8 +290,13 @@ fn silent_connections_up_to_the_file_limit_harm_nobody() {
     let text = server.log_text();
     assert!(!text.contains("panicked"), "{text}");
     if server.kind == Kind::Zkfast {
-        let limit = usize::try_from(SERVER_FILES).expect("a count") + 200;
-        assert!(text.lines().count() < limit, "{} log lines", text.lines().count());
+        // Each timeout has a line, and frees a descriptor for another connection. Refusals are throttled.
+        let refusals = text.matches("Refusing").count() + text.matches("Accepting connections fails").count();
+        let lines = text.lines().count();
+        assert!(
+            refusals < 200 && lines < CONNECTIONS as usize + 200,
+            "{lines} log lines, {refusals} of refusals"
+        );
     }
 }
 

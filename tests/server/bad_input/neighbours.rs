@@ -1,5 +1,6 @@
 //! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
 
+use crate::common::{LONG_SESSION_MS, await_idle, long_sessions};
 use std::{fs, io::Read, process::Stdio, thread, time::Duration};
 use support::{Kind, Server, Settings, server};
 
@@ -68,7 +69,8 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
                 fs::read_to_string(thread.expect("a thread").path().join("status")).unwrap_or_default();
             (value(&status, "Name:"), value(&status, "Cpus_allowed_list:"))
         });
-        (masks.collect::<Vec<_>>(), server.log_text())
+        // A thread that has ended meanwhile has no status.
+        (masks.filter(|(name, _)| !name.is_empty()).collect::<Vec<_>>(), server.log_text())
     };
     let own = fs::read_to_string("/proc/self/status").expect("this process");
     let everywhere = value(&own, "Cpus_allowed_list:");
@@ -88,8 +90,8 @@ fn cores_sleep_after_their_only_client_stops() {
         return;
     }
     let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(2, ""));
-    let (mut writer, mut watcher) = (server.client(30_000), server.client(30_000));
+    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(with_own_cpus(2, "")));
+    let (mut writer, mut watcher) = (server.client(LONG_SESSION_MS), server.client(LONG_SESSION_MS));
     writer.create("/a", b"", 0).expect("it serves");
     for round in 1..=40 {
         watcher.get("/a", true).expect("it is there");
@@ -99,6 +101,8 @@ fn cores_sleep_after_their_only_client_stops() {
         assert_eq!(watcher.event().1, "/a");
         assert_eq!(writer.get("/a", false).expect("it is there").1.version, 50 * round);
     }
+    await_idle(&server);
+    // Short bursts of polling show only in CPU time. Idle cores take about 1 ms here.
     let spent_ns = || -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads").flatten();
         let read =

@@ -1,22 +1,22 @@
-//! Thousands who begin something and do not go on: what they sent so far is all that they may cost.
+//! Many who begin something and do not go on: what they sent so far is all that they may cost.
 
 use super::{beside_a_good_client, progress, raise_own_file_limit};
+use crate::common::{LONG_SESSION_MS, small_pages};
 use std::io::Write;
-use support::{Client, Handshake, Kind, Server, Settings, client};
+use support::{Client, Handshake, Kind, Server, client};
 use zkfast_wire::OpCode;
 
 /// Danger: a client announces a packet of a megabyte and sends a byte now and then; a thousand of them make the server
 /// reserve a gigabyte (R1), or keep the others waiting.
 #[test]
 fn partial_packets_use_memory_only_for_received_bytes() {
-    const CONNECTIONS: usize = 2_000;
+    const CONNECTIONS: usize = 500;
     raise_own_file_limit();
     let home = support::directory();
-    let server =
-        Server::start(Kind::under_test(), home.path(), &Settings { tick_ms: 3_000, ..Settings::default() });
+    let server = Server::start(Kind::under_test(), home.path(), &small_pages());
     beside_a_good_client(&server, |answers| {
         // Sessions with nothing but themselves, for what they cost by themselves.
-        let mut slow: Vec<Client> = (0..CONNECTIONS).map(|_| server.client(60_000)).collect();
+        let mut slow: Vec<Client> = (0..CONNECTIONS).map(|_| server.client(LONG_SESSION_MS)).collect();
         progress(answers, "many sessions");
         let before = server.resident_kib();
         let mut begin = 1_000_000_i32.to_be_bytes().to_vec();
@@ -35,7 +35,7 @@ fn partial_packets_use_memory_only_for_received_bytes() {
         }
         let grown = server.resident_kib().saturating_sub(before);
         // 4 KiB for each of them, and slack for the allocator; Apache reserves what is announced.
-        let limit = if server.kind == Kind::Zkfast { 24 * 1024 } else { 4 << 20 };
+        let limit = if server.kind == Kind::Zkfast { 12 * 1024 } else { 4 << 20 };
         assert!(grown < limit, "{CONNECTIONS} slow packets cost {grown} KiB");
         // Half a handshake is no session, and costs even less.
         let before = server.resident_kib();

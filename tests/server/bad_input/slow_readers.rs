@@ -1,6 +1,7 @@
 //! Clients that ask faster than they read: they are held back, cost a bounded amount of memory, and miss nothing.
 
 use super::{beside_a_good_client, progress};
+use crate::common::{LONG_SESSION_MS, await_that, long_sessions, peak_kib, small_pages};
 use std::{
     io::Read,
     thread,
@@ -19,9 +20,9 @@ fn a_client_that_does_not_read_is_held_back_and_misses_nothing() {
     // One thread plays both roles, or each has its own.
     for cores in [1, 2] {
         let home = support::directory();
-        let settings = Settings { cores, ..Settings::default() };
+        let settings = Settings { cores, ..small_pages() };
         let server = Server::start(Kind::under_test(), home.path(), &settings);
-        let mut slow = server.client(10_000);
+        let mut slow = server.client(LONG_SESSION_MS);
         slow.create("/large", &vec![7; VALUE_BYTES], 0).expect("a node");
         let before = server.resident_kib();
         let mut asked = Vec::new();
@@ -97,13 +98,12 @@ fn a_client_that_writes_more_than_is_taken_is_answered_in_order() {
 fn a_client_that_stopped_reading_is_closed_with_its_session() {
     const READS: usize = 40;
     let home = support::directory();
-    let lines = vec!["minSessionTimeout=1000".to_owned()];
-    let server = Server::start(Kind::under_test(), home.path(), &Settings { lines, ..Settings::default() });
+    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
     let mut good = server.client(30_000);
     good.create("/large", &vec![7; 2 * VALUE_BYTES], 0).expect("a node");
     let mut deaf = Vec::new();
     for closes in [false, true, false, true] {
-        let mut client = server.client(1_000);
+        let mut client = server.client(4_000);
         for _ in 0..READS {
             client.submit(OpCode::GetData, &client::path_watch("/large", false));
         }
@@ -129,21 +129,21 @@ fn a_client_that_stopped_reading_is_closed_with_its_session() {
 /// then not noticed, and their sessions expire.
 #[test]
 fn costly_reads_of_one_client_leave_room_for_the_others() {
-    const CHILDREN: usize = 20_000;
-    const READS: usize = 1_500;
     /// Length, xid, zxid, error code and the count.
     const REPLY_BYTES: usize = 4 + 4 + 8 + 4 + 4;
-    for cores in [1, 2] {
+    // Up to 2,048 descendants are counted at once, within the connection's time slice. More are counted in pieces.
+    for (cores, children, reads) in [(1, 2_000, 1_500), (2, 2_000, 1_500), (1, 10_000, 400), (2, 10_000, 400)]
+    {
         let home = support::directory();
         let settings = Settings {
             cores,
             lines: vec!["globalOutstandingLimit=100000".to_owned()],
             ..Settings::default()
         };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
-        let mut costly = server.client(20_000);
+        let server = Server::start(Kind::under_test(), home.path(), &long_sessions(settings));
+        let mut costly = server.client(LONG_SESSION_MS);
         costly.create("/wide", b"", 0).expect("a node");
-        for numbers in (0..CHILDREN).collect::<Vec<_>>().chunks(500) {
+        for numbers in (0..children).collect::<Vec<_>>().chunks(500) {
             let created: Vec<i32> = numbers
                 .iter()
                 .map(|number| client::create(&format!("/wide/{number}"), None, &[Acl::OPEN], 0))
@@ -154,26 +154,29 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
                 costly.reply(xid).expect("a create");
             }
         }
-        let mut other = server.client(20_000);
-        for _ in 0..READS {
-            costly.submit(OpCode::GetAllChildrenNumber, &client::path_alone("/wide"));
-        }
-        costly.flush().expect("a few kilobytes fit into the sockets");
-        // Past the client's buffer, so that the kernel can tell how much has come.
-        let mut stream = costly.stream();
-        let mut reply = [0; REPLY_BYTES];
-        stream.read_exact(&mut reply).expect("a count");
-        other.exists("/wide", false).expect("a node");
-        let unread = rustix::io::ioctl_fionread(stream).expect("an open connection") as usize;
-        assert!(
-            unread / REPLY_BYTES < READS / 2,
-            "{} of {READS} costly reads were answered before a short one of another client",
-            unread / REPLY_BYTES
-        );
-        for _ in 1..READS {
+        let mut other = server.client(LONG_SESSION_MS);
+        let mut answered_first = || {
+            for _ in 0..reads {
+                costly.submit(OpCode::GetAllChildrenNumber, &client::path_alone("/wide"));
+            }
+            costly.flush().expect("a few kilobytes fit into the sockets");
+            // Past the client's buffer, so that the kernel can tell how much has come.
+            let mut stream = costly.stream();
+            let mut reply = [0; REPLY_BYTES];
             stream.read_exact(&mut reply).expect("a count");
-            assert_eq!(reply[REPLY_BYTES - 4..], (CHILDREN as u32).to_be_bytes());
-        }
+            other.exists("/wide", false).expect("a node");
+            let unread = rustix::io::ioctl_fionread(stream).expect("an open connection") as usize;
+            for _ in 1..reads {
+                stream.read_exact(&mut reply).expect("a count");
+                assert_eq!(reply[REPLY_BYTES - 4..], u32::to_be_bytes(children));
+            }
+            unread / REPLY_BYTES
+        };
+        // A stall of this thread can only raise the count, and an unfair server has a high count in every round.
+        assert!(
+            (0..10).any(|_| answered_first() < reads / 2),
+            "most costly reads were answered before a short one of another client"
+        );
     }
 }
 
@@ -183,8 +186,10 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
     const CLIENTS: u64 = 20;
     const READS: u64 = 12;
     let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
-    let mut good = server.client(30_000);
+    // The limit on unread output follows from the memory limit.
+    let settings = Settings { lines: vec!["memoryLimit=16g".into()], ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
+    let mut good = server.client(LONG_SESSION_MS);
     good.create("/large", &vec![7; 2 * VALUE_BYTES], 0).expect("a node");
     good.create("/small", b"", 0).expect("a node");
     let before = server.resident_kib();
@@ -192,7 +197,7 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
     let held = CLIENTS * READS * 2 * VALUE_BYTES as u64 / 1024;
     let deaf: Vec<_> = (0..CLIENTS)
         .map(|_| {
-            let mut client = server.client(30_000);
+            let mut client = server.client(LONG_SESSION_MS);
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
             for _ in 0..READS {
                 client.submit(OpCode::GetData, &client::path_watch("/large", false));
@@ -202,17 +207,11 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
             client
         })
         .collect();
-    let until = |what: &str, is_so: &dyn Fn(u64) -> bool, good: &mut client::Client| {
-        let begun = Instant::now();
-        while !is_so(server.resident_kib().saturating_sub(before)) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "{what}: {} KiB", server.resident_kib());
-            good.ping();
-            // Polled: nobody is told of the size of a process.
-            thread::sleep(Duration::from_millis(20));
-        }
-    };
-    until("nothing is held for them", &|grown| grown > held / 2, &mut good);
+    await_that("the replies are buffered", || peak_kib(&server) > before + held / 2);
     drop(deaf);
-    until("their memory is kept", &|grown| grown < 48 * 1024, &mut good);
+    await_that("their memory is returned", || {
+        good.ping();
+        server.resident_kib() < before + 48 * 1024
+    });
     good.close();
 }

@@ -2,6 +2,7 @@
 //! the thread that does so for several.
 
 use super::descriptors::limit_files;
+use crate::common::await_idle;
 use support::{Client, Handshake, Kind, Server, Settings, client};
 
 const EACH_WAY: [u32; 3] = [1, 2, 4];
@@ -35,7 +36,7 @@ fn connection_backlog_larger_than_one_turn_is_accepted() {
     });
 }
 
-/// R6. Danger: who came while there was no descriptor is forgotten, or those inside wait with him.
+/// R6. Danger: who came while there was no descriptor is forgotten, those inside wait with him, or accepting spins.
 #[test]
 fn connection_is_accepted_once_a_descriptor_is_free() {
     with_cores(&EACH_WAY, &[], |server| {
@@ -43,6 +44,7 @@ fn connection_is_accepted_once_a_descriptor_is_free() {
         limit_files(server, 3);
         let outside = knock(server);
         server.await_log(&["Accepting connections fails"]);
+        await_idle(server);
         inside.ping();
         limit_files(server, 1000);
         outside.finish_handshake().expect("a session");

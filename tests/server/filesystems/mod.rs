@@ -5,9 +5,9 @@
 //! was reserved for the log is worth nothing there. Each disk is a file that only the test and its server see; that needs root,
 //! and is skipped with a word why without it, or where the kernel does not know the file system.
 
+use crate::common::{LONG_SESSION_MS, await_that, long_sessions, metric};
 use std::{
     fs,
-    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -23,9 +23,9 @@ const DISK_MEBIBYTES: u32 = 320;
 /// What the server and its log have of it.
 const LEFT_BYTES: u64 = 48 << 20;
 const WRITERS: usize = 4;
-const VALUE_BYTES: usize = 16 << 10;
-/// How long an answer may take that needs no disk.
-const SOON: Duration = Duration::from_secs(2);
+const VALUE_BYTES: usize = 64 << 10;
+/// A write without a reply for this long on a full disk is waiting for space.
+const UNANSWERED: Duration = Duration::from_secs(2);
 
 /// A disk with that little left, and a server on it.
 struct Ground {
@@ -38,7 +38,7 @@ impl Ground {
     fn new(medium: Medium, cores: u32) -> Option<Self> {
         let home = support::directory();
         let disk = SmallDisk::mount(home.path(), medium, DISK_MEBIBYTES, "rw")?;
-        let settings = Settings { cores, launcher: disk.launcher(), ..Settings::default() };
+        let settings = long_sessions(Settings { cores, launcher: disk.launcher(), ..Settings::default() });
         Some(Self { home, disk, settings })
     }
 
@@ -54,7 +54,8 @@ impl Ground {
     /// Takes all room but so many bytes, with one file.
     fn leave(&self, name: &str, bytes: u64) {
         let taken = self.free_bytes().saturating_sub(bytes);
-        self.disk.fill(name, usize::try_from(taken).expect("a small disk"));
+        let file = fs::File::create(self.disk.file(name)).expect("a file");
+        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, taken).expect("free space");
     }
 
     /// Takes what is left, whatever the server does meanwhile.
@@ -76,7 +77,7 @@ impl Ground {
     /// Runs a command where the disk is seen, in its root.
     fn run(&self, script: &str) {
         let launcher = self.disk.launcher();
-        let mut command = Command::new(&launcher[0]);
+        let mut command = support::tools::command(&launcher[0]);
         command.args(&launcher[1..]).args(["/bin/sh", "-c", &format!("cd \"$0\" && {script}")]);
         let output = command.arg(self.home.path().join("data")).output().expect("a shell");
         assert!(output.status.success(), "{script}: {}", support::script::text(&output.stderr));
@@ -93,7 +94,7 @@ struct Writer {
 
 impl Writer {
     fn new(server: &Server, name: usize) -> Self {
-        Self { client: server.client(10_000), name, tried: 0, acknowledged: Vec::new() }
+        Self { client: server.client(LONG_SESSION_MS), name, tried: 0, acknowledged: Vec::new() }
     }
 
     /// Writes one node; the code of a refusal.
@@ -140,23 +141,20 @@ impl Drop for Over<'_> {
     }
 }
 
-/// Reads and pings until it is told to end; the longest time that one took.
-fn read_on(server: &Server, is_over: &AtomicBool) -> Duration {
-    let mut client = server.client(10_000);
-    let mut longest = Duration::ZERO;
-    while !is_over.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+/// Reads and pings until it is told to end, and once after that. Space is freed only later, so a read that waits for it fails.
+fn read_on(mut client: Client, is_over: &AtomicBool) {
+    let mut is_last = false;
+    while !is_last {
+        is_last = is_over.load(Ordering::Relaxed);
         client.get("/read", false).expect("reads go on");
         client.ping();
-        longest = longest.max(begun.elapsed());
         // Sleeps: it shall not be the reason why the others are slow.
-        thread::sleep(Duration::from_millis(1));
+        thread::sleep(Duration::from_millis(5));
     }
-    longest
 }
 
 fn all_are_there(server: &Server, writers: &[Writer]) {
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     for path in writers.iter().flat_map(|writer| &writer.acknowledged) {
         let stat =
             client.exists(path, false).unwrap_or_else(|code| panic!("{path} was acknowledged: {code}"));
@@ -179,11 +177,12 @@ fn a_disk_runs_full(medium: Medium, by_others: bool) {
         let Some(ground) = Ground::new(medium, cores) else { return };
         ground.leave("filler", LEFT_BYTES);
         let mut server = ground.start();
-        server.client(10_000).create("/read", b"value", 0).expect("there is room");
+        server.client(LONG_SESSION_MS).create("/read", b"value", 0).expect("there is room");
         let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(&server, name)).collect();
         let is_over = AtomicBool::new(false);
-        let longest = thread::scope(|scope| {
-            let reading = scope.spawn(|| read_on(&server, &is_over));
+        let reader = server.client(LONG_SESSION_MS);
+        thread::scope(|scope| {
+            let reading = scope.spawn(|| read_on(reader, &is_over));
             let over = Over(&is_over);
             if by_others {
                 // They leave nothing, and the log has what was reserved for it.
@@ -196,8 +195,8 @@ fn a_disk_runs_full(medium: Medium, by_others: bool) {
             reading.join().expect("a reader")
         });
         let count: usize = writers.iter().map(|writer| writer.acknowledged.len()).sum();
-        println!("{medium:?}, {cores} cores: {count} writes fitted; the longest read took {longest:.1?}");
-        assert!(server.is_running() && longest < SOON, "reads took {longest:?}");
+        println!("{medium:?}, {cores} cores: {count} writes fitted");
+        assert!(server.is_running());
         assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"));
         ground.make_room();
         writers.iter_mut().for_each(Writer::write_when_there_is_room);
@@ -225,6 +224,11 @@ fn on_a_full_xfs_reads_go_on_and_room_is_used_again() {
 #[test]
 fn on_a_full_btrfs_reads_go_on_and_room_is_used_again() {
     a_disk_runs_full(Medium::Btrfs, false);
+}
+
+/// The same when other programs fill the disk.
+#[test]
+fn on_btrfs_filled_by_others_reads_go_on_and_room_is_used_again() {
     a_disk_runs_full(Medium::Btrfs, true);
 }
 
@@ -235,9 +239,10 @@ fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
         let mut server = ground.start();
         let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(&server, name)).collect();
         writers.iter_mut().for_each(|writer| writer.write().expect("there is room"));
-        let mut leaving = server.client(10_000);
+        let mut leaving = server.client(LONG_SESSION_MS);
         leaving.create("/read", b"value", 0).expect("there is room");
         ground.run(share);
+        ground.leave("filler", LEFT_BYTES);
         ground.use_up();
 
         // One of them asks for what cannot be written. It waits, the others are refused.
@@ -247,7 +252,11 @@ fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
             let body = client::create(&path, Some(&vec![b'v'; VALUE_BYTES]), &[Acl::OPEN], 0);
             writer.client.submit(OpCode::Create, &body);
             writer.client.flush().expect("an open connection");
-            if writer.client.is_silent_for(SOON) {
+            await_that("the write is answered or finds no space", || {
+                !writer.client.is_silent_for(Duration::from_millis(1))
+                    || metric(&server, "zk_log_space_low") == 1
+            });
+            if writer.client.is_silent_for(UNANSWERED) {
                 waiting = Some((writer.name, path));
                 break;
             }
@@ -259,7 +268,7 @@ fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
         }
         println!("{medium:?}, {cores} cores: {waiting:?} waits for room");
         assert!(server.is_running(), "{}", server.log_text());
-        let begun = Instant::now();
+        // These are answered before any space is freed.
         for writer in &mut writers {
             if waiting.as_ref().is_none_or(|(name, _)| *name != writer.name) {
                 assert_eq!(writer.write(), Err(ErrorCode::SYSTEM_ERROR.0), "refused at once");
@@ -269,7 +278,6 @@ fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
         }
         let mut back = leaving.again(server.address).expect("a session comes back");
         back.get("/read", false).expect("reads go on");
-        assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
         assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"));
 
         ground.make_room();

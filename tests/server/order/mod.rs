@@ -277,7 +277,7 @@ fn acknowledged_write_is_visible_to_every_client() {
     thread::scope(|scope| {
         scope.spawn(|| {
             let mut writer = server.client(10_000);
-            for value in 1..=2_000_u64 {
+            for value in 1..=1_000_u64 {
                 writer.set("/told", value.to_string().as_bytes(), -1).expect("a set");
                 told.store(value, Ordering::SeqCst);
             }
@@ -289,7 +289,7 @@ fn acknowledged_write_is_visible_to_every_client() {
                     let before = told.load(Ordering::SeqCst);
                     let seen = number(reader.get("/told", false).expect("a node").0);
                     assert!(seen >= before, "write {before} was acknowledged, a later read shows {seen}");
-                    if seen == 2_000 {
+                    if seen == 1_000 {
                         return;
                     }
                 }

@@ -1,11 +1,9 @@
 //! What keeps clients out or holds them back: enforced authentication, digest algorithms, limits of requests and
 //! connections (rows A2, A4, A6, A13, A17, A18, A21, R2, R4, R7, R8).
 
+use crate::common::await_that;
 use socket2::{Domain, Socket, Type};
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, time::Instant};
 use support::{Client, DEADLINE, Handshake, Incoming, Kind, Refusal, Server, Settings, client};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
@@ -33,8 +31,9 @@ fn ask(client: &mut Client, op: OpCode, body: &[u8]) -> (i32, bool) {
     if err == 0 {
         return (0, false);
     }
-    client.timeout(Duration::from_millis(300));
-    (err, matches!(client.try_next(), Ok(None)))
+    // An open connection answers a second request.
+    client.submit(op, body);
+    (err, client.flush().is_err() || client.next().is_none())
 }
 
 /// A18, E32, O62. Danger: an operator closed the server, and it is open.
@@ -244,7 +243,7 @@ fn stale_requests_end_with_their_connection() {
     let settings = Settings {
         lines: lines.map(str::to_owned).to_vec(),
         // The session of a millisecond expires with the tick, which must not come first.
-        tick_ms: 20_000,
+        tick_ms: 200_000,
         ..Settings::default()
     };
     let server = Server::start(Kind::under_test(), home.path(), &settings);
@@ -300,16 +299,20 @@ fn connections_of_one_address_are_bounded() {
 fn connections_are_bounded_together() {
     let home = support::directory();
     let server = server(&home, &["maxCnxns=2"]);
-    let first = server.client(10_000);
-    let _second = server.client(10_000);
     let connect = || Client::handshake(server.address, &Handshake::new(10_000));
+    // A closed connection, such as the launcher's probe, counts until the server has closed its side.
+    let admitted = || {
+        let mut client = None;
+        await_that("a place is free", || {
+            client = connect().ok();
+            client.is_some()
+        });
+        client.expect("a session")
+    };
+    let (first, _second) = (admitted(), admitted());
     assert_eq!(connect().err(), Some(Refusal::Closed));
     first.close();
-    // The place is free when the server has closed its side, which nobody announces.
-    let begun = Instant::now();
-    while connect().is_err() {
-        assert!(begun.elapsed() < DEADLINE, "the place of a closed connection stays taken");
-    }
+    admitted();
 }
 
 /// A4. The digest is of `printf super:test | openssl dgst -sha3-256 -binary | base64`.

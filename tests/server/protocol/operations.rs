@@ -1,9 +1,10 @@
 //! Operations that succeed: the shapes of their answers and what they change.
 
 use super::start;
+use crate::common::await_that;
 use bytes::BufMut;
-use std::time::Instant;
-use support::{DEADLINE, Incoming, Kind, Server, Settings, client};
+
+use support::{Incoming, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, Decoder, OpCode, Stat, Xid, jute};
 
 fn created_stat(body: &[u8]) -> (String, Stat) {
@@ -394,9 +395,6 @@ fn quotas_are_reported_by_namespace() {
     let value = |what: &str| server.monitor(&format!("zk_team_quota_{what}_per_namespace"));
     let told = ["count_limit", "bytes_limit", "count_usage", "bytes_usage"].map(value);
     assert_eq!(told.map(Option::unwrap_or_default), ["2", "-1", "2", "8"]);
-    let begun = Instant::now();
-    while value("exceeded_error").as_deref() != Some("1") {
-        // Polled: refusals are shown with the next tick.
-        assert!(begun.elapsed() < DEADLINE, "{:?}", value("exceeded_error"));
-    }
+    // Refusals are shown with the next tick.
+    await_that("the refusal is counted", || value("exceeded_error").as_deref() == Some("1"));
 }

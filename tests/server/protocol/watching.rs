@@ -1,8 +1,9 @@
 //! Watches: who is told what, and how long.
 
 use super::start;
+use crate::common::{LONG_SESSION_MS, small_pages};
 use bytes::BufMut;
-use support::{Client, Incoming, client};
+use support::{Client, Incoming, Kind, Server, client};
 use zkfast_wire::{Acl, OpCode, jute};
 
 const CREATED: i32 = 1;
@@ -216,7 +217,9 @@ fn recursive_watches_take_little_memory() {
 fn million_of(kind: &str, list: usize) {
     const AT_ONCE: usize = 10_000;
     const LISTS: usize = 5;
-    let (_home, server, mut client) = start();
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &small_pages());
+    let mut client = server.client(LONG_SESSION_MS);
     let count: usize = std::env::var("ZKFAST_WATCHES")
         .map_or(100_000, |text| text.parse().expect("ZKFAST_WATCHES is a number"));
     let before = server.resident_kib();

@@ -1,5 +1,6 @@
 //! Scenes on the client cores: long outputs, long inputs and long listings, beside a probe client.
 
+use crate::common::{LONG_SESSION_MS, await_that, peak_kib};
 use bytes::BufMut;
 use std::{
     fs,
@@ -9,18 +10,14 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, DEADLINE, Incoming, Kind, Server, Settings, client};
+use support::{Client, DEADLINE, Incoming, Kind, Server, Settings, client, is_full_size, skip};
 use zkfast_wire::{Acl, OpCode, jute};
 
 const MIB: usize = 1 << 20;
-/// The longest wait of a probe in the full run.
+/// The longest wait of a probe on an idle machine.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// For clients that are silent while a scene is set up or played.
-const LONG_SESSION_MS: i32 = 600_000;
-
-fn is_full() -> bool {
-    std::env::var("ZKFAST_SCENES").is_ok_and(|size| size == "full")
-}
+/// A cap on the server's CPU time for a scene of the usual size, which takes 2 s at most.
+const CPU_MAX: Duration = Duration::from_secs(10);
 
 /// What a scene has cost the server, and the longest wait of the probe.
 struct Cost {
@@ -29,21 +26,30 @@ struct Cost {
     wait: Duration,
 }
 
-/// Plays a scene at a tenth of `size` and at `size`, each on a new server with one client core and a limit of 1 GiB.
+/// Plays a scene on a new server with one client core and a limit of 1 GiB. A measuring run compares it with a tenth of `size`.
 fn play(name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
-    let [tenth, whole] = [size / 10, size].map(|size| {
+    let play_at = |size| {
         let home = support::directory();
-        let lines = ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", "memoryLimit=1g"];
+        let lines =
+            ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", "memoryLimit=1g"];
         let lines = lines.map(str::to_owned).into();
         let settings = Settings { cores: 2, has_default_files: true, lines, ..Settings::default() };
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
         let cost = scene(&server, size);
         let (cpu_ms, mib, wait_ms) = (cost.cpu.as_millis(), cost.peak_bytes / MIB, cost.wait.as_millis());
-        println!("{name}, {size}: {cpu_ms} ms of CPU, {mib} MiB more at the peak, the probe waited {wait_ms} ms at most");
+        println!(
+            "{name}, {size}: {cpu_ms} ms of CPU, {mib} MiB more at the peak, the probe waited {wait_ms} ms at most"
+        );
         assert!(!server.log_text().contains("has not run"), "the client core was evicted");
-        assert!(!is_full() || cost.wait <= WAIT_MAX, "the probe waited too long");
         cost
-    });
+    };
+    let whole = play_at(size);
+    assert!(is_full_size() || whole.cpu < CPU_MAX, "the scene took {:?} of CPU", whole.cpu);
+    if !skip::measures("the probe's latency, and linear growth of CPU time and memory") {
+        return;
+    }
+    let tenth = play_at(size / 10);
+    assert!(whole.wait.max(tenth.wait) <= WAIT_MAX, "the probe waited too long");
     // Caches and the clock's ticks distort a small run. A square would be a hundred times as much.
     assert!(whole.cpu <= tenth.cpu * 25 + Duration::from_millis(500), "time is not linear");
     // Peaks depend on timing: the small run may hold one copy of a list, and the large run four.
@@ -102,19 +108,8 @@ fn measure(server: &Server, work: impl FnOnce()) -> Cost {
     let (cpu, resident) = (cpu_time(server), resident_bytes(server));
     let wait = beside(|| drop(probe.get("/", false).expect("the root")), work);
     probe.ping();
-    let status = process_file(server, "status");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
-    let peak_kib: usize = peak.trim().trim_end_matches(" kB").parse().expect("KiB");
-    Cost { cpu: cpu_time(server) - cpu, peak_bytes: (peak_kib * 1024).saturating_sub(resident), wait }
-}
-
-fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        // Polled: memory and metrics announce no change.
-        thread::sleep(Duration::from_millis(50));
-    }
+    let peak_bytes = (peak_kib(server) as usize * 1024).saturating_sub(resident);
+    Cost { cpu: cpu_time(server) - cpu, peak_bytes, wait }
 }
 
 /// Creates the nodes, in multis.
@@ -145,24 +140,26 @@ fn recursive_watcher(server: &Server) -> Client {
     watcher
 }
 
-/// Reads a frame without keeping it. Returns its length.
-fn skip_frame(stream: &mut impl Read) -> usize {
+/// Reads a frame without keeping it. Returns its length, or `None` if the connection ends first.
+fn skip_frame(stream: &mut impl Read) -> Option<usize> {
     let mut length = [0; 4];
-    stream.read_exact(&mut length).expect("a frame");
+    stream.read_exact(&mut length).ok()?;
     let length = u64::from(u32::from_be_bytes(length));
-    assert_eq!(
-        io::copy(&mut stream.take(length), &mut io::sink()).expect("its bytes"),
-        length,
-        "the frame is cut"
-    );
-    length as usize
+    (io::copy(&mut stream.take(length), &mut io::sink()).ok()? == length).then_some(length as usize)
+}
+
+/// Runs `work`, and returns the longest time for which this process did not run.
+fn longest_own_stall(work: impl FnOnce()) -> Duration {
+    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    beside(|| longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed()), work);
+    longest.max(last.elapsed())
 }
 
 /// R9. Danger: a watcher that reads at full speed is closed when a session's ephemerals go at once, or the events take memory for each
 /// watcher that does not read.
 #[test]
 fn a_watcher_gets_all_events_of_a_burst_beside_stalled_ones() {
-    let (size, name_bytes) = if is_full() { (100_000, 200) } else { (10_000, 2000) };
+    let (size, name_bytes) = if is_full_size() { (100_000, 200) } else { (10_000, 2000) };
     play("ephemerals that go at once", size, |server, count| {
         let mut owner = server.client(LONG_SESSION_MS);
         create_all(&mut owner, children(0, 0), 0);
@@ -184,27 +181,43 @@ fn a_watcher_gets_all_events_of_a_burst_beside_stalled_ones() {
 /// R9. Danger: a long list is cut by the event of its own watch, or the lists of many clients fill the memory and hold up the others.
 #[test]
 fn thirty_clients_get_a_long_list_that_changes() {
-    let (size, name_bytes) = if is_full() { (1_000_000, 37) } else { (10_000, 2000) };
+    let (size, name_bytes) = if is_full_size() { (1_000_000, 37) } else { (10_000, 2000) };
     play("lists of children", size, |server, count| {
         let list_bytes = count * (4 + name_bytes);
         let mut writer = server.client(LONG_SESSION_MS);
         create_all(&mut writer, children(count, name_bytes), 0);
         let listers: Vec<Client> = (0..30).map(|_| server.client(LONG_SESSION_MS)).collect();
-        let list = |mut lister: Client| {
+        let try_list = |lister: &mut Client| {
             lister.submit(OpCode::GetChildren2, &client::path_watch("/p", true));
             lister.flush().expect("an open connection");
             let mut stream = BufReader::with_capacity(MIB / 4, lister.stream());
-            assert!(skip_frame(&mut stream) > list_bytes);
-            assert!(skip_frame(&mut stream) < 100, "the event follows");
+            assert!(skip_frame(&mut stream)? > list_bytes);
+            assert!(skip_frame(&mut stream)? < 100, "the event follows");
+            Some(())
+        };
+        // The server must close clients that stop reading, so a stall of this process can cost connections.
+        let was_closed = AtomicBool::new(false);
+        let list = |mut lister: Client| {
+            while try_list(&mut lister).is_none() {
+                server.await_log(&[&lister.session.to_string(), "little or nothing"]);
+                was_closed.store(true, Relaxed);
+                lister = server.client(LONG_SESSION_MS);
+            }
         };
         let resident = resident_bytes(server);
         let cost = measure(server, || {
             let change = || drop(writer.create("/p/new-", b"", 2).expect("a child"));
-            beside(change, || {
-                thread::scope(|scope| {
-                    listers.into_iter().for_each(|lister| drop(scope.spawn(|| list(lister))))
-                })
+            let stall = longest_own_stall(|| {
+                beside(change, || {
+                    thread::scope(|scope| {
+                        listers.into_iter().for_each(|lister| drop(scope.spawn(|| list(lister))))
+                    })
+                });
             });
+            assert!(
+                !was_closed.load(Relaxed) || stall > Duration::from_millis(250),
+                "a client that was reading was closed"
+            );
         });
         assert!(cost.peak_bytes < 5 * list_bytes + 64 * MIB, "the lists are not bounded together");
         await_that("the memory of the lists is back", || resident_bytes(server) < resident + 48 * MIB);
@@ -216,7 +229,7 @@ fn thirty_clients_get_a_long_list_that_changes() {
 #[test]
 fn a_write_waits_for_few_multis_of_another_client() {
     const MULTIS: usize = 92;
-    let (size, data_bytes) = if is_full() { (10_000, 10) } else { (500, 500) };
+    let (size, data_bytes) = if is_full_size() { (10_000, 10) } else { (500, 500) };
     play("parts of each of 92 multis", size, |server, parts| {
         let (mut noisy, mut bystander) = (server.client(LONG_SESSION_MS), server.client(LONG_SESSION_MS));
         noisy.create("/p", b"", 0).expect("a node");
@@ -253,12 +266,12 @@ fn a_write_waits_for_few_multis_of_another_client() {
 /// W7. Danger: under a recursive watch, a change costs the square of its path's depth.
 #[test]
 fn deep_paths_under_a_recursive_watch_cost_their_length() {
-    play("depth of a path", if is_full() { 10_000 } else { 3000 }, |server, depth| {
+    play("depth of a path", if is_full_size() { 10_000 } else { 3000 }, |server, depth| {
         let mut writer = server.client(LONG_SESSION_MS);
         create_all(&mut writer, (1..=depth).map(|depth| "/a".repeat(depth)), 0);
         let (path, mut watcher) = ("/a".repeat(depth), recursive_watcher(server));
         measure(server, || {
-            for _ in 0..if is_full() { 1000 } else { 100 } {
+            for _ in 0..if is_full_size() { 1000 } else { 100 } {
                 writer.set(&path, b"", -1).expect("the deepest node");
                 assert_eq!(watcher.event().1, path);
             }
@@ -269,7 +282,7 @@ fn deep_paths_under_a_recursive_watch_cost_their_length() {
 /// R5. Danger: requests that many clients have sent in part fill the memory, or keep it when those clients have gone.
 #[test]
 fn partly_sent_requests_are_bounded_together() {
-    play("connections that stop in a request", if is_full() { 1000 } else { 100 }, |server, count| {
+    play("connections that stop in a request", if is_full_size() { 1000 } else { 300 }, |server, count| {
         let request = client::set("/", Some(&vec![7; 1_000_000]), -1);
         let mut whole = server.client(LONG_SESSION_MS);
         let mut stalled: Vec<Client> = (0..count).map(|_| server.client(LONG_SESSION_MS)).collect();
@@ -303,7 +316,7 @@ fn http_get(address: SocketAddr, path: &str) -> String {
 /// W25. Danger: a listing of many watches stops the client core or `/livez`, or its memory stays; or the end of their connection does.
 #[test]
 fn many_watches_are_listed_beside_clients_and_probes() {
-    play("watches", if is_full() { 3_000_000 } else { 100_000 }, |server, count| {
+    play("watches", if is_full_size() { 3_000_000 } else { 100_000 }, |server, count| {
         server.await_log(&["AdminServer: http"]);
         let log = server.log_text();
         let admin =

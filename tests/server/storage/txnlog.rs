@@ -62,6 +62,12 @@ fn open(change: impl FnOnce(&mut LogConfig)) -> Fixture {
     open_in(&std::env::temp_dir(), change)
 }
 
+/// Leaves the CPU to the log's threads between two polls.
+fn pause() {
+    // Polled: these tests do not arm the wake-up.
+    std::thread::sleep(Duration::from_micros(100));
+}
+
 /// Polls until something is reported.
 fn flushed(log: &mut TxnLog) -> Flushed {
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -70,7 +76,7 @@ fn flushed(log: &mut TxnLog) -> Flushed {
             return flushed;
         }
         assert!(Instant::now() < deadline, "no report");
-        std::hint::spin_loop();
+        pause();
     }
 }
 
@@ -140,6 +146,7 @@ fn records_that_arrive_during_a_flush_are_the_next_batch() {
     for zxid in 1..=20_000i64 {
         let bytes = transaction(zxid, (zxid % 300) as usize);
         while !fixture.log.room(bytes.len()) {
+            pause();
             fixture.log.flush().unwrap();
             poll(&mut fixture.log);
         }
@@ -218,6 +225,7 @@ fn a_full_segment_is_followed_by_the_next() {
     for zxid in 1..=600i64 {
         let bytes = transaction(zxid, 60_000);
         while !fixture.log.room(bytes.len()) {
+            pause();
             fixture.log.flush().unwrap();
             fixture.log.poll().unwrap();
         }
@@ -272,10 +280,9 @@ fn a_file_that_has_its_limit_is_followed_by_another() {
         all.push(record);
         fixture.log.flush().unwrap();
         flushed(&mut fixture.log);
-        // The helper makes the next file meanwhile: it has some seconds.
-        let until = Instant::now() + Duration::from_millis(if bytes < LIMIT_BYTES { 0 } else { 2 });
-        while Instant::now() < until {
-            std::hint::spin_loop();
+        if bytes >= LIMIT_BYTES {
+            // Sleeps while the helper prepares the next file: 30 s in all.
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
     fixture.log.close().unwrap();
@@ -293,6 +300,7 @@ fn a_record_larger_than_the_window_passes() {
     for (zxid, padding) in (1..).zip([10, 5_000_000, 6_000_000, 20, 3_000_000, 30]) {
         let bytes = transaction(zxid, padding);
         while !fixture.log.room(bytes.len()) {
+            pause();
             fixture.log.flush().unwrap();
             fixture.log.poll().unwrap();
         }
@@ -331,6 +339,7 @@ fn a_taken_file_name_is_a_failure_and_nothing_is_reported() {
             Err(failure) => break failure,
         }
         assert!(Instant::now() < deadline);
+        pause();
     };
     assert!(matches!(failure, LogFailure::Segment { .. }), "{failure}");
     assert!(fixture.log.flush().is_err() && fixture.log.poll().is_err(), "failed for good");

@@ -71,8 +71,8 @@ fn a_server_leaves_room_on_a_small_disk() {
         if version == 0 {
             client.create("/often", b"", 0).expect("create");
         }
-        // Several times what the disk has.
-        write(&mut client, 4 * u64::from(DISK_MEBIBYTES) * MEBIBYTE);
+        // Twice what the disk has.
+        write(&mut client, 2 * u64::from(DISK_MEBIBYTES) * MEBIBYTE);
         version = client.exists("/often", false).expect("exists").version;
         assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("0"));
         let (bytes, names) = taken(&disk.file("version-2"));

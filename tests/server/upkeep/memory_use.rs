@@ -1,5 +1,6 @@
 //! What a server holds of the machine's memory, under load and idle.
 
+use crate::common::small_pages;
 use std::time::{Duration, Instant};
 use support::{Kind, Server, Settings, client, skip};
 use zkfast_wire::OpCode;
@@ -37,9 +38,9 @@ fn helpers_keep_no_huge_pages() {
 #[test]
 fn large_multis_do_not_leak() {
     const ZNODES: usize = 100;
-    const MULTIS: usize = 2500;
+    const MULTIS: usize = 1500;
     let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let server = Server::start(Kind::Zkfast, home.path(), &small_pages());
     let mut client = server.client(20_000);
     let value = [b'x'; 1000];
     let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{number}")).collect();

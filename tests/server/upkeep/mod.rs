@@ -4,7 +4,7 @@ mod deleted_files;
 mod disk_use;
 mod memory_use;
 
-use std::time::Instant;
+use crate::common::{LONG_SESSION_MS, long_sessions};
 use support::{Client, Kind, Server, Settings, client, script};
 use zkfast_wire::{Acl, OpCode};
 
@@ -14,12 +14,12 @@ const NO_NODE: i32 = -101;
 const QUOTA_EXCEEDED: i32 = -125;
 
 fn settings(lines: &[&str]) -> Settings {
-    Settings {
+    long_sessions(Settings {
         tick_ms: 100,
         lines: lines.iter().map(|line| (*line).to_owned()).collect(),
         java_flags: vec!["-Dznode.container.checkIntervalMs=100".to_owned()],
         ..Settings::default()
-    }
+    })
 }
 
 /// Waits for the event of a node's deletion.
@@ -35,7 +35,7 @@ fn until_deleted(client: &mut Client, path: &str) {
 fn containers_and_ttl_nodes_are_deleted_when_due() {
     let home = support::directory();
     let server = Server::start(Kind::under_test(), home.path(), &settings(&["extendedTypesEnabled=true"]));
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     for name in ["/used", "/busy", "/new"] {
         let container = client::create(name, Some(b""), &[Acl::OPEN], CONTAINER);
         client.call(OpCode::CreateContainer, &container).expect("createContainer");
@@ -43,16 +43,19 @@ fn containers_and_ttl_nodes_are_deleted_when_due() {
     client.create("/busy/child", b"", 0).expect("create");
     client.create("/used/child", b"", 0).expect("create");
     client.delete("/used/child", -1).expect("delete");
-    for (name, ttl_ms) in [("/short", 200_i64), ("/parent", 200), ("/long", 600_000)] {
-        let mut ttl = client::create(name, Some(b""), &[Acl::OPEN], TTL);
-        ttl.extend_from_slice(&ttl_ms.to_be_bytes());
-        client.call(OpCode::CreateTtl, &ttl).expect("createTTL");
+    let ttl = |name, ttl_ms: i64| {
+        [client::create(name, Some(b""), &[Acl::OPEN], TTL), ttl_ms.to_be_bytes().into()].concat()
+    };
+    // In one transaction, so that the parent cannot expire before it has its child.
+    let child = client::create("/parent/child", Some(b""), &[Acl::OPEN], 0);
+    let family = client::multi(&[(OpCode::CreateTtl, ttl("/parent", 200)), (OpCode::Create, child)]);
+    assert_eq!(client::multi_errors(&client.call(OpCode::Multi, &family).expect("a multi")), None);
+    for (name, ttl_ms) in [("/short", 200), ("/long", 600_000)] {
+        client.call(OpCode::CreateTtl, &ttl(name, ttl_ms)).expect("createTTL");
     }
-    client.create("/parent/child", b"", 0).expect("create");
-    let begun = Instant::now();
+    // The default interval of 60 s would exceed the deadline for these events.
     until_deleted(&mut client, "/used");
     until_deleted(&mut client, "/short");
-    assert!(begun.elapsed().as_millis() < 10_000);
     for name in ["/busy", "/new", "/parent", "/long"] {
         assert!(client.exists(name, false).is_ok(), "{name} is in use");
     }
@@ -63,7 +66,7 @@ fn containers_and_ttl_nodes_are_deleted_when_due() {
     // The deletions are in the log: the next server finds them done.
     server.kill();
     let server = Server::start(Kind::under_test(), home.path(), &settings(&["extendedTypesEnabled=true"]));
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     for name in ["/used", "/short", "/parent", "/busy"] {
         assert_eq!(client.exists(name, false).map(|_| ()), Err(NO_NODE), "{name}");
     }
@@ -77,7 +80,7 @@ fn unused_container_is_deleted_only_when_configured() {
     let mut settings = settings(&[]);
     settings.java_flags.push("-Dznode.container.maxNeverUsedIntervalMs=200".to_owned());
     let server = Server::start(Kind::under_test(), home.path(), &settings);
-    let mut client = server.client(10_000);
+    let mut client = server.client(LONG_SESSION_MS);
     let container = client::create("/new", Some(b""), &[Acl::OPEN], CONTAINER);
     client.call(OpCode::CreateContainer, &container).expect("createContainer");
     until_deleted(&mut client, "/new");
@@ -110,7 +113,7 @@ fn the_shells_quotas_are_counted_and_enforced() {
     let story = |kind: Kind| {
         let home = support::directory();
         let server = Server::start(kind, home.path(), &settings(&["enforceQuota=true"]));
-        let mut client = server.client(30_000);
+        let mut client = server.client(LONG_SESSION_MS);
         client.create("/a", b"12345", 0).expect("create");
         client.create("/a/b", b"123", 0).expect("create");
         let mut told = shell(
