@@ -1,14 +1,12 @@
 //! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
 
+use crate::common::{LONG_SESSION_MS, await_idle, long_sessions};
 use std::{fs, io::Read, process::Stdio, thread, time::Duration};
 use support::{Kind, Server, Settings, server};
 
 /// Danger: two servers that are started at the same moment listen on one port, and clients find now one, now the other.
 #[test]
 fn of_two_servers_that_start_together_one_has_the_port() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     for round in 0..10 {
         let port = server::free_port();
         let homes = [support::directory(), support::directory()];
@@ -56,7 +54,7 @@ fn with_own_cpus(cores: u32, words: &str) -> Settings {
 #[test]
 fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
     let cpus = fs::read_to_string("/sys/devices/system/cpu/present").unwrap_or_default();
-    if Kind::under_test() != Kind::Zkfast || !cpus.starts_with("0-") {
+    if !cpus.starts_with("0-") {
         support::skip::because("one CPU is everybody's");
         return;
     }
@@ -71,7 +69,8 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
                 fs::read_to_string(thread.expect("a thread").path().join("status")).unwrap_or_default();
             (value(&status, "Name:"), value(&status, "Cpus_allowed_list:"))
         });
-        (masks.collect::<Vec<_>>(), server.log_text())
+        // A thread that has ended meanwhile has no status.
+        (masks.filter(|(name, _)| !name.is_empty()).collect::<Vec<_>>(), server.log_text())
     };
     let own = fs::read_to_string("/proc/self/status").expect("this process");
     let everywhere = value(&own, "Cpus_allowed_list:");
@@ -86,13 +85,13 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
 /// Danger: a core that busy-polls for a single client misses other work, or keeps polling after that client has stopped.
 #[test]
 fn cores_sleep_after_their_only_client_stops() {
-    if Kind::under_test() != Kind::Zkfast || thread::available_parallelism().map_or(1, usize::from) < 2 {
+    if thread::available_parallelism().map_or(1, usize::from) < 2 {
         support::skip::because("on one CPU no core looks for work");
         return;
     }
     let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(2, ""));
-    let (mut writer, mut watcher) = (server.client(30_000), server.client(30_000));
+    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(with_own_cpus(2, "")));
+    let (mut writer, mut watcher) = (server.client(LONG_SESSION_MS), server.client(LONG_SESSION_MS));
     writer.create("/a", b"", 0).expect("it serves");
     for round in 1..=40 {
         watcher.get("/a", true).expect("it is there");
@@ -102,6 +101,8 @@ fn cores_sleep_after_their_only_client_stops() {
         assert_eq!(watcher.event().1, "/a");
         assert_eq!(writer.get("/a", false).expect("it is there").1.version, 50 * round);
     }
+    await_idle(&server);
+    // Short bursts of polling show only in CPU time. Idle cores take about 1 ms here.
     let spent_ns = || -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads").flatten();
         let read =

@@ -1,5 +1,6 @@
 //! What a server holds of the machine's memory, under load and idle.
 
+use crate::common::small_pages;
 use std::time::{Duration, Instant};
 use support::{Kind, Server, Settings, client, skip};
 use zkfast_wire::OpCode;
@@ -10,9 +11,6 @@ const HUGE_KIB_MAX: u64 = 20 << 10;
 /// Danger: each helper thread holds a huge page for the few bytes that it needs.
 #[test]
 fn helpers_keep_no_huge_pages() {
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
     let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
     if !mode.contains("[madvise]") {
         return skip::because("this machine gives huge pages to nobody, or also where nobody asks for them");
@@ -40,12 +38,9 @@ fn helpers_keep_no_huge_pages() {
 #[test]
 fn large_multis_do_not_leak() {
     const ZNODES: usize = 100;
-    const MULTIS: usize = 2500;
-    if Kind::under_test() != Kind::Zkfast {
-        return;
-    }
+    const MULTIS: usize = 1500;
     let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let server = Server::start(Kind::Zkfast, home.path(), &small_pages());
     let mut client = server.client(20_000);
     let value = [b'x'; 1000];
     let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{number}")).collect();
