@@ -1,7 +1,7 @@
 //! One server, with the tests' own client.
 
 mod bad_input;
-mod common;
+mod busy_machine;
 mod durability;
 mod filesystems;
 mod kill9;

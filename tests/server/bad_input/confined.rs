@@ -74,14 +74,8 @@ fn a_directory_of_somebody_else_is_named_at_start() {
     let home = support::directory();
     // Root may write anywhere: as root, become somebody who may not.
     let is_root = rustix::process::geteuid().is_root();
-    let nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
-    let launcher = if is_root { nobody.map(String::from).to_vec() } else { Vec::new() };
+    let launcher = if is_root { as_nobody(home.path()) } else { Vec::new() };
     let settings = Settings { launcher, ..Settings::default() };
-    let reachable = Path::new(support::program());
-    if is_root && !may_be_reached_by_all(reachable) {
-        support::skip::because(format!("another user cannot run {}", reachable.display()));
-        return;
-    }
     make_home_readable(home.path(), is_root);
     let Err((status, text)) = Server::start_or_refuse(Kind::Zkfast, home.path(), &settings) else {
         panic!("a server started in a directory that it may not write to");
@@ -91,10 +85,10 @@ fn a_directory_of_somebody_else_is_named_at_start() {
     assert!(text.contains("Permission denied") && text.contains(&data) && text.contains("chown"), "{text}");
 }
 
-/// Whether every directory above `path` lets everybody pass.
-pub fn may_be_reached_by_all(path: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt;
-    path.ancestors().all(|at| at.metadata().is_ok_and(|facts| facts.permissions().mode() & 0o001 != 0))
+/// A launcher that runs the server as `nobody`, from a copy in `home`: other users may have no access to the checkout.
+pub fn as_nobody(home: &Path) -> Vec<String> {
+    let script = r#"install -m 755 "$1" "$0" && shift && exec setpriv --reuid=65534 --regid=65534 --clear-groups "$0" "$@""#;
+    ["sh", "-c", script, &home.join("zkfast").display().to_string()].map(String::from).to_vec()
 }
 
 /// The directory for data exists and is nobody's to write; zoo.cfg can be read.

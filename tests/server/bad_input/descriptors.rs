@@ -2,7 +2,7 @@
 //! another reason, the server waits for some (row R6).
 
 use super::raise_own_file_limit;
-use crate::common::{LONG_SESSION_MS, long_sessions};
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
 use std::{
     net::TcpStream,
     path::Path,

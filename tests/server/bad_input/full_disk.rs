@@ -2,7 +2,7 @@
 //!
 //! Apache ends with an exception where zkfast refuses writes, so these do not run against Apache.
 
-use crate::common::{LONG_SESSION_MS, await_idle, long_sessions};
+use crate::busy_machine::{LONG_SESSION_MS, await_idle, long_sessions};
 use std::{
     process::Command,
     time::{Duration, Instant},

@@ -11,7 +11,7 @@ mod start_errors;
 mod tenants;
 mod waiting;
 
-use crate::common::{await_that, metric, small_pages};
+use crate::busy_machine::{await_that, metric, small_pages};
 use bytes::BufMut;
 use std::{
     io::{Read, Write},

@@ -1,6 +1,6 @@
 //! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
 
-use crate::common::{LONG_SESSION_MS, await_idle, long_sessions};
+use crate::busy_machine::{LONG_SESSION_MS, await_idle, long_sessions};
 use std::{fs, io::Read, process::Stdio, thread, time::Duration};
 use support::{Kind, Server, Settings, server};
 

@@ -1,7 +1,7 @@
 //! Many who begin something and do not go on: what they sent so far is all that they may cost.
 
 use super::{beside_a_good_client, progress, raise_own_file_limit};
-use crate::common::{LONG_SESSION_MS, small_pages};
+use crate::busy_machine::{LONG_SESSION_MS, small_pages};
 use std::io::Write;
 use support::{Client, Handshake, Kind, Server, client};
 use zkfast_wire::OpCode;

@@ -1,7 +1,7 @@
 //! Clients that ask faster than they read: they are held back, cost a bounded amount of memory, and miss nothing.
 
 use super::{beside_a_good_client, progress};
-use crate::common::{LONG_SESSION_MS, await_that, long_sessions, peak_kib, small_pages};
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, peak_kib, small_pages};
 use std::{
     io::Read,
     thread,

@@ -2,7 +2,7 @@
 //!
 //! These are about zkfast's own words, so they do not run against Apache.
 
-use super::confined::may_be_reached_by_all;
+use super::confined::as_nobody;
 use std::{
     fs,
     os::unix::fs::{PermissionsExt, chown, symlink},
@@ -86,9 +86,7 @@ fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
 /// Danger: a server that root started once, to try it, keeps the one of the service out for ever. Apache has no such file.
 #[test]
 fn a_lock_file_of_root_keeps_nobody_out() {
-    let program = Path::new(support::program());
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root || !may_be_reached_by_all(program) {
+    if !rustix::process::geteuid().is_root() {
         support::skip::because("only root can leave a file for another user");
         return;
     }
@@ -102,8 +100,7 @@ fn a_lock_file_of_root_keeps_nobody_out() {
     }
     fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).expect("our own directory");
     chown(&inner, Some(65534), Some(65534)).expect("the service's directory");
-    let launcher = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
-    let settings = Settings { launcher: launcher.map(str::to_owned).to_vec(), ..Settings::default() };
+    let settings = Settings { launcher: as_nobody(home.path()), ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let pid = server.pid();
     assert_eq!(

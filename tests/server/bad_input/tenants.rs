@@ -1,7 +1,7 @@
 //! Limits stop the client that causes the trouble, and no other. `ZKFAST_SCENES=full` gives the loads their full size.
 
 use super::{beside_a_good_client, progress};
-use crate::common::{await_that, metric, peak_kib};
+use crate::busy_machine::{await_that, metric, peak_kib};
 use std::{
     fs,
     time::{Duration, Instant},

@@ -2,7 +2,7 @@
 //! the thread that does so for several.
 
 use super::descriptors::limit_files;
-use crate::common::await_idle;
+use crate::busy_machine::await_idle;
 use support::{Client, Handshake, Kind, Server, Settings, client};
 
 const EACH_WAY: [u32; 3] = [1, 2, 4];

@@ -1,6 +1,6 @@
 //! The ways in which the log is written, and what a killed server leaves to the next.
 
-use crate::common::has_io_uring;
+use crate::busy_machine::has_io_uring;
 use std::fs::{self, File};
 use support::{Kind, Server, Settings, script};
 use zkfast_storage::{

@@ -5,7 +5,7 @@
 //! was reserved for the log is worth nothing there. Each disk is a file that only the test and its server see; that needs root,
 //! and is skipped with a word why without it, or where the kernel does not know the file system.
 
-use crate::common::{LONG_SESSION_MS, await_that, long_sessions, metric};
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric};
 use std::{
     fs,
     sync::atomic::{AtomicBool, Ordering},

@@ -1,7 +1,7 @@
 //! Operations that succeed: the shapes of their answers and what they change.
 
 use super::start;
-use crate::common::await_that;
+use crate::busy_machine::await_that;
 use bytes::BufMut;
 
 use support::{Incoming, Kind, Server, Settings, client};

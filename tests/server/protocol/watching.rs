@@ -1,7 +1,7 @@
 //! Watches: who is told what, and how long.
 
 use super::start;
-use crate::common::{LONG_SESSION_MS, small_pages};
+use crate::busy_machine::{LONG_SESSION_MS, small_pages};
 use bytes::BufMut;
 use support::{Client, Incoming, Kind, Server, client};
 use zkfast_wire::{Acl, OpCode, jute};

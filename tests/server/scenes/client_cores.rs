@@ -1,6 +1,6 @@
 //! Scenes on the client cores: long outputs, long inputs and long listings, beside a probe client.
 
-use crate::common::{LONG_SESSION_MS, await_that, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, await_that, peak_kib};
 use bytes::BufMut;
 use std::{
     fs,

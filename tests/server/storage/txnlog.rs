@@ -1,6 +1,6 @@
 //! The append side of the log on real file systems.
 
-use crate::common::has_io_uring;
+use crate::busy_machine::has_io_uring;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use std::{
     os::fd::{AsRawFd, OwnedFd},

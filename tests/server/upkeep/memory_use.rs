@@ -1,6 +1,6 @@
 //! What a server holds of the machine's memory, under load and idle.
 
-use crate::common::small_pages;
+use crate::busy_machine::small_pages;
 use std::time::{Duration, Instant};
 use support::{Kind, Server, Settings, client, skip};
 use zkfast_wire::OpCode;

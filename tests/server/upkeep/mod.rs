@@ -4,7 +4,7 @@ mod deleted_files;
 mod disk_use;
 mod memory_use;
 
-use crate::common::{LONG_SESSION_MS, long_sessions};
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
 use support::{Client, Kind, Server, Settings, client, script};
 use zkfast_wire::{Acl, OpCode};
 
