@@ -168,6 +168,20 @@ fn zkfast_opens_what_apache_left_and_apache_opens_it_again() {
     hand_over(&[Kind::Apache, tested, Kind::Apache], false);
 }
 
+fn remove_record(log: &std::path::Path, zxid: i64) {
+    use zkfast_storage::segment::{LOG_HEADER, RECORD_OVERHEAD_BYTES};
+    let (mut bytes, mut offset) = (std::fs::read(log).expect("a log"), LOG_HEADER.len());
+    for record in support::naive_log::read(log) {
+        let end = offset + record.transaction.len() + RECORD_OVERHEAD_BYTES;
+        if record.zxid == zxid {
+            bytes.drain(offset..end);
+        } else {
+            offset = end;
+        }
+    }
+    std::fs::write(log, bytes).expect("a log");
+}
+
 /// Danger: Apache's server uses up a zxid without logging anything and thinks nothing of it; we refuse its directory.
 #[test]
 fn a_directory_with_a_zxid_that_apache_used_up_is_taken_over() {
@@ -187,6 +201,8 @@ fn a_directory_with_a_zxid_that_apache_used_up_is_taken_over() {
         } else {
             server.kill()
         }
+        // Apache 3.9 logs an error with that zxid, and 3.8 logs nothing.
+        remove_record(&home.path().join("data/version-2/log.1"), before.czxid.0 + 1);
         let server = Server::start(Kind::Zkfast, home.path(), &settings());
         assert!(server.client(10_000).exists("/b", false).is_ok());
         server.await_log(&["no server ever logged"]);

@@ -77,8 +77,10 @@ fn submissions_are_dispatched_by_role() {
     let reply_to = reply_address(1);
     let (connection, session, timeout_ms) = (reply_to.connection, SESSION, TIMEOUT_MS);
     let touched = || Touched { connection, session, timeout_ms, at_ms: 1, is_copy: false };
-    let write = || {
-        let (op, body) = (OpCode::SetData, bytes::Bytes::new());
+    // The path "/", no data, any version.
+    const SET: &[u8] = b"\0\0\0\x01/\0\0\0\0\xff\xff\xff\xff";
+    let write = |body| {
+        let (op, body) = (OpCode::SetData, bytes::Bytes::from_static(body));
         Submission::Write(Write { asker: reply_to, session, op, body, identities: [].into(), draft: None })
     };
     let resume = || {
@@ -87,9 +89,11 @@ fn submissions_are_dispatched_by_role() {
     };
     let ephemerals = || Submission::GetEphemerals { asker: reply_to, session, prefix: Box::default() };
     let gone = || Submission::Gone { connection, session, heard: Some(touched()) };
-    let rows: [(&dyn Fn() -> Submission, [&str; 4]); 7] = [
+    let rows: [(&dyn Fn() -> Submission, [&str; 4]); 8] = [
         // What a core sends, and what comes of it: leader, learner, read-only, idle.
-        (&write, ["ordered", "to the leader", "Failed", ""]),
+        (&|| write(SET), ["ordered", "to the leader", "Failed", ""]),
+        // The learner's leader may be Apache, which never answers a truncated write.
+        (&|| write(&SET[..5]), ["ordered", "Failed", "Failed", ""]),
         (
             &|| Submission::OpenSession { connection, timeout_ms },
             ["ordered, lives on", "to the leader", "NotReadOnly", ""],
