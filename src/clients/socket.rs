@@ -17,7 +17,8 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
+    pub(super) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
+        stream.end_records_at_messages();
         Self { stream, host, id, usage: SocketUsage::default(), is_queued: false }
     }
 

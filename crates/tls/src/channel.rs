@@ -3,7 +3,7 @@
 //! rustls is given whole records only. So the plaintext of one call is never longer than its input, and fits the caller's buffer.
 //! Handshake messages that span records are joined by rustls, in a buffer of its own of 64 KiB at most.
 
-use crate::verifier::Verifier;
+use crate::{messages::MessageCursor, verifier::Verifier};
 use rustls::{
     ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection,
     pki_types::CertificateDer,
@@ -21,7 +21,7 @@ const HEADER_BYTES: usize = 5;
 /// Bytes of the longest record (RFC 8446, 5.2; RFC 5246, 6.2.3).
 pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + (16 << 10) + 2048;
 
-/// Plain bytes that are sealed at a time.
+/// The most plain bytes that are sealed for one send.
 pub(crate) const SEALED_AT_ONCE: usize = 64 << 10;
 
 /// The size of these bytes after encryption: five records at most, with head, nonce and tag, and a message or two of TLS
@@ -50,6 +50,8 @@ pub(crate) struct Channel {
     early: Vec<u8>,
     /// Sealed, and not yet taken by the socket.
     pub(crate) unsent: Vec<u8>,
+    /// Set if each message must end a record.
+    pub(crate) messages: Option<MessageCursor>,
     pub(crate) state: ChannelState,
     /// Why records could not be opened, for the log.
     pub(crate) failure: Option<Error>,
@@ -79,8 +81,17 @@ impl Channel {
     fn new(mut connection: Connection, verifier: Option<Arc<Verifier>>) -> Self {
         // `seal` is given a bounded piece, and takes all of it out again.
         connection.set_buffer_limit(None);
-        let (partial, early, unsent) = Default::default();
-        Self { connection, verifier, partial, early, unsent, state: ChannelState::Shaking, failure: None }
+        let (partial, early, unsent, messages) = Default::default();
+        Self {
+            connection,
+            verifier,
+            partial,
+            early,
+            unsent,
+            messages,
+            state: ChannelState::Shaking,
+            failure: None,
+        }
     }
 
     /// The other side's certificate, if it has shown one, which was accepted.
@@ -173,10 +184,18 @@ impl Channel {
         }
     }
 
-    /// Encrypts `bytes`, at most [`SEALED_AT_ONCE`], into `room` of size [`SEALED_BYTES_MAX`]. Returns the encrypted length.
-    pub(crate) fn seal(&mut self, bytes: &[u8], room: &mut [u8]) -> Result<usize, Error> {
-        self.connection.writer().write_all(bytes).map_err(general)?;
-        self.take_sealed(room)
+    /// Encrypts the start of `bytes` into `room` of size [`SEALED_BYTES_MAX`]. Returns the plain and the encrypted length.
+    pub(crate) fn seal(&mut self, bytes: &[u8], room: &mut [u8]) -> Result<(usize, usize), Error> {
+        let (mut taken, mut sealed) = (0, 0);
+        while taken < bytes.len() && sealed < SEALED_AT_ONCE {
+            let piece = &bytes[taken..bytes.len().min(taken + SEALED_AT_ONCE - sealed)];
+            let count = self.messages.as_mut().map_or(piece.len(), |messages| messages.advance(piece));
+            // Each write ends a record.
+            self.connection.writer().write_all(&piece[..count]).map_err(general)?;
+            taken += count;
+            sealed += self.take_sealed(&mut room[sealed..])?;
+        }
+        Ok((taken, sealed))
     }
 
     /// Encrypts the final close_notify alert.

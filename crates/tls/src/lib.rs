@@ -15,6 +15,7 @@ mod either;
 mod handshakes;
 mod hosts;
 pub mod identity;
+mod messages;
 mod own_keys;
 mod provider;
 pub mod quorum;

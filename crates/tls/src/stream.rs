@@ -5,7 +5,7 @@
 //! to transfer bytes.
 
 use crate::{
-    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
+    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_BYTES_MAX},
     reasons::reason,
 };
 use rustix::{
@@ -85,6 +85,17 @@ impl Stream {
         // The kernel sends no event for input that the handshake has already read.
         socket.has_input = channel.has_early() || channel.state == ChannelState::Over;
         Self { socket, channel: Some(channel) }
+    }
+
+    /// Ends a TLS record after each message, as Apache does. A message is a 4-byte length and a body; other output is still sent
+    /// unchanged. Call this before the first send.
+    ///
+    /// kazoo and the C client read one message and then wait on the socket, while OpenSSL holds the rest of the record.
+    #[doc(hidden)]
+    pub fn end_records_at_messages(&mut self) {
+        if let Some(channel) = &mut self.channel {
+            channel.messages.get_or_insert_default();
+        }
     }
 
     /// Whether it speaks TLS.
@@ -208,12 +219,9 @@ pub(crate) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, by
     }
     let mut taken = 0;
     RECORDS.with_borrow_mut(|records| {
-        for piece in bytes.chunks(SEALED_AT_ONCE) {
-            if !channel.unsent.is_empty() {
-                break;
-            }
-            let sealed = match channel.seal(piece, records) {
-                Ok(count) => &records[..count],
+        while taken < bytes.len() && channel.unsent.is_empty() {
+            let (plain_bytes, sealed) = match channel.seal(&bytes[taken..], records) {
+                Ok((plain_bytes, count)) => (plain_bytes, &records[..count]),
                 Err(error) => {
                     log::debug!("a TLS connection ends: {}", reason(&error));
                     return Sent::Broken;
@@ -223,7 +231,7 @@ pub(crate) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, by
                 Sent::Bytes(count) => channel.unsent.extend_from_slice(&sealed[count..]),
                 Sent::Broken => return Sent::Broken,
             }
-            taken += piece.len();
+            taken += plain_bytes;
         }
         Sent::Bytes(taken)
     })
