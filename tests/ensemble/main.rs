@@ -11,6 +11,7 @@
 mod apaches_hole;
 mod apaches_race;
 mod catch_up;
+mod child_order;
 mod deleted_files;
 mod disks;
 mod diverged;

@@ -74,6 +74,7 @@ impl Znodes {
         mut is_misplaced: impl FnMut(Block<'_>) -> bool,
         mut moved: impl FnMut(NodeRef<'_>),
     ) -> Compacted {
+        self.sort_new_children();
         let mut done = Compacted::default();
         if self.retirement.has_freed(self.cursor.waiting.1) {
             self.cursor.waiting.0 = 0;

@@ -7,8 +7,8 @@
 //! reader, and every method that lets memory be freed takes `&mut`. Misuse panics or returns the wrong node, but cannot
 //! corrupt memory. The crate is internal to zkfast: only the items that `zkfast-tree` exports are stable.
 //!
-//! `records` has the memory layout, `table` maps paths to slots, `protocol` tracks the readers, `retired` frees memory, and
-//! `compact` moves records.
+//! `records` has the memory layout, `table` maps paths to slots, `protocol` tracks the readers, `retired` frees memory,
+//! `compact` moves records, and `order` sorts siblings.
 //!
 //! A general-purpose map is too slow: a set costs 6-12 us in a persistent map and 2-3 us in a lock-free map with a chain per
 //! key. The goal here is well below 1.5 us.
@@ -20,6 +20,7 @@ mod compact;
 mod growth;
 mod lookup;
 mod node;
+mod order;
 mod owner;
 mod prefetch;
 mod protocol;
@@ -129,6 +130,7 @@ pub struct Znodes {
     acl_bytes: AclBytes,
     growth: Growth,
     cursor: Cursor,
+    unsorted: Vec<order::Unsorted>,
 }
 
 // SAFETY: the writer's raw pointers lead to records that it alone changes; nothing in them is bound to a thread.
@@ -156,6 +158,7 @@ impl Znodes {
             acl_bytes: AclBytes::default(),
             growth: Growth::new(growth),
             cursor: Cursor::default(),
+            unsorted: Vec::new(),
         };
         let key = znodes.key(ROOT);
         let head = Version::allocate(ALL_VIEWS, None, None, Some(&[]));
@@ -190,6 +193,7 @@ impl Znodes {
 
     /// Returns an active reader at the newest state. A pinned reader stays there. `core` names it for [`evict`](Self::evict).
     pub fn reading(&mut self, is_pinned: bool, core: Option<u16>) -> ZnodeReader {
+        self.sort_new_children();
         let cell = self.retirement.readers.register(self.newest.0, &self.shared.epoch, is_pinned, core);
         ZnodeReader::new(self.shared.clone(), cell, self.newest)
     }
@@ -232,6 +236,7 @@ impl Znodes {
     #[inline]
     pub fn finish(&mut self, zxid: Zxid) {
         assert!(zxid >= self.newest, "the newest state never goes back");
+        self.sort_new_children();
         self.newest = zxid;
         self.shared.newest.0.store(zxid.0, Ordering::Release);
         self.retirement.step(zxid.0, &self.shared, &mut self.fill);
@@ -239,11 +244,13 @@ impl Znodes {
 
     /// Collects garbage in at most `limit` short steps, and returns their number.
     pub fn reclaim(&mut self, limit: usize) -> usize {
+        self.sort_new_children();
         self.retirement.reclaim(limit, self.newest.0, &self.shared, &mut self.fill)
     }
 
     /// Frees every record that nobody needs, without a limit on the work.
     pub fn settle(&mut self) {
+        self.sort_new_children();
         self.retirement.settle(self.newest.0, &self.shared, &mut self.fill);
     }
 
@@ -491,7 +498,12 @@ impl<'a> NodeMut<'a> {
 
     fn link(&mut self, hash: u64, child: NonNull<Slot>) {
         // SAFETY: the child is new and its parent is this slot, which is linked.
-        unsafe { self.slot().link_child(child) };
+        unsafe {
+            let previous = self.slot().link_child(child);
+            if !previous.is_null() {
+                self.znodes.note_appended(self.slot, previous, child.as_ptr());
+            }
+        }
         self.znodes.index(hash, child);
         self.znodes.growth.note(child);
     }

@@ -189,7 +189,7 @@ impl<'a> NodeRef<'a> {
         NonNull::new(self.slot().parent()).map(|parent| unsafe { Self::new(parent, self.view) })
     }
 
-    /// The children at this view, in no particular order (T26).
+    /// The children at this view, oldest first (T26).
     #[doc(hidden)]
     #[inline]
     pub fn child_nodes(&self) -> impl Iterator<Item = Self> + use<'a> {
@@ -198,7 +198,7 @@ impl<'a> NodeRef<'a> {
         self.child_slots().map(move |slot| unsafe { Self::new(slot, view) })
     }
 
-    /// The names of the children at this view, in no particular order (T26). Their versions are not read,
+    /// The names of the children at this view, oldest first (T26). Their versions are not read,
     /// which saves a cache miss for each.
     #[inline]
     pub fn children(&self) -> impl Iterator<Item = &'a str> + use<'a> {

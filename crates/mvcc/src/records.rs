@@ -62,7 +62,7 @@ pub(crate) struct Slot {
     child_stat: AtomicPtr<ChildStat>,
     first_child: AtomicPtr<Slot>,
     next: AtomicPtr<Slot>,
-    /// Only the writer uses it.
+    /// Only the writer uses it. In the first child, it points to the last one.
     previous: UnsafeCell<*mut Slot>,
     /// Null for the root. A parent outlives its children: see the order rule in [`crate::retired`].
     parent: AtomicPtr<Slot>,
@@ -300,11 +300,9 @@ impl Slot {
             new.next.store(old.next(), Ordering::Relaxed);
             *new.previous.get() = previous;
 
-            let link = previous.as_ref().map_or(&(*old.parent()).first_child, |previous| &previous.next);
-            link.store(copy.as_ptr(), Ordering::Release);
-            if let Some(next) = old.next().as_ref() {
-                *next.previous.get() = copy.as_ptr();
-            }
+            let parent = &*old.parent();
+            parent.link_to(old).store(copy.as_ptr(), Ordering::Release);
+            parent.set_previous(old.next(), copy.as_ptr());
             old.linked_children().for_each(|child| child.parent.store(copy.as_ptr(), Ordering::Release));
             copy
         }
@@ -447,40 +445,104 @@ impl Slot {
         (older, child_stat)
     }
 
-    /// Puts `child` at the front of this node's children.
+    /// The pointer through which readers reach `child`.
+    ///
+    /// # Safety
+    /// Called by the writer; `child` is in this node's list.
+    #[inline]
+    unsafe fn link_to(&self, child: &Self) -> &AtomicPtr<Self> {
+        // SAFETY: a linked slot's `previous` is linked, so valid.
+        if ptr::eq(self.first_child(), child) {
+            &self.first_child
+        } else {
+            unsafe { &(**child.previous.get()).next }
+        }
+    }
+
+    /// Records which child precedes `child`, or the end of the list if that is null.
+    ///
+    /// # Safety
+    /// Called by the writer; `child` is null or a child of this node.
+    #[inline]
+    unsafe fn set_previous(&self, child: *mut Self, previous: *mut Self) {
+        // SAFETY: children are valid, and `previous` is the writer's own.
+        unsafe {
+            if let Some(child) = child.as_ref().or_else(|| self.first_child().as_ref()) {
+                *child.previous.get() = previous;
+            }
+        }
+    }
+
+    /// Appends `child` to this node's children. Returns the child before it, or null.
     ///
     /// # Safety
     /// Called by the writer; `child` is new, not linked, and its `parent` is this slot; this slot's children are valid.
     #[inline]
-    pub(crate) unsafe fn link_child(&self, child: NonNull<Self>) {
-        let first = self.first_child.load(Ordering::Relaxed);
+    pub(crate) unsafe fn link_child(&self, child: NonNull<Self>) -> *mut Self {
         // SAFETY: guaranteed by the caller; `previous` is the writer's own.
         unsafe {
-            child.as_ref().next.store(first, Ordering::Relaxed);
-            if !first.is_null() {
-                *(*first).previous.get() = child.as_ptr();
-            }
+            let last = self.first_child().as_ref().map_or(ptr::null_mut(), |first| *first.previous.get());
+            *child.as_ref().previous.get() = last;
+            last.as_ref()
+                .map_or(&self.first_child, |last| &last.next)
+                .store(child.as_ptr(), Ordering::Release);
+            self.set_previous(ptr::null_mut(), child.as_ptr());
+            last
         }
-        self.first_child.store(child.as_ptr(), Ordering::Release);
     }
 
-    /// Takes this slot out of its parent's list. A reader that is at this slot continues through `next`.
+    /// Takes this slot out of its parent's list. A reader that is at this slot continues through `next`. It may miss children
+    /// that are appended later, which its view does not see.
     ///
     /// # Safety
-    /// Called once, by the writer, on a linked slot; the parent and both neighbours are valid.
+    /// Called once, by the writer, on a linked slot; the parent and its children are valid.
     pub(crate) unsafe fn unlink(&self) {
-        let next = self.next.load(Ordering::Relaxed);
         // SAFETY: guaranteed by the caller; `previous` is the writer's own.
         unsafe {
-            let previous = *self.previous.get();
-            if previous.is_null() {
-                (*self.parent()).first_child.store(next, Ordering::Release);
-            } else {
-                (*previous).next.store(next, Ordering::Release);
+            let (parent, next) = (&*self.parent(), self.next());
+            parent.link_to(self).store(next, Ordering::Release);
+            parent.set_previous(next, *self.previous.get());
+        }
+    }
+
+    /// The key by which siblings are sorted: see [`crate::order`].
+    ///
+    /// # Safety
+    /// As for [`Slot::path`].
+    #[inline]
+    pub(crate) unsafe fn order<'a>(slot: *const Self) -> (i64, &'a str) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { ((*slot).czxid, Self::path(slot)) }
+    }
+
+    /// Sorts the children at the end of the list that no view before `view` sees.
+    ///
+    /// # Safety
+    /// Called by the writer on a linked slot with children. All readers' views are below `view`.
+    pub(crate) unsafe fn sort_children_from(&self, view: i64) {
+        // SAFETY: linked slots are valid, and `previous` is the writer's own.
+        unsafe {
+            let first = self.first_child();
+            let before = |slot: &*mut Self| (*slot != first).then(|| *(**slot).previous.get());
+            let backwards = std::iter::successors(Some(*(*first).previous.get()), before);
+            let mut sorted: Vec<_> = backwards
+                .take_while(|slot| (**slot).visible_from() >= view)
+                .map(|slot| ((*slot).czxid, slot))
+                .collect();
+            let Some(&(_, start)) = sorted.last() else { return };
+            let (link, previous) = (self.link_to(&*start), *(*start).previous.get());
+            // The copied czxid usually decides, without a cache miss.
+            sorted.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| Self::path(a.1).cmp(Self::path(b.1))));
+            // A reader may be skipping these children. Relinked from the end, the list never has a cycle.
+            let mut next = ptr::null_mut();
+            for &(_, slot) in sorted.iter().rev() {
+                (*slot).next.store(next, Ordering::Release);
+                self.set_previous(next, slot);
+                next = slot;
             }
-            if !next.is_null() {
-                *(*next).previous.get() = previous;
-            }
+            link.store(next, Ordering::Release);
+            self.set_previous(next, previous);
+            self.set_previous(ptr::null_mut(), sorted[sorted.len() - 1].1);
         }
     }
 

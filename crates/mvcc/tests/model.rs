@@ -53,6 +53,7 @@ fn compare<'a>(model: &Model, find: impl Fn(&str) -> Option<NodeRef<'a>>) {
     for node in nodes {
         let expected = children(model, node.path());
         assert_eq!(compared(node.child_nodes(), model), expected);
+        assert!(node.child_nodes().is_sorted_by_key(|child| (child.persisted().czxid, child.path())));
         let below = |path: &&&str| path.strip_prefix(node.path()).is_some_and(|rest| !rest.is_empty());
         assert_eq!(node.descendants().count(), model.keys().filter(below).count());
         assert_eq!(node.num_children() as usize, expected.len());
