@@ -273,7 +273,6 @@ impl Blocks {
     }
 
     /// Bytes of all blocks that have users.
-    #[cfg(test)]
     pub(super) fn used_bytes(&self) -> usize {
         self.usage.iter().map(|usage| usage.bytes).sum()
     }

@@ -404,6 +404,8 @@ impl Core {
                 "its session has moved to another server",
             );
         }
+        let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
+        let answer = failure.as_deref().unwrap_or(answer);
         let code = match answer {
             Answer::Error(code) => *code,
             _ => ErrorCode::OK,

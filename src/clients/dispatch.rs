@@ -518,12 +518,8 @@ impl Core {
                     self.answer_outcome(connection, waiting.xid, waiting.read_at_ns, outcome);
                 }
                 WaitsFor::Throttled => {
-                    self.replies.reply_code(
-                        connection,
-                        self.reader.view(),
-                        waiting.xid,
-                        ErrorCode::THROTTLED_OP,
-                    );
+                    let code = keeper::code_for(connection, ErrorCode::THROTTLED_OP);
+                    self.replies.reply_code(connection, self.reader.view(), waiting.xid, code);
                 }
                 WaitsFor::Refusal => {
                     self.replies.reply_code(connection, Zxid(-1), waiting.xid, ErrorCode::UNIMPLEMENTED);

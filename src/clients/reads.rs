@@ -4,12 +4,11 @@
 //! because the view moves only when the lane is drained (W18).
 
 use super::{
-    AccessRules, auth::user_name, connection::Connection, context::CoreContext, lists,
+    AccessRules, auth::user_name, connection::Connection, context::CoreContext, keeper, lists,
     reply_writer::ReplyWriter, watch_registry::WatchRegistry, watches::Modes,
 };
 use bytes::BufMut;
 use std::borrow::Cow;
-use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, ReplyHeader, Request, Stat, Xid, Zxid, jute,
@@ -50,6 +49,7 @@ pub(super) fn serve_plain_get(
     body: &[u8],
 ) -> bool {
     let path = jute::leading_buffer(body).filter(|path| body[size_of::<i32>() + path.len()..] == [0]);
+    let path = path.filter(|path| *path != keeper::FLAGS_PATH.as_bytes());
     let Some(node) = path.and_then(|path| reader.node_named(path)) else { return false };
     if !context.config.access.allows(node.acl(), Perms::READ, &connection.identities) {
         return false;
@@ -130,7 +130,7 @@ impl LocalReads<'_> {
             }
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
-                let bytes_max = limits::multi_read_bytes(self.context.config.frame_bytes_limit);
+                let bytes_max = self.batch_reply_bytes();
                 let _ = self.read(connection, xid, |view, out| put_parts(view, out, &parts, bytes_max));
             }
             // C20: whatever the xid was.
@@ -197,6 +197,11 @@ impl LocalReads<'_> {
         }
     }
 
+    /// The most bytes in the results of a multiRead or a Keeper list now.
+    pub(super) fn batch_reply_bytes(&self) -> usize {
+        self.context.config.batch_reply_bytes(self.context.registry(), self.replies.blocks().used_bytes())
+    }
+
     /// Answers a getChildren, or with the node's stat a getChildren2.
     fn list(&mut self, connection: &mut Connection, xid: Xid, request: &PathWatch<'_>, with_stat: bool) {
         let view = ClientView {
@@ -247,6 +252,7 @@ impl LocalReads<'_> {
     #[cold]
     pub(super) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
         let code = self.watches.refuse(self.context, connection);
+        let code = keeper::code_for(connection, code);
         self.replies.reply_code(connection, self.reader.view(), xid, code);
     }
 

@@ -9,8 +9,8 @@ use zkfast_wire::keeper::Features;
 pub(in crate::clients) struct KeeperClient {
     /// All flags that it was shown. Empty until it reads them.
     pub(super) offered: Features,
-    /// Whether it has read `/keeper/max_request_size`, and may therefore send frames of that size.
-    pub(super) has_read_size_limit: bool,
+    /// Whether it has tried to read the flags, also with the extensions off. If so, it knows Keeper's error codes only.
+    pub(super) has_requested_flags: bool,
     /// Its unanswered writes, oldest first. Their replies are built from them.
     pub(super) writes: VecDeque<Bytes>,
 }

@@ -4,11 +4,14 @@
 //! that needs this module is queued with the code [`OpCode::KEEPER`], and its body begins with its real operation number.
 
 pub(super) mod client;
+mod codes;
 mod dispatch;
 mod nodes;
 mod reads;
 mod writes;
 
+pub(super) use codes::{code_for, failure_for};
+pub(super) use nodes::FLAGS_PATH;
 pub(super) use reads::demand;
 pub(super) use writes::{answer_write, work_bytes};
 
@@ -28,11 +31,11 @@ fn offered_to(connection: &Connection) -> Features {
 
 /// The longest frame that does not close the connection, bytes. Above `jute.maxbuffer`, only a multiRead is executed.
 pub(super) fn frame_bytes_limit(context: &CoreContext, connection: &Connection) -> usize {
-    match &connection.keeper {
-        Some(client) if client.has_read_size_limit && client.offered != Features::NONE => {
-            context.config.keeper_request_bytes()
-        }
-        _ => context.config.frame_bytes_limit,
+    // ClickHouse 25.8 and 26.3 send such frames without reading `/keeper/max_request_size`.
+    if offered_to(connection) == Features::NONE {
+        context.config.frame_bytes_limit
+    } else {
+        context.config.keeper_request_bytes(context.registry())
     }
 }
 

@@ -1,17 +1,26 @@
 //! The virtual nodes under `/keeper`, from which a client learns what this server offers.
 //!
-//! They are neither stored nor listed, and only getData and exists find them. A real znode with the same path hides one. `/keeper`
-//! itself is not virtual, so that clients that check for a parent before they create it keep working.
+//! They are neither stored nor listed, and only getData and exists find them. A real znode with the same path hides one, unless it
+//! is a copy of another server's flags. `/keeper` itself is not virtual, so that clients that check for a parent before they create
+//! it keep working.
 
 use crate::{
     clients::{connection::Connection, context::CoreContext, reply_writer::ReplyWriter},
     metrics::keeper::API_VERSION,
 };
-use zkfast_tree::Reader;
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Stat, Xid, reply};
+use zkfast_tree::{NodeRef, Reader};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Perms, Request, Stat, Xid, reply};
 
 /// The start of each virtual node's path.
 pub(super) const PREFIX: &str = "/keeper/";
+
+/// The only virtual node that may replace a real one.
+pub(in crate::clients) const FLAGS_PATH: &str = "/keeper/feature_flags";
+
+/// Whether `data` has the form of Keeper's flags: a few bytes that begin with flag 0, the highest bit. ASCII text never does.
+fn is_bitmap(data: &[u8]) -> bool {
+    data.len() <= 8 && data.first().is_some_and(|byte| !byte.is_ascii())
+}
 
 /// Answers the request if it reads a virtual node. Returns whether it did.
 pub(super) fn answer(
@@ -29,24 +38,32 @@ pub(super) fn answer(
     };
     let (config, offer) = (&context.config, context.registry().keeper());
     let features = offer.features();
-    if !offer.is_enabled() || reader.node(&read.path).is_some() {
+    let (name, stored) = (read.path.strip_prefix(PREFIX), reader.node(&read.path));
+    let is_copy = |node: NodeRef<'_>| read.path == FLAGS_PATH && node.data().is_some_and(is_bitmap);
+    if !stored.is_none_or(is_copy) {
         return false;
     }
-    let (data, shows_flags) = match (read.path.strip_prefix(PREFIX), &offer.availability_zone) {
+    let (data, shows_flags) = match (name, &offer.availability_zone) {
         (Some("feature_flags"), _) => (features.to_bytes().to_vec(), true),
         (Some("api_version"), _) => (API_VERSION.into(), true),
         (Some("max_request_size"), _) => {
-            connection.keeper.get_or_insert_default().has_read_size_limit |= op == OpCode::GetData;
-            (config.keeper_request_bytes().to_string().into(), false)
+            (config.keeper_request_bytes(context.registry()).to_string().into(), false)
         }
         (Some("availability_zone"), Some(zone)) => (zone.clone().into(), false),
         _ => return false,
     };
     if shows_flags && op == OpCode::GetData {
         let client = connection.keeper.get_or_insert_default();
-        client.offered = client.offered.with(features);
+        (client.offered, client.has_requested_flags) = (client.offered.with(features), true);
     }
-    let stat = Stat { data_length: data.len() as i32, ..Stat::default() };
+    // With the extensions off, a copy must still be replaced: by no flags.
+    if !offer.is_enabled() && stored.is_none() {
+        return false;
+    }
+    let readable =
+        stored.filter(|node| config.access.allows(node.acl(), Perms::READ, &connection.identities));
+    let stat =
+        Stat { data_length: data.len() as i32, ..readable.map(|node| node.stat()).unwrap_or_default() };
     replies.reply(connection, reader.view(), xid, ErrorCode::OK, |out| match op {
         OpCode::GetData => reply::put_data(out, Some(&data), &stat),
         _ => stat.encode(out),

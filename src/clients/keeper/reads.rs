@@ -24,6 +24,9 @@ use zkfast_wire::{
 /// Znodes that the lists of one request may examine: 10 to 20 ms of a core's time.
 pub(super) const NODES_MAX: usize = READ_PARTS_MAX;
 
+/// A longer reply is measured in advance, because a buffer that grows by doubling takes up to three times the memory.
+const DOUBLED_BYTES_MAX: usize = 1 << 20;
+
 /// The error of a request that exceeds its budget.
 const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
@@ -91,14 +94,18 @@ pub(super) fn answer(
         reads.refuse_watch(connection, xid);
         return true;
     }
-    let budget = &mut Budget { nodes: NODES_MAX, bytes: reads.context.config.keeper_reply_bytes() };
+    let budget = &mut Budget { nodes: NODES_MAX, bytes: reads.batch_reply_bytes() };
     let mut codes = Vec::new();
     let outcome = reads.read(connection, xid, |view, out| {
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
             return put_result(view, budget, out, operation);
         }
-        for operation in request.operations() {
+        let mut has_reserved = false;
+        for (index, operation) in request.operations().iter().enumerate() {
+            if out.len() >= DOUBLED_BYTES_MAX && !std::mem::replace(&mut has_reserved, true) {
+                reserve(view, budget, out, &request.operations()[index..])?;
+            }
             let (start, header) = (out.len(), MultiHeader { kind: operation.number(), done: false, err: 0 });
             header.encode(out);
             let code = put_result(view, budget, out, operation).err().unwrap_or(ErrorCode::OK);
@@ -127,6 +134,24 @@ pub(super) fn answer(
     outcome != Err(TOO_LARGE)
 }
 
+/// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
+fn reserve(
+    view: &ClientView<'_, '_>,
+    budget: &Budget,
+    out: &mut Vec<u8>,
+    operations: &[KeeperOperation<'_>],
+) -> Result<(), ErrorCode> {
+    let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
+    let nodes = gets.flat_map(|get| view.node(&target(get).0.path, Perms::READ));
+    let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
+    if data_bytes > budget.bytes {
+        return Err(TOO_LARGE);
+    }
+    // The headers and lengths are shorter than a second stat.
+    out.reserve(data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES);
+    Ok(())
+}
+
 fn put_result(
     view: &ClientView<'_, '_>,
     budget: &mut Budget,
@@ -147,6 +172,7 @@ fn put_result(
             let data_bytes: usize = with_data.iter().map(|child| 4 + child.data_bytes()).sum();
             budget.take(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
             reply::put_names(out, nodes.iter().map(NodeRef::name));
+            out.reserve((with_stat.len() + 2) * Stat::ENCODED_BYTES + data_bytes);
             node.stat().encode(out);
             jute::put_count(out, with_stat.len());
             with_stat.iter().for_each(|child| child.stat().encode(out));

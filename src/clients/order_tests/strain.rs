@@ -305,20 +305,32 @@ fn a_four_letter_answer_is_not_cut_off_while_it_is_read() {
 /// R9: Danger: a packet of some kilobytes has the server copy gigabytes.
 #[test]
 fn oversized_multi_read_fails_before_copying() {
-    let mut story = Story::with(|config| config.frame_bytes_limit = 6 << 20);
+    check_multi_read_limit(64, 4);
+    check_multi_read_limit(256, 10);
+}
+
+/// With this memory limit, a multiRead of `fitting` values of 5 MiB is answered, and one of twice as many is not.
+fn check_multi_read_limit(limit_mib: u64, fitting: usize) {
+    let mut story = Story::with(|config| {
+        (config.frame_bytes_limit, config.client_cores) = (6 << 20, 1);
+        config.buffers =
+            crate::clients::config::BufferLimits::new(zkfast_config::MemoryBudget::of(limit_mib << 20), 1);
+    });
     let id = story.client();
     let large = vec![7; 5 << 20];
     story.ask(id, 1, &create("/a"));
     story.ask(id, 2, &set("/a", &large));
     story.commit();
     story.got(id);
-    for (parts, code) in
-        [(600, ErrorCode::MARSHALLING_ERROR), (5, ErrorCode::MARSHALLING_ERROR), (4, ErrorCode::OK)]
-    {
+    for (parts, code) in [
+        (600, ErrorCode::MARSHALLING_ERROR),
+        (2 * fitting, ErrorCode::MARSHALLING_ERROR),
+        (fitting, ErrorCode::OK),
+    ] {
         story.ask(id, 3, &Request::MultiRead(vec![get("/a", false); parts]));
         let capacity = story.core.replies.blocks().used_bytes();
         assert_eq!(story.got(id)[0].reply(), (3, code), "{parts} parts");
-        let limit = if code == ErrorCode::OK { 24 << 20 } else { 1 << 20 };
+        let limit = if code == ErrorCode::OK { fitting * (6 << 20) } else { 1 << 20 };
         assert!(capacity <= limit, "{parts} parts took {capacity} bytes");
     }
 }

@@ -1,5 +1,6 @@
 //! ClickHouse's own client, from the Python package `chdb-core`, with the extensions of ClickHouse Keeper.
 
+mod limits;
 mod migration;
 mod process;
 
@@ -99,8 +100,7 @@ fn check_features(settings: &[&str], is_secure: bool) {
     keeper_map(&server, &mut clickhouse, settings.contains(&COMPRESSION));
     transactions(&mut clickhouse);
     replicated_table(&server, &mut clickhouse);
-    let sessions = clickhouse.query("SELECT value FROM system.events WHERE event = 'ZooKeeperInit'");
-    assert_eq!(sessions, "1", "ClickHouse has lost a session");
+    clickhouse.assert_one_session();
 }
 
 /// Danger: the gain that the manual reports is gone, or `keeperExtensions=false` makes ClickHouse fail.

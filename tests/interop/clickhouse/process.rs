@@ -65,6 +65,12 @@ impl ClickHouse {
     }
 
     #[track_caller]
+    pub fn assert_one_session(&mut self) {
+        let sessions = self.query("SELECT value FROM system.events WHERE event = 'ZooKeeperInit'");
+        assert_eq!(sessions, "1", "ClickHouse has lost a session");
+    }
+
+    #[track_caller]
     pub fn query(&mut self, sql: &str) -> String {
         self.try_query(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
     }

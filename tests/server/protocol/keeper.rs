@@ -7,11 +7,14 @@ use support::{
 use tempfile::TempDir;
 use zkfast_wire::{
     Acl, ErrorCode, EventKind, Id, OpCode, Perms, Reply, Request,
-    keeper::{Extension, Features, Filter, KeeperOperation, KeeperReply, KeeperRequest, READ_PARTS_MAX},
+    keeper::{Extension, Filter, KeeperOperation, KeeperReply, KeeperRequest, READ_PARTS_MAX},
     request::PathWatch,
 };
 
 const NO_NODE: i32 = ErrorCode::NO_NODE.0;
+
+/// Keeper's code, which its clients get in place of QuotaExceeded.
+const OUT_OF_MEMORY: ErrorCode = ErrorCode(-10);
 
 fn start(lines: &[&str]) -> (TempDir, Server, Client) {
     let home = support::directory();
@@ -63,7 +66,10 @@ fn virtual_nodes_yield_to_real_ones() {
         assert_eq!(text(&mut client, path).as_deref(), Ok("mine"));
     }
     assert_eq!(text(&mut client, "/keeper/other"), Err(NO_NODE));
-    assert!(features(&mut client).has(Features::WRITES));
+    client.create("/keeper/feature_flags", b"mine", 0).expect("a real node");
+    assert_eq!(text(&mut client, "/keeper/feature_flags").as_deref(), Ok("mine"));
+    client.set("/keeper/feature_flags", b"\xff\x70", -1).expect("a copy of Keeper's flags");
+    assert_eq!(features(&mut client).to_bytes(), [0xff, 0xf6]);
 
     let word = |word| server.four_letter(word).expect("an answer");
     assert!(
@@ -160,7 +166,7 @@ fn lists_filter_limit_and_obey_acls() {
 /// Danger: a short request makes a core build a reply of any size, or hold it up for long.
 #[test]
 fn oversized_reads_fail_whole() {
-    let (_home, server, mut client) = start(&["memoryLimit=256M"]);
+    let (_home, server, mut client) = start(&["memoryLimit=64M"]);
     features(&mut client);
     let paths: Vec<String> =
         ["/a".to_owned()].into_iter().chain((0..1_000).map(|child| format!("/a/{child}"))).collect();
@@ -181,7 +187,6 @@ fn oversized_reads_fail_whole() {
 fn only_multi_read_may_exceed_maxbuffer() {
     let (_home, _server, mut client) = start(&["memoryLimit=0"]);
     features(&mut client);
-    text(&mut client, "/keeper/max_request_size").expect("the limit");
     let path = format!("/{}", "k".repeat(40));
     client.create(&path, &[7; 600], 0).expect("a node");
     let read = Request::GetData(PathWatch { path: path.as_str().into(), watch: false });
@@ -240,7 +245,7 @@ fn writes_are_audited_and_obey_quotas() {
     for _ in 0..2 {
         alone(&mut client, ensure("/q/a", b"")).expect("within the quota");
     }
-    assert_eq!(alone(&mut client, ensure("/q/b", b"")), Err(ErrorCode::QUOTA_EXCEEDED));
+    assert_eq!(alone(&mut client, ensure("/q/b", b"")), Err(OUT_OF_MEMORY));
     let parts = vec![KeeperOperation::remove_recursive("/q/a", 9), ensure("/q", b""), ensure("/q/b", b"")];
     call(&mut client, &KeeperRequest::Multi(parts)).expect("a multi");
     server.stop();
@@ -301,9 +306,9 @@ fn memory_limit_refuses_only_growth() {
     client.create("/a", b"", 0).expect("a node");
     let refusal =
         (0..200).find_map(|number| alone(&mut client, ensure(&format!("/a/{number}"), &data)).err());
-    assert_eq!(refusal, Some(ErrorCode::QUOTA_EXCEEDED));
+    assert_eq!(refusal, Some(OUT_OF_MEMORY));
     let no_credit = vec![versioned(Extension::TryRemove, "/a/0", 7), ensure("/b", &data[..1_000])];
-    assert_eq!(call(&mut client, &KeeperRequest::Multi(no_credit)), Err(ErrorCode::QUOTA_EXCEEDED));
+    assert_eq!(call(&mut client, &KeeperRequest::Multi(no_credit)), Err(OUT_OF_MEMORY));
     alone(&mut client, ensure("/a", b"")).expect("it exists");
     alone(&mut client, KeeperOperation::remove_recursive("/a", 200)).expect("deletes are never refused");
 }
