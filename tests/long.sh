@@ -69,8 +69,21 @@ part_upgrade() {
     with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" run_tests --show-output rolling_upgrade
 }
 
+# Runs the tests of ClickHouse's limits with the Python package $1 in place of the newest ClickHouse.
+test_clickhouse() {
+    local directory=$tools/${1/==/-}
+    if [ ! -d "$directory" ]; then
+        [ "$may_download" = yes ] || return 127
+        echo "Downloading $1 into target/tools"
+        "$tools/python/bin/python" -m pip install --quiet --no-cache-dir --no-compile --target "$directory" "$1" || return
+    fi
+    PYTHONPATH=$directory run_tests --show-output interop::clickhouse::limits::
+}
+
 part_applications() {
-    timeout --foreground 30m tests/interop/sasl/kazoo-suite "${ZKFAST_PROGRAM:-$target/debug/zkfast}"
+    step "ClickHouse 25.8" test_clickhouse chdb==4.0.1
+    step "ClickHouse 26.3" test_clickhouse chdb-core==26.3.0
+    step "kazoo's suite" timeout --foreground 30m tests/interop/sasl/kazoo-suite "${ZKFAST_PROGRAM:-$target/debug/zkfast}"
 }
 
 part_vm() {

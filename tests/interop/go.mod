@@ -1,4 +1,4 @@
-module writer
+module interop
 
 go 1.19
 

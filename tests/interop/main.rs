@@ -1,6 +1,7 @@
 //! zkfast with what others have made: Apache's server, client libraries, key stores, Kerberos, data directories.
 
 mod clickhouse;
+mod clients;
 mod differential;
 mod directories;
 mod drop_in;

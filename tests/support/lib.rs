@@ -34,6 +34,16 @@ pub use server::{Kind, Server, Settings};
 /// How long an event that must come may take before the test says that it did not come. Never how long a test takes.
 pub const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// Polls a condition that no event announces, such as a metric or a file. Panics after [`DEADLINE`].
+#[track_caller]
+pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+    let begun = std::time::Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < DEADLINE, "timed out waiting until {what}");
+        cluster::pause_polling(begun);
+    }
+}
+
 /// A fresh directory for one test, removed at its end.
 pub fn directory() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("zkfast-test-").tempdir().expect("a temporary directory")

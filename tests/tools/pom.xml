@@ -41,7 +41,32 @@
   </dependencies>
   <build>
     <plugins>
-      <plugin><artifactId>maven-dependency-plugin</artifactId><version>3.6.1</version></plugin>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.6.1</version>
+        <executions>
+          <execution>
+            <id>old-clients</id>
+            <configuration>
+              <artifactItems>
+                <!-- 3.4.14 cannot resolve addresses on Java 14 or later (ZOOKEEPER-3779). -->
+                <artifactItem>
+                  <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.4.12</version>
+                  <outputDirectory>${apache}/3.4</outputDirectory>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.6.4</version>
+                  <outputDirectory>${apache}/3.6</outputDirectory>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper-jute</artifactId><version>3.6.4</version>
+                  <outputDirectory>${apache}/3.6</outputDirectory>
+                </artifactItem>
+              </artifactItems>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
     </plugins>
   </build>
 </project>

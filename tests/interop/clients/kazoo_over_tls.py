@@ -1,0 +1,34 @@
+"""A pytest plugin that makes each connection of kazoo's own suite use TLS. See tests/interop/sasl/kazoo-suite."""
+
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from kazoo.handlers import utils
+from kazoo.testing import harness
+
+FILES = {"ca": "ca_cert", "certfile": "client_cert", "keyfile": "client_key"}
+connect = utils.create_tcp_connection
+redirected: list[int] = []
+
+
+def connect_securely(module: Any, address: tuple[str, int], *arguments: Any, **options: Any) -> Any:
+    cluster: Any = harness.CLUSTER
+    port = next((server.secure_client_port for server in cluster or [] if server.client_port == address[1]), None)
+    if port is None:
+        return connect(module, address, *arguments, **options)
+    redirected.append(port)
+    with tempfile.TemporaryDirectory() as directory:
+        for option, name in FILES.items():
+            options[option] = f"{directory}/{name}"
+            Path(options[option]).write_bytes(cluster.get_ssl_client_configuration()[name])
+        return connect(module, (address[0], port), *arguments, **{**options, "use_ssl": True})
+
+
+def pytest_configure() -> None:
+    setattr(utils, "create_tcp_connection", connect_securely)
+
+
+def pytest_unconfigure() -> None:
+    print(f"{len(redirected)} connections used TLS")
+    assert redirected
