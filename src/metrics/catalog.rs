@@ -201,9 +201,22 @@ impl Metric {
     }
 }
 
-/// All lines, without their `zk_`.
+/// The keys of ZooKeeper 3.4 and 3.5, and those that replace its `followers`. They lead `mntr`, as in Apache, because Nagios checks
+/// read only its first 2,048 bytes.
+const CLASSIC_KEYS: &str = "version server_state peer_state avg_latency max_latency min_latency packets_received packets_sent \
+    num_alive_connections outstanding_requests znode_count watch_count ephemerals_count approximate_data_size \
+    open_file_descriptor_count max_file_descriptor_count learners synced_followers synced_non_voting_followers synced_observers \
+    pending_syncs last_proposal_size max_proposal_size min_proposal_size";
+
+/// All lines, without their `zk_`: the classic keys, then the other single gauges, then the rest.
 pub fn lines(status: &StatusSnapshot) -> Vec<(String, Value)> {
-    all(status).iter().flat_map(Metric::lines).collect()
+    let mut metrics = all(status);
+    metrics.sort_by_cached_key(|metric| {
+        let is_classic = CLASSIC_KEYS.split(' ').any(|key| key == metric.name);
+        let is_single_gauge = metric.key.is_none() && matches!(metric.measure, Measure::Gauge(_));
+        (!is_classic, !is_classic && !is_single_gauge)
+    });
+    metrics.iter().flat_map(Metric::lines).collect()
 }
 
 /// Everything that is measured.
