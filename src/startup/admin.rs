@@ -160,6 +160,13 @@ fn open(
             if let Ok(address) = listener.local_addr() {
                 let path = if key.starts_with("admin") {
                     registry.admin_server().get_or_init(|| (address, https));
+                    // Test harnesses wait for this line of Apache's.
+                    log::info!(
+                        "Started AdminServer on address {}, port {} and command URL {}",
+                        wanted.host.as_deref().unwrap_or("127.0.0.1"),
+                        address.port(),
+                        cfg.admin.commands
+                    );
                     &cfg.admin.commands
                 } else {
                     "/metrics"

@@ -342,6 +342,7 @@ impl Cores {
 
     fn announce(&self, options: &ServeOptions, dirs: &DataDirs, started: Instant) {
         let Self { placement, recovered, log_device, .. } = self;
+        client_ports::log_as_apache(&options.cfg, &self.ports.current());
         log::info!(
             "To respond to a log message, search docs/runbooks.md for its text. The package has it in /usr/share/doc/zkfast"
         );

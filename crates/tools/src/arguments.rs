@@ -10,7 +10,7 @@ use crate::{
     backup::arguments::{BackupArguments, RestoreArguments},
     connection::{self, ConnectionOptions},
     files::arguments::{LogVerb, SnapshotVerb, VerifyArguments},
-    installation::scripts::Script,
+    installation::scripts::{MAIN_CLASS, Script},
     manual, shell,
     text::{format::FormatOption, spelling::closest},
 };
@@ -217,6 +217,9 @@ impl CommandLine {
     /// Reads the words of a command line; on a wrong one (or `--help`) prints what is due and ends the process.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Self {
         let mut words: Vec<OsString> = words.into_iter().collect();
+        if words.get(1).is_some_and(|word| word == MAIN_CLASS) {
+            words.remove(1);
+        }
         let script = words.first().and_then(|program| Script::named(program.as_ref()));
         if let Some(verb) = script.and_then(Script::verb) {
             words.insert(1, verb.into());

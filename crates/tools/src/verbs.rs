@@ -17,7 +17,7 @@ use crate::{
     },
     installation::{
         lines::Lines,
-        scripts::{self, Script},
+        scripts::{self, MAIN_CLASS, Script},
         search::{find_config, locate_config},
     },
     launch::{daemon::Daemon, program::this_program},
@@ -45,7 +45,7 @@ pub fn run(
             Ok(ExitCode::SUCCESS)
         }
         Verb::StartForeground(arguments) => {
-            show_config_in_command_line(arguments);
+            show_apache_command_line(arguments);
             let config = find_config(arguments)?;
             run_server(&Arguments { config: Some(config), config_file: None, ..arguments.clone() })
         }
@@ -140,17 +140,18 @@ fn status(
     Ok(print(&Lines::read(&config)?, &arguments, &client, load))
 }
 
-/// Re-executes `zkServer.sh start-foreground` with the path of `zoo.cfg` as its last argument, keeping the PID. Apache's JVM has the
-/// path there, and preStop hooks search the output of `ps` for it. Returns if the file is named already, or on a failure.
-fn show_config_in_command_line(arguments: &Arguments) {
-    if Script::of_process() == Some(Script::Server)
-        && arguments.config_file.is_none()
-        && !arguments.config.as_ref().is_some_and(|path| path.is_file())
-        && let Ok(config) = locate_config(arguments)
-    {
-        let error = this_program().args(std::env::args_os().skip(1)).arg(&config).exec();
-        eprintln!("zkfast: cannot add {} to the command line that ps shows: {error}", config.display());
+/// Re-executes `zkServer.sh start-foreground` with the main class and the path of `zoo.cfg` as arguments, keeping the PID. Apache's JVM
+/// has both, and watchdogs and preStop hooks search the output of `ps` for them. Returns if that is done already, or on a failure.
+fn show_apache_command_line(arguments: &Arguments) {
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    if Script::of_process() != Some(Script::Server) || words.first().is_some_and(|word| word == MAIN_CLASS) {
+        return;
     }
+    let is_named =
+        arguments.config_file.is_some() || arguments.config.as_ref().is_some_and(|path| path.is_file());
+    let config = locate_config(arguments).ok().filter(|_| !is_named);
+    let error = this_program().arg(MAIN_CLASS).args(words).args(config).exec();
+    eprintln!("zkfast: cannot add QuorumPeerMain and zoo.cfg to the command line that ps shows: {error}");
 }
 
 fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {

@@ -6,11 +6,11 @@ use crate::{
 };
 use std::{
     io,
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, mpsc},
     thread,
 };
-use zkfast_config::{StartError, ZooCfg, ensemble::HostPort};
+use zkfast_config::{StartError, ZooCfg, ensemble::HostPort, zoo_cfg};
 use zkfast_tls::Opening;
 use zkfast_tools::launch::{address, options::ServeOptions};
 use zkfast_wire::Ensemble;
@@ -46,6 +46,31 @@ pub(super) fn shown(port: &ClientPort) -> String {
         false => "",
     };
     format!("{address}{speech}{reach}")
+}
+
+/// Logs the lines of Apache's `ServerCnxnFactory`. Test harnesses connect when they see them, so call this once the ports are served.
+pub(super) fn log_as_apache(cfg: &ZooCfg, ports: &[ClientPort]) {
+    for port in ports {
+        let Ok(address) = port.listener.local_addr() else { continue };
+        let host = if port.opening == Some(Opening::Secure) { &cfg.tls.host } else { &cfg.client_host };
+        log::info!("binding to port {}", java_text(host.as_deref(), address));
+        log::info!("bound to port {}", address.port());
+    }
+}
+
+/// Formats the address of the configured `host` as Java's `InetSocketAddress` does: the name, unless it is a literal, and `/IP:PORT`.
+fn java_text(host: Option<&str>, bound: SocketAddr) -> String {
+    let (name, ip) = match (host, host.and_then(zoo_cfg::literal)) {
+        (None, _) if bound.ip().is_unspecified() => ("0.0.0.0", Ipv4Addr::UNSPECIFIED.into()),
+        (_, Some(any)) if any.is_unspecified() && bound.ip().is_unspecified() => ("", any),
+        (Some(name), None) => (name, bound.ip()),
+        _ => ("", bound.ip()),
+    };
+    let ip = match ip {
+        IpAddr::V4(ip) => ip.to_string(),
+        IpAddr::V6(ip) => format!("[{}]", ip.segments().map(|part| format!("{part:x}")).join(":")),
+    };
+    format!("{name}/{ip}:{}", bound.port())
 }
 
 /// Keeps the listener at the address after the `;` of this server's line. It resolves names, so it has a thread of its own.

@@ -84,14 +84,14 @@ fn scripts_run_through_a_shell_and_by_relative_path() {
 
 /// Danger: a preStop hook finds no process to stop.
 #[test]
-fn foreground_server_has_zoo_cfg_in_its_command_line() {
+fn foreground_server_has_main_class_and_zoo_cfg_in_its_command_line() {
     let Some(image) = Image::new() else { return };
     for options in ["", "--config \"$ZOO_CONF_DIR\""] {
         let script = format!(
             "zkServer.sh {options} start-foreground > log 2>&1 & await zkServer.sh status
             tr '\\0' '\\n' < /proc/$!/cmdline; kill $!; wait $!; grep -c 'Using config' log"
         );
-        image.run(&script).expect(0, &["/conf/zoo.cfg\n1\n"]);
+        image.run(&script).expect(0, &[".QuorumPeerMain\n", "/conf/zoo.cfg\n1\n"]);
     }
 }
 

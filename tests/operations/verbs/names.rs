@@ -99,3 +99,16 @@ fn links_behave_as_apache_s_scripts() {
     assert_eq!(call("zkCleanup.sh", &[data.to_str().expect("UTF-8"), "-n", "3"]).0, Some(0));
     assert_eq!(names(), ["snapshot.a2", "snapshot.a3", "snapshot.a4"]);
 }
+
+/// Danger: a watchdog finds no `QuorumPeerMain` in the process list, and restarts a healthy server.
+#[test]
+fn started_server_has_the_main_class_in_its_command_line() {
+    let site = Site::new();
+    let script = install(&site).join("zkServer.sh");
+    for verb in ["start", "restart"] {
+        assert_eq!(run(&script, &[verb], site.home.path()).0, Some(0));
+        let line =
+            fs::read_to_string(format!("/proc/{}/cmdline", site.pid().expect("a pid"))).expect("a process");
+        assert!(line.contains("\0org.apache.zookeeper.server.quorum.QuorumPeerMain\0"), "{line:?}");
+    }
+}

@@ -11,6 +11,9 @@ use zkfast_config::Environment;
 /// Links that are followed in search of an installation: the kernel's own limit.
 const LINKS_MAX: usize = 40;
 
+/// The first argument of a server that `zkServer.sh` starts. It has no effect, but watchdogs search the process list for it.
+pub(crate) const MAIN_CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
+
 /// A script that the program stands in for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Script {

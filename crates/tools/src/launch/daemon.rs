@@ -17,7 +17,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::supervisor;
-use crate::installation::scripts::{Installation, Script};
+use crate::installation::scripts::{Installation, MAIN_CLASS, Script};
 use zkfast_config::Environment;
 use zkfast_storage::{DataDirs, lock};
 
@@ -94,6 +94,9 @@ impl Daemon {
     fn command(&self) -> Command {
         let program = std::env::current_exe().unwrap_or_else(|_| "zkfast".into());
         let mut command = Command::new(&program);
+        if Script::of_process() == Some(Script::Server) {
+            command.arg(MAIN_CLASS);
+        }
         // A copy of the program under the script's name takes nothing but verbs.
         if Script::named(&program).is_some() {
             command.arg("start-foreground");
