@@ -237,10 +237,10 @@ fn recover_from_newest(
                 reason: newest.reason,
             });
         }
-        None if !options.trusts_empty && has_records(dirs).map_err(reading(&dirs.logs))? => {
-            return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
+        None => {
+            check_without_snapshot(dirs, options.trusts_empty)?;
+            (Tree::new(config.clone()), None)
         }
-        None => (Tree::new(config.clone()), None),
     };
     let after = snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid);
     let (mut floor, mut history) = (after, Vec::new());
@@ -341,6 +341,19 @@ fn newest_valid(dirs: &DataDirs, config: &TreeConfig) -> io::Result<(Loaded, Vec
         }
     }
     Ok((None, skipped))
+}
+
+/// Decides for the server and the tools whether directories without a snapshot continue the empty tree. Changes no file.
+///
+/// # Errors
+/// [`RecoveryError::NoSnapshot`] if they do not, or [`RecoveryError::Io`].
+#[doc(hidden)]
+pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(), RecoveryError> {
+    let unreadable = |source| RecoveryError::Io { path: dirs.logs.clone(), source };
+    if !trusts_empty && has_records(dirs).map_err(unreadable)? {
+        return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
+    }
+    Ok(())
 }
 
 /// Whether any log holds a transaction.

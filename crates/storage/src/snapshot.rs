@@ -190,6 +190,16 @@ impl Output {
     }
 }
 
+/// The plain snapshot file, without a digest, that has this body.
+#[doc(hidden)]
+pub fn sealed(mut body: Vec<u8>) -> Vec<u8> {
+    body.splice(..0, SNAPSHOT_HEADER);
+    let mut sum = Adler32::new();
+    sum.write(&body);
+    body.extend(seal_of(&sum));
+    body
+}
+
 /// The seal of everything so far (P24).
 pub(crate) fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
     let mut seal = [0; SEAL_BYTES];

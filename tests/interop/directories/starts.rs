@@ -1,8 +1,8 @@
 //! What a server makes of the files in its directory: compressed snapshots, and files under wrong names.
 
-use super::tool::{golden, names, serve, zkfast};
-use std::{fs, process::Command};
-use support::{Kind, Server, Settings, script, tree};
+use super::tool::{flip, golden, names, serve, zkfast};
+use std::{fs, path::Path, process::Command};
+use support::{Kind, Server, Settings, script, server, tree};
 
 /// P28. Danger: the key is ignored; Apache cannot read what is written; the command `snapshot` sends a mixture of both forms.
 #[test]
@@ -75,6 +75,8 @@ fn a_misnamed_file_stops_the_start_and_a_copy_does_not() {
         };
         assert!(status.code() == Some(3) && log.contains(cure), "{name}: {status}\n{log}");
         zkfast(home.path(), "verify data").expect(1, &[cure]);
+        configure(home.path(), "");
+        zkfast(home.path(), "check zoo.cfg").expect(1, &[cure]);
     }
     let home = source.path();
     for (file, name) in [
@@ -118,4 +120,78 @@ fn a_data_dir_that_names_version_2_serves_the_data_there() {
     let server = start(&mistake);
     assert!(server.client(10_000).exists("/golden", false).is_ok());
     server.await_log(&["that this server does not read"]);
+}
+
+/// Writes `zoo.cfg` for the directory `data`, with these further lines.
+fn configure(home: &Path, lines: &str) -> Settings {
+    let settings = Settings { lines: vec![lines.to_owned()], ..Settings::default() };
+    fs::rename(server::write_config(home, server::free_port(), &settings), home.join("zoo.cfg"))
+        .expect("zoo.cfg");
+    settings
+}
+
+/// ZOOKEEPER-3056. Danger: data from ZooKeeper 3.4 passes `check` and does not start, or starts and cannot be backed up first.
+#[test]
+fn tools_and_server_agree_on_logs_without_a_snapshot() {
+    let home = support::directory();
+    let home = home.path();
+    golden("apache-3.9.5-snappy", home);
+    let state = |source| {
+        let report = zkfast(home, &format!("verify {source} --json")).expect(0, &[]).json();
+        (report["last"].clone(), report["znodes"].clone())
+    };
+    let expected = state("data");
+    zkfast(home, "backup whole --from data").expect(0, &[]);
+    for name in names(home, "snapshot.") {
+        fs::remove_file(home.join("data/version-2").join(name)).expect("a snapshot");
+    }
+    let commands = ["check zoo.cfg", "verify zoo.cfg", "backup backup --force --from zoo.cfg"];
+    assert!(Server::start_or_refuse(Kind::Zkfast, home, &configure(home, "")).is_err());
+    for command in commands.iter().chain(&["verify data", "backup backup --from data"]) {
+        zkfast(home, command).expect(1, &["snapshot.trust.empty=true"]);
+    }
+
+    fs::write(home.join("java.env"), "JVMFLAGS=-Dzookeeper.snapshot.trust.empty=true").expect("java.env");
+    assert_eq!(state("zoo.cfg"), expected);
+    fs::remove_file(home.join("java.env")).expect("java.env");
+    let settings = configure(home, "snapshot.trust.empty=true\nextendedTypesEnabled=true");
+    for command in commands {
+        zkfast(home, command).expect(0, &[]);
+    }
+    assert!(names(home, "snapshot.").is_empty(), "the tools change nothing");
+    zkfast(home, "restore whole --data-dir expected").expect(0, &[]);
+    zkfast(home, "restore backup --data-dir found").expect(0, &[]);
+    zkfast(home, "snapshot diff expected found --stat").expect(0, &[]);
+    Server::start(Kind::Zkfast, home, &settings);
+}
+
+/// Danger: `check` passes files that stop the start, or fails for files that the start does not read.
+#[test]
+fn check_fails_for_exactly_the_damage_that_stops_the_start() {
+    let member = format!(
+        "standaloneEnabled=false\nserver.1=127.0.0.1:{}:{}",
+        server::free_port(),
+        server::free_port()
+    );
+    for (name, lines, starts) in [
+        ("log.22c", "", false),
+        ("log.1", "", true),
+        ("currentEpoch", &*member, false),
+        ("currentEpoch", "", true),
+    ] {
+        let home = support::directory();
+        let home = home.path();
+        golden("apache-3.9.5-snappy", home);
+        fs::write(home.join("data/myid"), "1").expect("myid");
+        let file = home.join("data/version-2").join(name);
+        if file.exists() {
+            flip(&file, 40)
+        } else {
+            fs::write(file, "none").expect("a file")
+        }
+        let settings =
+            configure(home, &format!("extendedTypesEnabled=true\ninitLimit=10\nsyncLimit=5\n{lines}"));
+        zkfast(home, "check zoo.cfg").expect(i32::from(!starts), &[if starts { "0 errors" } else { name }]);
+        assert_eq!(Server::start_or_refuse(Kind::Zkfast, home, &settings).is_ok(), starts, "{name}");
+    }
 }

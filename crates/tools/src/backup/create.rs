@@ -14,6 +14,7 @@ use crate::{
         output::Printer,
         place::{self, ToolInput},
         point::time_text,
+        tree_config,
         verify::missing_end,
     },
 };
@@ -32,9 +33,10 @@ use zkfast_storage::{
     log_scan::{self, LogEvent},
     misnamed, proven,
     records::Record,
-    snapshot::InvalidSnapshot,
+    snapshot::{InvalidSnapshot, sealed},
     snapshot_scan,
 };
+use zkfast_tree::Tree;
 use zkfast_wire::{Epoch, TxnHeader, Zxid};
 
 pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
@@ -176,12 +178,22 @@ pub(super) fn copy_files(
         Zxid::ZERO => return Err(unproven(dirs)),
         _ => stored,
     };
-    let snapshot = choose_snapshot(dirs, &snapshots, committed, arguments.history, printer)?;
+    let initial = NamedFile { zxid: Zxid::ZERO, path: dirs.snapshots.join("snapshot.0") };
+    let snapshot = if snapshots.is_empty() && !logs.is_empty() {
+        place::check_without_snapshot(dirs, arguments.from).map_err(ToolError::Failed)?;
+        &initial
+    } else {
+        choose_snapshot(dirs, &snapshots, committed, arguments.history, printer)?
+    };
     let logs = &logs[first_log_for(&logs, Zxid(snapshot.zxid.0.saturating_add(1)))..];
 
     printer.stage("copying", Some(place::bytes(logs.iter().chain([snapshot]))));
-    let plain = printer.open_snapshot(&snapshot.path).map_err(ToolError::at(&snapshot.path))?;
-    let facts = writer.put_snapshot(plain)?.map_err(|reason| damaged(snapshot, &reason))?;
+    let facts = match snapshots.is_empty() {
+        true => writer.put_snapshot(&initial_snapshot()[..])?,
+        false => writer
+            .put_snapshot(printer.open_snapshot(&snapshot.path).map_err(ToolError::at(&snapshot.path))?)?,
+    };
+    let facts = facts.map_err(|reason| damaged(snapshot, &reason))?;
     let exact_from = facts.newest.max(snapshot.zxid);
     let time_ms = time_of_state(logs, exact_from).unwrap_or_else(calendar::wall_ms);
     writer.put_base(BackupBase { zxid: snapshot.zxid, exact_from, time_ms, znodes: facts.znodes })?;
@@ -202,6 +214,10 @@ pub(super) fn copy_files(
         }
         Ok(())
     })?;
+    // An unused dataLogDir, named in place of the dataDir, must not yield an empty backup.
+    if snapshots.is_empty() && last == Zxid::ZERO {
+        return Err(no_snapshot(dirs));
+    }
     if last < exact_from {
         return Err(ToolError::Failed(format!(
             "{} has parts of transactions through {exact_from}, and the committed log ends with {last}",
@@ -230,7 +246,7 @@ fn choose_snapshot<'a>(
     printer: &Printer,
 ) -> Result<&'a NamedFile, ToolError> {
     let Some(newest) = snapshots.last() else {
-        return Err(ToolError::Failed(format!("there is no snapshot in {}", dirs.snapshots.display())));
+        return Err(no_snapshot(dirs));
     };
     printer.stage("choosing a snapshot", None);
     let check = |file: &NamedFile| {
@@ -255,6 +271,18 @@ fn choose_snapshot<'a>(
         (None, Some(reason)) => Err(damaged(newest, &reason)),
         (None, None) => Err(unproven(dirs)),
     }
+}
+
+/// The snapshot of the empty tree, which a server writes when it starts without a snapshot.
+fn initial_snapshot() -> Vec<u8> {
+    let mut tree = Tree::new(tree_config());
+    let (mut writer, mut body) = (tree.snapshot(), Vec::new());
+    while writer.next_chunk(&mut body) {}
+    sealed(body)
+}
+
+fn no_snapshot(dirs: &DataDirs) -> ToolError {
+    ToolError::Failed(format!("there is no snapshot in {}", dirs.snapshots.display()))
 }
 
 fn damaged(snapshot: &NamedFile, reason: &InvalidSnapshot) -> ToolError {

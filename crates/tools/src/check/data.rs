@@ -1,12 +1,21 @@
-//! Checks of what the data directories hold, against the configuration. `zkfast verify` reads all files, the logs too.
+//! Checks of what the data directories hold, against the configuration. They read the files that a start needs.
+//! `zkfast verify` reads the older files too, and builds the tree.
 
 use super::diagnosis::Diagnosis;
 use crate::{installation::known_members, secure::shell_word, text::table::printable};
 use std::fs::File;
 use zkfast_config::ZooCfg;
 use zkfast_storage::{
-    DataDirs, data_dirs::DirsError, diverged, member_lines, recovery::SNAPSHOTS_TRIED_MAX, snapshot_scan,
+    DataDirs,
+    data_dirs::{DirsError, first_log_for},
+    diverged,
+    epochs::{self, EpochError, EpochFile},
+    log_scan::{self, LogEvent},
+    member_lines, misnamed,
+    recovery::{self, RecoveryError, SNAPSHOTS_TRIED_MAX},
+    snapshot_scan,
 };
+use zkfast_wire::Zxid;
 
 fn dirs(cfg: &ZooCfg) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
@@ -69,13 +78,37 @@ pub(super) fn mixed_directories(cfg: &ZooCfg) -> Option<Diagnosis> {
     Some(Diagnosis::error("data", error.to_string(), "Check that dataDir and dataLogDir are not swapped."))
 }
 
-/// Verifies checksums in the order of a recovery: from the newest snapshot back to the first valid one.
-pub(super) fn snapshots(cfg: &ZooCfg) -> Option<Diagnosis> {
+/// Misnamed files and a member's malformed epochs: the start refuses both.
+pub(super) fn refused_files(cfg: &ZooCfg) -> Vec<Diagnosis> {
+    let dirs = dirs(cfg);
+    let misnamed = misnamed::find(&dirs).unwrap_or_default().into_iter().map(|finding| finding.to_string());
+    let epochs = [EpochFile::Accepted, EpochFile::Current]
+        .into_iter()
+        .filter_map(|file| epochs::read(&dirs.snapshots, file).err())
+        .filter(|error| cfg.is_distributed() && matches!(error, EpochError::NotANumber { .. }));
+    misnamed
+        .chain(epochs.map(|error| error.to_string()))
+        .map(|what| Diagnosis::error("data", what, ""))
+        .collect()
+}
+
+/// Verifies checksums in the order of a recovery: from the newest snapshot back to the first valid one, and then the logs after it.
+pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagnosis> {
+    let dirs = dirs(cfg);
+    // With a separate dataLogDir, the logs may have outlived the whole dataDir.
+    let snapshots = if dirs.snapshots.try_exists().ok()? { dirs.snapshots().ok()? } else { Vec::new() };
+    if snapshots.is_empty() {
+        return match recovery::check_without_snapshot(&dirs, cfg.trust_empty_snapshot) {
+            Ok(()) => damaged_log(&dirs, Zxid::ZERO, is_running),
+            Err(RecoveryError::Io { .. }) => None,
+            Err(refusal) => Some(Diagnosis::error("data", refusal.to_string(), "")),
+        };
+    }
     let mut damaged = None;
-    for file in dirs(cfg).snapshots().ok()?.iter().rev().take(SNAPSHOTS_TRIED_MAX) {
+    for file in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX) {
         let path = file.path.display();
         if snapshot_scan::is_whole(&file.path) {
-            return Some(match damaged {
+            return Some(damaged_log(&dirs, file.zxid, is_running).unwrap_or_else(|| match damaged {
                 None => Diagnosis::ok("data", format!("{path} has a valid checksum")),
                 Some(newest) => Diagnosis::warning(
                     "data",
@@ -84,7 +117,7 @@ pub(super) fn snapshots(cfg: &ZooCfg) -> Option<Diagnosis> {
                     ),
                     "Run zkfast verify on this zoo.cfg before you restart the server.",
                 ),
-            });
+            }));
         }
         // A running server may have purged the file. Missing permissions have their own finding.
         File::open(&file.path).ok()?;
@@ -95,6 +128,26 @@ pub(super) fn snapshots(cfg: &ZooCfg) -> Option<Diagnosis> {
         format!("{} is damaged, and there is no valid older snapshot; the server cannot start", damaged?),
         "Restore a backup. In an ensemble whose other members serve, stop this server and move its version-2 directories aside.",
     ))
+}
+
+/// The first damage in the logs that continue the state at `base`. Beside a running server it is a warning: a record may be half
+/// written, and the next snapshot makes the log unnecessary.
+fn damaged_log(dirs: &DataDirs, base: Zxid, is_running: bool) -> Option<Diagnosis> {
+    let logs = dirs.logs().ok()?;
+    let needed = &logs[first_log_for(&logs, Zxid(base.0.saturating_add(1)))..];
+    let scanned = log_scan::scan(needed, base, &|_| {}, |event| match event {
+        LogEvent::Finding(finding) if finding.is_damage => Err(finding),
+        LogEvent::Finding(_) | LogEvent::Record(..) => Ok(()),
+    });
+    // Missing permissions have their own finding.
+    let what = scanned.err().filter(|finding| File::open(&finding.path).is_ok())?.to_string();
+    let cure =
+        "Run zkfast verify on this zoo.cfg, and see docs/runbooks.md before you start or restart the server.";
+    Some(if is_running {
+        Diagnosis::warning("data", what, cure)
+    } else {
+        Diagnosis::error("data", what, cure)
+    })
 }
 
 /// A diverged member starts, but does not serve.

@@ -75,11 +75,11 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     let mut findings: Vec<_> = warnings.map(|warning| Diagnosis::warning("zoo.cfg", warning, "")).collect();
     findings.extend(hosts.identity(&cfg));
     findings.extend(hosts.names(&cfg));
+    let running =
+        Daemon::new(config.to_owned(), server.options(), cfg.data_dir.clone(), None, &environment).running();
     match options {
         Ok(options) => {
-            let daemon =
-                Daemon::new(config.to_owned(), server.options(), cfg.data_dir.clone(), None, &environment);
-            findings.extend(hosts.ports(&options, daemon.running()));
+            findings.extend(hosts.ports(&options, running));
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
             );
@@ -98,7 +98,8 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(data::newer_members(&cfg).or_else(|| data::former_member(&cfg)));
     findings.extend(data::read_only_files(&cfg));
     findings.extend(data::mixed_directories(&cfg));
-    findings.extend(data::snapshots(&cfg));
+    findings.extend(data::refused_files(&cfg));
+    findings.extend(data::snapshots_and_logs(&cfg, running.is_some()));
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates::examine(&cfg));
     (with_options(effective::of(&cfg, &flags, data_dir), server), findings)

@@ -1,16 +1,21 @@
 //! What a path on the command line stands for: a server's directories, or one file.
 
-use crate::{error::ToolError, installation::lines::Lines};
+use crate::{
+    error::ToolError,
+    installation::{lines::Lines, scripts},
+};
 use std::{
     env,
     fs::{self, File},
     io::{self, IsTerminal},
     path::{Path, PathBuf},
 };
+use zkfast_config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
 use zkfast_storage::{
     DataDirs,
     data_dirs::{NamedFile, log_zxid, snapshot_zxid},
     misnamed::FileKind,
+    recovery,
 };
 use zkfast_wire::Zxid;
 
@@ -101,6 +106,23 @@ fn directories(data_dir: &Path, log_dir: &Path) -> Result<DataDirs, ToolError> {
         }
     });
     Ok(DataDirs { snapshots: snapshots?, logs: logs? })
+}
+
+/// Fails if the server would refuse `dirs`, which have no snapshot. `source` is the directory or the zoo.cfg that named them.
+pub(crate) fn check_without_snapshot(dirs: &DataDirs, source: &Path) -> Result<(), String> {
+    if source.is_dir() {
+        return recovery::check_without_snapshot(dirs, false).map_err(|error| {
+            format!(
+                "{error}. This command obeys that key if you name the zoo.cfg. If this is a dataLogDir, name the dataDir and \
+                 --data-log-dir"
+            )
+        });
+    }
+    // The server may have this flag set in its own environment.
+    let flags = JavaFlags::of(&scripts::environment(source)).assuming(JAAS_KEY, "");
+    let cfg = ZooCfg::read(source, &flags, None)
+        .map_err(|error| format!("there is no snapshot, and snapshot.trust.empty cannot be read: {error}"))?;
+    recovery::check_without_snapshot(dirs, cfg.trust_empty_snapshot).map_err(|error| error.to_string())
 }
 
 /// The snapshots and the logs, oldest first.

@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
         Verifier { printer, findings: Vec::new(), lines: Vec::new(), fields: JsonFields::new() };
     verifier.printer.stage("verifying", Some(place::file_bytes(path)));
     match input {
-        ToolInput::Directories(dirs) => verifier.directories(&dirs)?,
+        ToolInput::Directories(dirs) => verifier.directories(&dirs, path)?,
         ToolInput::File(FileKind::Log) => verifier.logs(&[log_scan::alone(path)], Zxid(i64::MAX), &mut None),
         ToolInput::File(FileKind::Backup) => verifier.backup(path),
         ToolInput::File(FileKind::Snapshot) => {
@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
 }
 
 impl Verifier {
-    fn directories(&mut self, dirs: &DataDirs) -> Result<(), ToolError> {
+    fn directories(&mut self, dirs: &DataDirs, source: &Path) -> Result<(), ToolError> {
         // Read the committed zxid before listing the logs, so that the listed logs reach it.
         let committed = proven::read(&dirs.snapshots);
         let (snapshots, logs) = place::files(dirs)?;
@@ -91,16 +91,19 @@ impl Verifier {
             snapshots.iter().filter(|file| self.snapshot(&file.path).is_some()).collect();
         self.lines.push(format!("snapshots: {} of {} are whole", whole.len(), snapshots.len()));
         put(&mut self.fields, "snapshots", snapshots.len());
-        if snapshots.is_empty() && !logs.is_empty() {
-            let message = "has no snapshot for the logs to continue. If this is a dataLogDir, name the dataDir and --data-log-dir";
-            self.findings.push(Finding::damage(&dirs.snapshots, message));
-        }
         let mut tree = whole.last().and_then(|newest| {
             let loaded =
                 SnapshotFile::open(&newest.path).and_then(|file| file.load(tree_config(), newest.zxid));
             loaded.inspect_err(|reason| self.invalid(&newest.path, reason)).ok()
         });
-        self.logs(&logs, whole.last().map_or(Zxid(i64::MAX), |newest| newest.zxid), &mut tree);
+        let mut base = whole.last().map_or(Zxid(i64::MAX), |newest| newest.zxid);
+        if snapshots.is_empty() && !logs.is_empty() {
+            match place::check_without_snapshot(dirs, source) {
+                Ok(()) => (base, tree) = (Zxid::ZERO, Some(Tree::new(tree_config()))),
+                Err(reason) => self.findings.push(Finding::damage(&dirs.snapshots, reason)),
+            }
+        }
+        self.logs(&logs, base, &mut tree);
         if logs.is_empty() {
             self.lines.push("If the server has a dataLogDir, name it with --data-log-dir.".to_owned());
         }
