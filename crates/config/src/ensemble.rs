@@ -128,6 +128,15 @@ impl MemberKeys {
         ] {
             *delay_ms = set.property_number(key, delay_ms.cast_signed(), 0, most).cast_unsigned();
         }
+        let local_sessions = set.or_warn("localSessionsEnabled", false, Settings::switch);
+        let read_only_mode = set.property_switch("readonlymode.enabled", false);
+        if read_only_mode && is_distributed && !local_sessions {
+            set.warnings.push(
+                "readonlymode.enabled=true serves no new client without local sessions, because only a leader can create other \
+                 sessions. Set localSessionsEnabled=true and localSessionsUpgradingEnabled=true on all members."
+                    .to_owned(),
+            );
+        }
         Ok(Self {
             extensions,
             observer_master_port: set.optional_port("observerMasterPort").filter(|port| *port != 0),
@@ -142,9 +151,9 @@ impl MemberKeys {
                 -1 | 0 => tick_ms.saturating_mul(protocol.sync_limit_ticks as u32),
                 set => set as u32,
             },
-            local_sessions: set.or_warn("localSessionsEnabled", false, Settings::switch),
+            local_sessions,
             upgrades_local_sessions: set.or_warn("localSessionsUpgradingEnabled", false, Settings::switch),
-            read_only_mode: set.property_switch("readonlymode.enabled", false),
+            read_only_mode,
             leader_serves: set.text("leaderServes") != Some("no"),
             snapshot_size_factor: snapshot_size_factor(set),
             tls: QuorumTls::read(set, is_distributed)?,

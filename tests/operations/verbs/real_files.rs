@@ -149,3 +149,23 @@ fn files_that_people_have_start_and_serve() {
         assert_eq!(code, Some(0), "{name}: {err}");
     }
 }
+
+/// S16. Danger: an operator learns only during an outage that read-only mode accepts no new client.
+#[test]
+fn read_only_mode_without_local_sessions_causes_a_warning() {
+    let site = Site::new();
+    fs::write(site.home.path().join("java.env"), "JVMFLAGS=-Dreadonlymode.enabled=true").expect("java.env");
+    fs::write(site.home.path().join("data/myid"), "1").expect("myid");
+    let mut text = fs::read_to_string(&site.config).expect("zoo.cfg");
+    let member = format!(
+        "standaloneEnabled=false\nserver.1=127.0.0.1:{}:{}\n",
+        server::free_port(),
+        server::free_port()
+    );
+    for (lines, warns) in [("", false), (&*member, true), ("localSessionsEnabled=true\n", false)] {
+        text += lines;
+        fs::write(&site.config, &text).expect("zoo.cfg");
+        let (_, out, _) = site.verb(Kind::Zkfast, "check");
+        assert_eq!(out.contains("Set localSessionsEnabled=true"), warns, "{out}");
+    }
+}
