@@ -18,8 +18,7 @@ pub fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credenti
     };
     let client_auth = if cfg.admin.needs_certificate { ClientAuth::Need } else { ClientAuth::None };
     let load = |keys: TlsKeys| {
-        // Apache passes only the stores to Jetty: the quorum's TLS versions and suites do not restrict browsers and probes.
-        let keys = TlsKeys { client_auth, speaks_1_2: true, speaks_1_3: true, cipher_suites: None, ..keys };
+        let keys = TlsKeys { client_auth, ..keys };
         if let Some(store) = keys.trust_store.as_ref().filter(|_| cfg.admin.needs_certificate) {
             log::info!("The AdminServer accepts callers whose certificate {}.location trusts.", store.name);
         }
@@ -27,9 +26,9 @@ pub fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credenti
     };
     let clients = &cfg.tls.keys;
     if !(cfg.admin.needs_certificate && cfg.admin.accepts_clients && clients.trust_store.is_some()) {
-        return Ok((Some(load(cfg.member.tls.keys_for(asker, client_auth)?)?), None));
+        return Ok((Some(load(cfg.member.tls.keys_for_admin(asker, client_auth)?)?), None));
     }
-    let quorum = cfg.member.tls.keys_for(asker, ClientAuth::None)?;
+    let quorum = cfg.member.tls.keys_for_admin(asker, ClientAuth::None)?;
     let (trust_store, revocations) = (clients.trust_store.clone(), clients.revocations.clone());
     let first = load(TlsKeys { trust_store, revocations, ..quorum.clone() })?;
     Ok((Some(first), quorum.trust_store.is_some().then(|| load(quorum)).transpose()?))

@@ -171,3 +171,32 @@ fn the_quorums_store_does_not_undo_a_revocation() {
         .map(|file| curl(home.path(), &format!("https://{address}/readyz"), &["-E", file]));
     assert_eq!(found, [200, 0]);
 }
+
+/// Danger: the AdminServer accepts a TLS version or a cipher suite that the operator has excluded.
+#[test]
+fn listed_tls_versions_and_suites_are_obeyed() {
+    let offers = [
+        &["--tls-max", "1.2"][..],
+        &["--tlsv1.3", "--tls13-ciphers", "TLS_AES_128_GCM_SHA256"],
+        &["--tlsv1.3", "--tls13-ciphers", "TLS_AES_256_GCM_SHA384"],
+    ];
+    for (line, expected) in [
+        ("protocol=TLSv1.2", [200, 200, 200]),
+        ("enabledProtocols=TLSv1.2", [200, 0, 0]),
+        ("enabledProtocols=TLSv1.3", [0, 200, 200]),
+        ("ciphersuites=TLS_AES_256_GCM_SHA384", [0, 0, 200]),
+    ] {
+        let (home, port) = (support::directory(), support::server::free_port());
+        Authority::new(home.path()).issue("server", "/CN=localhost", authority::SERVER);
+        let lines = vec![format!(
+            "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\nadmin.forceHttps=true\n\
+             ssl.quorum.keyStore.location={0}/server.pem\nssl.quorum.trustStore.location={0}/ca.pem\nssl.quorum.{line}",
+            home.path().display()
+        )];
+        let server =
+            Server::start(Kind::under_test(), home.path(), &Settings { lines, ..Settings::default() });
+        server.await_log(&["AdminServer", "/commands"]);
+        let url = format!("https://127.0.0.1:{port}/commands/ruok");
+        assert_eq!(offers.map(|offer| curl(home.path(), &url, offer)), expected, "{line}");
+    }
+}

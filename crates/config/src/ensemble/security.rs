@@ -15,6 +15,8 @@ pub struct QuorumTls {
     pub is_unified: bool,
     /// `ssl.quorum.*`. A mistake in them stops only a server that needs them.
     keys: Result<TlsKeys, ConfigError>,
+    /// Whether `ssl.quorum.enabledProtocols` is set.
+    lists_versions: bool,
 }
 
 impl QuorumTls {
@@ -26,7 +28,8 @@ impl QuorumTls {
             Err(error) if is_on && is_distributed => return Err(error),
             keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
         };
-        let tls = Self { is_on, is_unified, keys };
+        let lists_versions = set.text("ssl.quorum.enabledProtocols").is_some_and(|names| !names.is_empty());
+        let tls = Self { is_on, is_unified, keys, lists_versions };
         if is_on && is_distributed {
             tls.keys_between_servers().map_err(|error| set.blame("sslQuorum", error))?;
         }
@@ -50,6 +53,16 @@ impl QuorumTls {
             ));
         }
         Ok(keys)
+    }
+
+    /// The same for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and `ciphersuites`, but not `protocol`.
+    ///
+    /// # Errors
+    /// As [`Self::keys_for`].
+    #[doc(hidden)]
+    pub fn keys_for_admin(&self, asker: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+        let keys = self.keys_for(asker, client_auth)?;
+        Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
     }
 
     /// The same for the election port and the quorum port.
