@@ -75,16 +75,9 @@ impl ShellCommand {
         Self { needs_server: false, ..self }
     }
 
-    /// Scripts for zkCli may end a command in a number, as ZooKeeper 3.4 took versions, or in a comment.
+    /// zkCli ignores extra operands, and scripts rely on that. Only zkfast's own commands and options refuse them.
     fn ignores_surplus(&self, invocation: &Invocation) -> bool {
-        let is_from_zk_cli = !matches!(self.name, "check" | "restore") && !invocation.has("file");
-        is_from_zk_cli
-            && match invocation.operands.get(self.operands_max..) {
-                Some([number]) if number.parse::<i64>().is_ok() => true,
-                // After the data operand of `set`, a `#` may begin more data instead of a comment.
-                Some([first, ..]) => first.starts_with('#') && self.name != "set",
-                _ => false,
-            }
+        !matches!(self.name, "check" | "restore") && !invocation.has("file")
     }
 
     fn usage(&self) -> String {
@@ -203,13 +196,12 @@ pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
     let operands = invocation.operands.len() + usize::from(invocation.has("file"));
     if operands > command.operands_max && !is_zk_cli() {
         let usage = format!("{name} {}", command.synopsis);
+        let advice = "Put quotes around an argument that contains spaces.";
         if !command.ignores_surplus(&invocation) {
-            return Err(CommandError::invalid(format!(
-                "Too many arguments. Put quotes around an argument that contains spaces.\n{usage}"
-            )));
+            return Err(CommandError::invalid(format!("Too many arguments. {advice}\n{usage}")));
         }
         let hint = if command.options.contains(&"v:") { " To require a version, use -v." } else { "" };
-        shell.output.note(&format!("Warning: extra arguments are ignored.{hint}\n{usage}"));
+        shell.output.note(&format!("Warning: extra arguments are ignored.{hint} {advice}\n{usage}"));
     }
     if operands < command.operands_min {
         return Err(CommandError::Invalid(command.usage()));

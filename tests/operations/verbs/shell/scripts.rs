@@ -77,18 +77,26 @@ fn transaction_applies_all_commands_or_none() {
     assert_eq!(ran.ok(), "new\n[a, zookeeper]\n");
 }
 
-/// Danger: a value or a path is silently cut at its first space.
+/// Danger: an upgrade breaks a script that passes extra arguments; or a value is silently cut at its first space.
 #[test]
-fn extra_arguments_are_refused_except_as_zk_cli() {
+fn extra_arguments_are_ignored_with_a_warning() {
     let bench = Bench::new();
-    bench.run("create /x old").ok();
-    for line in [r#"set /x {"a": 1}"#, "deleteall /x y", "setAcl /x world:anyone:r, ip:127.0.0.1:a"] {
-        bench.script(line).fails(1, "Too many arguments");
-        bench.run(line).fails(1, "Too many arguments");
+    for (line, query, expected) in [
+        ("create /x old world:anyone:cdrwa more", "get /x", "old\n"),
+        ("set /x new 7", "get /x", "new\n"),
+        ("set /x two words #1", "get /x", "two\n"),
+        ("setAcl /x world:anyone:r, ip:127.0.0.1:a", "getAcl /x", "'world,'anyone\n: r\n"),
+        ("addauth digest carol:pw more", "ls /x", "[]\n"),
+        ("deleteall /x /zookeeper", "ls /", "[zookeeper]\n"),
+    ] {
+        let ran = bench.run(line);
+        assert_eq!(ran.out, "");
+        ran.fails(0, "Warning: extra arguments are ignored");
+        assert_eq!(bench.run(query).ok(), expected);
     }
-    assert_eq!(bench.run("get /x").ok(), "old\n");
-    bash(&bench, r#"echo 'set /x {"a": 1}' | zkCli"#).ok();
-    assert_eq!(bench.run("get /x").ok(), "{\"a\":\n");
+    bench.script("create /x\nset /x a b").fails(0, "use -v");
+    assert_eq!(bash(&bench, "zkCli set /x a b").err, "");
+    bench.run("check /x 7").fails(1, "Too many arguments");
 }
 
 #[test]
@@ -116,19 +124,6 @@ fn input_that_is_not_utf_8_does_not_end_a_script() {
     let ran = bash(&bench, r"printf '# caf\xe9\ncreate /c caf\xe9\nls /\n' | cli");
     assert_eq!(ran.err.matches("must be UTF-8").count(), 1, "{ran:?}");
     assert_eq!(ran.ok(), "[a, b, zookeeper]\n");
-}
-
-/// Danger: an upgrade breaks a script that passes a version as ZooKeeper 3.4 took it.
-#[test]
-fn extra_integer_or_comment_is_ignored_with_a_warning() {
-    let bench = Bench::new();
-    bench.run("create /x old world:anyone:rwa # comment").fails(0, "ignored");
-    bench.run("set /x new 7").fails(0, "use -v");
-    bench.run("setAcl /x world:anyone:rw 7").fails(0, "use -v");
-    for line in ["set /x a 1 2", "set /x a #1", "check /x 7"] {
-        bench.run(line).fails(1, "Too many arguments");
-    }
-    assert_eq!(bench.run("get /x").ok(), "new\n");
 }
 
 /// Danger: the password for backups makes every shell the super user.
