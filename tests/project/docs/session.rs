@@ -66,6 +66,10 @@ fn script_of(page: &Page) -> String {
                 script += APACHE;
                 None
             }
+            Some("beside Keeper") => {
+                script += "read -r _ < <(python3 tests/support/mock_keeper.py 9181)\nexport ZKFAST_LOGIN=carol:pw\n";
+                None
+            }
             Some("beside two hosts") => {
                 let cfg = page
                     .blocks()

@@ -44,7 +44,7 @@ pub(super) fn empty() -> CommandError {
     CommandError::refused(ErrorCode::INVALID_ACL, "null")
 }
 
-/// The inverse of [`acl_json`]; `None` for anything else, and for an empty list.
+/// The inverse of [`acl_json`]; `None` for anything else.
 pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
     let entry = |entry: &Value| {
         let perms = entry["perms"]
@@ -53,7 +53,12 @@ pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
             .try_fold(Perms(0), |all, letter| Some(all.or(permission(letter)?)))?;
         Some(Acl { perms, id: Id::new(entry["scheme"].as_str()?, entry["id"].as_str()?).into_owned() })
     };
-    value.as_array().filter(|entries| !entries.is_empty())?.iter().map(entry).collect()
+    value.as_array()?.iter().map(entry).collect()
+}
+
+/// ClickHouse Keeper stores the open ACL as an empty list, which other servers refuse in a request.
+pub(super) fn open_if_empty(acl: Vec<Acl<'static>>) -> Vec<Acl<'static>> {
+    if acl.is_empty() { vec![Acl::OPEN] } else { acl }
 }
 
 /// A string as a jute record prints it (`ToStringOutputArchive`).

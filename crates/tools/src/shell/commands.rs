@@ -109,7 +109,7 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
     command("du", "[-d depth] [path]", "Print bytes of data and numbers of nodes, by subtree", subtree::du).takes(&["d:"], 0),
     command("exit", "[code]", "The same as quit, with an optional exit code", exit).local(),
     command("export", "[-f] path [file]", "Write a subtree with its data and ACLs; -f replaces the file", export::run)
-        .takes(&["f"], 1),
+        .takes(&["f", "snapshot"], 1).more_help("\n -snapshot   Write all of / with versions and sequence counters, for 'zkfast restore'"),
     command("find", "[path] [-name pattern] [-data text] [-type ephemeral|persistent] [-maxdepth depth]",
         "Print the paths of matching nodes", subtree::find).takes(&["name:", "data:", "type:", "maxdepth:"], 0),
     command("get", "[-s] [-w] [-b] [-x] path", "Print a node's data", nodes::get).takes(&["s", "w", "b", "x", "raw"], 1)

@@ -1,9 +1,12 @@
 //! `export`: a subtree as lines of JSON. A header, the nodes with parents before their children, and a trailer that counts them, by
 //! which `import` knows that the file is complete. docs/reference/shell.md, "Export and import", describes the format.
+//! With `-snapshot`, the same nodes form a snapshot file instead.
 
 use super::{
+    acl,
     error::{AtPath, CommandError, CommandResult},
     output::counted,
+    snapshot::SnapshotBuilder,
     state::Shell,
     syntax::Invocation,
 };
@@ -15,15 +18,32 @@ use std::{
     path::Path,
 };
 use tempfile::NamedTempFile;
-use zkfast_client::{Walk, WalkOptions, path};
-use zkfast_wire::SessionId;
+use zkfast_client::{Walk, WalkOptions, WalkedNode, path};
+use zkfast_wire::{SessionId, Zxid};
+
+/// From this sequence counter on, more than half of the numbers are used.
+const COUNTER_HIGH: i32 = 1 << 30;
+
+pub(super) const KEEPER_WARNING: &str = "Warning: these nodes seem to come from ClickHouse Keeper. 'import' loses the versions and \
+    sequence counters that replicated tables need. To migrate ClickHouse, see docs/clickhouse-keeper-migration.md.";
 
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let root = invocation.path();
-    let (nodes, ephemerals) = match invocation.operand(1) {
-        None | Some("-") => write(shell, root, |shell, line| shell.output.line(&line.to_string()))?,
+    let (file, is_snapshot) = (invocation.operand(1).filter(|file| *file != "-"), invocation.has("snapshot"));
+    if is_snapshot && (root != "/" || file.is_none()) {
+        return Err(CommandError::invalid(
+            "A snapshot needs the whole tree and a file: export -snapshot / FILE",
+        ));
+    }
+    let (nodes, ephemerals) = match file.map(Path::new) {
+        None => write_lines(shell, root, |shell, line| shell.output.line(&line.to_string()))?,
         Some(file) => {
-            let counts = write_file(shell, root, Path::new(file), invocation.has("f"))?;
+            let counts = write_file(file, invocation.has("f"), |out| match is_snapshot {
+                true => write_snapshot(shell, |bytes| out.write_all(bytes).map_err(unwritable(file))),
+                false => {
+                    write_lines(shell, root, |_, line| writeln!(out, "{line}").map_err(unwritable(file)))
+                }
+            })?;
             shell.output.json(|| json!({ "path": root, "nodes": counts.0, "ephemerals": counts.1 }))?;
             counts
         }
@@ -35,15 +55,17 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     Ok(())
 }
 
+fn unwritable(file: &Path) -> impl Fn(io::Error) -> CommandError + Copy {
+    move |error| CommandError::invalid(format!("Cannot write {}: {error}", file.display()))
+}
+
 /// The file appears when it is complete, readable by its owner alone: it holds all data and password digests.
 fn write_file(
-    shell: &mut Shell,
-    root: &str,
     file: &Path,
     may_replace: bool,
+    fill: impl FnOnce(&mut BufWriter<File>) -> Result<(u64, u64), CommandError>,
 ) -> Result<(u64, u64), CommandError> {
-    let failed =
-        |error: io::Error| CommandError::invalid(format!("Cannot write {}: {error}", file.display()));
+    let failed = unwritable(file);
     match file.symlink_metadata() {
         Ok(found) if !found.is_file() => {
             let advice = "Name a regular file, or none for standard output.";
@@ -60,7 +82,7 @@ fn write_file(
     let directory = file.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."));
     // Without a name during the walk, so that Ctrl-C or a kill leaves no hidden copy of the data.
     let mut out = BufWriter::new(tempfile::tempfile_in(directory).map_err(failed)?);
-    let counts = write(shell, root, |_, line| writeln!(out, "{line}").map_err(failed))?;
+    let counts = fill(&mut out)?;
     let mut nameless = out.into_inner().map_err(|error| failed(error.into_error()))?;
     let mut written = NamedTempFile::with_prefix_in(".zkfast-export-", directory).map_err(failed)?;
     nameless.rewind().and_then(|()| io::copy(&mut nameless, written.as_file_mut())).map_err(failed)?;
@@ -71,11 +93,52 @@ fn write_file(
     Ok(counts)
 }
 
-/// Returns how many nodes were written, and how many ephemeral ones were left out.
-fn write(
+fn write_lines(
     shell: &mut Shell,
     root: &str,
     mut put: impl FnMut(&mut Shell, Value) -> CommandResult,
+) -> Result<(u64, u64), CommandError> {
+    // Nothing is written until the root has been read.
+    let (mut header, mut is_keeper) = (Some(export_format::header(root)), false);
+    let (nodes, ephemerals) = read_nodes(shell, root, |shell, path, node| {
+        header.take().map_or(Ok(()), |header| put(shell, header))?;
+        is_keeper |= node.acl.is_empty();
+        put(shell, export_format::node(path, node.data.as_deref(), &acl::open_if_empty(node.acl)))
+    })?;
+    header.map_or(Ok(()), |header| put(shell, header))?;
+    put(shell, export_format::trailer(nodes, ephemerals))?;
+    if is_keeper {
+        shell.output.note(KEEPER_WARNING);
+    }
+    Ok((nodes, ephemerals))
+}
+
+fn write_snapshot(
+    shell: &mut Shell,
+    put: impl FnOnce(&[u8]) -> CommandResult,
+) -> Result<(u64, u64), CommandError> {
+    let mut snapshot = SnapshotBuilder::default();
+    let counts = read_nodes(shell, "/", |shell, path, node| {
+        if !(0..COUNTER_HIGH).contains(&node.stat.cversion) {
+            shell.output.note(&format!(
+                "Warning: sequential children of {path} will be numbered from {}. Numbers after {} are negative. If an \
+                 application creates such children, recreate this node.",
+                node.stat.cversion,
+                i32::MAX
+            ));
+        }
+        snapshot.add(path, WalkedNode { acl: acl::open_if_empty(node.acl), ..node });
+        Ok(())
+    })?;
+    put(&snapshot.finish())?;
+    Ok(counts)
+}
+
+/// Passes each node to `put`, with its path relative to `root`. Returns their number, and how many ephemeral ones were left out.
+fn read_nodes(
+    shell: &mut Shell,
+    root: &str,
+    mut put: impl FnMut(&mut Shell, &str, WalkedNode) -> CommandResult,
 ) -> Result<(u64, u64), CommandError> {
     // A follower may lag. A read-only server refuses to sync, and serves what it has.
     shell
@@ -86,15 +149,14 @@ fn write(
     let mut walk = Walk::new(root, WalkOptions { data: true, acl: true, ..WalkOptions::default() });
     let (mut nodes, mut ephemerals) = (0, 0);
     while let Some(visit) = shell.step(&mut walk)? {
-        // Quotas and members belong to the ensemble, not to its data.
-        if visit.path == "/zookeeper" && visit.depth == 1 && shell.servers.chroot == "/" {
+        // Quotas, members and feature flags belong to the ensemble, not to its data. A `/keeper` that a client created has a zxid.
+        let is_built_in = visit.node.as_ref().is_ok_and(|node| node.stat.czxid == Zxid::ZERO);
+        let is_system = visit.path == "/zookeeper" || (visit.path == "/keeper" && is_built_in);
+        if is_system && visit.depth == 1 && shell.servers.chroot == "/" {
             walk.skip_children(&visit);
             continue;
         }
         let node = visit.node.at(&visit.path)?;
-        if visit.depth == 0 {
-            put(shell, export_format::header(root))?;
-        }
         if node.stat.ephemeral_owner != SessionId(0) {
             ephemerals += 1;
             continue;
@@ -108,9 +170,8 @@ fn write(
             )));
         }
         let relative = path::relative(root, &visit.path).unwrap_or("/");
-        put(shell, export_format::node(relative, node.data.as_deref(), &node.acl))?;
+        put(shell, relative, node)?;
         nodes += 1;
     }
-    put(shell, export_format::trailer(nodes, ephemerals))?;
     Ok((nodes, ephemerals))
 }

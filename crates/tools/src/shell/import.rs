@@ -5,6 +5,7 @@
 use super::{
     acl,
     error::{AtPath, CommandError, CommandResult},
+    export::KEEPER_WARNING,
     output::counted,
     sequence, signals,
     state::Shell,
@@ -27,6 +28,10 @@ const LINE_BYTES_MAX: u64 = 256 << 20;
 
 /// The most JSON values in a line. Parsed, each takes up to 100 times its text. An ACL of 1 MiB has fewer.
 const LINE_VALUES_MAX: usize = 250_000;
+
+/// Servers answer reads of these paths without storing a node.
+const VIRTUAL_NODES: [&str; 4] =
+    ["/keeper/api_version", "/keeper/availability_zone", "/keeper/feature_flags", "/keeper/max_request_size"];
 
 /// About the number of values in a JSON text.
 fn count_values(text: &[u8]) -> usize {
@@ -59,13 +64,21 @@ struct ExportReader<'a> {
     nodes: u64,
     /// The last node and its ancestors, from the root.
     lineage: Vec<String>,
+    /// The roots of the subtrees that [`Self::next_to_import`] has left out.
+    skipped: Vec<String>,
 }
 
 impl<'a> ExportReader<'a> {
     fn open(name: &'a str, mut file: &'a File) -> Result<Self, CommandError> {
         file.rewind().map_err(|error| CommandError::unreadable(name, &error))?;
-        let mut reader =
-            Self { name, input: BufReader::new(file), line_number: 0, nodes: 0, lineage: Vec::new() };
+        let mut reader = Self {
+            name,
+            input: BufReader::new(file),
+            line_number: 0,
+            nodes: 0,
+            lineage: Vec::new(),
+            skipped: Vec::new(),
+        };
         let cure = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
             [] => Some("is empty"),
             [0x1f, 0x8b, ..] => Some("is compressed with gzip. Unpack it first"),
@@ -112,6 +125,24 @@ impl<'a> ExportReader<'a> {
                     .map_err(|_| self.wrong("this is not a whole line of JSON"));
             }
         }
+    }
+
+    /// As [`Self::next`], without Keeper's system nodes. `root` is the destination on the server, with the chroot.
+    fn next_to_import(&mut self, root: &str) -> Result<Option<Entry>, CommandError> {
+        while let Some(entry) = self.next()? {
+            let target = path::under(root, &entry.path);
+            if self.skipped.last().is_some_and(|top| path::relative(top, &target).is_some()) {
+                continue;
+            }
+            // Only Keeper has empty ACLs, and its clients cannot write to `/keeper`.
+            let is_system =
+                (target == "/keeper" && entry.acl.is_empty()) || VIRTUAL_NODES.contains(&&*target);
+            if !is_system {
+                return Ok(Some(entry));
+            }
+            self.skipped.push(target);
+        }
+        Ok(None)
     }
 
     /// The next node; `None` at the trailer, after which this must not be called again.
@@ -178,8 +209,11 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let mut reader = ExportReader::open(name, &file)?;
     // For each parent, the sequence counter that follows the names of its children.
     let (mut counters, mut above_limit) = (BTreeMap::new(), BTreeMap::new());
-    while let Some(entry) = reader.next()? {
+    let (destination, mut all, mut is_keeper) = (path::under(&shell.servers.chroot, root), 0_u64, false);
+    while let Some(entry) = reader.next_to_import(&destination)? {
         shell.check_interrupt()?;
+        all += 1;
+        is_keeper |= entry.acl.is_empty();
         if let Some((parent, child)) = path::split(&entry.path)
             && let Some(counter) = sequence::counter_after(child)
         {
@@ -201,13 +235,21 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     for (parent, counter) in above_limit {
         sequence::warn_above_limit(shell, &parent, counter);
     }
+    for path in &reader.skipped {
+        shell
+            .output
+            .note(&format!("{path} is left out: it describes the ClickHouse Keeper that it came from."));
+    }
+    if is_keeper {
+        shell.output.note(KEEPER_WARNING);
+    }
 
     let mut importer = Importer { root, overwrites, counters, writer: SubtreeWriter::default() };
     signals::deferred(shell, |shell| {
         importer.copy(shell, ExportReader::open(name, &file)?).inspect_err(|_| {
             // No node may keep more permissions than the file gives it.
             importer.writer.abandon(shell);
-            let (done, all) = (counted(importer.writer.written(), "node"), reader.nodes);
+            let done = counted(importer.writer.written(), "node");
             shell.output.note(&format!(
                 "The import stopped after {done} of {all}. 'import -f' completes it. Protected nodes need a login for that."
             ));
@@ -230,16 +272,17 @@ struct Importer<'a> {
 
 impl Importer<'_> {
     fn copy(&mut self, shell: &Shell, mut reader: ExportReader<'_>) -> CommandResult {
-        let mut next = reader.next()?;
+        let destination = path::under(&shell.servers.chroot, self.root);
+        let mut next = reader.next_to_import(&destination)?;
         while next.is_some() {
             shell.check_interrupt()?;
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some(entry) = next.take_if(|_| batch.len() < BATCH_NODES && bytes < BATCH_BYTES) {
-                next = reader.next()?;
+                next = reader.next_to_import(&destination)?;
                 bytes += entry.data.as_ref().map_or(0, Vec::len);
                 let has_children = next.as_ref().is_some_and(|next| next.depth > entry.depth);
                 let path = path::under(self.root, &entry.path);
-                batch.push((Entry { path, ..entry }, has_children));
+                batch.push((Entry { path, acl: acl::open_if_empty(entry.acl), ..entry }, has_children));
             }
             let existing = self.existing(shell, &batch)?;
             for ((Entry { path, data, acl, .. }, has_children), exists) in batch.into_iter().zip(existing) {

@@ -20,6 +20,7 @@ mod restore;
 mod restore_plan;
 mod sequence;
 mod signals;
+mod snapshot;
 mod state;
 mod subtree;
 mod syntax;

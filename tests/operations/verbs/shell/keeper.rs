@@ -1,8 +1,9 @@
-//! The shell's use of ClickHouse Keeper's operations on subtrees.
+//! The shell's use of ClickHouse Keeper's operations on subtrees, and data that comes from Keeper.
 
-use super::{Bench, Ran};
+use super::{Bench, Ran, Running, restore::tool};
 use std::process::Command;
-use support::{Kind, Settings};
+use support::{Kind, Server, Settings, script};
+use zkfast_wire::ErrorCode;
 
 const LEAVES: usize = 200;
 
@@ -79,4 +80,69 @@ fn stored_feature_flags_are_ignored() {
         bench.script("ls -R /keeper\ndeleteall /keeper\nls /").ok(),
         "/keeper\n/keeper/feature_flags\n[zookeeper]\n"
     );
+}
+
+/// Runs a command of the shell against a mock Keeper, in the directory of `bench`.
+fn on_keeper(bench: &Bench, words: &str) -> Ran {
+    let keeper = Running::start(
+        Command::new(script::python()).arg(script::test_file("support/mock_keeper.py")).arg("0"),
+    );
+    tool(bench, &format!("cli -server 127.0.0.1:{} {words}", keeper.expect("")))
+}
+
+/// Danger: after a migration ClickHouse reuses block numbers, or finds the version of a table's metadata reset.
+#[test]
+fn snapshot_of_keeper_keeps_versions_counters_and_acls() {
+    let bench = Bench::new();
+    for wrong in ["export -snapshot /", "export -snapshot /zookeeper file"] {
+        bench.run(wrong).fails(1, "the whole tree and a file");
+    }
+    on_keeper(&bench, "export -snapshot / file").fails(0, "/clickhouse/overflowed will be numbered from -5");
+    for kind in [Kind::Zkfast, Kind::Apache] {
+        tool(&bench, &format!("restore file --data-dir {kind:?}/data")).ok();
+        let server = Server::start(kind, &bench.home.path().join(format!("{kind:?}")), &Settings::default());
+        let mut client = server.client(10_000);
+        let (data, stat) = client.get("/clickhouse/metadata", false).expect("a node");
+        assert_eq!(data.as_deref(), Some(&b"columns"[..]));
+        assert_eq!(
+            (stat.version, stat.czxid.0, stat.ctime_ms, stat.mtime_ms),
+            (7, 5_000_000_000, 1000, 2000)
+        );
+        let (block, created) = client.create("/clickhouse/block_numbers/block-", b"", 3).expect("a node");
+        assert!(block.ends_with("block-0080000000") && created.czxid > stat.czxid, "{block}");
+        assert_eq!(client.get("/clickhouse/secret", false), Err(ErrorCode::NO_AUTH.0));
+        for path in ["/keeper", "/clickhouse/is_active"] {
+            assert_eq!(client.exists(path, false), Err(ErrorCode::NO_NODE.0), "{path}");
+        }
+    }
+}
+
+/// Danger: Keeper's own nodes are copied, or an application's `/keeper` is not.
+#[test]
+fn export_leaves_out_only_a_built_in_keeper_node() {
+    let bench = Bench::new();
+    on_keeper(&bench, "export / file").fails(0, "clickhouse-keeper-migration.md");
+    assert_eq!(bench.script("import / file\nls /").ok(), "[clickhouse, zookeeper]\n");
+    let own = Bench::new();
+    let copied = own.script(
+        "create -p /keeper/config x\nexport / file\ndeleteall /keeper\nimport / file\nget /keeper/config",
+    );
+    assert_eq!(copied.ok(), "x\n");
+}
+
+/// Danger: Keeper's system nodes or empty ACLs in a file stop its import, or another server's flags are stored.
+#[test]
+fn import_leaves_out_system_nodes_and_opens_empty_acls() {
+    let open = r#"{"scheme":"world","id":"anyone","perms":"cdrwa"}"#;
+    for (acl, kept) in [(open, "/keeper\n/keeper/config\n/keepers\n"), ("", "/keepers\n")] {
+        let nodes =
+            ["/", "/keeper", "/keeper/api_version", "/keeper/config", "/keeper/feature_flags", "/keepers"]
+                .map(|path| format!(r#"{{"path":"{path}","data":"2","acl":[{acl}]}}"#));
+        let file =
+            [r#"{"format":"zkfast-export","version":1}"#, &nodes.join("\n"), r#"{"nodes":6}"#].join("\n");
+        let bench = Bench::new();
+        Ran::of(&mut bench.command(&["import", "-f", "/", "-"]), &file).fails(0, "is left out");
+        assert!(bench.run("find /").ok().starts_with(&format!("/\n{kept}/zookeeper\n")));
+        assert_eq!(bench.run("getAcl /keepers").ok(), "'world,'anyone\n: cdrwa\n");
+    }
 }
