@@ -21,13 +21,18 @@ pub fn long_only(part: &str) {
     report("long-only", format!("--long {part}"));
 }
 
+/// Reports that the test runs, but leaves the check `what` to `tests/run --long`.
+pub fn defers(what: &str) {
+    report("unmeasured", what);
+}
+
 /// Whether to check `what`, a limit that holds only on an idle machine, such as a latency or a ratio of two measurements.
 ///
 /// `tests/run --long` sets `ZKFAST_MEASURE` and runs one test at a time. Other runs report the check as not run.
 pub fn measures(what: &str) -> bool {
     let is_measuring = std::env::var_os("ZKFAST_MEASURE").is_some() || crate::is_full_size();
     if !is_measuring {
-        report("unmeasured", what);
+        defers(what);
     }
     is_measuring
 }

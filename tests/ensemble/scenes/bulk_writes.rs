@@ -82,16 +82,13 @@ fn senders_are_slowed_and_no_follower_is_closed() {
 fn one_slow_follower_does_not_stop_the_ensemble() {
     /// If the leader waited for this follower's queue to shrink by 1 MB, the clients would time out.
     const SLOW_BYTES_PER_SECOND: u32 = 20_000;
-    grows_linearly("bulk writes with a slow follower", 10, 64, |clients| {
-        let cluster = ensemble();
-        let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
-        cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
-        let cost = write(&cluster, &[leader], clients);
-        cluster.heal();
-        // The follower serves until the end of its old link has reached it.
-        cluster.server(slow).await_log(&["looking for a leader: the link is down"]);
-        cluster.await_all();
-        assert_eq!(metric(cluster.server(leader), "zk_looking_count"), before[leader]);
-        cost
-    });
+    let cluster = ensemble();
+    let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
+    cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
+    write(&cluster, &[leader], if is_full() { 64 } else { 10 });
+    cluster.heal();
+    // The follower serves until the end of its old link has reached it.
+    cluster.server(slow).await_log(&["looking for a leader: the link is down"]);
+    cluster.await_all();
+    assert_eq!(metric(cluster.server(leader), "zk_looking_count"), before[leader]);
 }

@@ -89,13 +89,14 @@ fn closing_large_session_stays_within_the_memory_limit() {
 
 #[test]
 fn deleting_a_million_ephemerals_does_not_stall_writes() {
-    if support::skip::measures("no request takes 1.5 s while a million ephemerals are deleted") {
-        grows_linearly("ephemerals", 1_000_000, 1_000_000, |count| {
-            let cost = expire(count, 2048);
-            assert!(cost.time < Duration::from_millis(1500), "a request took {} ms", cost.time.as_millis());
-            cost
-        });
+    if !is_full() {
+        return support::skip::long_only("sizes");
     }
+    grows_linearly("ephemerals", 1_000_000, 1_000_000, |count| {
+        let cost = expire(count, 2048);
+        assert!(cost.time < Duration::from_millis(1500), "a request took {} ms", cost.time.as_millis());
+        cost
+    });
 }
 
 /// Danger: the record of such an end, which has no digest and lists only some paths, is one that Apache cannot follow or replay.

@@ -201,7 +201,7 @@ fn memory_stays_flat_and_recovers_from_the_limit() {
         [0, 1, 2].map(|index| check_flat(&samples, index) + 16 * MIB)
     } else {
         // A short run ends during the warm-up.
-        support::skip::long_only("soak");
+        support::skip::defers("memory stays flat for minutes");
         [LIMIT_MIB * MIB / 2; 3]
     };
 

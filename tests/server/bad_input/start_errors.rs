@@ -8,7 +8,6 @@ use std::{
     os::unix::fs::{PermissionsExt, chown, symlink},
     path::Path,
     process::Command,
-    thread,
 };
 use support::{DEADLINE, Kind, Server, Settings, script, server};
 
@@ -64,11 +63,12 @@ fn startup_error_has_cause_and_hint() {
 /// Danger: the command of every example refuses to start on a small machine.
 #[test]
 fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
-    if thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 64) {
-        return support::skip::because("this machine has a CPU for each of 64 cores");
-    }
+    let cpu = rustix::thread::sched_getcpu().to_string();
     let home = support::directory();
     let launcher = [
+        "taskset",
+        "--cpu-list",
+        &cpu,
         "sh",
         "-c",
         "for word; do shift; [ $word = --overprovisioned ] || set -- \"$@\" $word; done; exec \"$@\"",

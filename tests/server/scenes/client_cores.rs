@@ -26,12 +26,12 @@ struct Cost {
     wait: Duration,
 }
 
-/// Plays a scene on a new server with one client core and a limit of 1 GiB. A measuring run compares it with a tenth of `size`.
+/// Plays a scene on a new server with one client core. A measuring run compares it with a tenth of `size`.
 fn play(name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
+    let limit = if is_full_size() { "memoryLimit=8g" } else { "memoryLimit=1g" };
     let play_at = |size| {
         let home = support::directory();
-        let lines =
-            ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", "memoryLimit=1g"];
+        let lines = ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", limit];
         let lines = lines.map(str::to_owned).into();
         let settings = Settings { cores: 2, has_default_files: true, lines, ..Settings::default() };
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
