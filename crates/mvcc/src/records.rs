@@ -451,10 +451,10 @@ impl Slot {
     /// Called by the writer; `child` is in this node's list.
     #[inline]
     unsafe fn link_to(&self, child: &Self) -> &AtomicPtr<Self> {
-        // SAFETY: a linked slot's `previous` is linked, so valid.
         if ptr::eq(self.first_child(), child) {
             &self.first_child
         } else {
+            // SAFETY: a linked slot's `previous` is linked, so valid.
             unsafe { &(**child.previous.get()).next }
         }
     }

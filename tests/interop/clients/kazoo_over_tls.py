@@ -8,13 +8,14 @@ from kazoo.handlers import utils
 from kazoo.testing import harness
 
 FILES = {"ca": "ca_cert", "certfile": "client_cert", "keyfile": "client_key"}
-connect = utils.create_tcp_connection
+connect: Any = utils.create_tcp_connection
 redirected: list[int] = []
 
 
 def connect_securely(module: Any, address: tuple[str, int], *arguments: Any, **options: Any) -> Any:
     cluster: Any = harness.CLUSTER
-    port = next((server.secure_client_port for server in cluster or [] if server.client_port == address[1]), None)
+    ports = [(server.client_port, server.secure_client_port) for server in cluster or []]
+    port = next((secure for plain, secure in ports if address[1] in (plain, secure)), None)
     if port is None:
         return connect(module, address, *arguments, **options)
     redirected.append(port)
