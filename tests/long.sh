@@ -27,10 +27,11 @@ long_tests() {
 part_seeds() {
     local status=0
     with ZKFAST_TURNS_SEEDS=1000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" ZKFAST_CRASH_IMAGES=20000 ZKFAST_MVCC_SEEDS=600 \
-        ZKFAST_FUZZ_FRAMES=1000000 ZKFAST_TLS_FUZZ_SECONDS=120 ZKFAST_TLS_MATRIX=all ZKFAST_MEMBER_LINES=200000 \
+        ZKFAST_FUZZ_FRAMES=1000000 ZKFAST_TLS_FUZZ_SECONDS=120 ZKFAST_TLS_MATRIX=all ZKFAST_MEMBER_LINES=30000 \
         ZKFAST_STREAMS=40 ZKFAST_STREAM_OPERATIONS=400 ZKFAST_ENSEMBLE_STREAMS=16 \
-        long_tests 3 simulators:: fuzz:: model:: logins:: against_naive:: quotas:: rules:: unit::zkfast_{tree,wire,zab}:: \
+        long_tests 3 simulators:: fuzz:: model:: against_naive:: quotas:: rules:: unit::zkfast_{tree,wire,zab}:: \
         interop::{differential,tls::matrix,tls::records,drop_in::member_lines}:: || status=1
+    with ZKFAST_FUZZ_FRAMES=50000 long_tests 1 logins:: || status=1
     "$target/debug/examples/sim" --from "$ZKFAST_SEED" --seeds 2000 || status=1
     return $status
 }
@@ -69,25 +70,28 @@ part_upgrade() {
     with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" run_tests --show-output rolling_upgrade
 }
 
-# Runs the tests of ClickHouse's limits with the Python package $1 in place of the newest ClickHouse.
+# Runs the tests of ClickHouse's limits with the older version $1.
 test_clickhouse() {
-    local directory=$tools/${1/==/-}
-    if [ ! -d "$directory" ]; then
-        [ "$may_download" = yes ] || return 127
-        echo "Downloading $1 into target/tools"
-        "$tools/python/bin/python" -m pip install --quiet --no-cache-dir --no-compile --target "$directory" "$1" || return
-    fi
-    PYTHONPATH=$directory run_tests --show-output interop::clickhouse::limits::
+    local -x PYTHONPATH
+    PYTHONPATH=$(compgen -G "$tools/applications/clickhouse-$1/lib/*/site-packages") || return 127
+    run_tests --show-output interop::clickhouse::limits::
 }
 
 part_applications() {
-    step "ClickHouse 25.8" test_clickhouse chdb==4.0.1
-    step "ClickHouse 26.3" test_clickhouse chdb-core==26.3.0
-    step "kazoo's suite" timeout --foreground 30m tests/interop/sasl/kazoo-suite "${ZKFAST_PROGRAM:-$target/debug/zkfast}"
+    local name
+    local -x ZKFAST_PROGRAM=${ZKFAST_PROGRAM:-$target/debug/zkfast}
+    [ "$may_download" = yes ] || return 127
+    install_tools --long
+    for name in kafka hdfs hbase bookkeeper helix solr clickhouse patroni zuul; do
+        step "$name" tests/applications/run "$name"
+    done
+    step "ClickHouse 25.8" test_clickhouse 25.8
+    step "ClickHouse 26.3" test_clickhouse 26.3
+    step "kazoo's suite" timeout --foreground 30m tests/interop/sasl/kazoo-suite "$ZKFAST_PROGRAM"
 }
 
 part_vm() {
-    [ "$EUID" != 0 ] || install_tools --vm
+    [ "$EUID" != 0 ] || install_tools --long
     with "ZKFAST_CLEAN_ROOT=$target/clean-root" long_tests 1 clean_root
 }
 

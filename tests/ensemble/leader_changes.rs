@@ -17,9 +17,10 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
+pub use support::await_that;
 use support::{
     Client, DEADLINE, Handshake, Incoming, Kind, client,
-    cluster::{Cluster, Shape, pause_polling},
+    cluster::{Cluster, Shape},
     proxy::Way,
     script,
 };
@@ -34,14 +35,6 @@ fn with_lines(lines: &[&str]) -> Shape {
 
 fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
     (0..cluster.size()).filter(|index| *index != than).collect()
-}
-
-pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < DEADLINE, "timeout waiting until {what}");
-        pause_polling(begun);
-    }
 }
 
 /// Raises a flag when it is dropped, so that threads end after a failure too.

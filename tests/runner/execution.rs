@@ -102,7 +102,8 @@ pub fn run(test: &Test, options: &Options, is_interrupted: &AtomicBool) -> anyho
     };
     let deferred = &long_only | &reasons("unmeasured ");
     if matches!(outcome, Outcome::Failed | Outcome::TimedOut) {
-        output += &format!("{logs}{status}; the test's files are in {}\n", home.keep().display());
+        output +=
+            &format!("{logs}{status}; any files that the test has left are in {}\n", home.keep().display());
     }
     Ok(TestResult { name: test.name.clone(), outcome, missing, deferred, output, elapsed, cpu })
 }

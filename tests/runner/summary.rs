@@ -55,7 +55,10 @@ impl<'a> Summary<'a> {
 
         self.results.sort_by(|one, other| one.name.cmp(&other.name));
         self.list("Not run; tests/run --long runs these tests and checks", |result| &result.deferred);
-        self.list("Not run, wholly or in part, because this machine cannot", |result| &result.missing);
+        self.list(
+            "Not run, wholly or in part, because this machine cannot (mounts and cgroups need root)",
+            |result| &result.missing,
+        );
         println!();
         let failed = self.results.iter().filter(|result| is_failure(result));
         failed.clone().for_each(|result| println!("{}", headline(result)));

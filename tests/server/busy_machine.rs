@@ -1,10 +1,8 @@
 //! Helpers that make a test's result independent of the machine and its load.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
-use support::{DEADLINE, Server, Settings, skip};
+use std::fs;
+pub use support::await_that;
+use support::{Server, Settings, skip};
 
 /// A session timeout that outlasts any test. The tests' client sends no pings while it is idle.
 pub const LONG_SESSION_MS: i32 = 600_000;
@@ -32,17 +30,6 @@ pub fn peak_kib(server: &Server) -> u64 {
 /// A number from `mntr`, or 0 if `mntr` does not list it yet.
 pub fn metric(server: &Server, name: &str) -> u64 {
     server.monitor(name).map_or(0, |value| value.parse().expect("a number"))
-}
-
-/// Waits for a condition, and fails after [`DEADLINE`].
-#[track_caller]
-pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        // Polled: memory, metrics and thread states announce no change.
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Waits until each thread of the server has been seen asleep. A thread that spins stays runnable, however little CPU it gets.

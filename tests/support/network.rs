@@ -1,10 +1,12 @@
-//! Hosts as namespaces of the test's own, alone or three at one bridge. They need root.
+//! Hosts as namespaces of the test's own, alone or three at one bridge. They need root or a user namespace.
 
 use crate::script;
 use std::{
+    env,
     fs::File,
     io::{BufRead, BufReader},
     net::Ipv4Addr,
+    os::unix::process::CommandExt,
     path::Path,
     process::{Child, Command, Stdio},
 };
@@ -90,8 +92,28 @@ pub struct Network {
     pub hosts: Vec<Namespace>,
 }
 
+/// Restarts an ordinary user's test in a user namespace, if the test has a process to itself, as under `tests/run`. A process with
+/// threads cannot enter a user namespace in any other way.
+fn restart_in_user_namespace() {
+    const RESTARTED: &str = "ZKFAST_USER_NAMESPACE";
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-current-user", "--keep-caps"]).env(RESTARTED, "1");
+        command
+    };
+    if !rustix::process::geteuid().is_root()
+        && env::args().any(|word| word == "--exact")
+        && env::var_os(RESTARTED).is_none()
+        && unshare().arg("true").status().is_ok_and(|status| status.success())
+    {
+        panic!("cannot restart the test: {}", unshare().args(env::args_os()).exec());
+    }
+}
+
 impl Network {
+    /// Call this first in a test, because it may restart the test.
     pub fn new() -> Result<Self, String> {
+        restart_in_user_namespace();
         let hub = Namespace::new()?;
         hub.run("nft", "list ruleset")?;
         hub.ip("link add bridge0 type bridge")?;

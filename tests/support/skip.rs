@@ -16,6 +16,15 @@ pub fn stop(why: impl Display) -> ! {
     panic!("{why}")
 }
 
+/// Whether the test runs as root. If not, reports that it cannot `act`.
+pub fn is_root_to(act: &str) -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        because(format!("it needs root to {act}"));
+    }
+    is_root
+}
+
 /// Reports that the test needs a variable that `tests/run --long PART` sets.
 pub fn long_only(part: &str) {
     report("long-only", format!("--long {part}"));

@@ -72,8 +72,14 @@ unpack_packages() {
 write_launchers() {
     local programs packages how program path
     local multiarch=usr/lib/$HOSTTYPE-linux-gnu
-    rm -rf "${tools:?}/bin"
-    mkdir -p "$tools/bin"
+    local variables=("LD_LIBRARY_PATH=$root/$multiarch:$root/$multiarch/pulseaudio:$root/usr/lib")
+    [ ! -d "$root/usr/lib/git-core" ] || variables+=("GIT_EXEC_PATH=$root/usr/lib/git-core")
+    if [ ! -e /etc/fonts/fonts.conf ]; then
+        echo '<fontconfig><dir prefix="relative">root/usr/share/fonts</dir><cachedir prefix="xdg">fonts</cachedir></fontconfig>' \
+            > "$tools/fonts.conf"
+        variables+=("FONTCONFIG_FILE=$tools/fonts.conf")
+    fi
+    mkdir -p "$tools/bin" "$TMPDIR/bin"
     while read -r programs packages how; do
         for program in ${programs//,/ }; do
             # Debian's /usr/bin/chromium is a script with absolute paths, and java and mvn are links that installation creates.
@@ -83,7 +89,7 @@ write_launchers() {
             if [ -z "$path" ]; then
                 write_placeholder "$program" "$program is not installed (Debian's $packages)"
             elif [ "$how" != overlay ]; then
-                write_launcher "$program" env "LD_LIBRARY_PATH=$root/$multiarch:$root/$multiarch/pulseaudio:$root/usr/lib" "$path"
+                write_launcher "$program" env "${variables[@]}" "$path"
             elif "$here/overlay" "$root" true 2> /dev/null; then
                 write_launcher "$program" "$here/overlay" "$root" "${path#"$root"}"
             else
@@ -91,17 +97,18 @@ write_launchers() {
             fi
         done
     done
+    # Another run may be using the launchers.
+    diff -r "$TMPDIR/bin" "$tools/bin" > /dev/null || { rm -r "${tools:?}/bin" && mv "$TMPDIR/bin" "$tools"; }
 }
 
 # Writes the program $1, which runs the remaining arguments followed by its own.
 write_launcher() {
     local words=("${@:2}")
-    printf '#!/bin/sh\nexec %s "$@"\n' "${words[*]@Q}" > "$tools/bin/$1"
-    chmod +x "$tools/bin/$1"
+    printf '#!/bin/sh\nexec %s "$@"\n' "${words[*]@Q}" > "$TMPDIR/bin/$1"
+    chmod +x "$TMPDIR/bin/$1"
 }
 
 # Writes the program $1, which reports the calling test as not run, for the reason $2.
 write_placeholder() {
-    echo "Left out: $2"
     write_launcher "$1" "$here/missing" "$2"
 }

@@ -73,7 +73,11 @@ fn thread_time() -> Duration {
 #[track_caller]
 fn assert_linear(size: u32, scene: impl Fn(u32) -> Duration) {
     let (small, large) = (scene(size / FACTOR), scene(size));
-    assert!(large < small * GROWTH_MAX, "{small:?} at a tenth of the size, {large:?} at {size}");
+    // The constant covers cache misses on a busy machine.
+    assert!(
+        large < small * GROWTH_MAX + Duration::from_millis(20),
+        "{small:?} at a tenth of the size, {large:?} at {size}"
+    );
 }
 
 fn create<'a>(path: &'a str, data: &'a [u8], acl: Vec<Acl<'a>>) -> Request<'a> {

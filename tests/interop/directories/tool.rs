@@ -5,8 +5,8 @@ use std::{
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Child, Command},
-    time::{Duration, Instant},
 };
+pub use support::await_that;
 use support::{DEADLINE, Kind, Server, Settings, script, server};
 
 /// How a run ended.
@@ -100,15 +100,6 @@ pub fn zxid(value: &Value) -> i64 {
     digits
         .and_then(|digits| i64::from_str_radix(digits, 16).ok())
         .unwrap_or_else(|| panic!("{value} is no zxid"))
-}
-
-pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        // Polled: files tell nobody when they change.
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// The lines that give a server an AdminServer on a port of the system's choice.

@@ -163,7 +163,8 @@ fn we_read_what_apache_reads_and_apache_reads_what_we_commit() {
                 let is_comparable = !lines.contains('|') && !lines.contains("2281");
                 votes(theirs) == votes(ours) && (!is_comparable || theirs == ours)
             }
-            (Err(_), Ok(_)) => false,
+            // Apache can print a host's quorum port beside the election port of another address.
+            (Err(printed), Ok(_)) => lines.contains('|') && printed.contains("must be different"),
         };
         if !is_right {
             let shown = |read: &Result<Ensemble, String>| read.clone().map(|read| read.to_string());

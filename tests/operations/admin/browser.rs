@@ -24,7 +24,7 @@ impl Browser {
         own.set_read_timeout(Some(4 * DEADLINE)).expect("a time limit");
         // It reads descriptor 3 and writes to 4.
         let child = support::tools::command("/bin/sh")
-            .args(["-c", "exec chromium \"$@\" 3<&0 4>&0 </dev/null >/dev/null 2>&1", "sh"])
+            .args(["-c", "exec chromium \"$@\" 3<&0 4>&0 </dev/null >/dev/null", "sh"])
             .args([
                 "--headless=new",
                 "--no-sandbox",

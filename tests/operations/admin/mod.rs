@@ -26,6 +26,7 @@ use std::{
     net::{SocketAddr, TcpStream},
     time::{Duration, Instant},
 };
+use support::await_that;
 use support::{
     DEADLINE, Kind, Server, Settings,
     cluster::{Cluster, Shape},
@@ -40,15 +41,6 @@ fn start(home: &std::path::Path, lines: &[&str]) -> (Server, SocketAddr) {
     let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..Settings::default() });
     let address = admin_address(&server);
     (server, address)
-}
-
-fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        // Polled: HTTP tells only who asks.
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// The address behind `AdminServer: http://` or `https://` in a server's log.

@@ -248,6 +248,9 @@ fn mistakes_in_names_ports_and_certificates_are_named_and_cured() {
 /// The same for disks and limits.
 #[test]
 fn shortcomings_of_the_machine_are_named_and_cured() {
+    if !support::skip::is_root_to("give files to another user") {
+        return;
+    }
     try_each(&of_the_machine());
 }
 

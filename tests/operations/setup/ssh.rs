@@ -35,7 +35,7 @@ await sh -c 'ss -ltn | grep :22'
 const BIG: &str = "head -c 1000000 > .input; exec < .input; big() { [ $(wc -c < .input) = 1000000 ]; }\n";
 
 pub(super) fn site_with_sshd() -> Option<Site> {
-    let site = Site::new()?;
+    let site = support::skip::is_root_to("log in as another user").then(Site::new)??;
     fs::write(site.root().join("login"), LOGIN).expect("a shell");
     fs::set_permissions(site.root().join("login"), fs::Permissions::from_mode(0o755)).expect("a mode");
     site.ok(OPERATOR, KEYS);

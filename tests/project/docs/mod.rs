@@ -63,7 +63,10 @@ fn no_command_is_left_out() {
             assert!(is_known, "{}:{line}: nobody runs {language}", page.path);
         }
         for block in page.blocks().iter().filter(|block| block.mark == Some("starts these tests")) {
-            let starts_tests = block.text.lines().all(|line| line.contains("tests/run"));
+            let starts_tests = block
+                .text
+                .lines()
+                .all(|line| line.contains("tests/run") || line.contains("tests/applications/run"));
             assert!(starts_tests, "{}:{}", page.path, block.line);
         }
     }

@@ -7,6 +7,11 @@ use support::{Kind, Settings, script};
 /// Both shells print dates in this zone.
 const ZONE: &str = "Asia/Tokyo";
 
+/// The same for zkfast. Unlike Java, it depends on the system's zone files, which a minimal system lacks.
+fn zone() -> &'static str {
+    if std::path::Path::new("/usr/share/zoneinfo").join(ZONE).exists() { ZONE } else { "JST-9" }
+}
+
 /// Commands and options that zkCli has since 3.9.
 const SINCE_3_9: &str = "get\nset /a\ncreate /new\nset -b /new AAH/aGk\nget -b /new\nget -x /new\n\
                          set /new 0123456789abcdefg~\nget -x -s /new\nset /new ''\nget -x /new\ndelete /new\n";
@@ -78,7 +83,7 @@ fn each_command_gives_zk_cli_s_output_and_exit_code() {
         // Lines without quotes are passed as arguments, the others through the shell's own splitting.
         let (words, input) =
             if line.contains(['"', '\'']) { (Vec::new(), line) } else { (line.split(' ').collect(), "") };
-        let ran = Ran::of(bench.command(&words).env("TZ", ZONE), input);
+        let ran = Ran::of(bench.command(&words).env("TZ", zone()), input);
         let seen = (ran.code, ours.lines(&ran.out), ours.lines(&ran.err));
         if seen != expected {
             differences.push(format!("{line}\n  zkCli:  {expected:?}\n  zkfast: {seen:?}"));
@@ -108,7 +113,7 @@ fn a_session_through_the_link_is_zk_cli_s() {
     };
     let expected = transcript(&mut java(&["org.apache.zookeeper.ZooKeeperMain"]));
     assert!(expected.2.len() >= 7, "{expected:#?}");
-    let seen = transcript(Command::new(&link).env("TZ", ZONE));
+    let seen = transcript(Command::new(&link).env("TZ", zone()));
     assert!(seen == expected, "zkCli: {expected:#?}\nzkfast: {seen:#?}");
 
     let one = Ran::of(Command::new(&link).args(["-server", &address, "ls", "/"]), "");
