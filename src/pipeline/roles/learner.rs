@@ -353,7 +353,7 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
     let is_answered = match write.op {
         // The leader may have changed since the client core took it.
         OpCode::KEEPER => !node.leader_lacks_keeper_writes(),
-        // An Apache leader uses up a zxid for a write that it cannot deserialize, and never answers it.
+        // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then commits nothing.
         _ => node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request)),
     };
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)

@@ -5,14 +5,16 @@ from pathlib import Path
 
 from .processes import TOOLS, run
 
+UNPACKED = TOOLS / "root"
+
 
 def postgresql() -> list[str]:
     """The words before a command that runs PostgreSQL's programs, which refuse to run as root."""
-    found = [program.parent for root in (TOOLS / "root", Path("/")) for program in root.glob("usr/lib/postgresql/*/bin/initdb")]
+    found = [program.parent for root in (UNPACKED, Path("/")) for program in root.glob("usr/lib/postgresql/*/bin/initdb")]
     if not found:
         print("PostgreSQL is missing: run tests/tools/install --long")
         raise SystemExit(127)
-    variables = [f"PATH={found[0]}:/usr/bin", f"LD_LIBRARY_PATH={TOOLS}/root/usr/lib/{platform.machine()}-linux-gnu"]
+    variables = [f"PATH={found[0]}:/usr/bin", f"LD_LIBRARY_PATH={UNPACKED}/usr/lib/{platform.machine()}-linux-gnu"]
     return ["unshare", "--map-user=nobody", "env", *variables]
 
 

@@ -23,7 +23,9 @@ def connect_securely(module: Any, address: tuple[str, int], *arguments: Any, **o
         for option, name in FILES.items():
             options[option] = f"{directory}/{name}"
             Path(options[option]).write_bytes(cluster.get_ssl_client_configuration()[name])
-        return connect(module, (address[0], port), *arguments, **{**options, "use_ssl": True})
+        # For a four-letter command, kazoo 2.11.0 passes the port as the host name.
+        options.update(use_ssl=True, hostname=address[0])
+        return connect(module, (address[0], port), *arguments, **options)
 
 
 def pytest_configure() -> None:
