@@ -4,6 +4,7 @@
 //! last segment is sent. There are three pools with separate limits, so that slow readers of one kind of output do not delay
 //! the other kinds. When a pool is full, reads are deferred (`demand`) and stalled connections are closed (`stalls`).
 
+use super::reply_loan::Loan;
 use zkfast_config::limits;
 
 /// Bytes of a block of events.
@@ -24,6 +25,8 @@ pub(super) enum Pool {
     Lists,
     /// Watch events.
     Events,
+    /// Replies in borrowed memory. They are counted by their [`Loan`], so this pool is never full.
+    Borrowed,
 }
 
 /// Names a block.
@@ -75,6 +78,7 @@ struct Block {
     is_cached: bool,
     /// The header of a reply whose length is not known yet. Neither it nor what follows it can be sent.
     is_pending: bool,
+    loan: Option<Loan>,
 }
 
 /// The blocks of one pool that have users.
@@ -91,7 +95,7 @@ pub(super) struct Blocks {
     blocks: Vec<Block>,
     free: Vec<BlockId>,
     open: [Option<BlockId>; OPEN_BLOCKS],
-    usage: [Usage; 3],
+    usage: [Usage; 4],
     pool_bytes: usize,
     /// Both follow from `usage`. Each request reads them.
     pause_bytes: usize,
@@ -117,14 +121,29 @@ impl Blocks {
     /// Stores `bytes` as a block. The caller retains or caches it.
     pub(super) fn insert(&mut self, pool: Pool, bytes: Vec<u8>) -> BlockSegment {
         let end = u32::try_from(bytes.len()).expect("a frame is shorter than 2 GiB");
-        let block =
-            Block { size: bytes.capacity(), bytes, pool, users: 0, is_cached: false, is_pending: false };
+        let block = Block {
+            size: bytes.capacity(),
+            bytes,
+            pool,
+            users: 0,
+            is_cached: false,
+            is_pending: false,
+            loan: None,
+        };
         let id = self.free.pop().unwrap_or(BlockId(self.blocks.len() as u32));
         match self.blocks.get_mut(id.0 as usize) {
             Some(slot) => *slot = block,
             None => self.blocks.push(block),
         }
         BlockSegment { block: id, start: 0, end }
+    }
+
+    /// As [`Self::insert`], for a reply whose memory is borrowed.
+    pub(super) fn insert_borrowed(&mut self, bytes: Vec<u8>, loan: Loan) -> BlockSegment {
+        let segment = self.insert(Pool::Borrowed, bytes);
+        let block = &mut self.blocks[segment.block.0 as usize];
+        (block.size, block.loan) = (0, Some(loan));
+        segment
     }
 
     /// A block for a list of about `bytes` that is not made yet. Its segment is a placeholder, and must follow a pending header.
@@ -231,6 +250,7 @@ impl Blocks {
         let block = &mut self.blocks[id.0 as usize];
         if block.users == 0 && !block.is_cached {
             self.freed_bytes += std::mem::take(&mut block.bytes).capacity();
+            block.loan = None;
             self.open = self.open.map(|open| open.filter(|open| *open != id));
             self.free.push(id);
         }
@@ -273,6 +293,7 @@ impl Blocks {
     }
 
     /// Bytes of all blocks that have users.
+    #[cfg(test)]
     pub(super) fn used_bytes(&self) -> usize {
         self.usage.iter().map(|usage| usage.bytes).sum()
     }

@@ -63,9 +63,6 @@ const CONNECTION_BYTES: usize = 4 << 10;
 /// The same on a server that speaks TLS.
 const TLS_CONNECTION_BYTES: usize = 12 << 10;
 
-/// A core copies a reply in one turn, and a frame's length has 31 bits.
-const BATCH_REPLY_BYTES_MAX: usize = 1 << 30;
-
 impl BufferLimits {
     /// One core's share. However many cores there are, each can work on two messages of the default `jute.maxbuffer`.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
@@ -190,27 +187,13 @@ impl EdgeConfig {
         }
     }
 
-    /// One core's part of the memory that the tree may use and does not, bytes.
-    fn spare_bytes(&self, registry: &MetricsRegistry) -> usize {
-        let tree_bytes = registry.pipeline().memory.tree_bytes.get();
-        self.buffers.budget.tree_bytes().saturating_sub(tree_bytes) as usize / self.client_cores
-    }
-
     /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
     pub(super) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
+        let unused =
+            self.buffers.budget.tree_bytes().saturating_sub(registry.pipeline().memory.tree_bytes.get());
         // A decoded request takes several times its size.
-        let bytes = (self.buffers.request_bytes / 2).max(self.spare_bytes(registry) / 8);
+        let bytes = (self.buffers.request_bytes / 2).max(unused as usize / self.client_cores / 8);
         bytes.min(limits::KEEPER_READ_REQUEST_BYTES).max(self.frame_bytes_limit)
-    }
-
-    /// The most bytes in the results of one multiRead or Keeper list, on a core that holds `unsent_bytes` of output.
-    pub(super) fn batch_reply_bytes(&self, registry: &MetricsRegistry, unsent_bytes: usize) -> usize {
-        // A core holds two such replies before further reads wait.
-        let spare_bytes = self.spare_bytes(registry);
-        (spare_bytes / 2)
-            .min(spare_bytes.saturating_sub(unsent_bytes))
-            .clamp(self.buffers.output_bytes.min(limits::KEEPER_READ_REPLY_BYTES), BATCH_REPLY_BYTES_MAX)
-            .max(limits::multi_read_bytes(self.frame_bytes_limit))
     }
 }
 

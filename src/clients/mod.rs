@@ -55,6 +55,7 @@ mod prefetch;
 mod progress;
 mod rate_limit;
 mod reads;
+mod reply_loan;
 mod reply_writer;
 mod request_log;
 mod schedule;

@@ -194,10 +194,10 @@ impl OutBuffer {
         self.backlog.as_mut().map(|backlog| &mut backlog.progress)
     }
 
-    /// Whether it holds memory of a pool that is full.
-    pub(super) fn uses_full_pool(&self, blocks: &Blocks) -> bool {
+    /// Whether it holds memory of a pool for which `is_meant` holds.
+    pub(super) fn uses_pool(&self, blocks: &Blocks, is_meant: impl Fn(Pool) -> bool) -> bool {
         let mut segments = self.backlog.iter().flat_map(|backlog| &backlog.segments);
-        segments.any(|segment| blocks.is_full(blocks.pool(segment.block())))
+        segments.any(|segment| is_meant(blocks.pool(segment.block())))
     }
 }
 

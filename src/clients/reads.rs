@@ -4,8 +4,15 @@
 //! because the view moves only when the lane is drained (W18).
 
 use super::{
-    AccessRules, auth::user_name, connection::Connection, context::CoreContext, keeper, lists,
-    reply_writer::ReplyWriter, watch_registry::WatchRegistry, watches::Modes,
+    AccessRules,
+    auth::user_name,
+    connection::Connection,
+    context::CoreContext,
+    keeper, lists,
+    reply_loan::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+    reply_writer::ReplyWriter,
+    watch_registry::WatchRegistry,
+    watches::Modes,
 };
 use bytes::BufMut;
 use std::borrow::Cow;
@@ -130,8 +137,8 @@ impl LocalReads<'_> {
             }
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
-                let bytes_max = self.batch_reply_bytes();
-                let _ = self.read(connection, xid, |view, out| put_parts(view, out, &parts, bytes_max));
+                let _ = self
+                    .read_batch(connection, xid, |view, budget, out| put_parts(view, budget, out, &parts));
             }
             // C20: whatever the xid was.
             Request::Ping => {
@@ -197,9 +204,19 @@ impl LocalReads<'_> {
         }
     }
 
-    /// The most bytes in the results of a multiRead or a Keeper list now.
-    pub(super) fn batch_reply_bytes(&self) -> usize {
-        self.context.config.batch_reply_bytes(self.context.registry(), self.replies.blocks().used_bytes())
+    /// As [`Self::read`], for a reply that may be much larger than any znode.
+    pub(super) fn read_batch(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body: impl FnOnce(&ClientView<'_, '_>, &mut ReplyBudget<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
+    ) -> Result<(), ErrorCode> {
+        let mut budget = ReplyBudget::new(self.context);
+        self.read(connection, xid, |view, out| body(view, &mut budget, out))?;
+        if let Some(loan) = budget.into_loan() {
+            self.replies.attach_loan(connection, loan);
+        }
+        Ok(())
     }
 
     /// Answers a getChildren, or with the node's stat a getChildren2.
@@ -410,16 +427,12 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Subtracts the size of the result, without its framing, from `left`. `None` if it is larger.
-    fn fit_into(&self, left: usize) -> Option<usize> {
+    /// The size of the result without its framing.
+    fn bytes(&self) -> usize {
         match self {
-            Self::Data(node) => left.checked_sub(node.data_bytes() + size_of::<Stat>()),
-            // No name is empty, so the number of children often decides without a walk.
-            Self::Children(node) if node.num_children().unsigned_abs() as usize * 5 > left => None,
-            Self::Children(node) => {
-                node.children().try_fold(left, |left, name| left.checked_sub(name.len() + 4))
-            }
-            Self::Error(_) => left.checked_sub(size_of::<ErrorCode>()),
+            Self::Data(node) => node.data_bytes() + size_of::<Stat>(),
+            Self::Children(node) => node.children().map(|name| name.len() + 4).sum(),
+            Self::Error(_) => size_of::<ErrorCode>(),
         }
     }
 
@@ -433,21 +446,26 @@ impl<'a> Found<'a> {
 }
 
 /// Writes the results of a multiRead (OP18). Fails with MarshallingError (-5), before copying anything, if they exceed
-/// `bytes_max`: a request of 1 MiB can name 50,000 nodes of 1 MiB each. Apache has no such limit.
+/// the budget: a request of 1 MiB can name 50,000 nodes of 1 MiB each. Apache has no such limit.
 fn put_parts(
     view: &ClientView<'_, '_>,
+    budget: &mut ReplyBudget<'_>,
     out: &mut Vec<u8>,
     parts: &[Request<'_>],
-    bytes_max: usize,
 ) -> Result<(), ErrorCode> {
-    let mut left = bytes_max;
-    let mut results = Vec::with_capacity(parts.len());
-    for part in parts {
-        let found = Found::by(view, part);
-        left = found.fit_into(left).ok_or(ErrorCode::MARSHALLING_ERROR)?;
-        results.push(found);
+    let results: Vec<_> = parts.iter().map(|part| Found::by(view, part)).collect();
+    let (mut bytes, mut names) = (0, 0);
+    for found in &results {
+        if let Found::Children(node) = found {
+            names += node.num_children().unsigned_abs() as usize;
+        }
+        if names > NAMES_MAX {
+            return Err(TOO_LARGE);
+        }
+        bytes += found.bytes();
     }
-    out.reserve(bytes_max - left + 64 * parts.len());
+    budget.reserve(bytes)?;
+    out.reserve(bytes + 64 * parts.len());
     results.iter().for_each(|found| found.put(out));
     multi::put_end(out);
     Ok(())

@@ -5,6 +5,7 @@ use super::{
     connection::{Connection, Connections},
     lists::{self, Lists},
     out_buffer::GATHER_BYTES,
+    reply_loan::Loan,
 };
 use crate::{metrics::CoreCounters, runtime::messages::ConnectionId};
 use bytes::BufMut;
@@ -81,6 +82,12 @@ impl ReplyWriter {
         body: impl FnOnce(&mut Vec<u8>),
     ) {
         self.write(connection, ReplyHeader { xid, zxid: view, err }, |out, _| body(out));
+    }
+
+    /// Keeps `loan` until the reply that was just written has been sent.
+    pub(super) fn attach_loan(&mut self, connection: &mut Connection, loan: Loan) {
+        let reply = self.blocks.insert_borrowed(std::mem::take(connection.output.tail()), loan);
+        connection.output.push_shared(reply, &mut self.blocks);
     }
 
     /// Writes a reply without a body.

@@ -36,6 +36,8 @@ pub struct EdgeShared {
     pub(super) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
+    /// The sum of the loans in `reply_loan`.
+    pub(super) lent_bytes: Arc<AtomicUsize>,
     counts: Mutex<ConnectionCounts>,
     /// The last listing of watches or sessions, and when it began.
     listing: Mutex<(Weak<Gather>, u64)>,
@@ -74,6 +76,7 @@ impl EdgeShared {
             admission,
             pulse: lease,
             schedules: Schedules::default(),
+            lent_bytes: Arc::default(),
             large_bytes: AtomicUsize::new(0),
             counts: Mutex::default(),
             listing: Mutex::default(),

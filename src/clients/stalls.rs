@@ -11,7 +11,7 @@ use super::{
     blocks::Pool,
     connection::{Connection, Connections},
     context::CoreContext,
-    demand,
+    demand, reply_loan,
     reply_writer::ReplyWriter,
 };
 use crate::{metrics::limited::Limited, runtime::messages::ConnectionId};
@@ -57,6 +57,9 @@ pub(super) fn close_stalled(
             senders.push(Stalled { id, bytes, stalled_ms: progress.stalled_ms(now_ms, bytes) });
         }
     }
+    if reply_loan::is_overdrawn(context) {
+        close_borrowers(context, connections, replies);
+    }
     let dropped_before = context.counters.connections_dropped.get();
     largest_first(readers, timeout_ms)
         .for_each(|reader| close_reader(context, connections, replies, &reader));
@@ -82,7 +85,7 @@ fn close_reader(
     stalled: &Stalled,
 ) {
     let Some(connection) = connections.get(stalled.id) else { return };
-    if !connection.output.uses_full_pool(replies.blocks()) {
+    if !connection.output.uses_pool(replies.blocks(), |pool| replies.blocks().is_full(pool)) {
         return;
     }
     log::warn!(
@@ -95,6 +98,24 @@ fn close_reader(
     replies.discard(connection);
     context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
     replies.disconnect(connection);
+}
+
+fn close_borrowers(context: &CoreContext, connections: &mut Connections, replies: &mut ReplyWriter) {
+    for connection in connections.iter() {
+        if connection.output.uses_pool(replies.blocks(), |pool| pool == Pool::Borrowed)
+            && reply_loan::is_overdrawn(context)
+        {
+            log::warn!(
+                "Closing {}: {} bytes of a batch read wait for it, and the growing tree needs the memory. It can reconnect with its \
+                 session. Read fewer znodes at once, or give the server more memory.",
+                connection.name(),
+                connection.output.len()
+            );
+            replies.discard(connection);
+            context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
+            replies.disconnect(connection);
+        }
+    }
 }
 
 fn close_sender(

@@ -127,7 +127,7 @@ pub const JSON_LISTING_BYTES_MAX: usize = 256 << 20;
 /// hundred clients that do not read may hold a hundred times as much, and leave at once.
 pub const FREED_BYTES_KEPT: usize = 16 << 20;
 
-/// Bytes of the results of one multiRead that are allowed even beside a full tree: what one connection may leave unread.
+/// Bytes of the results of one multiRead that need no borrowed memory: what one connection may leave unread.
 pub const MULTI_READ_BYTES: usize = OUT_BUFFER_BYTES_MAX;
 
 /// The same for a `jute.maxbuffer` of `frame_bytes`: four of the largest values must fit. Clients refuse packets that are
@@ -142,8 +142,7 @@ pub const fn multi_read_bytes(frame_bytes: usize) -> usize {
 /// bytes. More: ClickHouse fails the query without sending the request.
 pub const KEEPER_READ_REQUEST_BYTES: usize = 16 << 20;
 
-/// Bytes of the results of one multiRead or Keeper list beside a full tree, or less under a low memory limit. Beyond the
-/// available memory: MarshallingError (-5).
+/// The limit of earlier releases on the results of one Keeper read, bytes. Free memory now limits them.
 pub const KEEPER_READ_REPLY_BYTES: usize = 128 << 20;
 
 /// Bytes read from one socket at a time while many connections are held back, each of which keeps what was read last. A record

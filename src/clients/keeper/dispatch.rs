@@ -100,11 +100,10 @@ impl Core {
             return nodes::answer(&self.context, &self.reader, &mut self.replies, connection, op, xid, body);
         }
         if !reads::answer(&mut self.local_reads(), connection, xid, body) {
-            let bytes_max = self.local_reads().batch_reply_bytes();
             self.request_log.warn_refused(
                 self.context.clock.now_ms(),
                 format_args!(
-                    "Refusing a Keeper read of {}: its result would exceed {bytes_max} bytes or {} znodes. Read fewer znodes at once \
+                    "Refusing a Keeper read of {}: its result would exceed the free memory or {} znodes. Read fewer znodes at once \
                      (in ClickHouse, lower max_block_size), or give the server more memory.",
                     connection.name(),
                     reads::NODES_MAX

@@ -8,6 +8,7 @@ use crate::clients::{
     connection::Connection,
     lists,
     reads::{ClientView, LocalReads},
+    reply_loan::{NAMES_MAX, ReplyBudget, TOO_LARGE},
     watches::Modes,
 };
 use bytes::BufMut;
@@ -27,20 +28,18 @@ pub(super) const NODES_MAX: usize = READ_PARTS_MAX;
 /// A longer reply is measured in advance, because a buffer that grows by doubling takes up to three times the memory.
 const DOUBLED_BYTES_MAX: usize = 1 << 20;
 
-/// The error of a request that exceeds its budget.
-const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
-
 /// What a request may still use.
-struct Budget {
+struct Budget<'a, 'c> {
     nodes: usize,
-    bytes: usize,
+    /// In plain lists, which examine no znode.
+    names: usize,
+    bytes: &'a mut ReplyBudget<'c>,
 }
 
-impl Budget {
+impl Budget<'_, '_> {
     fn take(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
         self.nodes = self.nodes.checked_sub(nodes).ok_or(TOO_LARGE)?;
-        self.bytes = self.bytes.checked_sub(bytes).ok_or(TOO_LARGE)?;
-        Ok(())
+        self.bytes.take(bytes)
     }
 }
 
@@ -94,9 +93,9 @@ pub(super) fn answer(
         reads.refuse_watch(connection, xid);
         return true;
     }
-    let budget = &mut Budget { nodes: NODES_MAX, bytes: reads.batch_reply_bytes() };
     let mut codes = Vec::new();
-    let outcome = reads.read(connection, xid, |view, out| {
+    let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
+        let budget = &mut Budget { nodes: NODES_MAX, names: NAMES_MAX, bytes };
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
             return put_result(view, budget, out, operation);
@@ -137,16 +136,14 @@ pub(super) fn answer(
 /// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
 fn reserve(
     view: &ClientView<'_, '_>,
-    budget: &Budget,
+    budget: &mut Budget<'_, '_>,
     out: &mut Vec<u8>,
     operations: &[KeeperOperation<'_>],
 ) -> Result<(), ErrorCode> {
     let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
     let nodes = gets.flat_map(|get| view.node(&target(get).0.path, Perms::READ));
     let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
-    if data_bytes > budget.bytes {
-        return Err(TOO_LARGE);
-    }
+    budget.bytes.reserve(data_bytes)?;
     // The headers and lengths are shorter than a second stat.
     out.reserve(data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES);
     Ok(())
@@ -154,7 +151,7 @@ fn reserve(
 
 fn put_result(
     view: &ClientView<'_, '_>,
-    budget: &mut Budget,
+    budget: &mut Budget<'_, '_>,
     out: &mut Vec<u8>,
     operation: &KeeperOperation<'_>,
 ) -> Result<(), ErrorCode> {
@@ -190,7 +187,9 @@ fn put_result(
             node.stat().encode(out);
         }
         (_, request) => {
-            node.children().try_for_each(|name| budget.take(0, 4 + name.len()))?;
+            budget.names =
+                budget.names.checked_sub(node.num_children().unsigned_abs() as usize).ok_or(TOO_LARGE)?;
+            budget.take(0, node.children().map(|name| 4 + name.len()).sum())?;
             reply::put_names(out, node.children());
             if matches!(request, Request::GetChildren2(_)) {
                 node.stat().encode(out);
@@ -208,7 +207,7 @@ fn put_data(out: &mut impl BufMut, node: &NodeRef<'_>) {
 /// The children that pass the filter. The filter and the reply reveal something of each child, so all must be readable.
 fn children<'a>(
     view: &ClientView<'a, '_>,
-    budget: &mut Budget,
+    budget: &mut Budget<'_, '_>,
     parent: NodeRef<'a>,
     filter: Filter,
 ) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
@@ -231,7 +230,7 @@ fn children<'a>(
 /// The first `limit` descendants, breadth first, without unreadable subtrees.
 fn descendants<'a>(
     view: &ClientView<'a, '_>,
-    budget: &mut Budget,
+    budget: &mut Budget<'_, '_>,
     top: NodeRef<'a>,
     limit: usize,
 ) -> Result<Vec<NodeRef<'a>>, ErrorCode> {

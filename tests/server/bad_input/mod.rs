@@ -1,6 +1,7 @@
 //! Bad input and bad days: whoever misbehaves is closed with one line in the log, the others do not notice, and memory
 //! stays bounded.
 
+mod batch_reads;
 mod confined;
 mod descriptors;
 mod full_disk;

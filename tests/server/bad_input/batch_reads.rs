@@ -1,0 +1,68 @@
+//! A large multiRead borrows free memory. It must hurt neither other clients nor the growth of the tree.
+
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions};
+use support::{Client, Kind, Server, Settings, client};
+use tempfile::TempDir;
+use zkfast_wire::{ErrorCode, OpCode};
+
+const VALUE_BYTES: usize = 1_000_000;
+
+fn start(cores: u32) -> (Server, Client, TempDir) {
+    let (home, lines) = (support::directory(), vec!["memoryLimit=256m".to_owned()]);
+    let server = Server::start(
+        Kind::Zkfast,
+        home.path(),
+        &long_sessions(Settings { cores, lines, ..Settings::default() }),
+    );
+    let mut client = server.client(LONG_SESSION_MS);
+    client.create("/value", &vec![7; VALUE_BYTES], 0).expect("a znode");
+    (server, client, home)
+}
+
+fn batch(values: usize) -> Vec<u8> {
+    client::multi(&vec![(OpCode::GetData, client::path_watch("/value", false)); values])
+}
+
+/// A client whose reply is built, and which reads none of it.
+fn slow_reader(server: &Server, values: usize) -> (Client, i32) {
+    let mut reader = server.client(LONG_SESSION_MS);
+    let xid = reader.submit(OpCode::MultiRead, &batch(values));
+    reader.flush().expect("an open connection");
+    reader.stream().peek(&mut [0]).expect("the start of the reply");
+    (reader, xid)
+}
+
+#[test]
+fn unread_batches_do_not_affect_other_clients() {
+    let (server, mut other, _home) = start(2);
+    let readers = [40, 40].map(|values| slow_reader(&server, values));
+    let (set, get) = (client::set("/", None, -1), client::path_watch("/value", false));
+    let xids = [(); 4].map(|()| [other.submit(OpCode::SetData, &set), other.submit(OpCode::GetData, &get)]);
+    other.flush().expect("an open connection");
+    for xid in xids.concat() {
+        other.reply(xid).expect("a reply");
+    }
+    for (mut reader, xid) in readers {
+        assert!(reader.reply(xid).expect("the batch").len() > 40 * VALUE_BYTES);
+    }
+}
+
+#[test]
+fn all_cores_share_the_memory_for_batches() {
+    let (server, mut other, _home) = start(8);
+    let reader = slow_reader(&server, 60);
+    assert_eq!(other.call(OpCode::MultiRead, &batch(60)).err(), Some(ErrorCode::MARSHALLING_ERROR.0));
+    drop(reader);
+    await_that("the memory is free again", || other.call(OpCode::MultiRead, &batch(60)).is_ok());
+}
+
+#[test]
+fn growing_tree_takes_its_memory_back() {
+    let (server, mut writer, _home) = start(2);
+    let (mut reader, _) = slow_reader(&server, 100);
+    for _ in 0..30 {
+        writer.create("/filler-", &vec![7; VALUE_BYTES], 2).expect("room for a znode");
+    }
+    server.await_log(&["the growing tree needs the memory", &reader.session.to_string()]);
+    assert!(reader.next().is_none(), "the connection is closed");
+}
