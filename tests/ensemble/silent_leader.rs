@@ -254,6 +254,7 @@ fn end_large_session(mut owner: Client) {
 
 #[test]
 fn strain_causes_no_election() {
+    support::network::restart_in_user_namespace();
     let measures = strain_seconds().is_some()
         || support::skip::measures("no election with saturated CPUs and a leaderTimeout of 1 s");
     let shape = move || shape(measures);

@@ -154,10 +154,27 @@ fn signal_descendants(reports_path: &Path, signal: Signal) -> usize {
     let inherited = format!("ZKFAST_SKIPPED={}", reports_path.display());
     let descendants = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        let environment = fs::read(entry.path().join("environ")).ok()?;
+        let environment = environment_of(&entry.path())?;
         environment.split(|byte| *byte == 0).any(|variable| variable == inherited.as_bytes()).then_some(pid)
     });
     descendants.filter(|pid| kill_process(*pid, signal).is_ok()).count()
+}
+
+/// Reads the environment of the process with this directory in /proc. It is empty for a moment during an exec.
+fn environment_of(process: &Path) -> Option<Vec<u8>> {
+    let read = |name| fs::read(process.join(name)).ok().filter(|bytes| !bytes.is_empty());
+    read("environ").or_else(|| {
+        let started = Instant::now();
+        // Kernel threads and zombies have no executable.
+        while fs::read_link(process.join("exe")).is_ok()
+            && read("cmdline").is_none()
+            && started.elapsed() < GRACE_PERIOD
+        {
+            // Polled: the end of another process's exec has no event.
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        read("environ")
+    })
 }
 
 /// Appends the end of each `*.log` and `*.out` file below `directory`.

@@ -94,7 +94,7 @@ pub struct Network {
 
 /// Restarts an ordinary user's test in a user namespace, if the test has a process to itself, as under `tests/run`. A process with
 /// threads cannot enter a user namespace in any other way.
-fn restart_in_user_namespace() {
+pub fn restart_in_user_namespace() {
     const RESTARTED: &str = "ZKFAST_USER_NAMESPACE";
     let unshare = || {
         let mut command = Command::new("unshare");
@@ -111,7 +111,7 @@ fn restart_in_user_namespace() {
 }
 
 impl Network {
-    /// Call this first in a test, because it may restart the test.
+    /// Call this, or [`restart_in_user_namespace`], before the test starts any server.
     pub fn new() -> Result<Self, String> {
         restart_in_user_namespace();
         let hub = Namespace::new()?;

@@ -32,6 +32,11 @@ def pytest_configure() -> None:
     setattr(utils, "create_tcp_connection", connect_securely)
 
 
+def pytest_collection_modifyitems(items: list[Any]) -> None:
+    # These tests mock the ssl module, and would see the calls of clients that earlier tests have left running.
+    items.sort(key=lambda item: "test_utils" not in item.nodeid)
+
+
 def pytest_unconfigure() -> None:
     print(f"{len(redirected)} connections used TLS")
     assert redirected
