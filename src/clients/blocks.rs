@@ -4,7 +4,10 @@
 //! last segment is sent. There are three pools with separate limits, so that slow readers of one kind of output do not delay
 //! the other kinds. When a pool is full, reads are deferred (`demand`) and stalled connections are closed (`stalls`).
 
-use super::reply_loan::Loan;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 use zkfast_config::limits;
 
 /// Bytes of a block of events.
@@ -27,6 +30,31 @@ pub(super) enum Pool {
     Events,
     /// Replies in borrowed memory. They are counted by their [`Loan`], so this pool is never full.
     Borrowed,
+}
+
+/// A block's part of a total that all cores share. It is returned on drop.
+#[derive(Debug)]
+pub(super) struct Loan {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
+impl Loan {
+    pub(super) fn new(total: Arc<AtomicUsize>) -> Self {
+        Self { bytes: 0, total }
+    }
+
+    /// Returns false, and changes nothing, if the total would exceed `total_max`.
+    pub(super) fn raise_to(&mut self, bytes: usize, total_max: usize) -> bool {
+        let raised = |total| Some(total - self.bytes + bytes).filter(|total| *total <= total_max);
+        self.total.fetch_update(Relaxed, Relaxed, raised).map(|_| self.bytes = bytes).is_ok()
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 /// Names a block.

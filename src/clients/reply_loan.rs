@@ -3,11 +3,8 @@
 //! A reply above [`limits::multi_read_bytes`] would fill its core's pool, and delay or disconnect other clients. It borrows from an
 //! allowance of the whole server instead. The allowance shrinks as the tree grows, and `stalls` then closes the borrowers.
 
-use super::context::CoreContext;
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use super::{blocks::Loan, context::CoreContext};
+use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::limits;
 use zkfast_wire::ErrorCode;
 
@@ -30,19 +27,6 @@ fn allowance_bytes(context: &CoreContext) -> usize {
 /// Whether the tree needs memory that is lent.
 pub(super) fn is_overdrawn(context: &CoreContext) -> bool {
     context.shared.lent_bytes.load(Relaxed) > allowance_bytes(context)
-}
-
-/// Borrowed memory, which is returned on drop.
-#[derive(Debug)]
-pub(super) struct Loan {
-    bytes: usize,
-    total: Arc<AtomicUsize>,
-}
-
-impl Drop for Loan {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Relaxed);
-    }
 }
 
 /// Counts the results of one read, and borrows their memory once they are large.
@@ -72,12 +56,11 @@ impl<'a> ReplyBudget<'a> {
 
     #[cold]
     fn borrow(&mut self, wanted: usize) -> Result<(), ErrorCode> {
-        let loan =
-            self.loan.get_or_insert_with(|| Loan { bytes: 0, total: self.context.shared.lent_bytes.clone() });
-        let fits = |total: &usize| wanted <= REPLY_BYTES_MAX && *total <= allowance_bytes(self.context);
-        let raise = |total| Some(total - loan.bytes + wanted).filter(fits);
-        loan.total.fetch_update(Relaxed, Relaxed, raise).map_err(|_| TOO_LARGE)?;
-        (loan.bytes, self.granted_bytes) = (wanted, wanted);
+        let loan = self.loan.get_or_insert_with(|| Loan::new(self.context.shared.lent_bytes.clone()));
+        if wanted > REPLY_BYTES_MAX || !loan.raise_to(wanted, allowance_bytes(self.context)) {
+            return Err(TOO_LARGE);
+        }
+        self.granted_bytes = wanted;
         Ok(())
     }
 

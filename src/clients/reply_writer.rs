@@ -1,11 +1,10 @@
 //! Writes replies and events into connections' output buffers, and tracks the connections that must be flushed.
 
 use super::{
-    blocks::{BlockSegment, Blocks, Pool},
+    blocks::{BlockSegment, Blocks, Loan, Pool},
     connection::{Connection, Connections},
     lists::{self, Lists},
     out_buffer::GATHER_BYTES,
-    reply_loan::Loan,
 };
 use crate::{metrics::CoreCounters, runtime::messages::ConnectionId};
 use bytes::BufMut;
