@@ -295,6 +295,16 @@ fn a_host_that_fails_is_named_and_nothing_is_left_half_done() {
     let script = "zkfast ensemble --hosts hosts.txt & await test -e ../2/.waiting; await test -e ../1/zkfast-ensemble/data/myid; kill -INT $!; wait $!";
     site.run(OPERATOR, script).expect(130, &["interrupted", "Nothing was changed."]);
     assert_eq!(inventory(&site), before);
+
+    // Ctrl-C while a slow host is about to create its data directory. It must not do so after the rollback.
+    let slow_mkdir = "#!/bin/sh\ncase $2 in */data) : > ~/.waiting; sleep 2; /bin/mkdir \"$@\"; exec rm ~/.waiting;; esac\nexec /bin/mkdir \"$@\"\n";
+    fs::write(site.root().join("other/mkdir"), slow_mkdir).expect("a script");
+    site.ok(OPERATOR, "chmod 755 ../other/mkdir; rm ../other/uname ../2/.waiting");
+    hook("PATH=$PWD/../other:$PATH");
+    let script = "zkfast ensemble --hosts hosts.txt & await test -e ../2/.waiting; kill -INT $!; wait $!";
+    site.run(OPERATOR, script).expect(130, &["interrupted", "Nothing was changed."]);
+    site.ok(OPERATOR, "await test ! -e ../2/.waiting");
+    assert_eq!(inventory(&site), before);
     hook("");
 
     let leave = |script: &str| {

@@ -21,6 +21,7 @@ for old in "$dir"/.staging-*; do
 done
 mkdir "$stage" || { [ -d "$stage" ] && fail "$dir is also the directory of another host in the list. Give --dir a path on each host's own disk"; }
 trap undo EXIT
+trap 'exit 1' HUP PIPE
 if [ "$config_bytes" != 0 ]; then
     # It may hold passwords.
     if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; cksum < "$config" > "$stage/seen"; else (umask 027; : > "$stage/zoo.cfg"); fi

@@ -47,6 +47,9 @@ const OUTPUT_BYTES_MAX: usize = 4 << 20;
 /// How long ssh may take to connect, unless `--timeout` is shorter.
 const CONNECT_SECONDS: u64 = 10;
 
+/// How long a running script has to end after Ctrl-C.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(10);
+
 /// Settings for interactive logins and tunnels that keep a script from running, each with its neutral value. An older ssh refuses
 /// these options, so one is passed only if `ssh -G` prints it.
 const NEUTRAL_SETTINGS: [(&str, &str); 4] = [
@@ -294,13 +297,17 @@ impl Transport {
                     OUTPUT_BYTES_MAX >> 20
                 )));
             }
-            if has_ended {
-                return Ok((stdout.bytes, stderr.bytes));
-            }
             if self.is_interrupted() && !must_finish {
-                return Err(Failure::Interrupted);
-            }
-            if Instant::now() > deadline {
+                // Killing ssh does not stop a script that has started, which would then race with the rollback. Without
+                // further input, the script ends by itself.
+                (stdin, deadline) = (None, deadline.min(Instant::now() + INTERRUPT_GRACE));
+                let has_started = memchr::memmem::find(&stdout.bytes, MARKER.as_bytes()).is_some();
+                if has_ended || !has_started || Instant::now() > deadline {
+                    return Err(Failure::Interrupted);
+                }
+            } else if has_ended {
+                return Ok((stdout.bytes, stderr.bytes));
+            } else if Instant::now() > deadline {
                 return Err(Failure::Unreachable(format!(
                     "no reply within {} s (--timeout)",
                     limit.as_secs()
