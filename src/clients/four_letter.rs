@@ -86,7 +86,10 @@ fn run_command(
     if is_allowed && word.act() == Act::ResetServer {
         context.registry().reset();
     }
-    let text = four_letter::render(word, &status, &context.config.whitelist);
+    let mut text = four_letter::render(word, &status, &context.config.whitelist);
+    if is_allowed && word == Word::Srvr && !status.serving {
+        text.extend(context.registry().notice().map(|notice| format!("Reason: {notice}\n")));
+    }
     put_text(context, replies, connection, text);
     None
 }

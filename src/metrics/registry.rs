@@ -39,6 +39,7 @@ pub struct MetricsRegistry {
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
     disks: Mutex<Vec<DiskSpace>>,
     events: Mutex<EnsembleEvents>,
+    notice: Mutex<Option<String>>,
     settings: ConfStatus,
     /// A reconfiguration may change it. -1 if there is none.
     client_port: AtomicI32,
@@ -97,6 +98,7 @@ impl MetricsRegistry {
                 (Mode::default(), QuorumStatus { peer_state, quorum_size, ..QuorumStatus::default() })
             })),
             marks: Mutex::default(),
+            notice: Mutex::default(),
         }
     }
 
@@ -203,6 +205,15 @@ impl MetricsRegistry {
     pub fn set_quorum(&self, mode: Mode, status: QuorumStatus) {
         self.events().note_role(Instant::now(), mode, &status);
         *self.quorum.lock().unwrap_or_else(PoisonError::into_inner) = Some((mode, status));
+    }
+
+    /// Why this member serves no clients, if an operator may have to act.
+    pub(crate) fn notice(&self) -> Option<String> {
+        self.notice.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_notice(&self, notice: Option<String>) {
+        *self.notice.lock().unwrap_or_else(PoisonError::into_inner) = notice;
     }
 
     /// The counters of all client cores.

@@ -348,12 +348,22 @@ impl<F: LogDisk> Pipeline<F> {
         self.role.watch_suspension(&self.owners.context, &mut self.owners.clients);
         self.watch_disk();
         self.serve_handover_requests();
+        self.with_peers(|peers, owners, _| {
+            peers.watch_health(&owners.context, &mut owners.store.replication)
+        });
+        self.settle();
         self.with_peers(|peers, owners, role| {
-            peers.store_committed_soon(&owners.context, &owners.store.replication, role.is_established());
+            peers.store_committed_soon(
+                &owners.context,
+                &owners.store.replication,
+                owners.log.durable(),
+                role.is_established(),
+            );
             let is_looking = owners.store.replication.node().role() == Role::Looking;
             if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
                 && !matches!(role, ServingRole::ReadOnly)
                 && owners.store.replication.node().pending_repair().is_none()
+                && !owners.store.replication.node().health().condition.is_recovering()
             {
                 role.serve_reads(&owners.context, &mut owners.store, &mut owners.clients, waited_ms);
                 peers.publish_status(&owners.context, &owners.store.replication, role);
@@ -503,13 +513,20 @@ impl<F: LogDisk> Pipeline<F> {
             self.check_history(&mut integrity);
             self.check_memory(&mut integrity);
             integrity.finish_check(now_ms, differs);
-            integrity.publish(&self.owners.context, &self.owners.store.state, self.peers.is_none());
+            integrity.publish(
+                &self.owners.context,
+                &self.owners.store.state,
+                self.owners.store.replication.node(),
+            );
             self.integrity = Some(integrity);
         }
     }
 
     fn step_integrity(&mut self, event: IntegrityEvent) {
-        self.owners.store.replication.deliver_integrity(&self.owners.context, event);
+        self.owners
+            .store
+            .replication
+            .call(&self.owners.context, |node, now_ms, effects| node.step_integrity(now_ms, event, effects));
         self.run_effects();
     }
 

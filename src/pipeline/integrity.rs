@@ -9,7 +9,7 @@ use super::{context::TurnContext, state::StateMachine};
 use crate::metrics::MetricsRegistry;
 use std::{sync::Arc, time::Instant};
 use zkfast_tree::TreeConfig;
-use zkfast_zab::Repair;
+use zkfast_zab::{Node, Repair, Role};
 
 /// Time between two checks while nothing changes.
 const CHECK_INTERVAL_MS: u64 = 50;
@@ -133,11 +133,11 @@ impl Integrity {
     }
 
     /// Updates the metrics, and reports a finished repair.
-    pub(super) fn publish(&mut self, context: &TurnContext, state: &StateMachine, is_standalone: bool) {
+    pub(super) fn publish(&mut self, context: &TurnContext, state: &StateMachine, node: &Node) {
         let (tree, counters) = (state.tree(), &context.counters);
         // No other server can clear a mismatch that a standalone server has found in its files.
-        let differs = self.differs || is_standalone && tree.digest_mismatches().0 > 0;
-        counters.data_differs.set((differs || tree.is_damaged() || self.pending.is_some()).into());
+        let differs = self.differs || node.role() == Role::Alone && tree.digest_mismatches().0 > 0;
+        counters.data_differs.set((differs || tree.is_damaged() || node.awaits_repair()).into());
         if std::mem::replace(&mut self.repairs, counters.data_repairs.get()) != self.repairs {
             let event = "This server's data is repaired";
             log::info!("{event}: {} znodes at {}", tree.node_count(), tree.last_applied());

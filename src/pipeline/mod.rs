@@ -64,6 +64,8 @@ use memory_guard::MemoryGuard;
 pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
 use owners::Owners;
 use peers::Peers;
+pub use peers::StartHealth;
+pub(crate) use peers::{logged_time, store_committed};
 pub use reaper::ReapPolicy;
 use reaper::Reaper;
 pub use reconfig::MembersListener;
@@ -153,6 +155,19 @@ impl<F: LogDisk> Pipeline<F> {
         let mut this = Self::idle(context, tree, log, cores, Replication::new(node, effects));
         this.owners.clients.local = local;
         Ok(Self { peers: Some(Box::new(Peers::new(member, links, doorbell, clock))), ..this })
+    }
+
+    /// A member that has found this in its files. Call it before the first turn.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_health(mut self, start: StartHealth) -> Self {
+        let Owners { context, store, log, .. } = &mut self.owners;
+        let last = start.last_time_ms.map(|time_ms| (log.appended(), time_ms));
+        store.replication.call(context, |node, now_ms, effects| {
+            node.set_health(start.health, last.map(|(zxid, _)| zxid), now_ms, effects);
+        });
+        self.peers.iter_mut().for_each(|peers| peers.history.set_recovered(last));
+        self
     }
 
     /// A member that has only these extensions of the protocol, in place of all.
@@ -277,7 +292,9 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// A pipeline that checks its data, and repairs it if `is_enabled`. Call it before the first turn.
-    pub(crate) fn with_integrity(
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_integrity(
         mut self,
         is_enabled: bool,
         tree: TreeConfig,

@@ -7,7 +7,7 @@ use zkfast_wire::{
     Epoch, Zxid,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Effect, Event, Extensions, IntegrityEvent, LinkId, Node, ObserverMasters};
+use zkfast_zab::{Effect, Event, Extensions, LinkId, Node, ObserverMasters};
 
 /// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
 fn now_ms(context: &TurnContext) -> u64 {
@@ -62,9 +62,13 @@ impl Replication {
         self.effects.is_empty() && self.node.accept(now_ms(context), link, batch)
     }
 
-    /// As [`deliver`](Self::deliver).
-    pub(super) fn deliver_integrity(&mut self, context: &TurnContext, event: IntegrityEvent) {
-        self.node.step_integrity(context.clock.now_ms(), event, &mut self.effects);
+    /// As [`deliver`](Self::deliver), for an input that is no [`Event`].
+    pub(super) fn call<T>(
+        &mut self,
+        context: &TurnContext,
+        input: impl FnOnce(&mut Node, u64, &mut Vec<Effect>) -> T,
+    ) -> T {
+        input(&mut self.node, context.clock.now_ms(), &mut self.effects)
     }
 
     pub(super) fn enable_repairs(&mut self) {

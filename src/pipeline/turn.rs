@@ -638,8 +638,9 @@ impl<F: LogDisk> Pipeline<F> {
         // once.
         let directory = &owners.context.options.dirs.snapshots;
         match peers {
-            Some(peers) => peers.close(directory, node.proven()),
-            None => super::peers::store_committed(directory, node.proven()),
+            Some(peers) => peers.close(&owners.context, &owners.store.replication, owners.log.appended()),
+            None if node.proven() > Zxid::ZERO => super::peers::store_committed(directory, node.proven()),
+            None => {}
         }
         owners.log.settle()?;
         files.check_now(&mut owners.log, &mut owners.store.state);

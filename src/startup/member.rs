@@ -1,4 +1,4 @@
-//! Loads the state that only an ensemble member needs: its history, the membership, and its credentials for the other servers.
+//! Loads the state that only an ensemble member needs: the membership, and its credentials for the other servers.
 
 use crate::peers::LinkError;
 use std::{fs, io, sync::Arc};
@@ -6,17 +6,12 @@ use zkfast_config::{
     ConfigError, StartError, ZooCfg,
     ensemble::{EnsembleSettings, files::MemberFiles},
 };
-use zkfast_storage::{
-    DataDirs,
-    epochs::{self, EpochFile},
-    member_lines, proven,
-    recovery::Recovered,
-};
+use zkfast_storage::{DataDirs, member_lines};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_tools::installation::known_members;
 use zkfast_tree::Tree;
-use zkfast_wire::{Ensemble, Epoch, Zxid};
-use zkfast_zab::{Config, MembersOnDisk, RecoveredHistory, Tail};
+use zkfast_wire::{Ensemble, Zxid};
+use zkfast_zab::{Config, MembersOnDisk};
 
 /// Loads and logs the TLS and SASL settings between servers. A standalone server has none.
 pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
@@ -26,48 +21,6 @@ pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
     let security = LinkSecurity::load(cfg)?;
     log::info!("between servers: {security}");
     Ok(Arc::new(security))
-}
-
-/// The recovered history and epochs, as input for Zab (P31, Q71).
-pub(super) fn history(
-    recovered: &Recovered,
-    dirs: &DataDirs,
-    logged_members: Option<&Ensemble>,
-    has_local_sessions: bool,
-) -> Result<RecoveredHistory, epochs::EpochError> {
-    let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
-    let tail = Tail::with_records(recovered.floor, zxids);
-    assert!(tail.appended() == recovered.last, "{} recovered, {} told", recovered.last, tail.appended());
-    let committed = match (recovered.tree.holds_data(), committed(recovered.last, dirs)) {
-        // Sessions alone are not worth staying out of an ensemble for. Packages start a standalone server, which may have seen some.
-        (false, _) => Zxid::ZERO,
-        // For directories without a stored committed zxid: a znode proves that at least its creator's session was committed.
-        (true, stored) => stored.max(Zxid((!has_local_sessions).into())),
-    };
-    Ok(RecoveredHistory {
-        tail,
-        accepted_epoch: epochs::read(&dirs.snapshots, EpochFile::Accepted)?,
-        current_epoch: epochs::read(&dirs.snapshots, EpochFile::Current)?,
-        committed,
-        members: logged_members.map(|members| members.to_string().into()),
-    })
-}
-
-/// The last zxid that is known to be committed. A standalone server's whole history is committed. Ensembles begin with epoch 1,
-/// so a history that ends in epoch 0 is standalone; Apache leaves no other sign of that.
-fn committed(last: Zxid, dirs: &DataDirs) -> Zxid {
-    let stored = proven::read(&dirs.snapshots);
-    let committed = if last.epoch() == Epoch(0) { last } else { stored.min(last) };
-    // Lower the stored zxid, or future proposals would count as committed.
-    if stored > last
-        && let Err(error) = proven::write(&dirs.snapshots, committed)
-    {
-        log::warn!(
-            "cannot store the last committed zxid in {}: {error}. No data is affected",
-            dirs.snapshots.display()
-        );
-    }
-    committed
 }
 
 /// Returns Zab's settings, with the membership from the configuration and the data directory. Also returns the last membership in
@@ -121,25 +74,5 @@ pub(super) fn refused(error: &LinkError) -> StartError {
     match error {
         LinkError::Bind { .. } => StartError::quorum_port(error.to_string(), error.cure()),
         LinkError::NotAMember(_) | LinkError::Poll(_) => StartError::new(error.to_string(), error.cure()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Danger: a killed standalone server joins an ensemble, and a leader with less data truncates its history. Or all its later
-    /// proposals count as committed.
-    #[test]
-    fn what_a_server_wrote_alone_is_committed() {
-        let home = tempfile::tempdir().unwrap();
-        let dirs = DataDirs { snapshots: home.path().into(), logs: home.path().into() };
-        assert_eq!(committed(Zxid(0x32), &dirs), Zxid(0x32), "Apache's");
-        let last = Zxid::new(Epoch(1), 9);
-        assert_eq!(committed(last, &dirs), Zxid::ZERO);
-        proven::write(&dirs.snapshots, proven::ALL).unwrap();
-        for more in 0..2 {
-            assert_eq!(committed(Zxid(last.0 + more), &dirs), last);
-        }
     }
 }

@@ -6,6 +6,7 @@ pub mod checks;
 mod disk_space;
 pub(crate) mod embedded;
 mod expiry;
+pub mod health;
 pub mod logger;
 mod member;
 mod ring_check;

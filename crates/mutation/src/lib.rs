@@ -122,8 +122,22 @@ mutations! {
         OwnStallCounted,
         /// A follower keeps a leader that sends heartbeats and receives nothing.
         UnheardIgnored,
+        /// An empty member votes, although its ensemble has run before.
+        EmptyMemberVotes,
+        /// A member that awaits the repair of its tree stands for election.
+        WrongMemberStands,
+        /// A leader and a copy of its tree outvote a member that agrees with the log.
+        CopyOutvotes,
+        /// A leader that may have been replaced refills a member that has forgotten its promises.
+        RefilledUnconfirmed,
     }
     server {
+        /// A member votes although its log ends before what it recorded as committed.
+        ShortLogTrusted,
+        /// A member starts as intact although its tree contradicts its log.
+        WrongTreeTrusted,
+        /// A member takes a DIFF although the leader has another transaction under its last zxid.
+        EqualZxidsTrusted,
         /// What comes over a connection that its client has left is done (C12).
         LeftConnectionObeyed,
         /// The pipeline takes no turn while its disk writes, and the client cores answer as if it did.

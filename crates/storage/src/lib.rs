@@ -25,6 +25,7 @@ pub mod log_scan;
 #[allow(unsafe_code)]
 pub mod map;
 pub mod member_lines;
+pub mod member_state;
 pub mod misnamed;
 pub mod origin;
 pub mod preparer;

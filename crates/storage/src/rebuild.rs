@@ -57,7 +57,7 @@ impl Rebuild {
 }
 
 /// Whether no digest in the log has matched `tree` since it was loaded from the snapshot at `loaded`.
-pub(crate) fn contradicts_log(dirs: &DataDirs, tree: &Tree, loaded: Zxid) -> bool {
+pub fn contradicts_log(dirs: &DataDirs, tree: &Tree, loaded: Zxid) -> bool {
     if tree.last_applied() > loaded {
         return tree.digest_comparison().1.is_some_and(|difference| difference.after == loaded);
     }

@@ -6,6 +6,10 @@ use crate::membership::Membership;
 use std::collections::BTreeSet;
 use zkfast_wire::{Epoch, ServerId, Zxid};
 
+/// The last zxid in the ACKEPOCH of a learner that may have forgotten a promise to a later leader. Any leader answers it with a
+/// snapshot; this one first has a quorum confirm that it still leads.
+pub(crate) const FORGOTTEN: Zxid = Zxid(-2);
+
 /// The stage of discovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Discovery {

@@ -8,7 +8,9 @@
 
 use crate::{
     config::Config,
+    discovery::StateSummary,
     effect::Effect,
+    health::Health,
     membership::Membership,
     refused::RefusedLeaders,
     silence::{Leadership, Remark},
@@ -33,6 +35,13 @@ impl Vote {
     /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE`, thrice).
     pub const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
+
+    /// The zxid of a voter that is no candidate. Any vote beats it, and unlike -1 it does not make peers ignore the voter's round.
+    pub(crate) const BLANK_ZXID: Zxid = Zxid(-2);
+
+    pub(crate) const fn summary(&self) -> StateSummary {
+        StateSummary { current_epoch: self.peer_epoch, last: self.zxid }
+    }
 
     /// Whether this candidate is preferred to that one: later epoch, then more history, then larger id; never one
     /// that may not be elected (Q20, `totalOrderPredicate`).
@@ -115,13 +124,25 @@ pub(crate) struct ElectionContext<'a> {
     pub(crate) refused: &'a RefusedLeaders,
     /// The last leader, if a quorum has missed it.
     pub(crate) deposed: Option<Leadership>,
+    /// This server's health, unless its vote shows it.
+    pub(crate) health: Option<Health>,
+    /// Set if this server is no candidate: the least history for which it votes.
+    pub(crate) floor: Option<StateSummary>,
 }
 
 impl ElectionContext<'_> {
     /// The configuration in this server's notifications.
     pub(crate) fn vote_text(&self) -> Bytes {
         let text = self.members.vote_text();
-        self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(text))
+        let text =
+            self.health.map_or_else(|| text.clone(), |health| health.append_to(text, self.config.server));
+        self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(&text))
+    }
+
+    /// Whether this server may adopt a vote. One for this server may be from before it lost its data.
+    fn accepts(&self, vote: Vote, now_ms: u64) -> bool {
+        !self.refused.has(vote.leader, now_ms)
+            && self.floor.is_none_or(|floor| vote.summary() >= floor && vote.leader != self.config.server)
     }
 
     /// Whether a vote can be expected from this peer. The link to a silent leader stays up.
@@ -185,6 +206,10 @@ impl Election {
 
     pub(crate) const fn clock(&self) -> i64 {
         self.clock
+    }
+
+    pub(crate) const fn own(&self) -> Vote {
+        self.own
     }
 
     /// The server for which this one votes.
@@ -327,11 +352,16 @@ impl Election {
         context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
-        // Zxid -1 marks a server with an unexpectedly empty disk, which takes no part in the election (Q23).
-        if received.vote.zxid == Zxid(-1) || self.own.zxid == Zxid(-1) {
+        // Zxid -1 marks a server that abstains (Q23). It keeps up with the rounds, so that it can open a later one.
+        if self.own.zxid == Zxid(-1) {
+            self.clock = received.election_epoch;
             return None;
         }
-        let is_followed = !context.refused.has(received.vote.leader, now_ms);
+        if received.vote.zxid == Zxid(-1) {
+            self.received.remove(&from);
+            return None;
+        }
+        let is_followed = context.accepts(received.vote, now_ms);
         let is_first_vote = self.received.get(&from).is_none_or(|last| last.state != ServerState::Looking);
         if received.election_epoch > self.clock {
             self.clock = received.election_epoch;
@@ -351,7 +381,7 @@ impl Election {
     /// Waits, waits a little for a better vote, or ends the round. The round ends early when every voter with a live link has
     /// sent the same vote, or has already settled on that leader. A voter without a link is treated as dead.
     fn conclude(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
-        if self.own.zxid == Zxid(-1) {
+        if self.proposal.zxid < Zxid::ZERO {
             return None;
         }
         let agrees = |voter| {
@@ -375,7 +405,8 @@ impl Election {
         let unanimous = context.members.voters().into_iter().all(|voter| {
             agrees(voter)
                 || has_settled(voter)
-                || (voter != context.config.server && !context.is_alive(voter))
+                // The link of a voter that has the data may be a moment away.
+                || (voter != context.config.server && !context.is_alive(voter) && !is_empty)
         });
         let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
         if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
@@ -431,7 +462,7 @@ impl Election {
     ) -> bool {
         let agrees = |voter| votes.get(&voter).is_some_and(|vote| received.agrees(vote));
         let leader_confirms = if received.vote.leader == context.config.server {
-            self.clock == received.election_epoch
+            self.clock == received.election_epoch && self.own.zxid >= Zxid::ZERO
         } else {
             votes.get(&received.vote.leader).is_some_and(|vote| vote.state == ServerState::Leading)
         };
@@ -487,6 +518,8 @@ mod tests {
                 peers_up: &self.peers_up,
                 refused: &self.refused,
                 deposed: None,
+                health: None,
+                floor: None,
             };
             act(&context, &mut self.effects)
         }

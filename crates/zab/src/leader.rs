@@ -15,7 +15,7 @@ use crate::{
     silence::{HEARTBEAT_ZXID, HeartbeatReply},
     tally::Acknowledgements,
 };
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
@@ -58,6 +58,12 @@ pub(crate) struct Leading {
     me: ServerId,
     /// Voters whose last vote was for another leader or a later round, and that have not connected since.
     elsewhere: BTreeSet<ServerId>,
+    /// An election link has closed during this role.
+    has_lost_peer: bool,
+    /// The quorum that has completed discovery.
+    promised: BTreeSet<ServerId>,
+    /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
+    confirmations: BTreeMap<LinkId, PingRound>,
     links: LearnerLinks,
     acks: Acknowledgements,
     change: Option<ProposedChange>,
@@ -87,6 +93,9 @@ impl Leading {
             epoch: Epoch(0),
             me,
             elsewhere: BTreeSet::new(),
+            has_lost_peer: false,
+            promised: BTreeSet::new(),
+            confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
             acks: Acknowledgements::default(),
             change: None,
@@ -166,14 +175,17 @@ impl Leading {
         }
         // A voter without a link is treated as dead only once a later round has begun: within a round Apache servers replace
         // their links.
-        let is_alive = |voter| {
-            !has_gone_on
-                || voter == self.me
-                || member.voting.peers_up().contains(&voter)
-                || self.links.follower(voter).is_some()
-        };
+        let is_alive = |voter| !has_gone_on || self.is_connected(member, voter);
         let is_left = |voter| !self.elsewhere.contains(&voter) && is_alive(voter);
         is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.members.decides(is_left)
+    }
+
+    pub(crate) const fn note_peer_down(&mut self) {
+        self.has_lost_peer = true;
+    }
+
+    fn is_connected(&self, member: &Replica, voter: ServerId) -> bool {
+        voter == self.me || member.voting.peers_up().contains(&voter) || self.links.link_of(voter).is_some()
     }
 
     // Links
@@ -200,6 +212,7 @@ impl Leading {
         {
             self.acks.forget(server);
         }
+        self.confirmations.remove(&link);
         self.pending_syncs.retain(|sync| sync.link != link);
         true
     }
@@ -328,6 +341,9 @@ impl Leading {
         self.renew_leases(member, now_ms, effects);
         self.pings.note_confirmations(member, &self.links, now_ms, effects);
         self.answer_syncs(member, effects);
+        if !self.confirmations.is_empty() {
+            self.synchronise_waiting(member, now_ms, effects);
+        }
     }
 
     /// A learner asks for its lease. It is answered once a quorum is known to have followed this leader when it asked.
@@ -405,6 +421,9 @@ impl Leading {
             self.hold_quorum(member, now_ms)?;
         } else if overdue(now_ms, self.phase_since_ms, member.deadlines.init) {
             return Err(Trouble::NoQuorum);
+        } else if self.has_lost_peer && !member.members.decides(|voter| self.is_connected(member, voter)) {
+            // Its voters have stopped. Waiting for initLimit would delay read-only mode.
+            return Err(Trouble::QuorumLost);
         }
         self.poll_absent_voters(member, effects);
         if self.pings.unconfirmed.is_some() {
@@ -474,7 +493,7 @@ impl Leading {
         let has_quorum = |delta| member.members.decides(|voter| delta_of(voter) == Some(delta));
         if !has_quorum(0) {
             let is_outvoted = differing().any(|(_, delta)| has_quorum(delta));
-            let hands_over = is_outvoted && member.repairs.begin(Repair::Outvoted, now_ms);
+            let hands_over = is_outvoted && member.begin_repair(Repair::Outvoted, now_ms);
             return if hands_over { self.hand_over(member) } else { Ok(()) };
         }
         let is_any_synchronising = self

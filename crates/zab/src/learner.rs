@@ -7,6 +7,7 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
+    health::Condition,
     masters::MasterChoice,
     member::{Outcome, Replica},
     membership::Membership,
@@ -578,7 +579,7 @@ impl Learner {
 
     fn repair_message(&mut self, member: &mut Replica, data: Option<&Bytes>, now_ms: u64) -> Outcome {
         match RepairMessage::decode(data) {
-            Some(RepairMessage::Order) if self.digests.reported.is_some_and(|delta| delta != 0) => {
+            Some(RepairMessage::Order) if member.recovery.condition() == Condition::Suspect => {
                 return self.begin_repair(member, Repair::Outvoted, now_ms);
             }
             Some(RepairMessage::Order | RepairMessage::Report(_)) | None => {}
@@ -596,6 +597,19 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         let delta = difference.map_or(0, |(_, delta)| delta);
+        if let Some((trusted, _)) = difference
+            && self.is_active()
+            && member.repairs.is_enabled
+            && member.recovery.condition() == Condition::Intact
+        {
+            let tail = member.history.tail();
+            let was_verified = trusted > tail.floor() || member.recovery.verified == Some(trusted);
+            if was_verified && tail.ends_epoch(trusted) && !Mutation::CopyOutvotes.is_on() {
+                member.recovery.set(Condition::Dissenting, zxid);
+            } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
+                member.recovery.set(Condition::Suspect, zxid);
+            }
+        }
         match difference {
             _ if !self.is_active() => {}
             _ if self.capabilities.has(Capabilities::COMPARES_DIGESTS) => {
@@ -617,7 +631,7 @@ impl Learner {
     }
 
     fn begin_repair(&self, member: &mut Replica, repair: Repair, now_ms: u64) -> Outcome {
-        if !member.repairs.begin(repair, now_ms) {
+        if !member.begin_repair(repair, now_ms) {
             return Ok(());
         }
         // Without an election, which would find no established leader if the quorum needs this member.

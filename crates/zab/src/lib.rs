@@ -17,6 +17,7 @@ pub mod effect;
 pub mod election;
 pub mod event;
 mod extensions;
+mod health;
 mod leader;
 mod learner;
 mod learner_links;
@@ -52,6 +53,7 @@ pub use tail::Tail;
 #[doc(hidden)]
 pub use {
     effect::{MembersNotice, ReportedLines},
-    node::IntegrityEvent,
+    health::{Condition, Health},
+    node::{ElectionWait, IntegrityEvent},
     repair::Repair,
 };

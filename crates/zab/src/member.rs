@@ -6,13 +6,15 @@ use crate::{
     capabilities::Capabilities,
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
+    discovery::StateSummary,
     effect::{Effect, Trouble},
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
+    health::{Condition, Health},
     masters::MasterChoice,
     membership::Membership,
     quorum::QuorumError,
-    repair::Repairs,
+    repair::{Repair, Repairs},
 };
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
@@ -21,6 +23,7 @@ use zkfast_wire::{Epoch, Notification, ServerId, Zxid, txn::new_members, vote::S
 mod clients;
 mod epochs;
 mod history;
+mod recovery;
 mod succession;
 mod trust;
 mod voting;
@@ -28,6 +31,7 @@ mod voting;
 use clients::ClientService;
 use epochs::Epochs;
 use history::LogPositions;
+use recovery::{Recovery, Stance};
 use succession::Succession;
 use trust::DataTrust;
 pub(crate) use voting::ROLE_PAUSE_MS_MAX;
@@ -35,10 +39,6 @@ use voting::Voting;
 
 /// The result of one step of a role. An error ends the role.
 pub(crate) type Outcome = Result<(), Trouble>;
-
-/// A member that awaits a repair supports other candidates in so many elections. If they all fail, it may be the only server left
-/// with the newest transactions, and stands again.
-const REPAIR_ATTEMPTS: u32 = 5;
 
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -49,6 +49,7 @@ pub(crate) struct Replica {
     pub(crate) history: LogPositions,
     pub(crate) epochs: Epochs,
     pub(crate) trust: DataTrust,
+    pub(crate) recovery: Recovery,
     pub(crate) repairs: Repairs,
     pub(crate) voting: Voting,
     pub(crate) succession: Succession,
@@ -64,12 +65,18 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
         let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
+        let is_lost = !config.votes_empty && recovered.tail.appended() == Zxid::ZERO;
         Ok(Self {
             extensions: Extensions::default(),
             deadlines: Deadlines::new(&config),
             members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
             epochs: Epochs::new(recovered.epochs()),
-            trust: DataTrust::new(!config.votes_empty && recovered.tail.appended() == Zxid::ZERO),
+            trust: DataTrust::default(),
+            recovery: Recovery::new(if is_lost {
+                Health::new(Condition::Lost, Zxid::ZERO)
+            } else {
+                Health::INTACT
+            }),
             history: LogPositions::new(recovered.tail, proven),
             repairs: Repairs::default(),
             voting: Voting::new(),
@@ -93,6 +100,7 @@ impl Replica {
     pub(crate) fn note_served(&mut self) {
         self.voting.reset_backoff();
         self.trust.forget_refusals();
+        self.recovery.forget_reports();
     }
 
     /// Refuses a leader whose history, which ends at `theirs`, lacks a transaction known to be committed. Repeated refusals mean that
@@ -155,7 +163,28 @@ impl Replica {
             peers_up: self.voting.peers_up(),
             refused: self.trust.refused(),
             deposed: self.voting.deposed(),
+            health: self.recovery.announced,
+            floor: if let Stance::Supports(floor) = self.recovery.stance { Some(floor) } else { None },
         }
+    }
+
+    pub(crate) fn summary(&self) -> StateSummary {
+        StateSummary { current_epoch: self.epochs.current(), last: self.history.appended() }
+    }
+
+    pub(crate) fn choose_stance(&self) -> Stance {
+        self.recovery.choose_stance(self.config.server, self.summary(), &self.members)
+    }
+
+    /// Returns false if repairs are off or rate-limited.
+    pub(crate) fn begin_repair(&mut self, repair: Repair, now_ms: u64) -> bool {
+        let begins = self.repairs.begin(repair, now_ms);
+        if begins && repair == Repair::Outvoted {
+            let has_forgotten = self.recovery.condition().has_forgotten();
+            let last = self.history.appended().max(self.recovery.health().last);
+            self.recovery.set(if has_forgotten { Condition::Lost } else { Condition::Wrong }, last);
+        }
+        begins
     }
 
     /// This server's initial vote in an election.
@@ -163,17 +192,17 @@ impl Replica {
         if !self.members.votes(self.config.server) {
             return Vote::NONE;
         }
-        let abstains = self.trust.abstains() || self.members.abstains();
+        let stance = self.recovery.stance;
+        let abstains = self.trust.abstains() || self.members.abstains() || stance == Stance::Abstains;
+        if matches!(stance, Stance::Supports(_)) && !abstains {
+            return Vote { leader: self.config.server, zxid: Vote::BLANK_ZXID, peer_epoch: Epoch(0) };
+        }
         // Peers may consider this server electable because of a reconfig that was dropped, and would wait for it forever.
         let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
-        let awaits_repair = self.repairs.pending().is_some() && self.voting.failed_roles() < REPAIR_ATTEMPTS;
         // It may have the longest history, and the fault for which it was deposed.
         let is_deposed = self.voting.is_deposed(self.config.server) && self.voting.failed_roles() == 0;
-        let gives_way = self.voting.stands_back()
-            || is_deposed
-            || awaits_repair
-            || is_weightless
-            || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
+        let yields = is_deposed || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
+        let gives_way = self.voting.stands_back() || is_weightless || yields && stance == Stance::Free;
         if gives_way && !abstains {
             // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
             return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Epoch(0) };
@@ -206,7 +235,11 @@ impl Replica {
     /// Stores currentEpoch: this server holds the history of that epoch's leader.
     pub(crate) fn save_current(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
         self.epochs.save_current(epoch, effects);
-        self.trust.note_synchronised();
+        self.trust.end_snapshot_request();
+        self.recovery.announced = None;
+        if self.recovery.condition().is_recovering() {
+            self.recovery.set(Condition::Intact, Zxid::ZERO);
+        }
     }
 
     /// Returns the record if it is a reconfig. The new configuration counts towards quorums from now on, committed or not.
@@ -229,6 +262,9 @@ impl Replica {
         self.history.replace(zxid);
         self.trust.end_snapshot_request();
         self.end_divergence();
+        if !self.recovery.condition().is_recovering() {
+            self.recovery.set(Condition::Intact, Zxid::ZERO);
+        }
     }
 
     pub(crate) fn check(&self) {

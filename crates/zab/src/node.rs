@@ -19,6 +19,7 @@ use crate::{
     masters::{MasterChoice, ObserverMasters},
     member::{Outcome, Replica},
     membership::Membership,
+    progress::Progress,
     quorum::QuorumError,
 };
 use bytes::Bytes;
@@ -30,11 +31,12 @@ mod batches;
 mod deposition;
 mod integrity;
 mod members;
+mod recovery;
 mod roles;
 
-#[doc(hidden)]
-pub use integrity::IntegrityEvent;
 use roles::{leave, look, reconsider, take_role};
+#[doc(hidden)]
+pub use {integrity::IntegrityEvent, recovery::ElectionWait};
 
 /// A rollover is near when this many zxids are left in the epoch (S25). It exceeds the number of transactions in flight.
 pub const ROLLOVER_MARGIN: u32 = 1 << 20;
@@ -170,9 +172,13 @@ impl Node {
 
     /// On a leader or an observer master: the server at the other end of a learner's link.
     pub fn learner_at(&self, link: LinkId) -> Option<ServerId> {
+        self.progress_at(link)?.server
+    }
+
+    fn progress_at(&self, link: LinkId) -> Option<&Progress> {
         match &self.state {
-            State::Member(_, MemberState::Leading(leading)) => leading.links().get(link)?.server,
-            State::Member(_, MemberState::Learning(learner)) => learner.observer_links()?.get(link)?.server,
+            State::Member(_, MemberState::Leading(leading)) => leading.links().get(link),
+            State::Member(_, MemberState::Learning(learner)) => learner.observer_links()?.get(link),
             State::Alone(_) | State::Member(..) => None,
         }
     }
@@ -272,7 +278,7 @@ impl Node {
     }
 
     /// The last transaction known to be committed, also across restarts. The driver stores it when it starts to serve and
-    /// periodically, and passes it to the next start in [`RecoveredHistory::committed`].
+    /// periodically, as far as its own log is durable, and passes it to the next start in [`RecoveredHistory::committed`].
     pub fn proven(&self) -> Zxid {
         match &self.state {
             State::Alone(alone) => alone.committed(),
@@ -425,6 +431,7 @@ fn step_member(
                 return Ok(());
             }
             member.note_candidate(from, &notification);
+            recovery::receive(member, state, (from, &mut notification), now_ms, effects);
             members::receive(member, state, from, &notification, now_ms, effects)?;
             receive(member, state, from, &notification, now_ms, effects)
         }
@@ -439,12 +446,15 @@ fn step_member(
         }
         Event::PeerDown { peer } => {
             member.voting.peer_down(peer);
-            // This peer may have been the last one that the round waited for.
-            if matches!(state, MemberState::Looking(_)) {
-                tick(member, state, now_ms, effects)
-            } else {
-                Ok(())
+            member.recovery.forget_report(peer);
+            recovery::review_vote(member, state, now_ms, effects);
+            match state {
+                // This peer may have been the last one that the round waited for.
+                MemberState::Looking(_) => return tick(member, state, now_ms, effects),
+                MemberState::Leading(leading) => leading.note_peer_down(),
+                MemberState::Learning(_) => {}
             }
+            Ok(())
         }
         Event::Durable { zxid, .. } => durable(member, state, zxid, effects),
         Event::Members { text } => {

@@ -155,6 +155,12 @@ impl Tail {
         found
     }
 
+    /// Whether the transaction after `zxid` was ordered by another leader.
+    #[doc(hidden)]
+    pub fn ends_epoch(&self, zxid: Zxid) -> bool {
+        self.after(zxid).is_some_and(|next| next.epoch() > zxid.epoch() && next.counter() == 1)
+    }
+
     /// The last transaction before those of the epoch in which the log ends. Zero where the log holds none of that epoch, or
     /// does not reach back to where it began.
     pub fn before_last_epoch(&self) -> Zxid {

@@ -663,3 +663,15 @@ fn learner_reports_its_committed_config_version() {
     });
     assert_eq!(reported, Some(0), "the leader goes by version 0, and refuses a higher one");
 }
+
+/// Danger: two servers stop together, and elect the third as they go. It waits initLimit for them before read-only mode.
+#[test]
+fn elected_server_whose_voters_have_stopped_looks_again() {
+    let mut story = elected(&[z(1, 1)], 1);
+    for (peer, looks) in [(ServerId(1), false), (OTHER, true)] {
+        story.on(Event::PeerDown { peer });
+        story.now_ms += 1100;
+        story.on(Event::Tick);
+        assert_eq!(story.looks(), looks);
+    }
+}

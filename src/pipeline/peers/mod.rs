@@ -5,6 +5,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`history`] | sends and receives DIFF, TRUNC and SNAP |
+//! | [`health`] | stores whether this member is recovering |
 //! | [`heartbeats`] | renews the lease |
 //! | [`candidacy`] | withholds votes until the log is durable |
 //! | [`capacity`] | stops an observer that cannot hold the tree |
@@ -17,6 +18,7 @@ mod batching;
 mod candidacy;
 mod capacity;
 mod disk;
+mod health;
 mod heartbeats;
 mod history;
 mod latency;
@@ -45,22 +47,29 @@ use batching::Batching;
 use candidacy::Candidacy;
 use capacity::{Capacity, Upstream};
 use disk::DiskWatch;
+use health::HealthWatch;
+pub use health::StartHealth;
 use heartbeats::Heartbeats;
 pub(super) use heartbeats::publish_lease;
-use history::{History, catch_up::SnapshotReceiver, divergence::Divergence, proof::Proof};
-pub(super) use history::{
-    catch_up::{ReceivedSnapshot, free_tree},
-    proof::store_committed,
+pub(super) use history::catch_up::{ReceivedSnapshot, free_tree};
+use history::{
+    History,
+    catch_up::SnapshotReceiver,
+    divergence::Divergence,
+    joint,
+    proof::{self, Proof},
 };
+pub(crate) use history::{joint::logged_time, proof::store_committed};
 use latency::{Latency, SyncKind};
 use status::RoleMetrics;
-use std::{io, path::Path, time::Duration};
+use std::{io, time::Duration};
+use zkfast_mutation::Mutation;
 use zkfast_storage::epochs;
 use zkfast_wire::{
     Packet, ServerId, SessionId, Txn, TxnHeader, Zxid,
     quorum::{Batch, BorrowedRequest, Proposals},
 };
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
+use zkfast_zab::{Effect, EpochFile, Event, LinkId, Node, Service, Trouble};
 
 /// How long a member that reads no link waits before its next turn.
 const READ_PAUSE: Duration = Duration::from_millis(5);
@@ -102,6 +111,7 @@ pub(super) struct Peers<L> {
     pub(super) receiver: SnapshotReceiver,
     pub(super) divergence: Divergence,
     proof: Proof,
+    health: HealthWatch,
     pub(super) batching: Batching,
     candidacy: Candidacy,
     capacity: Capacity,
@@ -147,6 +157,7 @@ impl<L: PeerLinks> Peers<L> {
             receiver: SnapshotReceiver::new(),
             divergence: Divergence::default(),
             proof: Proof::default(),
+            health: HealthWatch::default(),
             batching: Batching::new(),
             candidacy: Candidacy::new(options.config.server),
             capacity: Capacity::default(),
@@ -192,6 +203,18 @@ impl<L: PeerLinks> Peers<L> {
                     | Packet::Inform { zxid, record }
                     | Packet::InformAndActivate { zxid, record, .. },
             } => (link, find_invalid(*zxid, record)),
+            Event::Packet {
+                packet: Packet::Ping { zxid: joint::PING_ZXID, touched: Some(data) }, ..
+            } => {
+                if let Some((zxid, theirs)) = joint::decode(data)
+                    && self.history.time_of(zxid).is_some_and(|own| own != theirs)
+                    && !Mutation::EqualZxidsTrusted.is_on()
+                {
+                    self.divergence.note_other_transaction(zxid);
+                    *event = Event::Foreign { zxid };
+                }
+                return;
+            }
             _ => return,
         };
         let Some((zxid, error)) = invalid else { return };
@@ -358,10 +381,16 @@ impl<L: PeerLinks> Peers<L> {
                     EpochFile::Accepted => epochs::EpochFile::Accepted,
                     EpochFile::Current => epochs::EpochFile::Current,
                 };
+                let health = replication.node().health();
+                if health.condition.is_recovering() {
+                    or_end("this member's state cannot be stored", self.health.store(context, health));
+                }
                 or_end(
                     "an epoch cannot be stored",
                     epochs::write(&context.options.dirs.snapshots, stored, epoch),
                 );
+                // If the file stays, the next start only fetches another snapshot.
+                let _ = self.health.store(context, health);
                 replication.queue(Event::EpochSaved { file, epoch });
             }
             Effect::Dial { leader } => self.dial(context, Upstream::Leader(leader)),
@@ -376,6 +405,11 @@ impl<L: PeerLinks> Peers<L> {
                     self.history.release_log(link);
                 }
                 self.links.send(link, &packet);
+                if let Packet::Diff { zxid } = packet
+                    && replication.node().is_zkfast_learner(link)
+                {
+                    self.history.begin_diff(&mut self.links, link, zxid);
+                }
             }
             Effect::SendAcks { link, first, last } => {
                 let safe = log.durable().max(replication.node().committed());
@@ -496,14 +530,30 @@ impl<L: PeerLinks> Peers<L> {
         &mut self,
         context: &TurnContext,
         replication: &Replication,
+        durable: Zxid,
         has_role: bool,
     ) {
-        self.proof.store_if_due(context, replication, &self.tasks, has_role);
+        self.proof.store_if_due(context, proof::storable(replication, durable), &self.tasks, has_role);
     }
 
-    /// Stores the committed zxid and closes the links, at shutdown.
-    pub(super) fn close(mut self, directory: &Path, committed: Zxid) {
-        self.proof.store_now(directory, committed);
+    /// Called with each tick of `zab`, whose effects the caller carries out.
+    pub(super) fn watch_health(&mut self, context: &TurnContext, replication: &mut Replication) {
+        if self.health.check(context, replication, &self.options.board)
+            && replication.call(context, Node::accept_loss)
+        {
+            log::warn!(
+                "An operator has accepted the loss of this server's data, so it votes again. The next leader may lack acknowledged \
+                 writes; check your applications' data"
+            );
+        }
+    }
+
+    /// Stores the committed zxid and closes the links, at shutdown. The log is about to be durable through `appended`.
+    pub(super) fn close(mut self, context: &TurnContext, replication: &Replication, appended: Zxid) {
+        let _ = self.health.store(context, replication.node().health());
+        if let committed @ Zxid(1..) = proof::storable(replication, appended) {
+            self.proof.store_now(&context.options.dirs.snapshots, committed);
+        }
     }
 }
 

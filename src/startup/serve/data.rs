@@ -2,9 +2,12 @@
 
 use crate::{
     metrics::snapshot::StartStatus,
-    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy},
+    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, StartHealth},
     runtime::{lanes::Doorbell, memory},
-    startup::{member, ring_check},
+    startup::{
+        health::{self, HealthRules},
+        member, ring_check,
+    },
 };
 use std::{io::ErrorKind, path::Path, sync::Arc};
 use zkfast_config::{StartError, calendar, limits, log_writes::LogWriteKeys, zoo_cfg::ZooCfg};
@@ -42,6 +45,7 @@ pub(super) struct OpenedData {
 pub(super) struct MemberData {
     pub(super) config: Config,
     pub(super) history: RecoveredHistory,
+    pub(super) health: StartHealth,
     pub(super) tree: TreeConfig,
     pub(super) recovery: RecoveryOptions,
 }
@@ -62,15 +66,22 @@ pub(super) fn open(
         let tree_mib = cfg.memory_limit.budget().tree_bytes() >> 20;
         log::info!("memory limit: {}, of which the tree may take {tree_mib} MiB", cfg.memory_limit);
     }
-    let recover_and_free = || -> Result<Recovered, StartError> {
-        let mut recovered = recover(options, dirs, &growth, &recovery)?;
+    let recover_and_free = || -> Result<_, StartError> {
+        let config = tree_config(options, &growth);
+        let (mut recovered, damage) = match recovery::recover(dirs, &config, &recovery) {
+            outcome if options.ensemble.is_some() => health::or_empty(outcome, &config).map_err(refused)?,
+            outcome => (outcome.map_err(refused)?, None),
+        };
+        if damage.is_none() {
+            log_recovery(&recovered, dirs, &recovery);
+        }
         // The tree may have been much larger during the replay.
         recovered.tree.settle();
         memory::give_back();
-        Ok(recovered)
+        Ok((recovered, damage))
     };
     // On a thread that ends: this one sleeps, and would never give back what the pipeline frees in its pages.
-    let recovered = std::thread::scope(|scope| {
+    let (recovered, damage) = std::thread::scope(|scope| {
         let thread =
             std::thread::Builder::new().name("recovery".to_owned()).spawn_scoped(scope, recover_and_free);
         thread.map_err(StartError::thread)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -85,21 +96,32 @@ pub(super) fn open(
         );
     }
 
-    let log_config = log_config(options, dirs);
-    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let member = match &options.ensemble {
         Some(settings) => {
             let (config, logged) = member::config(cfg, settings, &recovered.tree, dirs)?;
+            let rules = HealthRules {
+                has_peers: config.ensemble.voters().any(|voter| voter.id != settings.me),
+                repairs: cfg.auto_repair,
+                is_durable: cfg.force_sync,
+                has_digests: cfg.digest_enabled,
+                has_local_sessions: settings.keys.local_sessions,
+            };
+            let (history, health) = health::examine((&recovered, damage), dirs, rules)?;
             Some(MemberData {
                 config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
-                history: member::history(&recovered, dirs, logged.as_ref(), settings.keys.local_sessions)
-                    .map_err(refused)?,
+                history: RecoveredHistory {
+                    members: logged.map(|members| members.to_string().into()),
+                    ..history
+                },
+                health,
                 tree: tree_config(options, &growth),
                 recovery,
             })
         }
         None => None,
     };
+    let log_config = log_config(options, dirs);
+    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {
         whole_ms: recovered.elapsed.as_millis() as u64,
@@ -168,14 +190,7 @@ pub(super) fn paced_snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
     SnapshotOptions { is_paced: true, ..snapshot_options(cfg) }
 }
 
-/// Recovers the tree and logs the result.
-fn recover(
-    options: &ServeOptions,
-    dirs: &DataDirs,
-    growth: &Option<GrowthListener>,
-    recovery: &RecoveryOptions,
-) -> Result<Recovered, StartError> {
-    let recovered = recovery::recover(dirs, &tree_config(options, growth), recovery).map_err(refused)?;
+fn log_recovery(recovered: &Recovered, dirs: &DataDirs, recovery: &RecoveryOptions) {
     if recovery.doubts_empty && recovered.is_empty() {
         log::warn!(
             "{} is empty, db.autocreate is false, and there is no file {}: this server does not vote until a leader has \
@@ -222,7 +237,6 @@ fn recover(
         recovered.replayed.records,
         recovered.elapsed.as_millis()
     );
-    Ok(recovered)
 }
 
 /// Obeys `snapCount` and `snapSizeLimitInKb` as Apache does, if they are set. Otherwise a snapshot is due after
@@ -249,7 +263,7 @@ fn remove_initialize_file(initialize: &Path) -> Result<(), StartError> {
     match std::fs::remove_file(initialize) {
         Ok(()) => {
             log::info!(
-                "found {}: this server votes although its data directory is empty",
+                "found {}: this server may form a new ensemble although its data directory is empty",
                 initialize.display()
             );
             Ok(())

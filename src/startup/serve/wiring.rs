@@ -149,6 +149,7 @@ impl Wiring<'_> {
             .map_err(StartError::thread)?;
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map(|pipeline| pipeline.with_memory_budget(budget))
+            .map(|pipeline| pipeline.with_health(data.health))
             .map(|pipeline| pipeline.with_reconfig(rules, listener))
             .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
             .map(|pipeline| {

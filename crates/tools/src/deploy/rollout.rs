@@ -83,7 +83,7 @@ impl Rollout<'_> {
         };
         let mut members: Vec<_> = reached.chain(skipped).map(member).collect();
         members.sort_by_key(|member| member.target.id);
-        let cluster = Cluster { ensemble: self.members.clone(), members };
+        let cluster = Cluster { ensemble: self.members.clone(), members, reasons: Default::default() };
         let is_silent = |host: &Host| {
             let before = host.found.config.as_ref().and_then(|config| config.get("leaderServes"));
             [before, self.setting(&host.server, "leaderServes")].contains(&Some("no".to_owned()))

@@ -47,6 +47,8 @@ pub(super) enum MembersVerb {
     },
     /// Make this stopped server the only voter, after a permanent loss of quorum. Acknowledged writes may be lost.
     Recover(RecoverArguments),
+    /// Let this recovering server vote, so that a waiting ensemble elects a leader. Acknowledged writes may be lost.
+    AcceptLoss(LocalMember),
 }
 
 /// Where the ensemble is, and how to prove an identity to it.
@@ -77,8 +79,8 @@ pub(super) struct ChangeOptions {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RecoverArguments {
-    /// The configuration of the surviving server.
+pub(super) struct LocalMember {
+    /// The configuration of this server.
     #[arg(value_name = "ZOO_CFG")]
     pub(super) config_file: Option<PathBuf>,
     /// The configuration file, or the directory that contains zoo.cfg.
@@ -87,6 +89,12 @@ pub(super) struct RecoverArguments {
     /// Overrides dataDir, as for the server.
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct RecoverArguments {
+    #[command(flatten)]
+    pub(super) member: LocalMember,
     /// Print this server's last zxid and what would be lost, and stop there.
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -400,7 +400,11 @@ mod tests {
                 };
                 MemberStatus { target, state: State::Serving(serving) }
             };
-            Cluster { members: ensemble.members.iter().zip(versions).map(status).collect(), ensemble }
+            Cluster {
+                members: ensemble.members.iter().zip(versions).map(status).collect(),
+                ensemble,
+                reasons: Default::default(),
+            }
         };
         let (promoted, moved) = ("3=[::1]:1:2:participant;3", "2=b:5:6;3");
         for (line, versions, expected) in [

@@ -9,7 +9,7 @@
 //! 3. `memberLines`. With `reconfigEnabled` it wins over the configuration files, so the recovery holds from here on.
 //! 4. The configuration files.
 
-use super::arguments::RecoverArguments;
+use super::arguments::{LocalMember, RecoverArguments};
 use crate::{
     arguments::Arguments,
     connection::ConnectionOptions,
@@ -25,7 +25,7 @@ use std::{
     fmt::Display,
     fs,
     io::{self, IsTerminal},
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -33,7 +33,7 @@ use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles,
 use zkfast_storage::{
     DataDirs, data_dirs, diverged,
     epochs::{self, EpochFile},
-    member_lines, proven,
+    member_lines, member_state, proven,
     recovery::{self, Recovered, RecoveryOptions},
     restore, snapshot,
 };
@@ -63,13 +63,34 @@ struct Survivor {
     epoch: Epoch,
 }
 
-pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> {
+fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
     let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
     let file = search::find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-    let environment = scripts::environment(&file);
-    let flags = JavaFlags::of(&environment).assuming(JAAS_KEY, "");
+    let flags = JavaFlags::of(&scripts::environment(&file)).assuming(JAAS_KEY, "");
     let cfg =
         ZooCfg { create_data_dir: false, ..ZooCfg::load(&file, &flags, arguments.data_dir.as_deref())? };
+    Ok((file, cfg))
+}
+
+/// `zkfast members accept-loss`, for a quorum that runs but has too few intact members.
+pub(super) fn accept_loss(member: &LocalMember) -> Result<ExitCode, StartError> {
+    let directory = DataDirs::new(&load(member)?.1.data_dir, None).snapshots;
+    member_state::accept_loss(&directory).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => StartError::new(
+            format!("the server with the data in {} is not recovering", directory.display()),
+            "Nothing was changed. Run this command on a server that `zkfast status --cluster` names for it.",
+        ),
+        _ => StartError::new(format!("cannot write to {}: {error}", directory.display()), UNCHANGED),
+    })?;
+    print(
+        "This server votes again within 1 s, or when it starts. Writes that the other running servers lack are lost.\n\
+         Check the result with: zkfast status --cluster\n",
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> {
+    let (file, cfg) = load(&arguments.member)?;
     let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
         return Err(StartError::configuration(
             format!("{} is the configuration of a standalone server", file.display()),
@@ -81,7 +102,8 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     let mut survivor = Survivor::read(&cfg, me, &dirs)?;
     let mut others = survivor.known.clone();
     others.members.retain(|member| member.id != me);
-    let client = ConnectionOptions::default().added_to(JavaFlags::of_client_variable(&environment))?;
+    let client =
+        ConnectionOptions::default().added_to(JavaFlags::of_client_variable(&scripts::environment(&file)))?;
     let (others, _) = cluster_status::probe(&cfg, &others, &client)?;
     print(&survivor.describe(&others));
 

@@ -134,6 +134,8 @@ impl MemberStatus {
 pub struct Cluster {
     pub(crate) ensemble: Ensemble,
     pub members: Vec<MemberStatus>,
+    /// Why members serve no clients, where they report that.
+    pub(crate) reasons: BTreeMap<ServerId, String>,
 }
 
 impl Cluster {
@@ -303,6 +305,7 @@ fn is_loopback(host: &str) -> bool {
 enum Progress {
     /// The thread's socket, so that the caller can interrupt the wait.
     Connected(TcpStream),
+    Reason(ServerId, String),
     Done(usize, State),
 }
 
@@ -328,10 +331,10 @@ pub fn probe(
             states[index] = State::Unknown("it speaks TLS only, and there is no trust store".to_owned());
             continue;
         }
-        let (sender, tls) = (sender.clone(), tls.filter(|_| target.is_tls).cloned());
+        let (id, sender, tls) = (target.id, sender.clone(), tls.filter(|_| target.is_tls).cloned());
         let spawned = std::thread::Builder::new().name("probe".to_owned()).spawn(move || {
             // Sends fail only after the deadline, when nobody needs them.
-            if let Some(state) = ask(&address, tls, deadline, &sender) {
+            if let Some(state) = ask((id, &address), tls, deadline, &sender) {
                 let _ = sender.send(Progress::Done(index, state));
             }
         });
@@ -340,10 +343,11 @@ pub fn probe(
         }
     }
     drop(sender);
-    let mut sockets = Vec::new();
+    let (mut sockets, mut reasons) = (Vec::new(), BTreeMap::new());
     while let Ok(progress) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         match progress {
             Progress::Connected(socket) => sockets.push(socket),
+            Progress::Reason(id, reason) => reasons.extend([(id, reason)]),
             Progress::Done(index, state) => states[index] = state,
         }
     }
@@ -351,12 +355,12 @@ pub fn probe(
         let _ = socket.shutdown(Shutdown::Both);
     }
     let members = targets.into_iter().zip(states).map(|(target, state)| MemberStatus { target, state });
-    Cluster { ensemble: ensemble.clone(), members: members.collect() }
+    Cluster { ensemble: ensemble.clone(), members: members.collect(), reasons }
 }
 
 /// `None` if the time ran out.
 fn ask(
-    address: &HostPort,
+    (id, address): (ServerId, &HostPort),
     tls: Option<Arc<ClientConfig>>,
     deadline: Instant,
     progress: &mpsc::Sender<Progress>,
@@ -376,7 +380,10 @@ fn ask(
         four_letter_command_over(socket, tls, "srvr", left, REPLY_BYTES_MAX)
     };
     match exchange() {
-        Ok(reply) => Some(parse(&reply)),
+        Ok(reply) => {
+            let _ = stated_reason(&reply).map(|reason| progress.send(Progress::Reason(id, reason)));
+            Some(parse(&reply))
+        }
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => None,
         Err(error) if is_tls => Some(State::Unknown(format!("TLS failed: {}", reason(&error)))),
         Err(error) => Some(State::Unknown(format!("it accepts connections, but: {}", reason(&error)))),
@@ -406,6 +413,11 @@ pub fn connect(address: &HostPort, deadline: Instant) -> io::Result<TcpStream> {
 pub(crate) fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_lowercase())
+}
+
+/// Why a server serves no clients, if its reply to `srvr` states that.
+pub(crate) fn stated_reason(reply: &str) -> Option<String> {
+    reply.lines().find_map(|line| line.strip_prefix("Reason: ")).map(crate::text::table::printable)
 }
 
 /// Reads a reply to `srvr`.

@@ -164,7 +164,8 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId]) -> String {
         let is_apart = member.role() == "standalone" && !is_standalone(cluster);
         let apart = is_apart.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
         let stays_out = diverged.contains(&member.target.id).then_some(DIVERGED);
-        if let Some(problem) = apart.or(stays_out).or(member.problem()).or(waits) {
+        let reason = cluster.reasons.get(&member.target.id).map(String::as_str);
+        if let Some(problem) = apart.or(stays_out).or(member.problem()).or(reason).or(waits) {
             text += &format!("Server {}: {problem}\n", member.target.id);
         }
     }
@@ -205,6 +206,8 @@ fn as_json(cluster: &Cluster, diverged: &[ServerId]) -> Value {
         fields["line"] = cluster.ensemble.member(member.target.id).map(ToString::to_string).into();
         if diverged.contains(&member.target.id) {
             fields["error"] = DIVERGED.into();
+        } else if let Some(reason) = cluster.reasons.get(&member.target.id) {
+            fields["error"] = reason.as_str().into();
         }
         fields["lag"] = cluster.lag(member).into();
         fields

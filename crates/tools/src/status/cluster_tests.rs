@@ -112,7 +112,11 @@ fn cluster(replies: &[(&str, u64)]) -> Cluster {
             state: if mode.is_empty() { State::NotServing } else { parse(&reply) },
         }
     };
-    Cluster { ensemble: lines(replies.len(), ""), members: (1..).zip(replies).map(member).collect() }
+    Cluster {
+        ensemble: lines(replies.len(), ""),
+        members: (1..).zip(replies).map(member).collect(),
+        reasons: Default::default(),
+    }
 }
 
 /// Danger: after an election every follower of Apache's seems four billion transactions behind.

@@ -2,7 +2,7 @@
 
 use super::{Leading, Phase};
 use crate::{
-    discovery::{Discovery, StateSummary},
+    discovery::{Discovery, FORGOTTEN, StateSummary},
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
     member::{Outcome, Replica},
@@ -153,8 +153,7 @@ impl Leading {
         progress.has_promised = current_epoch.is_some();
         progress.epoch_acked(link, last, member.leader_capabilities(), effects);
         if !matches!(self.phase, Phase::Discovery(_)) {
-            self.synchronise(member, link, last, now_ms, effects);
-            return;
+            return self.synchronise_waiting(member, now_ms, effects);
         }
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
             // A newcomer votes only in the pending configuration and lacks its record. It may be ahead, because a quorum of the
@@ -174,10 +173,11 @@ impl Leading {
     }
 
     fn try_finish_discovery(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        let Phase::Discovery(discovery) = &self.phase else { return };
+        let Phase::Discovery(discovery @ Discovery::Proposed { promised, .. }) = &self.phase else { return };
         if !discovery.complete(&member.members) {
             return;
         }
+        self.promised = promised.clone();
         self.phase = Phase::Flushing;
         self.phase_since_ms = now_ms;
         // The whole log is the history that this epoch begins with, and snapshots for learners must show all of it
@@ -187,6 +187,11 @@ impl Leading {
         }
         member.members.give_first_version(self.epoch, effects);
         self.try_save_current(member, effects);
+        self.synchronise_waiting(member, now_ms, effects);
+    }
+
+    /// After discovery: begins to synchronise the learners that have sent ACKEPOCH, and need not wait any longer.
+    pub(super) fn synchronise_waiting(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
         let waiting: Vec<_> = self
             .links
             .iter()
@@ -196,8 +201,39 @@ impl Leading {
             })
             .collect();
         for (link, last) in waiting {
-            self.synchronise(member, link, last, now_ms, effects);
+            let is_unconfirmed = last == FORGOTTEN && !Mutation::RefilledUnconfirmed.is_on();
+            let must_wait = if !self.is_established() {
+                is_unconfirmed || self.may_hold_commits(member, link, last)
+            } else if !is_unconfirmed || member.members.decides(|voter| voter == self.me) {
+                false
+            } else if let Some(round) = self.confirmations.get(&link) {
+                !self.is_confirmed(*round)
+            } else {
+                self.confirmations.insert(link, self.pings.round());
+                self.confirm(member, now_ms, effects);
+                true
+            };
+            if !must_wait {
+                self.confirmations.remove(&link);
+                if let Err(because) = self.transfer_on(member, link).begin(member, last, now_ms, effects) {
+                    self.close(link, because, effects);
+                }
+            }
         }
+    }
+
+    /// Whether a late voter's longer log must be kept until the epoch is established. With a quorum of 3 or more:
+    ///
+    /// 1. B promises this epoch, loses its disk, and is refilled by the old leader, which D still confirms.
+    /// 2. D promises too, which completes discovery. The old leader commits 7 with B and C.
+    /// 3. C arrives here. If it were truncated, it would establish this epoch without 7.
+    fn may_hold_commits(&self, member: &Replica, link: LinkId, last: Zxid) -> bool {
+        let is_unchecked =
+            |voter| !self.promised.contains(&voter) && !member.members.is_newcomer(voter, last);
+        self.promised.len() > 2
+            && last > member.history.appended()
+            && last.counter() != 0
+            && self.links[link].voter(&member.members).is_some_and(is_unchecked)
     }
 
     pub(super) fn try_save_current(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
@@ -244,6 +280,7 @@ impl Leading {
         for link in self.links.at(Stage::Synced) {
             self.links.up_to_date(link, effects);
         }
+        self.synchronise_waiting(member, now_ms, effects);
         Ok(())
     }
 
@@ -259,19 +296,6 @@ impl Leading {
     fn transfer_on(&mut self, member: &Replica, link: LinkId) -> Synchroniser<'_> {
         let (end, has_proposed_change) = (self.history_end(member), self.change.is_some());
         Synchroniser { links: &mut self.links, link, epoch: self.epoch, end, has_proposed_change }
-    }
-
-    fn synchronise(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        last: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Err(because) = self.transfer_on(member, link).begin(member, last, now_ms, effects) {
-            self.close(link, because, effects);
-        }
     }
 
     pub(crate) fn transferred(
@@ -313,7 +337,7 @@ impl Leading {
 
 /// Whether a follower's history is ahead of the leader's (`StateSummary.isMoreRecentThan`).
 fn is_ahead(member: &Replica, mut follower: StateSummary) -> bool {
-    let mut own = StateSummary { current_epoch: member.epochs.current(), last: member.history.appended() };
+    let mut own = member.summary();
     if Mutation::EpochNotCompared.is_on() {
         (own.current_epoch, follower.current_epoch) = (Epoch(0), Epoch(0));
     }

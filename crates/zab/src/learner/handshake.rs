@@ -5,6 +5,7 @@ use crate::{
     capabilities::Capabilities,
     catch_up::CatchUp,
     deadlines::overdue,
+    discovery::FORGOTTEN,
     effect::{Effect, Trouble},
     event::LinkId,
     masters::MasterChoice,
@@ -125,9 +126,10 @@ impl Learner {
     ) -> bool {
         let is_other_round = notification.state == ServerState::Looking
             && notification.election_epoch != member.voting.round();
+        let is_no_candidate = notification.state == ServerState::Looking && notification.zxid < Zxid::ZERO;
         from == self.leader
             && matches!(self.stage, Stage::Dialling { .. } | Stage::AwaitLeaderInfo)
-            && (notification.leader != from || is_other_round)
+            && (notification.leader != from || is_other_round || is_no_candidate)
     }
 
     /// The leader may not have finished its election yet, so retry for a while. If an observer master failed, try the next one.
@@ -237,9 +239,10 @@ impl Learner {
 
     pub(super) fn accepted_saved(&mut self, member: &Replica, counts: bool, effects: &mut Vec<Effect>) {
         self.stage = Stage::AwaitPlan;
+        let (condition, has_voted) = (member.recovery.condition(), member.recovery.has_voted);
         let last = match (member.trust.needs_snapshot(), counts) {
-            // An empty server requests a snapshot, because a log alone cannot be recovered. Its promise still counts.
-            _ if member.trust.is_blank() => Zxid(-1),
+            _ if condition.has_forgotten() && !has_voted => FORGOTTEN,
+            _ if condition.is_recovering() => Zxid(-1),
             (false, _) => member.history.appended(),
             // To request a snapshot with a promise that counts, the learner reports the start of the new epoch as its last zxid.
             // Overstating is safe: a leader that accepts it has every commit of this server. (Without the promise, two of three
@@ -251,7 +254,11 @@ impl Learner {
         for packet in self.own_capabilities(member).packets_for(self.capabilities) {
             self.send(packet, effects);
         }
-        let current_epoch = counts.then_some(member.epochs.current());
+        let current_epoch = match condition.is_recovering() {
+            false => counts.then_some(member.epochs.current()),
+            // The leader's history was checked before the vote.
+            true => (counts && has_voted).then_some(Epoch(0)),
+        };
         self.send(Packet::AckEpoch { last, current_epoch }, effects);
     }
 
@@ -289,7 +296,9 @@ impl Learner {
                 return self.ask_for_snapshot(member, now_ms, effects);
             }
             // The leader sent DIFF although a snapshot is needed. On the next attempt this server reports an empty history.
-            Packet::Diff { .. } if member.trust.needs_snapshot() || member.trust.is_blank() => {
+            Packet::Diff { .. }
+                if member.trust.needs_snapshot() || member.recovery.condition().is_recovering() =>
+            {
                 return Err(Trouble::CutBelowSnapshot);
             }
             Packet::Diff { .. } => self.stage = Stage::CatchingUp(CatchUp::from(member.history.appended())),
@@ -373,7 +382,7 @@ impl Learner {
         }
     }
 
-    /// The snapshot failed the driver's check against what this server knows to be committed.
+    /// See [`Event::Foreign`](crate::Event::Foreign).
     pub(crate) fn foreign(
         &self,
         member: &mut Replica,
@@ -392,6 +401,13 @@ impl Learner {
             Stage::Installing { zxid: expected } if expected == zxid => {
                 member.masters.iter_mut().for_each(MasterChoice::fall_back_to_leader);
                 Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
+            }
+            Stage::CatchingUp(_) if member.history.proven() > Zxid::ZERO => {
+                Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
+            }
+            Stage::CatchingUp(_) => {
+                member.trust.request_snapshot();
+                Err(Trouble::NeedsSnapshot)
             }
             _ => Ok(()),
         }

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Notification, ServerId, vote::ServerState};
+use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 
 /// It exists from the first heartbeat on.
 #[derive(Debug)]
@@ -105,7 +105,8 @@ impl LeaderWatch {
         let is_elsewhere = notification.state == ServerState::Looking
             || notification.leader != self.leadership.leader
             || notification.peer_epoch > self.leadership.epoch;
-        if misses || is_elsewhere {
+        // A voter that abstains would not help to elect another leader.
+        if misses || is_elsewhere && notification.zxid != Zxid(-1) {
             self.absent.insert(from, now_ms);
         } else {
             self.absent.remove(&from);

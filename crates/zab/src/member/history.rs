@@ -143,6 +143,11 @@ impl LogPositions {
         self.proven = self.proven.min(zxid);
     }
 
+    /// An operator has accepted that committed transactions are lost.
+    pub(crate) const fn forget_commits(&mut self) {
+        (self.committed, self.proven) = (Zxid::ZERO, Zxid::ZERO);
+    }
+
     /// A snapshot at `zxid` has replaced the log.
     pub(super) fn replace(&mut self, zxid: Zxid) {
         self.tail.replace(zxid);

@@ -1,4 +1,4 @@
-//! Reasons to doubt that a member's history is the ensemble's: an empty disk, a log that cannot be truncated, or a divergence.
+//! Reasons to doubt that a member's history is the ensemble's: a log that cannot be truncated, or a divergence.
 
 use crate::refused::RefusedLeaders;
 use zkfast_wire::ServerId;
@@ -12,7 +12,6 @@ const EXCUSED_OF_OWN_LEADER: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct DataTrust {
-    is_blank: bool,
     needs_snapshot: bool,
     refused: RefusedLeaders,
     has_diverged: bool,
@@ -22,15 +21,6 @@ pub(crate) struct DataTrust {
 }
 
 impl DataTrust {
-    pub(super) fn new(is_blank: bool) -> Self {
-        Self { is_blank, ..Self::default() }
-    }
-
-    /// The disk was unexpectedly empty at startup, and no leader has synchronised this server since.
-    pub(crate) const fn is_blank(&self) -> bool {
-        self.is_blank
-    }
-
     /// Whether the next ACKEPOCH requests a snapshot, because DIFF and TRUNC cannot synchronise this server.
     pub(crate) const fn needs_snapshot(&self) -> bool {
         self.needs_snapshot
@@ -47,7 +37,7 @@ impl DataTrust {
 
     /// Whether this server must neither vote nor stand for election.
     pub(super) const fn abstains(&self) -> bool {
-        self.is_blank || self.is_outsider
+        self.is_outsider
     }
 
     pub(crate) const fn request_snapshot(&mut self) {
@@ -56,11 +46,6 @@ impl DataTrust {
 
     pub(crate) const fn end_snapshot_request(&mut self) {
         self.needs_snapshot = false;
-    }
-
-    /// This server now holds a leader's history.
-    pub(super) const fn note_synchronised(&mut self) {
-        (self.is_blank, self.needs_snapshot) = (false, false);
     }
 
     /// Counts a refusal of `leader`. Returns whether the refusals amount to a divergence.

@@ -123,6 +123,12 @@ impl Membership {
         self.edits.former.is_some()
     }
 
+    /// Whether this server is a voter, and is not just being added to the configuration in a notification.
+    pub(crate) fn has_voted_in(&self, text: Option<&[u8]>) -> bool {
+        let theirs = text.and_then(|text| former_in(text).or_else(|| Configuration::parse(text)));
+        self.votes(self.me) && theirs.is_none_or(|theirs| theirs.quorum.has(self.me))
+    }
+
     /// Whether this server may follow `leader`, which the servers for which `agrees` holds have named. A quorum of any one
     /// configuration is enough, because safety depends only on the leader's quorum checks. A conflicting server must lead already.
     pub(crate) fn may_follow(&self, leader: ServerId, agrees: impl Fn(ServerId) -> bool) -> bool {

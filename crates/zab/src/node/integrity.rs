@@ -1,8 +1,9 @@
 //! The driver's interface to [`crate::repair`].
 
-use super::{MemberState, Node, State, leave};
+use super::{MemberState, Node, State, leave, recovery::review_vote};
 use crate::{
     effect::{Effect, Trouble},
+    health::Condition,
     repair::Repair,
 };
 use zkfast_wire::Zxid;
@@ -41,9 +42,22 @@ impl Node {
         member.repairs.pending()
     }
 
+    /// Whether the next snapshot replaces wrong or damaged data, and not just an old or empty state.
+    pub fn awaits_repair(&self) -> bool {
+        let health = self.health();
+        self.pending_repair().is_some() || health.condition.is_recovering() && health.last > Zxid::ZERO
+    }
+
     /// As [`Node::step`].
     pub fn step_integrity(&mut self, now_ms: u64, event: IntegrityEvent, effects: &mut Vec<Effect>) {
         let State::Member(member, state) = &mut self.state else { return };
+        if let IntegrityEvent::Compared { zxid, difference: None } = event
+            && matches!(member.recovery.condition(), Condition::Dissenting | Condition::Suspect)
+            && zxid > member.recovery.health().last
+        {
+            member.recovery.set(Condition::Intact, Zxid::ZERO);
+            review_vote(member, state, now_ms, effects);
+        }
         let outcome = match (event, &mut *state) {
             (IntegrityEvent::Compared { zxid, difference }, MemberState::Learning(learner)) => {
                 learner.compared(member, zxid, difference, now_ms, effects)
@@ -59,7 +73,7 @@ impl Node {
             }
             (IntegrityEvent::RebuildFailed, _) => {
                 // Any leader's data is better than a tree that contradicts its own digest.
-                member.repairs.begin(Repair::Outvoted, now_ms);
+                member.begin_repair(Repair::Outvoted, now_ms);
                 Err(Trouble::NeedsSnapshot)
             }
         };

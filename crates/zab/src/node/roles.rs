@@ -4,7 +4,7 @@ use super::{Looking, MemberState, ROLLOVER_MARGIN, deposition};
 use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
-    election::{Elected, Election},
+    election::{Elected, Election, Vote},
     event::LinkId,
     leader::Leading,
     learner::Learner,
@@ -28,21 +28,22 @@ pub(super) fn look(
 ) -> MemberState {
     effects.push(Effect::Look { because });
     member.voting.begin_election(because);
-    let own = member.own_vote();
-    let election = Election::start(
-        member.voting.round(),
-        own,
-        member.pauses(),
-        now_ms,
-        &member.election_context(),
-        effects,
-    );
+    let election = open_round(member, now_ms, effects);
     let mut looking = Looking { election, since_ms: now_ms, parked: Vec::new() };
     // A single voter needs no other vote.
     match looking.election.tick(now_ms, &member.election_context(), effects) {
         Some(elected) => take_role(member, &mut looking, elected, now_ms, effects),
         None => MemberState::Looking(looking),
     }
+}
+
+/// Starts the next round of an election, with the vote that this server's health allows.
+pub(super) fn open_round(member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Election {
+    member.recovery.stance = member.choose_stance();
+    let (own, health) = (member.own_vote(), member.recovery.report(member.summary()));
+    let is_shown = own == Vote::NONE || health.condition.is_intact() && own.summary() >= health.held();
+    member.recovery.announced = (!is_shown).then_some(health);
+    Election::start(member.voting.round(), own, member.pauses(), now_ms, &member.election_context(), effects)
 }
 
 /// Restarts the election if this server must yield to other candidates, or has yielded for long enough.
@@ -130,11 +131,13 @@ fn succeed(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) -> MemberState {
-    if !member.members.is_electable(leader) {
+    let is_unfit = leader == member.config.server && !member.recovery.condition().is_intact();
+    if is_unfit || !member.members.is_electable(leader) {
         return look(member, because, now_ms, effects);
     }
     effects.push(Effect::Look { because });
     member.voting.appoint(leader);
+    member.recovery.has_voted = false;
     begin(member, Vec::new(), now_ms, effects)
 }
 
@@ -147,6 +150,8 @@ pub(super) fn take_role(
     effects: &mut Vec<Effect>,
 ) -> MemberState {
     member.voting.conclude(elected);
+    member.recovery.has_voted =
+        looking.election.own() != Vote::NONE && looking.election.candidate() == Some(elected.vote.leader);
     begin(member, std::mem::take(&mut looking.parked), now_ms, effects)
 }
 

@@ -36,7 +36,7 @@ use zkfast_storage::{
 };
 use zkfast_tree::{SnapshotIndex, Tree, TreeConfig};
 use zkfast_wire::Zxid;
-use zkfast_zab::{Event, LinkId};
+use zkfast_zab::{Condition, Event, Health, LinkId, Node};
 
 /// Bytes of a snapshot read at a time.
 const PIECE_BYTES: usize = 256 << 10;
@@ -199,19 +199,32 @@ impl<L: PeerLinks> Peers<L> {
         let dirs = context.options.dirs.clone();
         save_above(context, log, zxid);
         or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
-        or_end("the log cannot be truncated", replay::truncate(&dirs, zxid));
-        store.state.truncate_pending(zxid);
-        self.history.truncate(zxid);
-        if store.state.last_applied() > zxid {
-            if store.state.tree().memory_bytes() > space_for_second_tree(context, &store.state) {
-                free_tree(&mut store.state, fanout, self.options.tree.clone());
+        let mut cut_and_rebuild = || -> Result<(), Box<dyn std::error::Error>> {
+            replay::truncate(&dirs, zxid)?;
+            store.state.truncate_pending(zxid);
+            if store.state.last_applied() > zxid {
+                if store.state.tree().memory_bytes() > space_for_second_tree(context, &store.state) {
+                    free_tree(&mut store.state, fanout, self.options.tree.clone());
+                }
+                let recovered = recovery::recover(&dirs, &self.options.tree, &self.options.recovery)?;
+                if recovered.last != zxid {
+                    return Err(
+                        format!("the log in {} ends at {}", dirs.logs.display(), recovered.last).into()
+                    );
+                }
+                replace_tree(&mut store.state, fanout, recovered.tree);
             }
-            let recovered = recovery::recover(&dirs, &self.options.tree, &self.options.recovery);
-            let recovered =
-                or_end("the state before the truncated transactions cannot be rebuilt", recovered);
-            assert!(recovered.last == zxid, "rebuilt to {}, not to {zxid}", recovered.last);
-            replace_tree(&mut store.state, fanout, recovered.tree);
+            Ok(())
+        };
+        if let Err(error) = cut_and_rebuild() {
+            log::error!(
+                "This server is recovering: its log cannot be truncated, so it fetches the leader's snapshot, which needs no action. \
+                 Check this disk. The error was: {error}"
+            );
+            store.replication.call(context, Node::note_damage);
+            return self.reopen_log(log, log.appended());
         }
+        self.history.truncate(zxid);
         self.reopen_log(log, zxid);
         store.replication.queue_first(Event::Truncated { zxid });
     }
@@ -332,13 +345,21 @@ impl<L: PeerLinks> Peers<L> {
                 or_end("the leader's snapshot cannot be loaded", file.load(self.options.tree.clone(), zxid))
             }
         };
-        if store.replication.node().pending_repair().is_some() {
-            keep_wrong_files(&dirs, log.appended());
+        let node = store.replication.node();
+        let last = log.appended().max(node.health().last);
+        if node.awaits_repair() {
+            keep_wrong_files(&dirs, last);
             context.counters.data_repairs.increment();
         }
         save_above(context, log, kept);
         self.divergence.clear(context);
-        or_end("the log cannot be truncated", replay::truncate(&dirs, zxid));
+        if node.health().condition.is_recovering() || replay::truncate(&dirs, zxid).is_err() {
+            // Damaged logs cannot be cut, so all go. A crash before the snapshot has its name leaves a recovering member.
+            let lost = Health::new(Condition::Lost, last);
+            or_end("this member's state cannot be stored", self.health.store(context, lost));
+            or_end("the log cannot be removed", replay::truncate(&dirs, Zxid(i64::MIN)));
+        }
+        self.proof.store_now(&dirs.snapshots, node.proven().min(zxid));
         let bytes = stored.bytes;
         or_end("the leader's snapshot cannot be installed", stored.adopt(&dirs));
         or_end(

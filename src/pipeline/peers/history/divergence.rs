@@ -8,7 +8,7 @@ use zkfast_mutation::Mutation;
 use zkfast_storage::diverged;
 use zkfast_tree::{Contradiction, SnapshotIndex, Tree};
 use zkfast_wire::{ServerId, Zxid};
-use zkfast_zab::{Event, Repair};
+use zkfast_zab::{Condition, Event, Repair};
 
 /// Why a leader's snapshot is not installed.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +21,8 @@ pub(super) enum Objection {
     Unproven,
     #[error("its snapshot shows no transaction that this server lacks")]
     NoGap,
+    #[error("that server has another transaction under the zxid {0}")]
+    OtherTransaction(Zxid),
 }
 
 /// Whether this server has diverged from a leader, and why.
@@ -96,12 +98,12 @@ impl Divergence {
         let node = replication.node();
         let check = |committed| objection(state.tree(), snapshot, committed, node.has_diverged());
         let objection = match node.pending_repair() {
-            Some(Repair::Outvoted) => None,
+            _ if matches!(node.health().condition, Condition::Wrong | Condition::Lost) => None,
             Some(Repair::Suspected { trusted, next }) if snapshot.proves_gap(trusted, next) => {
                 check(trusted.min(node.proven()))
             }
             Some(Repair::Suspected { .. }) => Some(Objection::NoGap),
-            None => check(node.proven()),
+            Some(Repair::Outvoted) | None => check(node.proven()),
         };
         if let Some(objection) = objection.as_ref().filter(|_| node.pending_repair().is_some()) {
             log::error!(
@@ -111,6 +113,10 @@ impl Divergence {
         let is_accepted = objection.is_none() || Mutation::ForeignImageTaken.is_on();
         self.rejected = objection.map(|objection| (zxid, objection));
         is_accepted
+    }
+
+    pub(in crate::pipeline::peers) fn note_other_transaction(&mut self, zxid: Zxid) {
+        self.rejected = Some((zxid, Objection::OtherTransaction(zxid)));
     }
 
     /// The ensemble has this server's history: it leads, or has accepted a snapshot.
@@ -153,7 +159,7 @@ impl Divergence {
              installation. To tell which side is right: this server has {} znodes at zxid {}; compare that with `srvr` on server \
              {leader}, and look there for the znodes that your applications wrote last. If that side is right: stop this server, \
              move {}{logs} aside, and start it again. If this server is right: stop all servers, move the version-2 directories \
-             of the others aside, remove the file `diverged` here, start this server and one of them together, then the rest. Keep what you moved until the \
+             of the others aside, remove the file `diverged` here, start this server, then the others. Keep what you moved until the \
              applications work",
             state.tree().node_count(),
             state.tree().last_applied(),

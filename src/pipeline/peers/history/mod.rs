@@ -7,6 +7,7 @@
 pub(super) mod catch_up;
 mod depth;
 pub(super) mod divergence;
+pub(super) mod joint;
 mod pace;
 pub(super) mod proof;
 mod sources;
@@ -25,7 +26,15 @@ use crate::{
 use depth::LogDepth;
 use pace::{Appended, Pace};
 use sources::{HistorySource, SnapshotSource};
-use std::{collections::BTreeMap, io, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Instant,
+};
 use window::Window;
 use zkfast_config::limits;
 use zkfast_storage::{
@@ -55,6 +64,12 @@ pub(in crate::pipeline) struct History {
     purged: Zxid,
     /// Protects the logs that each synchronizing learner needs from a purge.
     holds: BTreeMap<LinkId, LogHold>,
+    /// The last zxid of the newest DIFF that could not be read from the files. Learners that lack it are sent a snapshot.
+    unreadable: Arc<AtomicI64>,
+    /// The zxid and timestamp of the last transaction before the start.
+    recovered: Option<(Zxid, i64)>,
+    /// The link whose DIFF has just begun, if its learner checks the [`joint`].
+    joining: Option<LinkId>,
 }
 
 impl History {
@@ -71,7 +86,25 @@ impl History {
             gaps: 0,
             purged: Zxid(i64::MIN),
             holds: BTreeMap::new(),
+            unreadable: Arc::new(i64::MIN.into()),
+            recovered: None,
+            joining: None,
         }
+    }
+
+    pub(in crate::pipeline) const fn set_recovered(&mut self, last: Option<(Zxid, i64)>) {
+        self.recovered = last;
+    }
+
+    /// A zkfast learner was sent DIFF. If no records follow, the histories join at `end`.
+    pub(super) fn begin_diff(&mut self, links: &mut impl PeerLinks, link: LinkId, end: Zxid) {
+        self.joining = Some(link);
+        self.send_joint(links, link, end);
+    }
+
+    /// Returns false if the transaction's timestamp is not in memory.
+    fn send_joint(&self, links: &mut impl PeerLinks, link: LinkId, zxid: Zxid) -> bool {
+        self.time_of(zxid).map(|time_ms| links.send(link, &joint::ping(zxid, time_ms))).is_some()
     }
 
     /// Records are on their way into the log.
@@ -97,8 +130,10 @@ impl History {
 
     /// The time in the transaction's header, if its record is in memory.
     pub(super) fn time_of(&self, zxid: Zxid) -> Option<i64> {
-        let before = Some(Zxid(zxid.0 - 1)).filter(|before| *before >= self.window.base())?;
-        self.window.range(before, zxid).next().and_then(|(_, record)| TxnHeader::time_of(&record))
+        if zxid <= self.window.base() {
+            return self.recovered.filter(|(last, _)| *last == zxid).map(|(_, time_ms)| time_ms);
+        }
+        self.window.range(Zxid(zxid.0 - 1), zxid).next().and_then(|(_, record)| TxnHeader::time_of(&record))
     }
 
     /// The learner on this link is gone, or has been queued all its history.
@@ -108,12 +143,14 @@ impl History {
 
     /// The log was truncated after `zxid`.
     fn truncate(&mut self, zxid: Zxid) {
+        self.recovered.take_if(|(last, _)| *last > zxid);
         self.window.truncate(zxid);
         self.depth.truncate(zxid);
     }
 
     /// The log was replaced by a snapshot of `zxid`.
     fn replace(&mut self, zxid: Zxid) {
+        self.recovered = None;
         self.window.replace(zxid);
         self.depth.replace(zxid);
     }
@@ -131,7 +168,8 @@ impl History {
 
     /// How far the log was purged, if that has changed.
     pub(in crate::pipeline) fn newly_purged(&mut self) -> Option<Zxid> {
-        let floor = Some(self.purge_mark.floor()).filter(|floor| *floor > self.purged)?;
+        let floor = self.purge_mark.floor().max(Zxid(self.unreadable.load(Relaxed)));
+        let floor = Some(floor).filter(|floor| *floor > self.purged)?;
         self.purged = floor;
         Some(floor)
     }
@@ -152,6 +190,7 @@ impl History {
         (after, through): (Zxid, Zxid),
         committed: Zxid,
     ) -> io::Result<()> {
+        let reads_joint = self.joining.take() == Some(link) && !self.send_joint(links, link, after);
         let hold = self.purge_mark.hold(after);
         if through == committed {
             // More may follow. Proposals that are not committed are the last stretch.
@@ -188,14 +227,26 @@ impl History {
         let mut source = HistorySource::new(records, committed);
         let appended = self.appended.clone();
         let mut pace = Pace::new(Instant::now(), appended.get());
+        let unreadable = Arc::clone(&self.unreadable);
         let stream = move |out: &mut Vec<u8>| -> io::Result<bool> {
             // The last stretch is still read after NEWLEADER was queued.
             let _ = &hold;
             if std::mem::take(&mut needs_files) {
                 // Here and not before: to list and open files is the thread's work.
                 source.begin_with(LogReader::new(&dirs, after, files_end)?);
+                if let Some(time_ms) = reads_joint.then(|| joint::logged_time(&dirs, after)).flatten() {
+                    joint::ping(after, time_ms).encode(out);
+                }
             }
-            let more = source.next_piece(out).map_err(io::Error::other)?;
+            let more = source.next_piece(out).map_err(|error| {
+                if unreadable.fetch_max(files_end.0.min(committed.0), Relaxed) < files_end.0 {
+                    log::warn!(
+                        "cannot send a learner the log after {after}: {error}. It will be sent a snapshot; no data is lost. Run \
+                         `zkfast verify` on this server"
+                    );
+                }
+                io::Error::other(error)
+            })?;
             let pause = pace.pause(out.len(), Instant::now(), appended.get());
             if more && !pause.is_zero() {
                 std::thread::sleep(pause);

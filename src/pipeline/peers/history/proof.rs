@@ -27,12 +27,11 @@ impl Proof {
     pub(in crate::pipeline::peers) fn store_if_due(
         &mut self,
         context: &TurnContext,
-        replication: &Replication,
+        committed: Zxid,
         tasks: &BackgroundTasks,
         has_role: bool,
     ) {
-        let (now_ms, committed) = (context.clock.now_ms(), replication.node().proven());
-
+        let now_ms = context.clock.now_ms();
         if std::mem::replace(&mut self.was_idle, !has_role) == has_role {
             self.next_ms = 0;
         }
@@ -53,22 +52,27 @@ impl Proof {
         }
     }
 
-    /// Stores the committed zxid synchronously, at shutdown.
+    /// Stores the committed zxid synchronously.
     pub(in crate::pipeline::peers) fn store_now(&mut self, directory: &Path, committed: Zxid) {
         if let Some(writer) = self.writer.take() {
             // It logs its own errors.
             let _ = writer.join();
         }
-        if self.stored != Some(committed) {
+        if self.stored.replace(committed) != Some(committed) {
             store_committed(directory, committed);
         }
     }
 }
 
-pub(in crate::pipeline) fn store_committed(directory: &Path, zxid: Zxid) {
-    if zxid > Zxid::ZERO
-        && let Err(error) = proven::write(directory, zxid)
-    {
+/// The zxid to store for a log that is durable through `durable`; 0 for none. A start takes a log that ends before it as damaged, and
+/// the stored zxid of a recovering member is the evidence of that.
+pub(in crate::pipeline::peers) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
+    let node = replication.node();
+    if node.health().condition.has_forgotten() { Zxid::ZERO } else { node.proven().min(durable) }
+}
+
+pub(crate) fn store_committed(directory: &Path, zxid: Zxid) {
+    if let Err(error) = proven::write(directory, zxid) {
         log::warn!(
             "cannot store the last committed zxid in {}: {error}. No data is affected",
             directory.display()

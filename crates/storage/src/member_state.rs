@@ -1,0 +1,62 @@
+//! `memberState`: why this member's data is not trusted. A directory without the file is intact.
+//!
+//! The file lies beside the epoch files, where Apache's server ignores it. Its first line is a `zkfast_zab::Health`, and
+//! `zkfast members accept-loss` adds a second one.
+
+use crate::{DataDirs, data_dirs::sync_names, map::FileMap, records, small_file, tail};
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+};
+use zkfast_wire::Zxid;
+
+/// The name of the file.
+pub const NAME: &str = "memberState";
+
+const ACCEPTED: &str = "loss accepted\n";
+
+/// `None` if there is no file. A file that cannot be read has an empty text.
+pub fn read(directory: &Path) -> Option<String> {
+    match fs::read_to_string(directory.join(NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        text => Some(text.unwrap_or_default()),
+    }
+}
+
+/// Gives the file this first line, or removes the file; durable on return.
+pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
+    match (read(directory), line) {
+        (None, None) => Ok(()),
+        (Some(_), None) => fs::remove_file(directory.join(NAME)).and_then(|()| sync_names(directory)),
+        (Some(stored), Some(_)) if stored.lines().next() == line => Ok(()),
+        (_, Some(line)) => {
+            small_file::replace(directory, NAME, &format!("{line}\n")).map_err(|error| error.source)
+        }
+    }
+}
+
+/// Fails with `NotFound` if the member is intact, so that consent is never stored for a later loss.
+pub fn accept_loss(directory: &Path) -> io::Result<()> {
+    let mut file = File::options().append(true).open(directory.join(NAME))?;
+    file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
+}
+
+pub fn is_loss_accepted(directory: &Path) -> bool {
+    read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
+}
+
+/// The newest transaction of which damaged files still show a trace.
+pub fn last_trace(dirs: &DataDirs) -> Zxid {
+    let snapshots = dirs.snapshots().unwrap_or_default().into_iter().map(|file| file.zxid);
+    // A snapshot that is named after the start of an epoch does not show its last transaction.
+    let mut last = snapshots.filter(|zxid| zxid.counter() != 0).max().unwrap_or_default();
+    // The newest log may have no record yet.
+    for bytes in dirs.logs().iter().flatten().rev().take(2).filter_map(|log| FileMap::open(&log.path).ok()) {
+        let mut from = 0;
+        while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {
+            (last, from) = (records::read(&bytes, at).map_or(last, |record| last.max(record.zxid)), end);
+        }
+    }
+    last
+}

@@ -1,0 +1,193 @@
+//! Decides from a member's files whether it starts intact or recovering. Damaged files stay in place until a leader's snapshot
+//! replaces them, so an operator can still repair or restore them.
+
+use crate::pipeline::{StartHealth, logged_time, store_committed};
+use std::{fmt::Display, io, time::Duration};
+use zkfast_config::StartError;
+use zkfast_mutation::Mutation;
+use zkfast_storage::{
+    DataDirs,
+    epochs::{self, EpochError, EpochFile},
+    member_state, proven, rebuild,
+    recovery::{Recovered, RecoveryError},
+    replay::{ReplayError, Replayed},
+};
+use zkfast_tools::launch::directories::refused;
+use zkfast_tree::{Tree, TreeConfig};
+use zkfast_wire::{Epoch, Zxid};
+use zkfast_zab::{Condition, Health, RecoveredHistory, Tail};
+
+/// The settings that the decision depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct HealthRules {
+    /// Another voter exists, from which this member can be refilled.
+    pub has_peers: bool,
+    /// `autoRepair`.
+    pub repairs: bool,
+    /// `forceSync`. Without it, a log that has lost its end is expected.
+    pub is_durable: bool,
+    /// `digest.enabled`.
+    pub has_digests: bool,
+    /// `localSessionsEnabled`.
+    pub has_local_sessions: bool,
+}
+
+/// Whether the medium has failed, and not the server's permissions or resources.
+fn is_unreadable(error: &io::Error) -> bool {
+    use io::ErrorKind::{OutOfMemory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    !matches!(error.kind(), OutOfMemory | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull)
+}
+
+/// Replaces a recovery that has failed on damaged files by an empty state, and returns the damage with it.
+///
+/// # Errors
+/// Any other failure, which a leader's snapshot would not fix.
+pub fn or_empty(
+    outcome: Result<Recovered, RecoveryError>,
+    tree: &TreeConfig,
+) -> Result<(Recovered, Option<RecoveryError>), RecoveryError> {
+    let damage = match outcome {
+        Err(
+            RecoveryError::Io { ref source, .. } | RecoveryError::Log(ReplayError::Io { ref source, .. }),
+        ) if !is_unreadable(source) => {
+            return outcome.map(|recovered| (recovered, None));
+        }
+        Ok(_) | Err(RecoveryError::TtlNodes(_) | RecoveryError::FirstSnapshot(_)) => {
+            return outcome.map(|recovered| (recovered, None));
+        }
+        Err(damage) => damage,
+    };
+    let empty = Recovered {
+        tree: Tree::new(tree.clone()),
+        last: Zxid::ZERO,
+        snapshot: None,
+        floor: Zxid::ZERO,
+        history: Vec::new(),
+        skipped: Vec::new(),
+        replayed: Replayed::default(),
+        elapsed: Duration::ZERO,
+    };
+    Ok((empty, Some(damage)))
+}
+
+/// Logs a reason why this member is recovering. Returns true.
+fn report(finding: impl Display) -> bool {
+    // The advice in a storage error is for a server that cannot start.
+    let text = finding.to_string();
+    let cause = [". Restore", ": restore", ": write the"].iter().filter_map(|advice| text.find(advice)).min();
+    log::error!(
+        "This server is recovering: {}. It serves no clients and does not lead until it has a leader's snapshot, which needs no \
+         action. Check this disk",
+        &text[..cause.unwrap_or(text.len())]
+    );
+    true
+}
+
+/// Returns the history and epochs for Zab (P31, Q71), without the members, and how far they can be trusted.
+///
+/// # Errors
+/// Damage that this member must not repair from its peers.
+pub fn examine(
+    (recovered, damage): (&Recovered, Option<RecoveryError>),
+    dirs: &DataDirs,
+    rules: HealthRules,
+) -> Result<(RecoveredHistory, StartHealth), StartError> {
+    let (directory, last) = (&dirs.snapshots, recovered.last);
+    let repairs = rules.has_peers && rules.repairs;
+    let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
+    let tail = Tail::with_records(recovered.floor, zxids);
+    assert!(tail.appended() == last, "{last} recovered, {} told", tail.appended());
+
+    let (mut has_forgotten, mut held) = match damage {
+        Some(damage) if repairs => (report(damage), member_state::last_trace(dirs)),
+        Some(damage) => return Err(refused(damage)),
+        None => (false, last),
+    };
+    let stored = proven::read(directory);
+    // With counter 0 it names the start of an epoch, and no transaction.
+    let is_short = stored > last && stored != proven::ALL && (stored.counter() != 0 || last == Zxid::ZERO);
+    if is_short
+        && rules.has_peers
+        && (rules.is_durable || last == Zxid::ZERO)
+        && !Mutation::ShortLogTrusted.is_on()
+    {
+        held = held.max(stored);
+        has_forgotten = has_forgotten
+            || report(format_args!(
+                "its log in {} ends at {last}, but was committed through {stored}",
+                dirs.logs.display()
+            ));
+    }
+
+    let mut read = |file| match epochs::read(directory, file) {
+        Err(error)
+            if !repairs || matches!(&error, EpochError::Io { source, .. } if !is_unreadable(source)) =>
+        {
+            Err(refused(error))
+        }
+        outcome => Ok(outcome.inspect_err(|error| has_forgotten = report(error)).unwrap_or_default()),
+    };
+    let (accepted_epoch, mut current_epoch) = (read(EpochFile::Accepted)?, read(EpochFile::Current)?);
+    if repairs && current_epoch > accepted_epoch.max(Some(Epoch(0))) {
+        // acceptedEpoch is always written first.
+        has_forgotten = has_forgotten
+            || report(format_args!(
+                "acceptedEpoch in {} is missing or lower than currentEpoch",
+                directory.display()
+            ));
+        current_epoch = None;
+    }
+
+    // An empty server that has promised nothing judges its peers anew.
+    let is_new = |earlier: &Health| earlier.last == Zxid::ZERO && accepted_epoch <= Some(Epoch(0));
+    let earlier = member_state::read(directory)
+        .map(|text| Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, last)))
+        .filter(|earlier| rules.has_peers && (!is_new(earlier) || member_state::is_loss_accepted(directory)))
+        .unwrap_or(Health::INTACT);
+    let last_time_ms = logged_time(dirs, last);
+    let is_compared = repairs && rules.has_digests && !Mutation::WrongTreeTrusted.is_on();
+    let tree = match earlier.condition {
+        known @ (Condition::Dissenting | Condition::Suspect | Condition::Wrong) if repairs => known,
+        _ if is_compared => judge_tree(recovered, dirs, &tail),
+        _ => Condition::Intact,
+    };
+    let health = match has_forgotten || earlier.condition.has_forgotten() {
+        true if last == Zxid::ZERO || !tree.is_intact() => {
+            Health::new(Condition::Lost, held.max(earlier.last))
+        }
+        true => Health::new(Condition::Incomplete, held.max(earlier.last)),
+        false => Health::new(tree, last),
+    };
+
+    // A standalone server's whole history is committed. Ensembles begin with epoch 1, so a history that ends in epoch 0 is
+    // standalone; Apache leaves no other sign of that.
+    let committed = if last.epoch() == Epoch(0) { last } else { stored.min(last) };
+    if stored > last && !health.condition.is_recovering() {
+        // Otherwise future proposals would count as committed.
+        store_committed(directory, committed);
+    }
+    let committed = match recovered.tree.holds_data() {
+        // Sessions alone are not worth staying out of an ensemble for. Packages start a standalone server, which may have seen some.
+        false => Zxid::ZERO,
+        // For directories without a stored committed zxid: a znode proves that at least its creator's session was committed.
+        true => committed.max(Zxid((!rules.has_local_sessions).into())),
+    };
+    let history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
+    Ok((history, StartHealth { health, last_time_ms }))
+}
+
+/// Compares the tree with the digests in its log.
+fn judge_tree(recovered: &Recovered, dirs: &DataDirs, tail: &Tail) -> Condition {
+    let loaded = recovered.snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid);
+    // Without later records, a mismatch is with the digest in the snapshot itself.
+    let is_snapshot_wrong = rebuild::contradicts_log(dirs, &recovered.tree, loaded)
+        || recovered.last == loaded && recovered.tree.digest_mismatches().0 > 0;
+    match recovered.tree.digest_comparison().1 {
+        None if !is_snapshot_wrong => Condition::Intact,
+        Some(difference) if !is_snapshot_wrong && tail.ends_epoch(difference.after) => Condition::Dissenting,
+        Some(_) | None => {
+            report(format_args!("its znodes contradict the digests in its log in {}", dirs.logs.display()));
+            Condition::Wrong
+        }
+    }
+}
