@@ -164,6 +164,9 @@ impl<F: LogDisk> Pipeline<F> {
         let Owners { context, store, log, .. } = &mut self.owners;
         let last = start.last_time_ms.map(|time_ms| (log.appended(), time_ms));
         store.replication.call(context, |node, now_ms, effects| {
+            if start.is_declared_new {
+                node.declare_new();
+            }
             node.set_health(start.health, last.map(|(zxid, _)| zxid), now_ms, effects);
         });
         self.peers.iter_mut().for_each(|peers| peers.history.set_recovered(last));

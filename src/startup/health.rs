@@ -98,6 +98,7 @@ pub fn examine(
     let tail = Tail::with_records(recovered.floor, zxids);
     assert!(tail.appended() == last, "{last} recovered, {} told", tail.appended());
 
+    let is_damaged = damage.is_some();
     let (mut has_forgotten, mut held) = match damage {
         Some(damage) if repairs => (report(damage), member_state::last_trace(dirs)),
         Some(damage) => return Err(refused(damage)),
@@ -138,6 +139,12 @@ pub fn examine(
         current_epoch = None;
     }
 
+    if rules.has_peers && recovered.is_empty() && !is_damaged && current_epoch > Some(Epoch(0)) {
+        // As after a lost disk. Scripts reset a whole ensemble in this way.
+        held = Zxid::ZERO;
+        has_forgotten = has_forgotten || report(format_args!("{} has no snapshot", directory.display()));
+    }
+
     // An empty server that has promised nothing judges its peers anew.
     let is_new = |earlier: &Health| earlier.last == Zxid::ZERO && accepted_epoch <= Some(Epoch(0));
     let earlier = member_state::read(directory)
@@ -152,9 +159,7 @@ pub fn examine(
         _ => Condition::Intact,
     };
     let health = match has_forgotten || earlier.condition.has_forgotten() {
-        true if last == Zxid::ZERO || !tree.is_intact() => {
-            Health::new(Condition::Lost, held.max(earlier.last))
-        }
+        true if is_damaged || !tree.is_intact() => Health::new(Condition::Lost, held.max(earlier.last)),
         true => Health::new(Condition::Incomplete, held.max(earlier.last)),
         false => Health::new(tree, last),
     };
@@ -173,7 +178,7 @@ pub fn examine(
         true => committed.max(Zxid((!rules.has_local_sessions).into())),
     };
     let history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
-    Ok((history, StartHealth { health, last_time_ms }))
+    Ok((history, StartHealth { health, last_time_ms, is_declared_new: false }))
 }
 
 /// Compares the tree with the digests in its log.
@@ -188,6 +193,38 @@ fn judge_tree(recovered: &Recovered, dirs: &DataDirs, tail: &Tail) -> Condition 
         Some(_) | None => {
             report(format_args!("its znodes contradict the digests in its log in {}", dirs.logs.display()));
             Condition::Wrong
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_storage::recovery::{RecoveryOptions, recover};
+
+    /// Danger: a killed standalone server joins an ensemble, and all its later proposals count as committed. Or its mark is taken for
+    /// a log that has lost its end.
+    #[test]
+    fn mark_of_a_standalone_server_becomes_its_last_zxid() {
+        let home = tempfile::tempdir().unwrap();
+        let dirs = DataDirs { snapshots: home.path().into(), logs: home.path().into() };
+        let last = Zxid::new(Epoch(1), 9);
+        let empty = recover(&dirs, &TreeConfig::default(), &RecoveryOptions::default()).unwrap();
+        let recovered = Recovered { last, floor: last, ..empty };
+        let rules = HealthRules {
+            has_peers: true,
+            repairs: true,
+            is_durable: true,
+            has_digests: true,
+            has_local_sessions: false,
+        };
+        let later = Zxid(last.0 + 1);
+        for (stored, condition, kept) in
+            [(proven::ALL, Condition::Intact, last), (later, Condition::Incomplete, later)]
+        {
+            proven::write(&dirs.snapshots, stored).unwrap();
+            let (_, start) = examine((&recovered, None), &dirs, rules).unwrap();
+            assert_eq!((start.health.condition, proven::read(&dirs.snapshots)), (condition, kept));
         }
     }
 }

@@ -65,7 +65,7 @@ pub enum Event {
     /// At the start: the disk records a divergence ([`Effect::Refused`](crate::Effect::Refused)). The server does not vote.
     Diverged,
     /// The snapshot that followed SNAP was discarded: it contradicts this server's committed history or, after a divergence,
-    /// cannot be shown to contain that history. Or, directly after DIFF: the leader has another transaction under this zxid.
+    /// cannot be shown to contain that history. Or, with a DIFF: the leader has another transaction under this zxid.
     Foreign {
         /// Its zxid.
         zxid: Zxid,

@@ -618,7 +618,7 @@ fn unexpectedly_empty_server_does_not_vote() {
     assert!(story.looks(), "nobody is elected by an empty server");
     // Records alone would leave a log without the snapshot before it: such a disk is none to start from.
     let mut story = story.follow(2);
-    let nothing = Packet::AckEpoch { last: Zxid(-1), current_epoch: Some(Epoch(0)) };
+    let nothing = Packet::AckEpoch { last: Zxid(-2), current_epoch: None };
     assert!(story.asks(&Effect::Send { link: LINK, packet: nothing }));
     story.packet(Packet::Diff { zxid: Zxid::ZERO });
     assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));

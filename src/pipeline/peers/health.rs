@@ -19,6 +19,8 @@ pub struct StartHealth {
     pub health: Health,
     /// The time of the last transaction, if the log has its record.
     pub last_time_ms: Option<i64>,
+    /// With `db.autocreate=false`, it had the file `initialize`.
+    pub is_declared_new: bool,
 }
 
 #[derive(Debug, Default)]

@@ -113,7 +113,7 @@ pub(super) fn open(
                     members: logged.map(|members| members.to_string().into()),
                     ..history
                 },
-                health,
+                health: StartHealth { is_declared_new: is_vouched && !cfg.create_database, ..health },
                 tree: tree_config(options, &growth),
                 recovery,
             })

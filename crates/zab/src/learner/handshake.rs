@@ -242,7 +242,8 @@ impl Learner {
         let (condition, has_voted) = (member.recovery.condition(), member.recovery.has_voted);
         let last = match (member.trust.needs_snapshot(), counts) {
             _ if condition.has_forgotten() && !has_voted => FORGOTTEN,
-            _ if condition.is_recovering() => Zxid(-1),
+            // Below every log. An Apache leader would not count the promise with -1.
+            _ if condition.is_recovering() => Zxid(-3),
             (false, _) => member.history.appended(),
             // To request a snapshot with a promise that counts, the learner reports the start of the new epoch as its last zxid.
             // Overstating is safe: a leader that accepts it has every commit of this server. (Without the promise, two of three
@@ -402,10 +403,11 @@ impl Learner {
                 member.masters.iter_mut().for_each(MasterChoice::fall_back_to_leader);
                 Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
             }
-            Stage::CatchingUp(_) if member.history.proven() > Zxid::ZERO => {
+            // The PING with the leader's transaction may overtake its DIFF.
+            Stage::AwaitPlan | Stage::CatchingUp(_) if member.history.proven() > Zxid::ZERO => {
                 Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
             }
-            Stage::CatchingUp(_) => {
+            Stage::AwaitPlan | Stage::CatchingUp(_) => {
                 member.trust.request_snapshot();
                 Err(Trouble::NeedsSnapshot)
             }

@@ -35,6 +35,8 @@ pub(crate) struct Recovery {
     reports: BTreeMap<ServerId, Health>,
     /// The last transaction whose digest was verified at the start.
     pub(crate) verified: Option<Zxid>,
+    /// See [`Node::declare_new`](crate::Node::declare_new).
+    pub(crate) is_new: bool,
     /// In the current election.
     pub(crate) stance: Stance,
     /// For notifications, while this member's vote does not show it.
@@ -50,6 +52,7 @@ impl Recovery {
             is_loss_accepted: false,
             reports: BTreeMap::new(),
             verified: None,
+            is_new: false,
             stance: Stance::Free,
             announced: None,
             has_voted: false,

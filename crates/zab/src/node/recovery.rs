@@ -34,9 +34,18 @@ impl Node {
         let State::Member(member, MemberState::Looking(looking)) = &mut self.state else { return };
         member.recovery.verified = verified;
         if health.condition != Condition::Intact {
-            member.recovery.set(health.condition, health.last);
+            // Without `Config::votes_empty`, an empty member never stands.
+            let is_lost = member.recovery.condition() == Condition::Lost;
+            member.recovery.set(if is_lost { Condition::Lost } else { health.condition }, health.last);
             effects.retain(|effect| !matches!(effect, Effect::Notify { .. }));
             looking.election = open_round(member, now_ms, effects);
+        }
+    }
+
+    /// Before the first event: an operator has declared that this member is empty because it is new.
+    pub fn declare_new(&mut self) {
+        if let State::Member(member, _) = &mut self.state {
+            member.recovery.is_new = true;
         }
     }
 
@@ -103,11 +112,15 @@ pub(super) fn receive(
     if from == member.config.server || !member.members.votes(from) {
         return;
     }
-    if notification.state == ServerState::Looking {
+    // An adopted vote overstates its sender's history, and may be this member's own.
+    let is_known = notification.leader != from
+        && member.recovery.reports().get(&from).is_some_and(|known| known.condition == health.condition);
+    if notification.state == ServerState::Looking && !is_known {
         member.recovery.note_report(from, health);
     }
     let is_empty = member.epochs.accepted() == Epoch(0) && member.history.appended() == Zxid::ZERO;
     if is_empty
+        && !member.recovery.is_new
         && member.recovery.condition().is_intact()
         && health.held().current_epoch > Epoch(0)
         && member.members.has_voted_in(notification.config.as_deref())
