@@ -78,7 +78,7 @@ fn check_recovery(mut cluster: Cluster) {
     for index in [2, 0] {
         cluster.launch(index);
     }
-    cluster.await_all();
+    cluster.server(0).await_log(&["Waiting for server 2"]);
     cluster.launch(1);
     cluster.await_all();
     same_state(&cluster);
@@ -98,8 +98,12 @@ fn a_divergence_is_remembered() {
     for index in 0..2 {
         cluster.stop(index);
         for file in fs::read_dir(cluster.data_dir(index).join("version-2")).expect("a directory").flatten() {
-            if file.file_name().to_string_lossy().starts_with("log.") {
-                fs::remove_file(file.path()).expect("a log that the last snapshot covers");
+            // The server that stops last writes no snapshot, and would notice its loss.
+            if ["log.", "committedZxid"]
+                .iter()
+                .any(|name| file.file_name().to_string_lossy().starts_with(name))
+            {
+                fs::remove_file(file.path()).expect("a file");
             }
         }
     }

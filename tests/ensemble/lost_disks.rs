@@ -53,11 +53,18 @@ fn await_refusal(cluster: &Cluster) {
 }
 
 /// The operator decides that the third server's data is right.
-fn choose_third(cluster: &Cluster) {
+fn choose_third(cluster: &mut Cluster) {
     if cluster.kind(2) == Kind::Zkfast {
         fs::remove_file(cluster.data_dir(2).join("version-2/diverged"))
             .expect("the record of the divergence");
     }
+    cluster.launch(2);
+    cluster.launch(0);
+    cluster.await_modes("contact", |modes| {
+        modes[0].is_some() || cluster.log_text(0).contains("Waiting for server 2")
+    });
+    cluster.launch(1);
+    cluster.await_all();
 }
 
 /// Danger: two of three servers lose their disks and elect one another; the third, which has everything, comes last, and is
@@ -79,12 +86,7 @@ fn last_copy_of_the_data_is_not_truncated() {
         lose_disk(&cluster, index);
     }
     cluster.stop(2);
-    choose_third(&cluster);
-    cluster.launch(2);
-    cluster.launch(0);
-    cluster.await_all();
-    cluster.launch(1);
-    cluster.await_all();
+    choose_third(&mut cluster);
     for index in 0..3 {
         assert_eq!(count(&cluster, index, "kept-"), KEPT, "on server {}", index + 1);
     }
@@ -121,15 +123,12 @@ fn diverged_histories_are_both_preserved() {
     for index in 0..2 {
         assert_eq!(count(&cluster, index, "new-"), 10, "on server {}", index + 1);
     }
-    // The one with the old data, and a server with nothing to lose.
+    // The one with the old data, and servers with nothing to lose.
     cluster.stop(0);
     cluster.stop(1);
     cluster.stop(2);
-    lose_disk(&cluster, 0);
-    choose_third(&cluster);
-    cluster.launch(2);
-    cluster.launch(0);
-    cluster.await_all();
+    (0..2).for_each(|index| lose_disk(&cluster, index));
+    choose_third(&mut cluster);
     for index in [0, 2] {
         assert_eq!(count(&cluster, index, "kept-"), KEPT, "on server {}", index + 1);
     }

@@ -40,6 +40,7 @@ mod partition;
 mod puppet;
 mod read_only;
 mod reconfig;
+mod recovering;
 mod rollover;
 mod scenes;
 mod secured;

@@ -25,13 +25,9 @@ fn wiped_server_neither_leads_nor_truncates_others() {
     }
     std::fs::remove_dir_all(cluster.data_dir(2))
         .expect("the directory of the server with the highest number");
-    // It is there first, and elects with one that has everything.
-    cluster.launch(2);
-    cluster.launch(0);
+    [2, 0, 1].into_iter().for_each(|index| cluster.launch(index));
     cluster.await_all();
-    assert_eq!(cluster.leader(), 0, "an empty history leads nobody");
-    cluster.launch(1);
-    cluster.await_all();
+    assert_ne!(cluster.leader(), 2, "an empty history leads nobody");
     for index in 0..3 {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);
         let (children, _) = client.children("/", false).expect("the root");
@@ -144,8 +140,12 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
     // Apache's does not start again from the epoch -1 that it has stored there.
     wipe(&cluster, 0);
     std::fs::write(cluster.data_dir(0).join("initialize"), "").expect("a file");
+    cluster.stop(1);
+    wipe(&cluster, 1);
     cluster.launch(0);
     cluster.launch(2);
+    cluster.await_all();
+    cluster.launch(1);
     cluster.await_all();
     for index in 0..3 {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);

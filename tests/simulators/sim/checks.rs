@@ -146,8 +146,10 @@ impl Checks {
     /// is of the members before it, and for a reconfig also of those after it.
     fn held_by_quorum(&self, index: usize, disks: &[&Disk]) -> Check {
         let entry = self.committed[index];
-        let holds =
-            |server: usize| index < disks[server].durable() && disks[server].entries()[index] == entry;
+        let holds = |server: usize| {
+            disks[server].has_forgotten()
+                || index < disks[server].durable() && disks[server].entries()[index] == entry
+        };
         let [before, after] =
             [index, index + 1].map(|count| self.members.partition_point(|(from, ..)| *from <= count) - 1);
         let is_met = |quorum: &Quorum| quorum.is_met_by(|voter| holds(index_of(voter)));

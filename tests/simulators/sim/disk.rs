@@ -7,7 +7,7 @@
 use super::rng::{Rng, mix};
 use std::rc::Rc;
 use zkfast_wire::{Epoch, Zxid};
-use zkfast_zab::{EpochFile, RecoveredHistory, Tail};
+use zkfast_zab::{EpochFile, Health, RecoveredHistory, Tail};
 
 /// One transaction, and the digest of the history that ends with it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +31,12 @@ pub struct Disk {
     pub current_epoch: Option<Epoch>,
     /// What was known to be committed when that was stored last, as a place in the history and its zxid.
     proven: Option<(usize, Entry)>,
+    /// `memberState`.
+    pub health: Option<Health>,
+    /// The tree is wrong since the transaction after this one.
+    pub wrong_after: Option<Zxid>,
+    /// The disk was replaced, and has no currentEpoch yet.
+    pub is_wiped: bool,
 }
 
 impl Disk {
@@ -77,7 +83,7 @@ impl Disk {
     pub fn save_epoch(&mut self, file: EpochFile, epoch: Epoch) {
         match file {
             EpochFile::Accepted => self.accepted_epoch = Some(epoch),
-            EpochFile::Current => self.current_epoch = Some(epoch),
+            EpochFile::Current => (self.current_epoch, self.is_wiped) = (Some(epoch), false),
         }
     }
 
@@ -135,6 +141,17 @@ impl Disk {
         (self.synced, self.purged) = (snapshot, snapshot);
     }
 
+    /// Damage leaves so many entries.
+    pub fn lose_after(&mut self, count: usize) {
+        self.truncate(self.entries[..count].last().map_or(Zxid::ZERO, |entry| entry.zxid));
+    }
+
+    /// Whether it may lack what it has acknowledged, through no fault of the protocol.
+    pub fn has_forgotten(&self) -> bool {
+        self.is_wiped
+            || self.health.is_some_and(|health| health.condition.has_forgotten() && health.last > Zxid::ZERO)
+    }
+
     /// The history as an image for a learner.
     pub fn image(&self, zxid: Zxid) -> Rc<Vec<Entry>> {
         let count = self.count_through(zxid);
@@ -148,7 +165,7 @@ impl Disk {
     /// The rename that makes an image the newest snapshot. What the log held is superseded.
     pub fn install(&mut self, image: Rc<Vec<Entry>>) {
         let count = image.len();
-        self.entries = image;
+        (self.entries, self.wrong_after) = (image, None);
         (self.synced, self.snapshot, self.purged) = (count, count, count);
     }
 

@@ -8,7 +8,7 @@ use super::{
 };
 use bytes::Bytes;
 use zkfast_wire::{Packet, Zxid, quorum::ForwardedRequest};
-use zkfast_zab::{Effect, Event, LinkId, MembersNotice, Node, Service, Trouble};
+use zkfast_zab::{Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
 const IMPOSSIBLE: [Trouble; 5] = [
@@ -88,6 +88,7 @@ impl World {
             Effect::SendSnapshot { link, zxid } => self.send_snapshot(server, link, zxid)?,
             Effect::Notify { to, notification } => self.notify(server, to.0 as usize - 1, notification),
             Effect::Serve { service, epoch } => {
+                self.check_sound(server, service)?;
                 self.servers[server].serving = Some(service);
                 if let Some(store) = &mut self.servers[server].store {
                     store.tree.discard_pending();
@@ -267,6 +268,7 @@ impl World {
                 let whom = self.whom(server);
                 self.after(every_us, whom, What::Tick);
                 self.step(server, Event::Tick)?;
+                self.compare_digests(server)?;
                 self.look_after_disk(server)?;
                 return self.check_isolation(server);
             }
@@ -293,6 +295,7 @@ impl World {
                 if self.crashes_at_disk(server) {
                     return Ok(());
                 }
+                self.store_health(server, file == EpochFile::Current);
                 return self.step(server, Event::EpochSaved { file, epoch });
             }
             What::Truncated { zxid } => {

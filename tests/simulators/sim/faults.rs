@@ -19,7 +19,7 @@ impl World {
             Deed::Fault if self.faults_on && !self.plan.faults.is_empty() => {
                 let fault = *self.rng.pick(&self.plan.faults.clone());
                 self.fault(fault);
-                self.lose_disks();
+                self.lose_disks()?;
                 self.plan_handover();
                 self.plan_reconfig();
                 let every_us = self.plan.fault_every_us;
@@ -162,17 +162,11 @@ impl World {
     }
 
     /// Now and then, where the plan has it.
-    fn lose_disks(&mut self) {
+    fn lose_disks(&mut self) -> Check {
         let servers = self.servers.len() as u64;
         match self.plan.loss {
-            Loss::Never => {}
-            Loss::One => {
-                if self.is_settled() && self.loss_rng.chance(50) {
-                    let server = self.loss_rng.below(servers) as usize;
-                    self.crash(server);
-                    self.wipe(server);
-                }
-            }
+            Loss::Minority if self.loss_rng.chance(70) => return self.damage_one(),
+            Loss::Never | Loss::Minority => {}
             Loss::Any => {
                 if self.loss_rng.chance(20) {
                     self.checks.is_history_lost = true;
@@ -186,6 +180,7 @@ impl World {
                 }
             }
         }
+        Ok(())
     }
 
     /// A server that is down gets an empty disk.
@@ -196,7 +191,7 @@ impl World {
         self.note(server, || "has a new disk".to_owned());
         let state = &mut self.servers[server];
         state.disk = Disk::default();
-        state.known = None;
+        (state.disk.is_wiped, state.known) = (true, None);
         state.members.stored = None;
         state.found = state.store.as_mut().map(|store| store.wipe().history);
     }

@@ -10,6 +10,7 @@ mod batches;
 mod changes;
 mod checks;
 mod clients;
+mod damage;
 mod disk;
 mod driver;
 mod faults;

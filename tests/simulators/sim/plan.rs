@@ -73,8 +73,8 @@ pub enum Sabotage {
 pub enum Loss {
     /// None.
     Never,
-    /// One at a time, of an ensemble in which all others hold everything: nothing may come of it.
-    One,
+    /// As many as the quorum can do without, at any time; or they are damaged. Nothing may come of it.
+    Minority,
     /// Any number, at any time. Then histories may begin anew, and what is committed in one of them is unknown to another.
     Any,
 }
@@ -174,7 +174,8 @@ impl Plan {
             },
             handovers: Rng::new(seed.rotate_left(40)).chance(60),
             loss: match Rng::new(seed.rotate_left(16)).below(10) {
-                0 => Loss::One,
+                0 => Loss::Minority,
+                2 | 3 if seed >= MASTERS_FROM => Loss::Minority,
                 1 if seed % REAL_EVERY != REAL_EVERY - 1 => Loss::Any,
                 _ => Loss::Never,
             },

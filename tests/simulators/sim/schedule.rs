@@ -122,7 +122,8 @@ fn is_possible(world: &World) -> bool {
     // One that has found a divergence may not vote until an operator has chosen.
     let votes =
         |server: &usize| world.servers[*server].node.as_ref().is_some_and(|node| !node.has_diverged());
-    let voters: Vec<usize> = (0..world.plan.voters).filter(votes).collect();
+    let voters: Vec<usize> =
+        (0..world.plan.voters).filter(votes).filter(|server| world.is_intact(*server)).collect();
     // What is on its way to a disk counts: it will be there before they elect anybody.
     let disks: Vec<Disk> = (0..world.plan.voters).map(|server| world.disk_to_be(server)).collect();
     let merit = |server: &usize| {
@@ -170,7 +171,7 @@ pub fn leave_down(world: &mut World) {
     for _ in 0..2 * candidates {
         let victim = first.take().unwrap_or_else(|| world.rng.below(candidates as u64) as usize);
         let left: Vec<usize> = (0..world.servers.len())
-            .filter(|server| *server != victim && !world.down.contains(server))
+            .filter(|server| *server != victim && !world.down.contains(server) && world.is_intact(*server))
             .collect();
         if !world.down.contains(&victim) && world.can_go_on(&left) {
             world.down.push(victim);
@@ -185,14 +186,23 @@ pub fn leave_down(world: &mut World) {
 pub fn settle(world: &mut World) -> Check {
     let limit_us = world.now_us + HEALING_US;
     let mut writes = 0;
-    while writes < 2 {
+    // Digests are compared with each write.
+    let is_any_wrong =
+        |world: &World| world.living_members().any(|server| world.servers[server].disk.wrong_after.is_some());
+    while writes < 2 || is_any_wrong(world) {
+        if writes >= 2 {
+            world.run(world.now_us + 200_000, |_| false)?;
+        }
         world.run(limit_us, World::is_settled)?;
-        if !world.is_settled() {
+        if !world.is_settled() || world.now_us >= limit_us {
             let roles: Vec<_> = world
                 .servers
                 .iter()
                 .map(|server| {
-                    server.node.as_ref().map(|node| (node.role(), node.committed(), node.appended()))
+                    server
+                        .node
+                        .as_ref()
+                        .map(|node| (node.role(), node.committed(), node.appended(), node.health().condition))
                 })
                 .collect();
             return world.violated("Liveness", format!("not one ensemble in {HEALING_US} us: {roles:?}"));

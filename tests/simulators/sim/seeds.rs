@@ -1,7 +1,7 @@
 //! The seeds of every test run.
 
 use super::{
-    plan::{MASTERS_FROM, Plan},
+    plan::{Loss, MASTERS_FROM, Plan},
     schedule,
     schedule::Figures,
 };
@@ -42,6 +42,11 @@ fn every_mutation_is_caught() {
         Mutation::LeaderMissedAlone,
         Mutation::OwnStallCounted,
         Mutation::UnheardIgnored,
+        // See `damage_breaks_no_invariant`, and the exhaustive check.
+        Mutation::EmptyMemberVotes,
+        Mutation::WrongMemberStands,
+        Mutation::CopyOutvotes,
+        Mutation::RefilledUnconfirmed,
     ];
     let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
@@ -84,6 +89,22 @@ fn no_schedule_with_observer_masters_breaks_an_invariant() {
     let caught = plans(MASTERS_FROM..MASTERS_FROM + 600)
         .find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
     assert_eq!(caught.map(|violation| violation.invariant), Some("SyncIsLinearizable"));
+}
+
+/// Danger: a damaged, wiped or wrong member costs a write, spreads its tree, or never returns.
+#[test]
+fn damage_breaks_no_invariant() {
+    let plans = |seeds: Range<u64>| seeds.map(Plan::from_seed).filter(|plan| plan.loss == Loss::Minority);
+    for plan in plans(seeds_from(MASTERS_FROM, 400)) {
+        if let Err(violation) = schedule::run(&plan) {
+            panic!("seed {}: {}: {}", plan.seed, violation.invariant, violation.story);
+        }
+    }
+    for mutation in [Mutation::EmptyMemberVotes, Mutation::WrongMemberStands].map(Some) {
+        let caught = plans(MASTERS_FROM..MASTERS_FROM + 2000)
+            .find_map(|plan| schedule::run(&Plan { mutation, ..plan }).err());
+        println!("{mutation:?}: {:?}", caught.expect("it goes unnoticed"));
+    }
 }
 
 /// Danger: a rolling change of the lines loses a write, has two leaders, or never completes.

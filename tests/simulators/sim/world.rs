@@ -6,7 +6,7 @@ use super::{
     clients::Clients,
     disk::{Disk, Entry},
     members::{self, Acquaintance},
-    plan::Plan,
+    plan::{Loss, Plan},
     rng::Rng,
     store::Store,
 };
@@ -208,6 +208,7 @@ pub struct Server {
     /// What this server was told to be committed, with this disk.
     pub known: Option<(usize, Entry)>,
     pub members: Acquaintance,
+    pub was_falsified: bool,
 }
 
 pub struct World {
@@ -424,6 +425,10 @@ impl World {
         let recovered =
             RecoveredHistory { members, ..state.found.take().unwrap_or_else(|| state.disk.recovered()) };
         let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
+        node.set_health(self.health_at_start(server), None, now_ms, &mut effects);
+        if self.plan.loss == Loss::Minority {
+            node.enable_repairs();
+        }
         if self.plan.extensions {
             let mut extensions = Extensions::ALL;
             extensions.leader_timeout_ms = self.plan.leader_timeout_ms;
@@ -528,6 +533,7 @@ impl World {
     }
 
     pub fn carry_out(&mut self, server: usize, mut effects: Vec<Effect>) -> Check {
+        self.store_health(server, false);
         let mut follow_up = Vec::new();
         for effect in effects.drain(..) {
             if !self.is_up(server) {
@@ -597,6 +603,7 @@ impl Server {
             alone_since_us: None,
             clients: Clients::default(),
             known: None,
+            was_falsified: false,
             members: Acquaintance::default(),
         }
     }

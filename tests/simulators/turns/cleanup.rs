@@ -36,6 +36,7 @@ pub fn delete_files(world: &mut World, server: usize) {
     for name in store::all_names(&directory) {
         if name == "diverged"
             || name.starts_with("cut-")
+            || name.starts_with("before-repair-")
             || name.starts_with("superseded-")
             || world.chance(2)
         {

@@ -10,9 +10,9 @@ use super::{
 use zkfast_mutation::Mutation;
 
 /// Rounds of some ten milliseconds: an election and some writes.
-const ROUNDS: usize = 800;
+pub const ROUNDS: usize = 800;
 
-fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
+pub fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
     for _ in 0..rounds {
         world.go_on();
         for writer in &mut *writers {

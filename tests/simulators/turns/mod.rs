@@ -8,6 +8,7 @@
 
 mod backups;
 mod cleanup;
+mod damage;
 mod last_copy;
 mod locker;
 mod model;
@@ -170,6 +171,37 @@ fn data_stays_intact_with_all_features_at_once() {
     assert!(failed.is_empty(), "{failed:#?}");
     let counts = [total.overlapped_backups, total.backup_records, total.repairs, total.relayed];
     assert!(seeds(6).count() < 20 || counts.iter().all(|count| *count > 5), "a feature was hardly used");
+}
+
+/// Danger: damaged files cost an acknowledged write, give a lock a second holder, or keep their server out.
+#[test]
+fn damaged_servers_return_by_themselves() {
+    let (mut total, mut failed) = (Figures::default(), Vec::new());
+    for seed in seeds(3) {
+        let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).with_damage() };
+        match try_run(&plan) {
+            Ok(figures) => total.add(figures),
+            Err(trouble) => {
+                failed.push(format!("ZKFAST_TURNS_SEED={seed}: {trouble}"));
+                if setting("ZKFAST_TURNS_SEED").is_some() {
+                    tell(plan, &trouble);
+                }
+            }
+        }
+    }
+    println!("{total:?}");
+    assert!(failed.is_empty(), "{failed:#?}");
+    assert!(seeds(3).count() < 20 || total.repairs > 20, "hardly any server was damaged");
+}
+
+/// Danger: a damaged server forms a quorum with a lagging one, or another history is taken for this one.
+#[test]
+fn damage_does_not_cost_the_last_intact_copy() {
+    for seed in seeds(24) {
+        for story in [damage::third_server_is_awaited, damage::equal_zxids_are_not_joined] {
+            assert_eq!(caught(|| story(seed, left_out())), Ok(()), "ZKFAST_TURNS_SEED={seed}");
+        }
+    }
 }
 
 /// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.

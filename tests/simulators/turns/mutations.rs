@@ -5,7 +5,7 @@
 //! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone. A `ZKFAST_TURNS_FROM` of 10,000 or more does not move the search.
 
 use super::{
-    caught, last_copy,
+    caught, damage, last_copy,
     plan::{Lasting, Plan},
     setting, try_run,
 };
@@ -60,6 +60,11 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
 const OF_LAST_COPY: &[(&str, u64)] =
     &[("ForeignImageTaken", 13), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
+/// The same for those that keep a damaged server from voting.
+const OF_DAMAGE: &[(&str, u64)] =
+    &[("ShortLogTrusted", 0), ("WrongTreeTrusted", 1), ("WrongMemberStands", 1), ("EmptyMemberVotes", 2)];
+const OF_JOINING: &[(&str, u64)] = &[("EqualZxidsTrusted", 0)];
+
 /// Those that no seed is known to notice.
 const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
 
@@ -67,7 +72,12 @@ const UNNOTICED: &[&str] = &["LostLearnerObeyed", "FormerRoleObeyed"];
 #[test]
 fn each_mutation_is_listed() {
     for name in Mutation::OF_SERVER.iter().map(|mutation| format!("{mutation:?}")) {
-        let is_known = KNOWN.iter().chain(OF_LAST_COPY).any(|(known, _)| *known == name)
+        let is_known = KNOWN
+            .iter()
+            .chain(OF_LAST_COPY)
+            .chain(OF_DAMAGE)
+            .chain(OF_JOINING)
+            .any(|(known, _)| *known == name)
             || FOCUSED.iter().any(|(known, ..)| *known == name);
         assert!(is_known || UNNOTICED.contains(&name.as_str()), "{name}");
     }
@@ -108,5 +118,13 @@ fn discarding_the_last_copy_is_detected() {
     find_each(OF_LAST_COPY, |seed, left_out| match caught(|| last_copy::survives(seed, left_out)) {
         Ok(survives) => (!survives).then(|| "the last copy is gone".to_owned()),
         Err(trouble) => Some(trouble),
+    });
+}
+
+#[test]
+fn trusting_a_damaged_or_foreign_server_is_detected() {
+    find_each(OF_DAMAGE, |seed, left_out| caught(|| damage::third_server_is_awaited(seed, left_out)).err());
+    find_each(OF_JOINING, |seed, left_out| {
+        caught(|| damage::equal_zxids_are_not_joined(seed, left_out)).err()
     });
 }

@@ -48,6 +48,8 @@ pub enum Fault {
     KillLeader,
     /// A cleanup job deletes files of a server that serves.
     DeleteFiles,
+    /// A machine loses power and has damaged files, if all servers are intact.
+    Damage,
 }
 
 impl Fault {
@@ -84,6 +86,7 @@ impl Fault {
                 | Self::FullDisk
                 | Self::KillLeader
                 | Self::DeleteFiles
+                | Self::Damage
         )
     }
 
@@ -268,6 +271,18 @@ impl Plan {
             active_ms: 20_000,
             round_ms_max: 40,
             ..self.with_fault(Fault::DeleteFiles)
+        }
+    }
+
+    /// Servers come back with damaged files, while others crash.
+    pub fn with_damage(self) -> Self {
+        Self {
+            shape: Shape { servers: self.shape.servers.max(3), ..self.shape },
+            lasting: None,
+            is_calm: false,
+            fault_every_ms: self.active_ms / 12,
+            fault_ms_max: self.active_ms / 8,
+            ..self.with_fault(Fault::Damage).with_fault(Fault::Damage).with_fault(Fault::Crash)
         }
     }
 

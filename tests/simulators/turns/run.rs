@@ -4,7 +4,7 @@ use super::{
     backups::Backups,
     locker::Locker,
     operator::{self, Operator},
-    plan::{Lasting, Plan},
+    plan::{Fault, Lasting, Plan},
     subtrees::SubtreeClient,
     world::World,
     writer::Writer,
@@ -48,7 +48,7 @@ pub struct Figures {
     /// See [`Backups`].
     pub overlapped_backups: u64,
     pub backup_records: u64,
-    /// Recoveries after a cleanup job.
+    /// Recoveries after a cleanup job or damage.
     pub repairs: u64,
     /// Transactions that observer masters passed on.
     pub relayed: u64,
@@ -139,7 +139,7 @@ fn leave_down(world: &mut World, clients: &mut Clients) -> Vec<usize> {
         at_stake.iter().map(|members| Quorum::new(members).expect("it was proposed")).collect();
     let (mut down, offset) = (Vec::new(), world.random.below(shape.servers as u64) as usize);
     for victim in (0..shape.servers).map(|server| (server + offset) % shape.servers) {
-        let survives = |server| server != victim && !down.contains(&server);
+        let survives = |server| server != victim && !down.contains(&server) && world.is_intact(server);
         if quorums.iter().all(|quorum| quorum.is_met_by(|voter| survives(voter.0 as usize - 1))) {
             down.push(victim);
             world.halt(victim);
@@ -193,7 +193,9 @@ pub fn run(plan: Plan) -> Figures {
         world.go_on();
         clients.take_turns(&mut world);
         let versions = world.versions();
-        let get_on = clients.achieved().zip(&achieved).all(|(now, before)| now > *before);
+        let get_on = clients.achieved().zip(&achieved).all(|(now, before)| now > *before)
+            && (!plan.faults.contains(&Fault::Damage)
+                || (0..plan.shape.servers).all(|server| world.is_intact(server)));
         if get_on && (versions <= VERSIONS_MAX || !all_free) {
             break versions;
         }
@@ -218,7 +220,7 @@ pub fn run(plan: Plan) -> Figures {
         left_down,
         overlapped_backups: clients.backups.overlapped,
         backup_records: clients.backups.records,
-        repairs: world.cleanup.recoveries,
+        repairs: world.cleanup.recoveries + world.refills,
         relayed: world.relayed(),
         changes: clients.operator.as_ref().map_or(0, |operator| operator.changes),
         simulated_ms: world.now_ms - begun_ms,

@@ -28,13 +28,12 @@ use zkfast::{
         messages::ConnectionId,
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
+    startup::health::{self, HealthRules},
 };
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules};
-use zkfast_storage::{
-    DataDirs, LogConfig, epochs, member_lines, proven, purge::PurgeMark, recovery::Recovered,
-};
+use zkfast_storage::{DataDirs, LogConfig, member_lines, member_state, purge::PurgeMark, recovery::recover};
 use zkfast_wire::{Ensemble, Zxid};
-use zkfast_zab::{Config, MembersOnDisk, ObserverMasters, ProtocolKeys, RecoveredHistory, Tail};
+use zkfast_zab::{Condition, Config, MembersOnDisk, ObserverMasters, ProtocolKeys};
 
 /// tickTime of most runs.
 pub const TICK_MS: u32 = 1000;
@@ -87,24 +86,13 @@ pub struct Server {
     dirs: DataDirs,
     /// The pipeline's, then those of the client cores.
     bells: Vec<BellEnd>,
+    /// At its start.
+    pub found_damage: bool,
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         self.time.give_work_up();
-    }
-}
-
-/// What the disk says of the server's place in the order: as `startup/member` reads it.
-fn history(recovered: &Recovered, dirs: &DataDirs) -> RecoveredHistory {
-    let zxids = recovered.history.iter().flat_map(|(first, last)| (first.0..=last.0).map(Zxid));
-    let read = |file| epochs::read(&dirs.snapshots, file).expect("epoch files are never torn");
-    RecoveredHistory {
-        tail: Tail::with_records(recovered.floor, zxids),
-        accepted_epoch: read(epochs::EpochFile::Accepted),
-        current_epoch: read(epochs::EpochFile::Current),
-        committed: proven::read(&dirs.snapshots).min(recovered.last),
-        members: None,
     }
 }
 
@@ -133,8 +121,18 @@ impl Server {
             (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
 
-        let recovered = store::recovered(&dirs);
-        let mut history = history(&recovered, &dirs);
+        let outcome = recover(&dirs, &store::tree_config(), &store::recovery());
+        let (recovered, damage) = health::or_empty(outcome, &store::tree_config()).expect("files of ours");
+        let rules = HealthRules {
+            has_peers: !is_alone,
+            repairs: true,
+            is_durable: true,
+            has_digests: true,
+            has_local_sessions: true,
+        };
+        let was_intact = member_state::read(&dirs.snapshots).is_none();
+        let (mut history, start) =
+            health::examine((&recovered, damage), &dirs, rules).expect("a crash is never damage");
         if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_images) {
             history.tail.purge(snapshot.zxid);
         }
@@ -224,6 +222,8 @@ impl Server {
             let mut pipeline =
                 Pipeline::member(options, member, links, clock, tree, log, core_lanes, bell, counters)
                     .expect("servers that can agree")
+                    .with_health(start)
+                    .with_integrity(true, store::tree_config(), Arc::clone(&registry))
                     .with_observer_masters((shape.observers > 0).then_some(masters))
                     .with_reconfig(ReconfigRules::default(), configurations.listener());
             pipeline.begin();
@@ -246,6 +246,7 @@ impl Server {
             stop: StopFlag::default(),
             dirs,
             bells,
+            found_damage: was_intact && start.health.condition != Condition::Intact,
         }
     }
 

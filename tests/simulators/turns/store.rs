@@ -22,8 +22,10 @@ use std::{
 };
 use zkfast::pipeline::LogDisk;
 use zkfast_storage::{
-    DataDirs, LogConfig, LogError, LogFailure, TxnLog,
+    DataDirs, LogConfig, LogError, LogFailure, TxnLog, proven,
+    records::Records,
     recovery::{Recovered, RecoveryOptions, recover},
+    replay, snapshot,
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::Zxid;
@@ -157,6 +159,55 @@ pub fn all_names(logs: &Path) -> BTreeSet<String> {
 pub fn lose_power(logs: &Path, random: &mut Random) {
     let left = mount(logs).disk.crash(random);
     lay_down(logs, &left);
+}
+
+/// Damage that a start can detect.
+#[derive(Clone, Copy, Debug)]
+pub enum FileDamage {
+    /// The log ends before the stored commit.
+    ShortLog,
+    /// The only snapshot has the empty tree, under a later zxid.
+    WrongSnapshot,
+    Wiped,
+    /// In a record of the newest log, which no snapshot covers.
+    FlippedBit,
+    NoSnapshot,
+}
+
+impl FileDamage {
+    pub const ALL: [Self; 5] =
+        [Self::ShortLog, Self::WrongSnapshot, Self::Wiped, Self::FlippedBit, Self::NoSnapshot];
+
+    /// Wipes the disk if it has too little for this kind.
+    pub fn inflict(self, dirs: &DataDirs, random: &mut Random) {
+        let (Recovered { tree, last, floor, .. }, committed) =
+            (recovered(dirs), proven::read(&dirs.snapshots));
+        let remove_snapshots_above = |zxid| _ = snapshot::remove_above(dirs, zxid).expect("files of ours");
+        match (self, dirs.logs().expect("files of ours").pop()) {
+            (Self::ShortLog, Some(_)) if committed.counter() > 0 => {
+                let kept = Zxid(committed.0 - 1 - random.below(committed.counter().into()) as i64);
+                remove_snapshots_above(kept);
+                replay::truncate(dirs, kept).expect("files of ours");
+            }
+            (Self::WrongSnapshot, Some(_)) if floor == Zxid::ZERO && tree.holds_data() => {
+                remove_snapshots_above(Zxid::ZERO);
+                let name = |zxid: Zxid| dirs.snapshots.join(format!("snapshot.{:x}", zxid.0));
+                fs::rename(name(Zxid::ZERO), name(last)).expect("the first snapshot");
+            }
+            (Self::FlippedBit, Some(log)) => {
+                remove_snapshots_above(Zxid(log.zxid.0 - 1));
+                let mut bytes = fs::read(&log.path).expect("files of ours");
+                let end = Records::new(&bytes).next().expect("a record").end;
+                bytes[end - 1 - random.below(32) as usize] ^= 1 << random.below(8);
+                fs::write(log.path, bytes).expect("room");
+            }
+            (Self::NoSnapshot, Some(_)) => remove_snapshots_above(Zxid(-1)),
+            _ => {
+                fs::remove_dir_all(&dirs.snapshots).expect("files of ours");
+                dirs.prepare(true).expect("a directory of ours");
+            }
+        }
+    }
 }
 
 impl LogDisk for SimulatedFlusher {

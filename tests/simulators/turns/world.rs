@@ -8,7 +8,7 @@ use super::{
     operator::Configurations,
     plan::{Fault, LIMPS_MS, Lasting, Plan},
     server::Server,
-    store::{self, Disks, Room},
+    store::{self, Disks, FileDamage, Room},
     story,
 };
 use crate::simulated::disk::Random;
@@ -24,6 +24,7 @@ use zkfast_mutation::Mutation;
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochFile},
+    member_state,
 };
 use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
@@ -75,6 +76,8 @@ struct Machine {
     wires: Vec<Vec<usize>>,
     /// A bit for each client core with a connection that may have something to be read.
     readable: u8,
+    /// Its files were damaged, and it has not served since.
+    is_damaged: bool,
 }
 
 /// The newest version of the shared node that clients were told of.
@@ -109,6 +112,8 @@ pub struct World {
     machines: Vec<Machine>,
     wires: Vec<Wire>,
     pub faults: u64,
+    /// Damaged servers that have returned to service.
+    pub refills: u64,
     /// The most that ever waited for the client cores of one server.
     pub deliveries_max: usize,
     /// Some part had something to do in the last round, or a client said something.
@@ -147,6 +152,7 @@ impl World {
             stored: Epoch(0),
             wires: vec![Vec::new(); plan.shape.cores],
             readable: 0,
+            is_damaged: false,
         };
         Self {
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
@@ -162,6 +168,7 @@ impl World {
             machines: (0..servers).map(machine).collect(),
             wires: Vec::new(),
             faults: 0,
+            refills: 0,
             deliveries_max: 0,
             is_busy: true,
             heals_at_ms: 0,
@@ -342,6 +349,9 @@ impl World {
         }
         let Backlog { deliveries, .. } = server.backlog();
         let durable = server.durable();
+        if server.is_serving() {
+            self.refills += u64::from(std::mem::take(&mut self.machines[index].is_damaged));
+        }
         self.machines[index].durable = durable.max(self.machines[index].durable);
         assert!(deliveries <= DELIVERIES_MAX, "{deliveries} deliveries wait for client cores");
         self.deliveries_max = self.deliveries_max.max(deliveries);
@@ -386,6 +396,7 @@ impl World {
         let dirs = self.machines[index].dirs.clone();
         let server =
             Server::start(index, self.plan.shape, dirs, &self.network, &self.configurations, self.now_ms);
+        assert!(!server.found_damage || self.machines[index].is_damaged, "a crash is never damage");
         // A member that truncates its log would wait for ever.
         if self.plan.lasting == Some(Lasting::HangingSnapshots) && self.machines.len() == 1 {
             server.hang_snapshots();
@@ -554,6 +565,13 @@ impl World {
                     self.network.borrow_mut().repairing = Some(index);
                 }
             }
+            Fault::Damage => {
+                if (0..self.machines.len()).all(|server| self.is_intact(server)) {
+                    self.crash(index, for_ms / 8);
+                    let kind = FileDamage::ALL[self.random.below(FileDamage::ALL.len() as u64) as usize];
+                    self.damage(index, kind);
+                }
+            }
             Fault::Calendar => {
                 let by_ms = self.random.below(7_200_000).cast_signed() - 3_600_000;
                 self.machines[index].server.iter().for_each(|server| server.leap(by_ms));
@@ -590,6 +608,21 @@ impl World {
     pub fn halt(&mut self, index: usize) {
         self.crash(index, 0);
         self.machines[index].starts_at_ms = u64::MAX;
+    }
+
+    /// Damages the files of a halted machine.
+    pub fn damage(&mut self, index: usize, kind: FileDamage) {
+        log::info!("{kind:?} on server {}", index + 1);
+        self.machines[index].is_damaged = true;
+        kind.inflict(&self.machines[index].dirs, &mut self.random);
+    }
+
+    /// Whether the server has had a leader, and counts in an election.
+    pub fn is_intact(&self, index: usize) -> bool {
+        let Machine { dirs, is_damaged, .. } = &self.machines[index];
+        !is_damaged
+            && member_state::read(&dirs.snapshots).is_none()
+            && dirs.snapshots.join(EpochFile::Current.name()).exists()
     }
 
     /// It gets a new disk, if it shall, and starts.

@@ -1,0 +1,293 @@
+//! A member that may have forgotten or changed something does not count until a leader has refilled it.
+
+use crate::LONG_SESSION_MS;
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
+use support::{
+    Kind, await_that,
+    client::path_alone,
+    cluster::{Cluster, Shape},
+    naive_log,
+};
+use zkfast_storage::DataDirs;
+use zkfast_wire::OpCode;
+
+const WAITS: &str = "No leader can be elected";
+
+fn shape(lines: &[&str]) -> Shape {
+    Shape {
+        lists_client_ports: true,
+        lines: lines.iter().map(|line| (*line).into()).collect(),
+        ..Shape::default()
+    }
+}
+
+fn dirs(cluster: &Cluster, index: usize) -> DataDirs {
+    DataDirs::new(&cluster.data_dir(index), None)
+}
+
+fn wipe(cluster: &Cluster, index: usize) {
+    fs::remove_dir_all(dirs(cluster, index).snapshots).expect("a directory");
+}
+
+/// Creates znodes, and waits until every running member has them.
+fn write(cluster: &Cluster, count: usize) {
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
+    (0..count).for_each(|_| drop(client.create("/item-", b"acknowledged", 2).expect("a znode")));
+    client.close();
+    await_that("every member has logged them", || {
+        let running = (0..cluster.size()).filter(|index| cluster.is_running(*index));
+        let logged = |index| naive_log::read_all(&dirs(cluster, index).logs).pop().map(|record| record.zxid);
+        let applied = |index| cluster.server(index).monitor("zk_znode_count");
+        running.map(|index| (logged(index), applied(index))).collect::<BTreeSet<_>>().len() == 1
+    });
+}
+
+/// Waits until all running members serve, and checks that each has so many of those znodes.
+fn check_all_have(cluster: &Cluster, count: usize) {
+    cluster.await_all();
+    for index in (0..cluster.size()).filter(|index| cluster.is_running(*index)) {
+        let mut client = cluster.server(index).client(LONG_SESSION_MS);
+        client.call(OpCode::Sync, &path_alone("/")).expect("a sync");
+        assert_eq!(client.children("/", false).expect("a list").0.len() - 1, count, "server {}", index + 1);
+        client.close();
+        assert!(!dirs(cluster, index).snapshots.join("memberState").exists());
+    }
+}
+
+/// Waits until the member reports that the election waits, with these words. Fails if anybody serves instead.
+fn check_waits(cluster: &Cluster, index: usize, words: &str) {
+    await_that("the election waits", || {
+        assert!(cluster.modes().iter().all(Option::is_none), "a leader was elected");
+        cluster.server(index).four_letter("srvr").is_some_and(|reply| reply.contains(words))
+    });
+    cluster.server(index).await_log(&[WAITS, words, "zkfast members accept-loss"]);
+}
+
+fn run(cluster: &Cluster, index: usize, arguments: &[&str]) -> (bool, String) {
+    let output = Command::new(support::program())
+        .args(arguments)
+        .arg(cluster.zoo_cfg(index))
+        .output()
+        .expect("the tool");
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+}
+
+fn flip_bit(path: &Path, offset: usize) {
+    let mut bytes = fs::read(path).expect("a file");
+    bytes[offset] ^= 1;
+    fs::write(path, bytes).expect("a file");
+}
+
+fn remove_snapshots_but_the_first(dirs: &DataDirs) {
+    dirs.snapshots().expect("snapshots")[1..]
+        .iter()
+        .for_each(|file| fs::remove_file(&file.path).expect("a file"));
+}
+
+fn lose_newest_log(cluster: &Cluster, index: usize) {
+    let dirs = dirs(cluster, index);
+    let log = dirs.logs().expect("logs").pop().expect("a log");
+    zkfast_storage::snapshot::remove_above(&dirs, log.zxid).expect("snapshots");
+    fs::remove_file(log.path).expect("a log");
+}
+
+fn damage_newest_log(cluster: &Cluster, index: usize) {
+    let dirs = dirs(cluster, index);
+    remove_snapshots_but_the_first(&dirs);
+    flip_bit(&dirs.logs().expect("logs").pop().expect("a log").path, 40);
+}
+
+/// Leaves one snapshot, which has the empty tree under the zxid of the first create. The log after it contradicts it.
+fn falsify_snapshot(cluster: &Cluster, index: usize) {
+    let dirs = dirs(cluster, index);
+    remove_snapshots_but_the_first(&dirs);
+    let name = format!("snapshot.{:x}", dirs.logs().expect("logs")[0].zxid.0 + 1);
+    fs::rename(&dirs.snapshots().expect("snapshots")[0].path, dirs.snapshots.join(name)).expect("a snapshot");
+}
+
+/// All are stopped. Server 1 has 10 znodes, and servers 2 and 3 have 35, of which the last 25 are in a log of their own.
+fn with_lagging_first(first: Kind, lines: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start(&[first, Kind::Zkfast, Kind::Zkfast], shape(lines));
+    write(&cluster, 10);
+    (0..2).for_each(|index| cluster.stop(index));
+    cluster.launch(1);
+    cluster.await_all();
+    write(&cluster, 25);
+    (1..3).for_each(|index| cluster.stop(index));
+    cluster
+}
+
+const FAULTS: [fn(&Cluster, usize); 4] = [wipe, lose_newest_log, damage_newest_log, falsify_snapshot];
+
+/// Danger: a member that has lost acknowledged writes, or has a wrong tree, forms a quorum with a lagging one.
+#[test]
+fn damaged_member_and_lagging_member_wait_for_the_third() {
+    for fault in FAULTS {
+        let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+        fault(&cluster, 1);
+        (0..2).for_each(|index| cluster.launch(index));
+        (0..2).for_each(|index| check_waits(&cluster, index, "Waiting for server 3"));
+        let (_, status) = run(&cluster, 0, &["status", "--cluster"]);
+        assert!(
+            status.contains("Waiting for server 3") && status.contains("accept-loss` on server 2"),
+            "{status}"
+        );
+        cluster.kill(1);
+        cluster.launch(1);
+        check_waits(&cluster, 1, "Waiting for server 3");
+        cluster.launch(2);
+        check_all_have(&cluster, 35);
+        cluster.kill(2);
+        check_all_have(&cluster, 35);
+    }
+}
+
+#[test]
+fn accept_loss_ends_the_wait() {
+    for fault in FAULTS {
+        let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+        fault(&cluster, 1);
+        (0..2).for_each(|index| cluster.launch(index));
+        check_waits(&cluster, 1, "Waiting for server 3");
+        let (is_done, text) = run(&cluster, 0, &["members", "accept-loss"]);
+        assert!(!is_done && text.contains("is not recovering"), "{text}");
+        assert!(run(&cluster, 1, &["members", "accept-loss"]).0);
+        check_all_have(&cluster, 10);
+        cluster.kill(1);
+        cluster.launch(1);
+        check_all_have(&cluster, 10);
+        cluster.launch(2);
+        cluster.server(2).await_log(&["not following server"]);
+    }
+}
+
+/// Danger: the wrong member leads, the empty one copies it, and the two outvote the last intact copy.
+#[test]
+fn wrong_member_and_empty_member_are_refilled_by_the_intact_one() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape(&[]));
+    write(&cluster, 10);
+    (0..3).for_each(|index| cluster.kill(index));
+    wipe(&cluster, 1);
+    falsify_snapshot(&cluster, 2);
+    (1..3).for_each(|index| cluster.launch(index));
+    check_waits(&cluster, 2, "Waiting for server 1");
+    cluster.launch(0);
+    check_all_have(&cluster, 10);
+}
+
+/// Danger: the only intact member leads, although the damaged ones show that it lacks writes.
+#[test]
+fn lagging_member_does_not_refill_two_damaged_ones() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+    (1..3).for_each(|index| damage_newest_log(&cluster, index));
+    (0..3).for_each(|index| cluster.launch(index));
+    check_waits(&cluster, 0, "No intact server has all writes");
+    // The files are still in place, and an operator restores one.
+    cluster.stop(1);
+    damage_newest_log(&cluster, 1);
+    cluster.launch(1);
+    check_all_have(&cluster, 35);
+}
+
+/// Danger: data whose digests never matched keeps a whole ensemble down, although Apache serves it.
+#[test]
+fn members_that_all_contradict_their_logs_serve() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape(&[]));
+    write(&cluster, 10);
+    (0..3).for_each(|index| cluster.kill(index));
+    (0..3).for_each(|index| falsify_snapshot(&cluster, index));
+    (0..3).for_each(|index| cluster.launch(index));
+    check_all_have(&cluster, 9);
+}
+
+/// Danger: the small files that a script leaves behind keep a reset ensemble down.
+#[test]
+fn ensemble_without_snapshots_and_logs_starts_empty() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+    for index in 0..3 {
+        let dirs = dirs(&cluster, index);
+        for file in dirs.logs().expect("logs").into_iter().chain(dirs.snapshots().expect("snapshots")) {
+            fs::remove_file(file.path).expect("a file");
+        }
+        cluster.launch(index);
+    }
+    check_all_have(&cluster, 0);
+}
+
+#[test]
+fn short_log_counts_without_force_sync() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &["forceSync=no"]);
+    lose_newest_log(&cluster, 1);
+    (0..2).for_each(|index| cluster.launch(index));
+    check_all_have(&cluster, 10);
+}
+
+#[test]
+fn damaged_member_refuses_to_start_without_auto_repair() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &["autoRepair=false"]);
+    damage_newest_log(&cluster, 1);
+    cluster.launch(1);
+    assert_eq!(cluster.await_end(1).code(), Some(1));
+    assert!(cluster.log_text(1).contains("is damaged at byte"));
+}
+
+/// Danger: both histories have epoch 1, so the first is continued by a DIFF of the second, and then "repaired".
+#[test]
+fn history_with_the_same_zxids_is_not_continued() {
+    // As many transactions as the joining member; more; and more, from the files of a restarted leader.
+    for (count, is_restarted) in [(20, false), (50, false), (50, true)] {
+        let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape(&["standaloneEnabled=false"]));
+        cluster.launch_knowing(0, &[0]);
+        write(&cluster, 20);
+        cluster.stop(0);
+        (1..3).for_each(|index| cluster.launch(index));
+        cluster.await_all();
+        write(&cluster, count);
+        if is_restarted {
+            (1..3).for_each(|index| cluster.kill(index));
+            (1..3).for_each(|index| cluster.launch(index));
+            cluster.await_all();
+        }
+        cluster.launch(0);
+        await_that("the member refuses", || {
+            assert_eq!(cluster.mode(0), None, "it has joined");
+            cluster.log_text(0).contains("has another transaction under the zxid")
+        });
+        (0..3).for_each(|index| cluster.stop(index));
+        (1..3).for_each(|index| wipe(&cluster, index));
+        fs::remove_file(dirs(&cluster, 0).snapshots.join("diverged")).expect("the record of the divergence");
+        cluster.launch(0);
+        cluster.server(0).await_log(&["looking for a leader"]);
+        cluster.launch(1);
+        check_all_have(&cluster, 20);
+    }
+}
+
+/// As with `emptyDir` volumes, and pods that start one after another.
+#[test]
+fn rolling_restart_without_disks_keeps_the_data() {
+    for first in [Kind::Zkfast, Kind::Apache] {
+        let mut cluster = Cluster::new(&[first, Kind::Zkfast, Kind::Zkfast], shape(&[]));
+        (0..2).for_each(|index| cluster.launch(index));
+        cluster.await_all();
+        write(&cluster, 10);
+        cluster.launch(2);
+        for index in [2, 1, 0, 1] {
+            check_all_have(&cluster, 10);
+            cluster.stop(index);
+            wipe(&cluster, index);
+            cluster.launch(index);
+        }
+        check_all_have(&cluster, 10);
+    }
+}
+
+#[test]
+fn empty_members_wait_beside_apache_and_are_refilled_by_it() {
+    let mut cluster = with_lagging_first(Kind::Apache, &[]);
+    (1..3).for_each(|index| wipe(&cluster, index));
+    (0..2).for_each(|index| cluster.launch(index));
+    check_waits(&cluster, 1, "Waiting for server 3");
+    cluster.launch(2);
+    check_all_have(&cluster, 10);
+}
