@@ -49,7 +49,7 @@ enum Phase {
     Established,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Leading {
     phase: Phase,
     phase_since_ms: u64,

@@ -61,7 +61,7 @@ enum Stage {
     Active { acked: Zxid },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Learner {
     leader: ServerId,
     /// The follower from which this observer learns.
@@ -88,7 +88,7 @@ pub(crate) struct Learner {
 }
 
 /// The state of digest reports on one link.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct DigestReports {
     reported: Option<i64>,
     /// The last transaction that was committed before UPTODATE.

@@ -29,7 +29,7 @@ pub struct Learners {
 }
 
 /// Indexing panics unless the link is open.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LearnerLinks {
     links: BTreeMap<LinkId, Progress>,
 }

@@ -29,7 +29,7 @@ impl Default for ObserverMasters {
 }
 
 /// An observer's position in the rotation of masters. It outlives roles, so that each failure leads to the next master.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MasterChoice {
     settings: ObserverMasters,
     /// The master that was tried last.

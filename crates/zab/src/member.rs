@@ -40,7 +40,7 @@ use voting::Voting;
 /// The result of one step of a role. An error ends the role.
 pub(crate) type Outcome = Result<(), Trouble>;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) config: Config,
     pub(crate) extensions: Extensions,

@@ -73,19 +73,19 @@ pub enum Role {
 }
 
 /// One server's protocol state.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Node {
     state: State,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "a server has one, and it never changes its kind")]
 enum State {
     Alone(Alone),
     Member(Box<Replica>, MemberState),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum MemberState {
     Looking(Looking),
     Leading(Leading),
@@ -93,7 +93,7 @@ enum MemberState {
 }
 
 /// Learners may come before this server knows that it leads: their links wait, as in Apache's accept backlog.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Looking {
     election: Election,
     since_ms: u64,

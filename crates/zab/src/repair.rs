@@ -32,7 +32,7 @@ pub enum Repair {
 }
 
 /// A member's repair state, which outlives its roles.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {
     pub(crate) is_enabled: bool,
     pending: Option<Repair>,

@@ -31,7 +31,7 @@ pub(super) struct PendingSync {
 }
 
 /// The reconfig that this leader has proposed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ProposedChange {
     zxid: Zxid,
     /// For observers.

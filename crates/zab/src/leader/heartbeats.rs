@@ -19,7 +19,7 @@ const ROUND_TRIPS: u64 = 4;
 const SMOOTHING: u64 = 8;
 
 /// A learner that has subscribed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Subscriber {
     /// The smoothed round trip in milliseconds, times [`SMOOTHING`]. `None` before the first echo.
     scaled_round_trip: Option<u64>,
@@ -28,7 +28,7 @@ struct Subscriber {
     unheard_ms: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LeaderHeartbeats {
     subscribers: BTreeMap<LinkId, Subscriber>,
     clock: RunningClock,

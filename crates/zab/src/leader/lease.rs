@@ -27,7 +27,7 @@ const fn token(stamp: u64) -> Zxid {
 pub struct PingRound(u64);
 
 /// The leader's stamped PINGs.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Pings {
     /// The stamp of the last PING, and that of the last one that a quorum has answered. 0 before the first.
     stamp: u64,

@@ -18,7 +18,7 @@ use zkfast_wire::{
 };
 
 /// The observers of a follower that serves.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Observers {
     epoch: Epoch,
     /// The flags that this server announces to its observers.

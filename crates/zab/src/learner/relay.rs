@@ -41,7 +41,7 @@ pub(super) enum Recipient {
 }
 
 /// A learner's additional state when observer masters are enabled.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     /// `None` until the first observer connects.
     observers: Option<Observers>,

@@ -11,7 +11,7 @@ use zkfast_mutation::Mutation;
 use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 
 /// It exists from the first heartbeat on.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct LeaderWatch {
     leadership: Leadership,
     last: Heartbeat,

@@ -3,7 +3,7 @@
 use crate::{deadlines::overdue, effect::Effect, extensions::SUSPENSION_MS_MAX};
 use zkfast_wire::{Epoch, ServerId};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ClientService {
     /// While clients wait: the epoch in which they were last served, and when that ended.
     suspended: Option<(Epoch, u64)>,

@@ -5,7 +5,7 @@ use zkfast_mutation::Mutation;
 use zkfast_wire::Epoch;
 
 /// The values last handed to the disk. A role awaits `Event::EpochSaved` before it sends a packet that depends on one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Epochs {
     accepted: Epoch,
     current: Epoch,

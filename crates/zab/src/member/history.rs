@@ -8,7 +8,7 @@ use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::Zxid;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct LogPositions {
     tail: Tail,
     committed: Zxid,

@@ -6,7 +6,7 @@ use crate::{
 };
 use zkfast_wire::ServerId;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Succession {
     successor: Option<ServerId>,
     /// A deposed leader's links. They stay open until the learners have read the packet that names the successor.

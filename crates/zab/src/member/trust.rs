@@ -10,7 +10,7 @@ const EXCUSED: u32 = 1;
 /// applied transactions, which lag behind the commits that it has sent.
 const EXCUSED_OF_OWN_LEADER: u32 = 6;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DataTrust {
     needs_snapshot: bool,
     refused: RefusedLeaders,

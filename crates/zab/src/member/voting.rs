@@ -15,7 +15,7 @@ pub(crate) const ROLE_PAUSE_MS_MAX: u64 = 1000;
 /// How long a leader that has stepped down stays out of elections: several times the duration of one.
 const SILENCE_MS: u64 = 2000;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Voting {
     vote: Vote,
     round: i64,
