@@ -6,6 +6,7 @@ mod leases;
 mod masters;
 mod promotion;
 mod reconfig;
+mod recovering;
 mod scenarios;
 mod silence;
 mod story;

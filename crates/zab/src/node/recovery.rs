@@ -4,6 +4,7 @@ use super::{MemberState, Node, State, leave, roles::open_round};
 use crate::{
     capabilities::Capabilities,
     effect::{Effect, LinkId, Trouble},
+    election::Vote,
     health::{Condition, Health},
     member::Replica,
 };
@@ -129,6 +130,13 @@ pub(super) fn review_vote(
     effects: &mut Vec<Effect>,
 ) {
     let MemberState::Looking(looking) = state else { return };
+    // This member may adopt a recovering candidate's vote. If the candidate took that vote for this member's own history, it
+    // would withdraw, and stand again in the next round, without end.
+    if looking.election.own() != Vote::NONE
+        && member.recovery.reports().values().any(|health| !health.condition.is_intact())
+    {
+        member.recovery.announced = Some(member.recovery.report(member.summary()));
+    }
     let before = member.recovery.stance;
     member.recovery.stance = member.choose_stance();
     if member.recovery.stance != before && member.own_vote() != looking.election.own() {
