@@ -8,6 +8,7 @@ use crate::{
     discovery::Discovery,
     effect::{Effect, Trouble},
     event::LinkId,
+    health::Condition,
     learner_links::{LearnerLinks, Learners},
     member::{Outcome, Replica},
     progress::Stage,
@@ -485,7 +486,8 @@ impl Leading {
                 Some((*link, learner.digest_delta.filter(|delta| *delta != 0)?))
             })
         };
-        if self.is_draining || differing().next().is_none() {
+        let dissents = member.recovery.condition() == Condition::Dissenting;
+        if self.is_draining || !dissents && differing().next().is_none() {
             return Ok(());
         }
         let delta_of =
@@ -493,8 +495,12 @@ impl Leading {
         let has_quorum = |delta| member.members.decides(|voter| delta_of(voter) == Some(delta));
         if !has_quorum(0) {
             let is_outvoted = differing().any(|(_, delta)| has_quorum(delta));
-            let hands_over = is_outvoted && member.begin_repair(Repair::Outvoted, now_ms);
+            // That quorum may be the leader from which this member dissents, and its copies.
+            let hands_over = is_outvoted && (dissents || member.begin_repair(Repair::Outvoted, now_ms));
             return if hands_over { self.hand_over(member) } else { Ok(()) };
+        }
+        if dissents {
+            member.recovery.set(Condition::Intact, Zxid::ZERO);
         }
         let is_any_synchronising = self
             .links

@@ -1,8 +1,11 @@
 //! Stories of members whose data is incomplete or wrong, and of their peers.
 
 use crate::story::*;
-use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
-use zkfast_zab::{Condition, Config, Effect, Event, Health, Node, RecoveredHistory, Role, Tail};
+use zkfast_wire::{Ensemble, Epoch, Packet, ServerId, Zxid, vote::ServerState};
+use zkfast_zab::{
+    Condition, Config, Effect, EpochFile, Event, Health, IntegrityEvent, LinkId, Node, RecoveredHistory,
+    Role, Tail,
+};
 
 /// Server `id` of `count`, with so many transactions of epoch 1.
 fn start(id: i64, count: i64, records: u32, condition: Condition) -> Story {
@@ -38,4 +41,45 @@ fn incomplete_member_with_the_longest_log_is_elected() {
         }
     }
     assert_eq!(servers[2].node.role(), Role::Leading { established: false, synced_followers: 0 });
+}
+
+/// Server 2 of `count` at the end of discovery, with these followers. Each link has its server's number.
+fn discovered(count: i64, condition: Condition, followers: &[i64]) -> Story {
+    let mut story = start(ME.0, count, 1, condition);
+    for id in followers {
+        story.receives(ServerId(*id), ME, z(1, 1), ServerState::Looking);
+        greet(&mut story, LinkId(*id as u64), *id, 1);
+    }
+    story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
+    for id in followers {
+        promise(&mut story, LinkId(*id as u64), z(1, 1), 1);
+    }
+    story.saved(2);
+    story
+}
+
+/// Danger: a wrong tree and its copy outvote the last sound tree as soon as that one leads.
+#[test]
+fn dissenting_leader_keeps_its_data() {
+    for (delta, condition) in [(7_i64, Condition::Dissenting), (0, Condition::Intact)] {
+        let mut story = discovered(3, Condition::Dissenting, &[1, 3]);
+        let send = |story: &mut Story, packet: Packet| {
+            for link in [LinkId(1), LinkId(3)] {
+                story.on(Event::Packet { link, packet: packet.clone() });
+            }
+        };
+        send(&mut story, Packet::Ack { zxid: z(2, 0) });
+        story.on(Event::Submit { zxid: z(2, 1), record: record() });
+        story.durable(z(2, 1));
+        send(&mut story, Packet::Ack { zxid: z(2, 1) });
+        let report = [&delta.to_be_bytes()[..], &2_i32.to_be_bytes()].concat();
+        send(&mut story, Packet::Ping { zxid: Zxid(i64::MAX), touched: Some(report.into()) });
+        for _ in 0..2 {
+            let compared = IntegrityEvent::Compared { zxid: z(2, 1), difference: None };
+            story.node.step_integrity(story.now_ms, compared, &mut story.effects);
+        }
+        assert_eq!(story.node.health().condition, condition);
+        assert_eq!(story.node.pending_repair(), None);
+        assert_eq!(story.looks(), delta != 0, "it hands over to a majority that differs");
+    }
 }

@@ -51,8 +51,13 @@ impl Node {
     /// As [`Node::step`].
     pub fn step_integrity(&mut self, now_ms: u64, event: IntegrityEvent, effects: &mut Vec<Effect>) {
         let State::Member(member, state) = &mut self.state else { return };
+        // The digests of its own time as leader prove nothing about a dissenting member.
+        let is_proof = |zxid: Zxid| match (member.recovery.condition(), &*state) {
+            (Condition::Dissenting, MemberState::Learning(learner)) => zxid.epoch() == learner.epoch(),
+            (condition, _) => condition == Condition::Suspect,
+        };
         if let IntegrityEvent::Compared { zxid, difference: None } = event
-            && matches!(member.recovery.condition(), Condition::Dissenting | Condition::Suspect)
+            && is_proof(zxid)
             && zxid > member.recovery.health().last
         {
             member.recovery.set(Condition::Intact, Zxid::ZERO);
