@@ -61,8 +61,8 @@ pub(crate) struct Leading {
     elsewhere: BTreeSet<ServerId>,
     /// An election link has closed during this role.
     has_lost_peer: bool,
-    /// The quorum that has completed discovery.
-    promised: BTreeSet<ServerId>,
+    /// The other voters whose promises counted in discovery, and where their logs ended then.
+    promised: BTreeMap<ServerId, Zxid>,
     /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
     confirmations: BTreeMap<LinkId, PingRound>,
     links: LearnerLinks,
@@ -95,7 +95,7 @@ impl Leading {
             me,
             elsewhere: BTreeSet::new(),
             has_lost_peer: false,
-            promised: BTreeSet::new(),
+            promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
             acks: Acknowledgements::default(),

@@ -83,3 +83,18 @@ fn dissenting_leader_keeps_its_data() {
         assert_eq!(story.looks(), delta != 0, "it hands over to a majority that differs");
     }
 }
+
+/// Danger: server 1 promises, loses its disk, is refilled by the old leader and acknowledges a write. Then it returns, is
+/// truncated, and establishes the new epoch without that write.
+#[test]
+fn log_that_grew_after_its_promise_is_not_truncated() {
+    for (last, is_synchronised) in [(z(1, 1), true), (z(1, 2), false)] {
+        let mut story = discovered(5, Condition::Intact, &[1, 3]);
+        greet(&mut story, LINK, 1, 1);
+        promise(&mut story, LINK, last, 1);
+        let is_plan = |effect: &Effect| {
+            matches!(effect, Effect::Send { packet: Packet::Diff { .. } | Packet::Trunc { .. }, .. })
+        };
+        assert_eq!(story.effects.iter().any(is_plan), is_synchronised, "{:?}", story.effects);
+    }
+}

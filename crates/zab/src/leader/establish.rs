@@ -167,17 +167,17 @@ impl Leading {
             }
             if let (Phase::Discovery(discovery), Some(voter)) = (&mut self.phase, voter) {
                 discovery.promised(voter);
+                self.promised.insert(voter, last);
             }
         }
         self.try_finish_discovery(member, now_ms, effects);
     }
 
     fn try_finish_discovery(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        let Phase::Discovery(discovery @ Discovery::Proposed { promised, .. }) = &self.phase else { return };
+        let Phase::Discovery(discovery) = &self.phase else { return };
         if !discovery.complete(&member.members) {
             return;
         }
-        self.promised = promised.clone();
         self.phase = Phase::Flushing;
         self.phase_since_ms = now_ms;
         // The whole log is the history that this epoch begins with, and snapshots for learners must show all of it
@@ -226,11 +226,11 @@ impl Leading {
     ///
     /// 1. B promises this epoch, loses its disk, and is refilled by the old leader, which D still confirms.
     /// 2. D promises too, which completes discovery. The old leader commits 7 with B and C.
-    /// 3. C arrives here. If it were truncated, it would establish this epoch without 7.
+    /// 3. B or C arrives here. If it were truncated, it would establish this epoch without 7.
     fn may_hold_commits(&self, member: &Replica, link: LinkId, last: Zxid) -> bool {
         let is_unchecked =
-            |voter| !self.promised.contains(&voter) && !member.members.is_newcomer(voter, last);
-        self.promised.len() > 2
+            |voter| self.promised.get(&voter) < Some(&last) && !member.members.is_newcomer(voter, last);
+        self.promised.len() > 1
             && last > member.history.appended()
             && last.counter() != 0
             && self.links[link].voter(&member.members).is_some_and(is_unchecked)
