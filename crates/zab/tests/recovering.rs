@@ -98,3 +98,15 @@ fn log_that_grew_after_its_promise_is_not_truncated() {
         assert_eq!(story.effects.iter().any(is_plan), is_synchronised, "{:?}", story.effects);
     }
 }
+
+/// Danger: the others lose their disks, find no sign of this snapshot, and replace it with an empty one.
+#[test]
+fn interrupted_refill_reports_its_snapshot() {
+    let mut story = start(ME.0, 3, 0, Condition::Lost).follow(2);
+    story.packet(Packet::Snap { zxid: z(1, 9) });
+    story.on(Event::Installed { zxid: z(1, 9) });
+    let Some(Effect::Notify { notification, .. }) = story.on(Event::Down { link: LINK }).last() else {
+        panic!("it votes");
+    };
+    assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009"));
+}

@@ -95,8 +95,13 @@ impl Recovery {
     }
 
     /// This member's health, if its epoch and log end at `own`.
-    pub(crate) const fn report(&self, own: StateSummary) -> Health {
-        if self.condition().has_forgotten() { self.health } else { Health::of(self.condition(), own) }
+    pub(crate) fn report(&self, own: StateSummary) -> Health {
+        if self.condition().has_forgotten() {
+            // A refill may have been interrupted after its snapshot.
+            Health::new(self.condition(), self.health.last.max(own.last))
+        } else {
+            Health::of(self.condition(), own)
+        }
     }
 
     /// The stance of `me`, whose epoch and log end at `own`.
