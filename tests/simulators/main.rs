@@ -1,6 +1,7 @@
 //! The deterministic simulators. They are a package of their own, because they alone build the server with injected faults.
 
 mod crash_images;
+mod exhaustive;
 mod sim;
 mod simulated;
 mod turns;
