@@ -110,3 +110,16 @@ fn interrupted_refill_reports_its_snapshot() {
     };
     assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009"));
 }
+
+/// Danger: a leader that was replaced refills a member that has forgotten its promise to the successor.
+#[test]
+fn refill_waits_until_a_quorum_confirms_the_leader() {
+    let (mut story, wiped) = (established(), LinkId(3));
+    let snapshot = Effect::SendSnapshot { link: wiped, zxid: z(1, 1) };
+    greet(&mut story, wiped, 3, 0);
+    story.on(Event::Packet { link: wiped, packet: Packet::AckEpoch { last: Zxid(-2), current_epoch: None } });
+    let [Effect::Send { link: LINK, packet: ping @ Packet::Ping { .. } }] = &story.effects[..] else {
+        panic!("expected only a PING to the follower: {:?}", story.effects);
+    };
+    assert!(story.packet(ping.clone()).contains(&snapshot));
+}
