@@ -183,7 +183,7 @@ impl Disk {
         let health =
             match self.unreadable.is_some() || is_short || lacks_promise || earlier.condition.has_forgotten()
             {
-                true if last == Zxid::ZERO || !tree.is_intact() => Health::new(Condition::Lost, held),
+                true if self.unreadable.is_some() || !tree.is_intact() => Health::new(Condition::Lost, held),
                 true => Health::new(Condition::Incomplete, held),
                 false => Health::new(tree, last),
             };
