@@ -55,17 +55,19 @@ pub struct Health {
     pub condition: Condition,
     epoch: Epoch,
     pub last: Zxid,
+    /// A suspect's digest minus its leader's; 0 if it is not known.
+    pub(crate) delta: i64,
 }
 
 impl Health {
     pub const INTACT: Self = Self::new(Condition::Intact, Zxid::ZERO);
 
     pub const fn new(condition: Condition, last: Zxid) -> Self {
-        Self { condition, epoch: last.epoch(), last }
+        Self { condition, epoch: last.epoch(), last, delta: 0 }
     }
 
-    pub(crate) const fn of(condition: Condition, held: StateSummary) -> Self {
-        Self { condition, epoch: held.current_epoch, last: held.last }
+    pub(crate) const fn at(self, held: StateSummary) -> Self {
+        Self { epoch: held.current_epoch, last: held.last, ..self }
     }
 
     pub(crate) const fn held(self) -> StateSummary {
@@ -80,6 +82,7 @@ impl Health {
             condition: NAMES.iter().find(|(_, known)| *known == name)?.0,
             epoch: Epoch(words.next()?.parse().ok()?),
             last: Zxid(i64::from_str_radix(words.next()?, 16).ok()?),
+            delta: words.next().map_or(Some(0), |word| word.parse().ok())?,
         })
     }
 
@@ -99,7 +102,7 @@ impl Health {
         });
         stated.unwrap_or(match notification.zxid {
             Zxid(..0) => Self::new(Condition::Lost, Zxid::ZERO),
-            last => Self { condition: Condition::Intact, epoch: notification.peer_epoch, last },
+            last => Self { epoch: notification.peer_epoch, last, ..Self::INTACT },
         })
     }
 }
@@ -107,6 +110,6 @@ impl Health {
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, name) = NAMES.iter().find(|(known, _)| *known == self.condition).expect("each has a name");
-        write!(f, "{name} {} {:x}", self.epoch.0, self.last.0)
+        write!(f, "{name} {} {:x} {}", self.epoch.0, self.last.0, self.delta)
     }
 }

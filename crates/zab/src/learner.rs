@@ -607,7 +607,7 @@ impl Learner {
             if was_verified && tail.ends_epoch(trusted) && !Mutation::CopyOutvotes.is_on() {
                 member.recovery.set(Condition::Dissenting, zxid);
             } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
-                member.recovery.set(Condition::Suspect, zxid);
+                member.recovery.suspect(zxid, delta);
             }
         }
         match difference {

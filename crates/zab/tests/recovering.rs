@@ -108,7 +108,7 @@ fn interrupted_refill_reports_its_snapshot() {
     let Some(Effect::Notify { notification, .. }) = story.on(Event::Down { link: LINK }).last() else {
         panic!("it votes");
     };
-    assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009"));
+    assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009 0"));
 }
 
 /// Danger: a leader that was replaced refills a member that has forgotten its promise to the successor.

@@ -27,7 +27,7 @@ const LAGGING: &[Action] = &[Start(1), Start(2), Start(3), Write(2), Crash(1), W
 const DETECTED: &[Damage] = &[Wiped, ShortLog, UnreadableLog, UnreadableEpoch, WrongTree];
 
 /// The known limits of a scope in which followers apply writes wrongly.
-const REPAIR_LIMITS: &[Finding] = &[SecondEnsemble, WrongTreeDissents, WrongMajorityLeads];
+const REPAIR_LIMITS: &[Finding] = &[SecondEnsemble, WrongTreeDissents];
 
 /// Writes, crashes, starts and delays, and these actions and kinds of damage, for each server.
 fn actions(kinds: &[fn(Id) -> Action], damage: &[Damage]) -> Vec<Action> {

@@ -21,8 +21,6 @@ pub enum Finding {
     SecondEnsemble,
     /// A known limit: a wrong tree that first differs at the first transaction of an epoch is taken for the sound one.
     WrongTreeDissents,
-    /// A known limit: a majority whose trees are wrong at the same time concludes that the digests were wrong, and elects a leader.
-    WrongMajorityLeads,
     /// A known limit: a wrong tree that no log contradicts replaces the last sound one.
     HiddenFlawSpreads,
 }

@@ -342,12 +342,8 @@ impl World {
     /// The limit that explains a finding after a message between these servers. `had_proof`: see `Disk::disproves_a_leader`.
     fn known_limit(&self, finding: Finding, pair: [Id; 2], had_proof: bool) -> Option<Finding> {
         let [sender, recipient] = pair.map(|id| self.server(id));
-        let wrong_count = self.servers.iter().filter(|server| server.disk.data.flaw != 0).count();
         let is_copy = recipient.disk.data.flaw != 0 && !sender.disk.contradicts_log;
         match (finding, recipient.condition()) {
-            (Finding::LeaderLacksWrite, Condition::Suspect) if is_majority(wrong_count) => {
-                Some(Finding::WrongMajorityLeads)
-            }
             // Only a repair skips the driver's comparison of the two trees, which this model lacks.
             (Finding::LastCopyReplaced, Condition::Wrong) if had_proof => None,
             (Finding::LastCopyReplaced, _) if is_copy => Some(Finding::HiddenFlawSpreads),

@@ -52,12 +52,12 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 1_430,
-            Mutation::AcceptedEpochNotSaved => 1_790,
-            Mutation::CommittedGivenUp => 1_410,
-            Mutation::AcksOutliveLink => 1_190,
-            Mutation::EpochNotCompared => 760,
-            Mutation::ProvenForgotten => 1_120,
+            Mutation::EpochBeforeHistory => 1_770,
+            Mutation::AcceptedEpochNotSaved => 366,
+            Mutation::CommittedGivenUp => 307,
+            Mutation::AcksOutliveLink => 684,
+            Mutation::EpochNotCompared => 1_837,
+            Mutation::ProvenForgotten => 929,
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {
@@ -123,14 +123,14 @@ fn no_rolling_change_breaks_an_invariant() {
 
 /// The precautions of changing members, each with a seed that was found to notice it.
 const OF_MEMBERS: [(Mutation, u64); 8] = [
-    (Mutation::PromotedObserverIgnored, 42),
-    (Mutation::NewQuorumIgnored, 9),
-    (Mutation::OldQuorumIgnored, 2),
+    (Mutation::PromotedObserverIgnored, 1_566),
+    (Mutation::NewQuorumIgnored, 3),
+    (Mutation::OldQuorumIgnored, 3),
     (Mutation::LoggedMembersForgotten, 12),
-    (Mutation::NewerMembersIgnored, 42),
-    (Mutation::TruncatedChangeKept, 22),
-    (Mutation::RemovedLeaderStays, 85),
-    (Mutation::RumoursIgnored, 316),
+    (Mutation::NewerMembersIgnored, 24),
+    (Mutation::TruncatedChangeKept, 60),
+    (Mutation::RemovedLeaderStays, 16),
+    (Mutation::RumoursIgnored, 49),
 ];
 
 /// Those that have stories in `changes`.

@@ -234,7 +234,7 @@ impl Store {
         let written =
             snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default()).expect("room");
         assert!(written.digest_agrees, "a digest counted node by node is not the one that was kept");
-        if let Some(hidden) = self.hides.take() {
+        if let Some(hidden) = self.hides.take_if(|hidden| *hidden < written.zxid) {
             let _ = fs::remove_file(self.dirs.snapshots.join(format!("snapshot.{:x}", hidden.0)));
         }
         let contents = self.life().disk.contents();

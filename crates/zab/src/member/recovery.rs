@@ -76,6 +76,11 @@ impl Recovery {
         (self.announced, self.has_voted) = (None, false);
     }
 
+    pub(crate) const fn suspect(&mut self, last: Zxid, delta: i64) {
+        self.set(Condition::Suspect, last);
+        self.health.delta = delta;
+    }
+
     /// Returns whether that changes anything.
     pub(crate) fn accept_loss(&mut self) -> bool {
         if self.condition() == Condition::Suspect {
@@ -103,7 +108,7 @@ impl Recovery {
             // A refill may have been interrupted after its snapshot.
             Health::new(self.condition(), self.health.last.max(own.last))
         } else {
-            Health::of(self.condition(), own)
+            self.health.at(own)
         }
     }
 
@@ -118,6 +123,8 @@ impl Recovery {
         let best_intact = present().filter(|health| health.condition.is_intact()).map(Health::held).max();
         // currentEpoch says nothing about a log that has lost its end.
         let remaining = Health::new(Incomplete, own.last).held();
+        let differs_alike =
+            |voter| of(voter).is_some_and(|health| health.delta != 0 && health.delta == self.health.delta);
         match self.condition() {
             Intact | Dissenting => {
                 let are_all_intact = present().all(|health| health.condition.is_intact());
@@ -130,7 +137,7 @@ impl Recovery {
             Wrong if self.is_loss_accepted && best_intact.is_none() => Stance::Needed,
             _ if self.is_loss_accepted => Stance::Supports(Health::INTACT.held()),
             // If so many trees differ, the digests were wrong.
-            Suspect if members.decides(|voter| is(voter, |condition| condition == Suspect)) => Stance::Needed,
+            Suspect if members.decides(differs_alike) => Stance::Needed,
             Suspect if all(|condition| matches!(condition, Suspect | Wrong)) => Stance::Needed,
             Wrong if all(|condition| condition == Wrong) => Stance::Needed,
             // These remember what they have acknowledged, which is all that Zab asks of a voter.
