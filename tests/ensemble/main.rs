@@ -10,6 +10,7 @@
 
 mod apaches_hole;
 mod apaches_race;
+mod ascii_locale;
 mod catch_up;
 mod child_order;
 mod deleted_files;

@@ -241,7 +241,7 @@ impl Tree {
         self.last_prepared = self.last_prepared.max(zxid);
         self.overlay.applied(zxid);
         self.quotas.applied(zxid);
-        self.digests.check(zxid, digest, is_prepared_here);
+        self.digests.check(zxid, digest, is_prepared_here, &self.znodes);
         if self.last_prepared == zxid {
             self.digests.forget_prepared();
         }
@@ -502,6 +502,7 @@ impl Tree {
             let now = parent.children_state();
             // T13, T14.
             let children = Children { pzxid: now.pzxid.max(zxid), ..now };
+            self.digests.count_as_ascii(&node, -1);
             self.digests.apply(node.crc(), 0);
             self.digests.apply_children(&parent, children, parent_crc);
             (list_to_check(&node), list_to_check(&parent), node.owner(), bytes, children)
@@ -560,6 +561,7 @@ impl Tree {
     ) -> Result<(Stat, SharedList), ErrorCode> {
         let mut node = self.znodes.node_mut_at(target.key, target.bookmark).ok_or(ErrorCode::NO_NODE)?;
         let bytes_before = node.node().data_bytes();
+        self.digests.count_as_ascii(&node.node(), -1);
         node.set_data(context.zxid, context.time_ms, version, data);
         let after = node.node();
         let (stat, acl) = (after.stat(), list_to_check(&after));
@@ -586,8 +588,7 @@ impl Tree {
         node.set_acl(context.zxid, aversion, list);
         let after = node.node();
         let crc = self.digests.crc_of_stat(path, after.crc(), &before, &after.persisted());
-        self.digests.apply(after.crc(), crc);
-        after.set_crc(crc);
+        self.digests.apply_stat(&after, crc);
         Ok(after.stat())
     }
 

@@ -7,16 +7,19 @@
 //!
 //! There are two sums: after the last applied transaction, and after the last prepared one, which is what a leader
 //! writes into the transaction. Each server compares the sums when it applies the transaction.
+//!
+//! Apache hashes a path in Java's default charset. Before Java 18 that is ASCII under `LC_ALL=C`, with `?` for every other
+//! character. A digest of that kind matches too. It is computed by one walk at the first mismatch, and kept up to date from then on.
 
 use crate::{
     Tree, path,
-    znodes::{Children, NodeRef},
+    znodes::{Children, NodeRef, Znodes},
 };
 use crc32fast::Hasher;
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, LazyLock,
+        Arc, LazyLock, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -139,6 +142,26 @@ pub(crate) fn node_digest(node: &NodeRef<'_>) -> u64 {
     node_crc(node.path(), node.data(), &node.persisted()).into()
 }
 
+/// By how much a node's digest changes if its path is hashed as ASCII.
+#[cold]
+fn ascii_offset_of(node: &NodeRef<'_>) -> i64 {
+    let path = node.path();
+    if path.is_ascii() || !counts(path) {
+        return 0;
+    }
+    let ascii = path.replace(|character: char| !character.is_ascii(), "?");
+    // The CRC is linear, so only the length of the data and the stat matters.
+    let mut change =
+        Hasher::new_with_initial(crc32fast::hash(path.as_bytes()) ^ crc32fast::hash(ascii.as_bytes()));
+    change.combine(&Hasher::new_with_initial_len(0, (node.data_bytes() + STAT_BYTES) as u64));
+    i64::from(node.crc() ^ change.finalize()) - i64::from(node.crc())
+}
+
+fn all_nodes(znodes: &Znodes) -> impl Iterator<Item = NodeRef<'_>> {
+    let root = znodes.node(znodes.key(path::ROOT)).expect("there is always a root");
+    std::iter::successors(Some(root), move |node| node.next_in_walk(root))
+}
+
 /// A digest and the transaction behind which the tree had it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LoggedDigest {
@@ -165,6 +188,8 @@ pub(crate) struct Digests {
     pub(crate) is_enabled: bool,
     applied: u64,
     prepared: u64,
+    /// The sum of [`ascii_offset_of`] over the applied nodes. Unset until a digest differs from `applied`.
+    ascii_offset: OnceLock<i64>,
     /// A loaded snapshot may be fuzzy up to this transaction (P30), behind which it has this digest (P25).
     expected: Option<LoggedDigest>,
     /// The snapshot's digest was not the tree's behind this transaction: damage, or only a snapshot that was one transaction
@@ -221,6 +246,31 @@ impl Digests {
         self.applied = self.applied.wrapping_sub(before.into()).wrapping_add(after.into());
     }
 
+    /// Call with -1 before a node's CRC or data changes or the node is deleted, and with 1 once the node has its new CRC.
+    #[inline(always)]
+    pub(crate) fn count_as_ascii(&mut self, node: &NodeRef<'_>, sign: i64) {
+        if let Some(offset) = self.ascii_offset.get_mut() {
+            *offset += sign * ascii_offset_of(node);
+        }
+    }
+
+    /// An applied change of a node's stat gives it this CRC.
+    #[inline(always)]
+    pub(crate) fn apply_stat(&mut self, node: &NodeRef<'_>, crc: u32) {
+        self.count_as_ascii(node, -1);
+        self.apply(node.crc(), crc);
+        node.set_crc(crc);
+        self.count_as_ascii(node, 1);
+    }
+
+    /// Whether `digest` is that of the applied nodes, with their paths in UTF-8 or in ASCII.
+    #[inline(always)]
+    fn matches(&self, digest: i64, znodes: &Znodes) -> bool {
+        let walk = || all_nodes(znodes).map(|node| ascii_offset_of(&node)).sum();
+        let offset = digest.wrapping_sub(self.applied as i64);
+        offset == 0 || offset == *self.ascii_offset.get_or_init(walk)
+    }
+
     /// The children of `parent` are about to change.
     #[inline(always)]
     pub(crate) fn apply_children(
@@ -245,8 +295,7 @@ impl Digests {
                 )
             }
         };
-        self.apply(parent.crc(), crc);
-        parent.set_crc(crc);
+        self.apply_stat(parent, crc);
     }
 
     /// The node has just been created, or has new data.
@@ -261,6 +310,7 @@ impl Digests {
         };
         self.apply(node.crc(), crc);
         node.set_crc(crc);
+        self.count_as_ascii(node, 1);
     }
 
     /// The sum after the last prepared transaction.
@@ -281,7 +331,13 @@ impl Digests {
     /// Compares behind a transaction that carried `digest` (P34). One that was prepared here says nothing of what
     /// others have.
     #[inline]
-    pub(crate) fn check(&mut self, zxid: Zxid, digest: Option<TxnDigest>, is_prepared_here: bool) {
+    pub(crate) fn check(
+        &mut self,
+        zxid: Zxid,
+        digest: Option<TxnDigest>,
+        is_prepared_here: bool,
+        znodes: &Znodes,
+    ) {
         if !self.is_enabled {
             return;
         }
@@ -295,7 +351,7 @@ impl Digests {
                 return;
             }
             self.expected = None;
-            if zxid == expected.zxid && expected.digest != self.applied as i64 {
+            if zxid == expected.zxid && !self.matches(expected.digest, znodes) {
                 self.suspect = Some(zxid);
             }
         }
@@ -307,9 +363,9 @@ impl Digests {
         }
         // What the suspect transaction itself carried is what the snapshot said.
         let Some(digest) = digest.filter(|_| self.suspect != Some(zxid)) else { return };
-        match (self.applied as i64).wrapping_sub(digest.digest) {
-            0 => (self.suspect, self.difference) = (None, None),
-            delta => self.note_mismatch(zxid, delta),
+        match self.matches(digest.digest, znodes) {
+            true => (self.suspect, self.difference) = (None, None),
+            false => self.note_mismatch(zxid, (self.applied as i64).wrapping_sub(digest.digest)),
         }
         self.compared = zxid;
     }
@@ -346,14 +402,17 @@ impl Tree {
 
     /// The same by a walk over all nodes: to test the sum that is kept. An [`crate::SnapshotWriter`] computes it too.
     pub fn recounted_digest(&self) -> i64 {
-        let root = self.node(path::ROOT).expect("there is always a root");
-        let mut sum = 0_u64;
-        let mut at = Some(root);
-        while let Some(node) = at {
-            sum = sum.wrapping_add(node_digest(&node));
-            at = node.next_in_walk(root);
+        all_nodes(&self.znodes).map(|node| node_digest(&node)).fold(0, u64::wrapping_add) as i64
+    }
+
+    /// Whether another server with an equal tree can have this digest. Use it in place of a comparison with [`Tree::digest`].
+    #[doc(hidden)]
+    pub fn has_digest(&self, digest: i64) -> bool {
+        if self.digests.is_enabled {
+            self.digests.matches(digest, &self.znodes)
+        } else {
+            digest == self.digest()
         }
-        sum as i64
     }
 
     /// Transactions and snapshots whose digest was not the tree's (`digest_mismatches_count`, P34), and the last of them.
@@ -385,7 +444,7 @@ impl Tree {
         }
         if zxid > self.last_applied {
             self.digests.expected = Some(LoggedDigest { zxid, digest });
-        } else if digest != self.digests.applied as i64 {
+        } else if !self.has_digest(digest) {
             self.digests.suspect = Some(zxid);
         }
     }
