@@ -193,6 +193,10 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     let (batch, permit) = match spawn_blocking(read).await {
         Ok(Ok(read)) => read,
         Ok(Err(HistoryError::Gone { .. })) => return gone(),
+        Ok(Err(HistoryError::Io(error))) if error.kind() == std::io::ErrorKind::InvalidData => {
+            log::warn!("{error}. A backup continues from another server or a new snapshot. Check the disk");
+            return gone();
+        }
         Ok(Err(error)) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         Err(error) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };

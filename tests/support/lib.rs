@@ -8,6 +8,7 @@
 pub mod authority;
 pub mod client;
 pub mod cluster;
+pub mod damage;
 pub mod dice;
 pub mod kdc;
 pub mod keeper;

@@ -3,14 +3,17 @@
 //!
 //! Usually these are a few proposals that were never acknowledged to a client. But where most servers lost their disks it may
 //! be the last copy of acknowledged writes, and a member cannot always detect that (`zab/PROTOCOL.md`,
-//! "What is never given up"). Nothing reads or purges these folders. Their files have Apache's formats.
+//! "What is never given up"). Nothing reads these folders, and only a nearly full disk has them purged. Their files have Apache's
+//! formats. With `forceSync=no`, such a folder also receives a log that a power cut has left with a hole.
 
 use crate::{
     DataDirs,
-    data_dirs::{create_anew, sync_names},
+    data_dirs::{create_anew, naming, sync_names},
+    log_cursor::are_unused,
     map::FileMap,
     records::Records,
     segment::{LOG_HEADER, log_name},
+    tail,
 };
 use std::{
     fs,
@@ -19,9 +22,11 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
+pub(crate) const PREFIX: &str = "cut-";
+
 /// The name of the folder for a history that ended with `last`.
 pub fn folder(last: Zxid) -> String {
-    format!("cut-{:x}", last.0)
+    format!("{PREFIX}{:x}", last.0)
 }
 
 /// Copies all that lies above `kept` of a history that ends with `last`, durably. No log may be open.
@@ -33,12 +38,12 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
     for file in dirs.snapshots()?.iter().chain(&logs).filter(|file| file.zxid > kept) {
         place(&file.path, last, |target| match fs::hard_link(&file.path, target) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            Err(_) => fs::copy(&file.path, target).and_then(|_| fs::File::open(target)?.sync_all()),
+            Err(_) => copy(&file.path, target),
             Ok(()) => Ok(()),
         })?;
     }
     let Some(log) = logs.iter().rfind(|log| log.zxid <= kept) else { return Ok(()) };
-    let bytes = FileMap::open(&log.path)?;
+    let bytes = FileMap::open(&log.path).map_err(naming(&log.path))?;
     let (mut begin, mut end, mut first) = (LOG_HEADER.len(), 0, None);
     for record in Records::new(&bytes) {
         end = record.end;
@@ -55,6 +60,30 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
         file.write_all(&bytes[begin..end])?;
         file.sync_all()
     })
+}
+
+/// Whether the damage at `offset` of a log is what a power cut leaves with `forceSync=no`: an unwritten sector in the last log.
+#[doc(hidden)]
+pub fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> bool {
+    let logs = dirs.logs().unwrap_or_default();
+    let index = logs.iter().position(|log| log.path == path);
+    index.is_some_and(|index| are_unused(&logs[index + 1..]).unwrap_or(false))
+        && FileMap::open(path).is_ok_and(|bytes| {
+            // A flipped bit in a length can make the bad record reach into the zeros after the log.
+            let next = tail::good_record_from(&bytes, offset + 1, Zxid::ZERO);
+            tail::has_lost_sector(&bytes, offset, next.map_or(bytes.len(), |(begin, _)| begin))
+        })
+}
+
+/// Copies a whole log that is about to be cut after `last`, durably.
+pub(crate) fn save_log(path: &Path, last: Zxid) -> io::Result<()> {
+    place(path, last, |target| copy(path, target))
+}
+
+fn copy(source: &Path, target: &Path) -> io::Result<()> {
+    // A leftover may be a hard link to the source.
+    let _ = fs::remove_file(target);
+    fs::copy(source, target).and_then(|_| fs::File::open(target)?.sync_all())
 }
 
 /// Calls `make` to create a file with the same name in the folder beside `path`.

@@ -152,6 +152,19 @@ pub fn sync_names(directory: &Path) -> io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
+/// Adds the file's name to an error, and the fix if permission was denied.
+pub(crate) fn naming(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {}", path.display(), with_fix(error)))
+}
+
+/// Adds the fix to an error if permission was denied.
+pub(crate) fn with_fix(error: io::Error) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error;
+    }
+    io::Error::new(error.kind(), format!("{error}; give it to the user that runs the server (chown)"))
+}
+
 /// Whether `path` is known not to exist.
 pub fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
@@ -186,11 +199,11 @@ pub fn snapshot_zxid(name: &str) -> Option<Zxid> {
     hex(rest.strip_suffix(".gz").or_else(|| rest.strip_suffix(".snappy")).unwrap_or(rest))
 }
 
-pub(crate) fn list(directory: &Path, zxid: fn(&str) -> Option<Zxid>) -> io::Result<Vec<NamedFile>> {
+pub(crate) fn list(directory: &Path, zxid: impl Fn(&str) -> Option<Zxid>) -> io::Result<Vec<NamedFile>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if let Some(zxid) = entry.file_name().to_str().and_then(zxid) {
+        if let Some(zxid) = entry.file_name().to_str().and_then(&zxid) {
             files.push(NamedFile { zxid, path: entry.path() });
         }
     }

@@ -6,28 +6,21 @@
 //! flight. Called on helpers; it blocks.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, first_log_for},
-    records::{self, Ending},
-    segment::{BLOCK_BYTES, LOG_HEADER, RECORD_OVERHEAD_BYTES, checksum, is_own},
+    data_dirs::{DataDirs, NamedFile, first_log_for, naming},
+    log_cursor::{LogCursor, previous_log},
+    records::Ending,
+    segment::{checksum, is_own},
     snapshot_scan::is_whole,
-    tail,
 };
 use rustix::fs::Advice;
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::FileExt,
-    path::{Path, PathBuf},
 };
 use zkfast_wire::Zxid;
 
-/// Bytes read at a time; more for a longer record. A flush of the log waits behind what the disk is busy with, so it is
-/// little, and the kernel is told not to read ahead: left to itself it asks for megabytes at once
-/// (docs/internals/design-decisions.md, "Learners that catch up").
-const READ_BYTES: usize = 128 << 10;
-
-/// Checksum and length in front of a transaction; one byte stands after it.
-const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
+/// Ends the warning about damage before the newest snapshot.
+const NOT_NEEDED: &str = "No data is lost, because a newer snapshot covers it. Check the disk";
 
 /// Why a range of transactions cannot be read from the logs.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +33,7 @@ pub enum HistoryError {
         /// The zxid found instead of the expected one.
         found: Option<Zxid>,
     },
-    /// A file operation failed.
+    /// A file operation failed, or a log is damaged or unreadable (`InvalidData`). The message names the file.
     #[error("cannot read the logs: {0}")]
     Io(#[from] io::Error),
 }
@@ -49,17 +42,10 @@ pub enum HistoryError {
 #[derive(Debug)]
 pub struct LogReader {
     files: std::vec::IntoIter<NamedFile>,
-    file: Option<File>,
-    /// Offset in the file of the byte after the buffer's last one.
-    offset: u64,
-    buffer: Vec<u8>,
-    at: usize,
+    cursor: Option<LogCursor>,
     last: Zxid,
     last_offset: u64,
     through: Zxid,
-    is_first: bool,
-    /// The record that comes next is the first one of its file, which is this.
-    opened: Option<PathBuf>,
 }
 
 impl LogReader {
@@ -71,18 +57,7 @@ impl LogReader {
         let mut logs = dirs.logs()?;
         let first = first_log_for(&logs, Zxid(after.0.saturating_add(1)));
         logs.drain(..first.min(logs.len()));
-        Ok(Self {
-            files: logs.into_iter(),
-            file: None,
-            offset: 0,
-            buffer: Vec::new(),
-            at: 0,
-            last: after,
-            last_offset: 0,
-            through,
-            is_first: true,
-            opened: None,
-        })
+        Ok(Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through })
     }
 
     /// A reader that goes on after the record `after`, with the checksum of that record; `None` if the logs do not hold it.
@@ -98,11 +73,8 @@ impl LogReader {
         for hint in hint.map(Some).into_iter().chain([None]) {
             let mut reader = Self::new(dirs, before, after)?;
             if let Some(offset) = hint {
-                if reader.open_next().is_err() || offset > i64::MAX as u64 / 2 {
-                    continue;
-                }
-                reader.buffer.clear();
-                reader.offset = offset;
+                let Ok(cursor) = reader.open_next() else { continue };
+                cursor.seek(offset.min(i64::MAX as u64) as usize);
             }
             match reader.next_record() {
                 Ok(Some((_, transaction))) => {
@@ -111,6 +83,8 @@ impl LogReader {
                     return Ok(Some((reader, sum)));
                 }
                 Ok(None) | Err(HistoryError::Gone { .. }) => {}
+                // A wrong hint looks like damage.
+                Err(_) if hint.is_some() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -127,100 +101,63 @@ impl LogReader {
     /// # Errors
     /// [`HistoryError`]: what was handed out so far is right, and the rest cannot be told.
     pub fn next_record(&mut self) -> Result<Option<(Zxid, &[u8])>, HistoryError> {
-        while self.last < self.through {
-            match records::read(&self.buffer, self.at) {
-                Ok(record) => {
-                    let (zxid, end) = (record.zxid, record.end);
-                    let opened = self.opened.take();
-                    if zxid <= self.last {
-                        self.at = end;
-                        continue;
-                    }
-                    // No record can be missing within a file. A file that does not start with the next zxid must record that
-                    // none is missing before it. A file that starts a new epoch is accepted unless it records a missing
-                    // predecessor (`replay`).
-                    let is_hole = match opened.filter(|_| zxid.0 != self.last.0 + 1) {
-                        Some(path) => match previous_log(&path)? {
-                            Some(previous) => previous > self.last,
-                            None => zxid.epoch() == self.last.epoch(),
-                        },
-                        None => false,
-                    };
-                    if is_hole || zxid > self.through {
-                        return Err(HistoryError::Gone { after: self.last, found: Some(zxid) });
-                    }
-                    self.last = zxid;
-                    let begin = self.at;
-                    self.last_offset = self.offset - (self.buffer.len() - begin) as u64;
-                    self.at = end;
-                    return Ok(Some((zxid, &self.buffer[begin + PREFIX_BYTES..end - 1])));
+        if self.last >= self.through {
+            return Ok(None);
+        }
+        let mut zxid = self.last;
+        while zxid <= self.last {
+            zxid = match self.cursor.as_mut().map_or(Err(Ending::EndOfFile), LogCursor::advance) {
+                Ok(zxid) => zxid,
+                Err(ending) => self.enter_next_file(ending)?,
+            };
+        }
+        if zxid > self.through {
+            return Err(HistoryError::Gone { after: self.last, found: Some(zxid) });
+        }
+        let record = self.cursor.as_ref().expect("it has read a record").record();
+        (self.last, self.last_offset) = (zxid, record.offset as u64);
+        Ok(Some((zxid, record.transaction)))
+    }
+
+    /// Moves to the first record of the next file, after the current file has stopped with `ending`.
+    ///
+    /// A file that does not start with the next zxid must record that none is missing before it. A file of Apache's records nothing,
+    /// and is accepted if it starts a new epoch (`replay`).
+    fn enter_next_file(&mut self, mut ending: Ending) -> Result<Zxid, HistoryError> {
+        let (after, mut ended) = (self.last, Vec::new());
+        let found = loop {
+            ended.extend(self.cursor.take().map(|cursor| (cursor, ending)));
+            match self.open_next().map(LogCursor::advance) {
+                Ok(Ok(zxid)) => break Some(zxid),
+                Ok(Err(next)) => ending = next,
+                Err(HistoryError::Gone { .. }) => break None,
+                Err(error) => return Err(error),
+            }
+        };
+        let mut outcome = Err(HistoryError::Gone { after, found });
+        if let Some((zxid, path)) = found.zip(self.cursor.as_ref().map(LogCursor::path)) {
+            let is_next = zxid.0 <= after.0 + 1;
+            match if is_next { Some(after) } else { previous_log(path).map_err(naming(path))? } {
+                Some(previous) if previous <= after => return Ok(zxid),
+                None if zxid.epoch() != after.epoch() => {
+                    // Apache leaves the torn tail of one of our logs as it is.
+                    ended.retain(|(cursor, _)| !is_own(&cursor.header));
+                    outcome = Ok(zxid);
                 }
-                Err(Ending::EndOfFile) if self.file.is_some() => {
-                    if !self.fill()? {
-                        self.open_next()?;
-                    }
-                }
-                Err(_) => self.open_next()?,
+                Some(_) | None => {}
             }
         }
-        Ok(None)
+        let damage = ended.into_iter().find_map(|(cursor, ending)| cursor.into_damage(ending));
+        damage.map_or(outcome, |damage| Err(damage.into()))
     }
 
-    /// Reads on in the file; false at its end.
-    fn fill(&mut self) -> io::Result<bool> {
-        self.buffer.drain(..self.at);
-        self.at = 0;
-        let kept = self.buffer.len();
-        // Double the buffer if a record is longer than one read.
-        self.buffer.resize(kept + READ_BYTES.max(kept), 0);
-        let file = self.file.as_ref().expect("checked by the caller");
-        let read = file.read_at(&mut self.buffer[kept..], self.offset);
-        self.buffer.truncate(kept + *read.as_ref().unwrap_or(&0));
-        self.offset += read? as u64;
-        Ok(self.buffer.len() > kept)
+    fn open_next(&mut self) -> Result<&mut LogCursor, HistoryError> {
+        let log = self.files.next().ok_or(HistoryError::Gone { after: self.last, found: None })?;
+        // Without this advice the kernel reads megabytes ahead, and a flush of the log waits for that.
+        let cursor =
+            File::open(&log.path).and_then(|file| LogCursor::of(file, &log, Some(self.last), Advice::Random));
+        Ok(self.cursor.insert(cursor.map_err(naming(&log.path))?))
     }
-
-    fn open_next(&mut self) -> Result<(), HistoryError> {
-        let Some(next) = self.files.next() else {
-            return Err(HistoryError::Gone { after: self.last, found: None });
-        };
-        if !std::mem::take(&mut self.is_first) && next.zxid > self.through {
-            return Err(HistoryError::Gone { after: self.last, found: Some(next.zxid) });
-        }
-        let file = File::open(&next.path)?;
-        // Only a hint: reads are still correct if it fails.
-        let _ = rustix::fs::fadvise(&file, 0, None, Advice::Random);
-        self.file = Some(file);
-        self.opened = Some(next.path);
-        self.buffer.clear();
-        self.at = 0;
-        self.offset = LOG_HEADER.len() as u64;
-        // `records::read` is told where to look, so the header need not be in the buffer.
-        self.fill()?;
-        Ok(())
-    }
-}
-
-/// [`tail::previous`] of a file, which is read from its end until a mark is found: it may have any size.
-pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
-    let file = File::open(path)?;
-    let _ = rustix::fs::fadvise(&file, 0, None, Advice::Random);
-    let mut buffer = vec![0; READ_BYTES];
-    let header = file.read_at(&mut buffer, 0)?;
-    if !is_own(&buffer[..header]) {
-        return Ok(None);
-    }
-    let mut end = file.metadata()?.len() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
-    while end > 0 {
-        let begin = end.saturating_sub(READ_BYTES as u64);
-        // Shorter if the file was cut meanwhile.
-        let read = file.read_at(&mut buffer[..(end - begin) as usize], begin)?;
-        if let Some(previous) = tail::previous_of_blocks(&buffer[..read], begin) {
-            return Ok(Some(previous));
-        }
-        end = begin;
-    }
-    Ok(None)
 }
 
 /// Consecutive zxids: the first and the last.
@@ -258,9 +195,11 @@ pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Optio
         let mut later = snapshots.iter().filter(|later| later.zxid > snapshot.zxid && later.zxid <= newest);
         if let Some(runs) = tell(dirs, snapshot.zxid, newest)?
             && later.all(|later| holds(&runs, later.zxid))
-            && is_whole(&snapshot.path)
         {
-            return Ok(Some((snapshot.zxid, runs)));
+            if is_whole(&snapshot.path) {
+                return Ok(Some((snapshot.zxid, runs)));
+            }
+            log::warn!("{} is damaged or unreadable. {NOT_NEEDED}", snapshot.path.display());
         }
     }
     Ok(None)
@@ -270,7 +209,7 @@ fn holds(runs: &[Run], zxid: Zxid) -> bool {
     runs.iter().any(|(first, last)| *first <= zxid && zxid <= *last)
 }
 
-/// The zxids above `after` through `through`; `None` if the logs have a hole there.
+/// The zxids above `after` through `through`; `None` if the logs have a hole or damage there.
 fn tell(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Option<Vec<Run>>> {
     let mut reader = LogReader::new(dirs, after, through)?;
     let mut runs = Vec::new();
@@ -279,7 +218,13 @@ fn tell(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Option<Vec<Ru
             Ok(Some((zxid, _))) => add_to_runs(&mut runs, zxid),
             Ok(None) => return Ok(Some(runs)),
             Err(HistoryError::Gone { .. }) => return Ok(None),
-            Err(HistoryError::Io(error)) => return Err(error),
+            Err(HistoryError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(error);
+            }
+            Err(HistoryError::Io(error)) => {
+                log::warn!("{error}. {NOT_NEEDED}");
+                return Ok(None);
+            }
         }
     }
 }

@@ -20,6 +20,7 @@ pub mod helper_files;
 pub mod history;
 pub mod lock;
 mod log_config;
+mod log_cursor;
 pub mod log_repair;
 pub mod log_scan;
 #[allow(unsafe_code)]

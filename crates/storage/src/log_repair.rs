@@ -5,12 +5,12 @@
 //! handle the others ([`LossPolicy`]).
 
 use crate::{
-    data_dirs::{NamedFile, create_aside, give_to_owner_of, logs_in, sync_names},
-    history::previous_log,
+    data_dirs::{NamedFile, create_aside, give_to_owner_of, logs_in, naming, sync_names},
+    log_cursor::{PREFIX_BYTES, previous_log},
     log_scan::{OnRead, alone},
     map::FileMap,
     records,
-    segment::{LOG_HEADER, RECORD_OVERHEAD_BYTES, checksum, push_record},
+    segment::{LOG_HEADER, checksum, push_record},
     tail::{self, Verdict},
 };
 use std::{
@@ -21,9 +21,6 @@ use std::{
     path::{Path, PathBuf},
 };
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
-
-/// Checksum and length in front of a transaction.
-const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
 
 /// The policy for a log that has lost transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,7 +85,7 @@ impl LogSurvey {
     /// Reads the log at `path`, which no server may be using.
     pub fn of(path: &Path, on_read: OnRead<'_>) -> io::Result<Self> {
         let path = fs::canonicalize(path)?;
-        let (log, bytes) = (alone(&path), FileMap::open(&path)?);
+        let (log, (bytes, is_readable)) = (alone(&path), FileMap::with_gaps(&fs::File::open(&path)?)?);
         let mut later = logs_in(&path.with_file_name(""))?;
         // A copy under another name has no successor logs.
         later.drain(
@@ -96,15 +93,16 @@ impl LogSurvey {
         );
         let has_bad_header = !bytes.starts_with(b"ZKLG") || bytes.len() < LOG_HEADER.len();
         let mut survey = Self { path, bytes, stretches: Vec::new(), later, has_bad_header, is_torn: false };
-        survey.walk(Zxid(log.zxid.0.saturating_sub(1)), on_read)?;
+        survey.walk(Zxid(log.zxid.0.saturating_sub(1)), is_readable, on_read)?;
         Ok(survey)
     }
 
-    fn walk(&mut self, mut last: Zxid, on_read: OnRead<'_>) -> io::Result<()> {
+    fn walk(&mut self, mut last: Zxid, is_readable: bool, on_read: OnRead<'_>) -> io::Result<()> {
         let bytes = &*self.bytes;
         let (mut at, mut time_ms) = (LOG_HEADER.len().min(bytes.len()), 0);
         // A log written by zkfast records the last zxid of the previous log.
-        let end = self.later.first().map(|next| previous_log(&next.path)).transpose()?.flatten();
+        let end = self.later.first().map(|next| previous_log(&next.path).map_err(naming(&next.path)));
+        let end = end.transpose()?.flatten();
         loop {
             let ending = match records::read(bytes, at) {
                 Ok(record) => {
@@ -125,11 +123,8 @@ impl LogSurvey {
                 }
                 Err(ending) => ending,
             };
-            let claimed_end = bytes.get(at + 8..at + PREFIX_BYTES).map(|length| {
-                at + RECORD_OVERHEAD_BYTES
-                    + u32::from_be_bytes(*length.first_chunk().expect("4 bytes")) as usize
-            });
-            let verdict = tail::judge(bytes, at, ending, last);
+            let claimed_end = records::claimed_bytes(&bytes[at..]).map(|claimed| at + claimed);
+            let verdict = tail::judge_with_gaps(bytes, at, ending, last, is_readable);
             if verdict == Verdict::Clean {
                 return Ok(());
             }

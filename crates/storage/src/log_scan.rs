@@ -6,23 +6,19 @@
 
 use crate::{
     data_dirs::{NamedFile, log_zxid},
-    history::previous_log,
-    map::FileMap,
+    log_cursor::{LogCursor, READ_BYTES, are_unused, previous_log},
     records::{self, Ending, Record},
-    replay::was_taken_over,
-    segment::{LOG_HEADER, RECORD_OVERHEAD_BYTES, is_zero},
-    tail::{self, Verdict},
+    segment::LOG_HEADER,
+    tail::Verdict,
 };
+use rustix::fs::Advice;
 use std::{
     fmt,
     fs::{File, TryLockError},
-    io::{self, Read},
+    io,
     path::{Path, PathBuf},
 };
 use zkfast_wire::Zxid;
-
-/// Bytes read at a time; more for a longer record.
-const READ_BYTES: u64 = 256 << 10;
 
 /// The header of each log that Apache writes.
 const APACHE_HEADER: [u8; LOG_HEADER.len()] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
@@ -79,26 +75,44 @@ pub fn scan<E>(
     logs: &[NamedFile],
     base: Zxid,
     on_read: OnRead<'_>,
-    mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut last = None;
+    scan_skipping(logs, base, None, on_read, visit).map(drop)
+}
+
+/// The same, but skips damage among the transactions through `covered`, as a recovery does. Returns a warning for each such file.
+#[doc(hidden)]
+pub fn scan_skipping<E>(
+    logs: &[NamedFile],
+    base: Zxid,
+    covered: Option<Zxid>,
+    on_read: OnRead<'_>,
+    mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+) -> Result<Vec<Finding>, E> {
+    let (mut last, mut skipped) = (None, Vec::new());
     for (index, log) in logs.iter().enumerate() {
         let path = &*log.path;
         let mut read = || -> io::Result<Result<(), E>> {
-            let mut file = Reading::open(path, on_read)?;
-            if let Some(finding) = file.check_header(path, &logs[index + 1..])? {
-                let is_unreadable = !file.buffer.starts_with(b"ZKLG");
-                let outcome = visit(LogEvent::Finding(finding));
-                if is_unreadable || outcome.is_err() {
-                    return Ok(outcome);
+            let file = File::open(path)?;
+            // Check the lock before reading: a log that is finished now will not change.
+            let is_being_written = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+            let length = file.metadata()?.len();
+            let mut cursor = LogCursor::of(file, log, covered, Advice::Sequential)?;
+            if cursor.offset() > 0 && ![LOG_HEADER, APACHE_HEADER].contains(&cursor.header) {
+                let message = "has an unknown version or database id. Servers ignore both";
+                if let Err(error) = visit(LogEvent::Finding(Finding::warning(path, message).at(4))) {
+                    return Ok(Err(error));
                 }
             }
-            let mut is_first = true;
+            let (mut is_first, mut reported) = (true, 0);
             let ending = loop {
-                let record = match file.next_record()? {
-                    Ok(record) => record,
+                let record = match cursor.advance() {
+                    Ok(_) => cursor.record(),
                     Err(ending) => break ending,
                 };
+                if record.end >= reported + READ_BYTES {
+                    on_read((record.end - std::mem::replace(&mut reported, record.end)) as u64);
+                }
                 let hole =
                     if std::mem::take(&mut is_first) { hole(path, last, base, record.zxid)? } else { None };
                 last = last.max(Some(record.zxid));
@@ -108,8 +122,13 @@ pub fn scan<E>(
                     return Ok(Err(error));
                 }
             };
-            let before = last.filter(|_| !is_first).unwrap_or(Zxid(log.zxid.0.saturating_sub(1)));
-            let finding = file.check_end(path, ending, before, &logs[index + 1..])?;
+            on_read(length.saturating_sub(reported as u64));
+            let finding = match is_being_written {
+                true => cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?,
+                false => check_end(&mut cursor, ending, &logs[index..])?,
+            };
+            let message = "damaged or unreadable, in a part that recovery does not need";
+            skipped.extend(cursor.skipped.map(|offset| Finding::warning(path, message).at(offset)));
             Ok(finding.map_or(Ok(()), |finding| visit(LogEvent::Finding(finding))))
         };
         match read() {
@@ -121,7 +140,7 @@ pub fn scan<E>(
             }
         }
     }
-    Ok(())
+    Ok(skipped)
 }
 
 /// One log file of any name, for [`scan`].
@@ -159,122 +178,36 @@ fn hole(path: &Path, last: Option<Zxid>, base: Zxid, first: Zxid) -> io::Result<
     })
 }
 
-/// Whether nothing was ever written to any of these logs.
-fn are_unused(logs: &[NamedFile]) -> io::Result<bool> {
-    for log in logs {
-        let mut head = Vec::new();
-        File::open(&log.path)?.take(READ_BYTES).read_to_end(&mut head)?;
-        if !is_zero(head.get(LOG_HEADER.len()..).unwrap_or_default()) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+fn header_damage(cursor: &LogCursor) -> Option<Finding> {
+    let message = "is not a transaction log: it does not begin with ZKLG";
+    (cursor.offset() == 0).then(|| Finding::damage(cursor.path(), message).at(0))
 }
 
-/// A window that moves over one file.
-struct Reading<'a> {
-    file: File,
-    length: u64,
-    is_being_written: bool,
-    buffer: Vec<u8>,
-    /// File offset of the buffer.
-    start: usize,
-    /// Of the next record, in the buffer.
-    at: usize,
-    on_read: OnRead<'a>,
-}
-
-impl<'a> Reading<'a> {
-    fn open(path: &Path, on_read: OnRead<'a>) -> io::Result<Self> {
-        let file = File::open(path)?;
-        // Check the lock before reading: a log that is finished now will not change.
-        let is_being_written = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        let length = file.metadata()?.len();
-        let mut this = Self { file, length, is_being_written, buffer: Vec::new(), start: 0, at: 0, on_read };
-        this.fill()?;
-        this.at = LOG_HEADER.len().min(this.buffer.len());
-        Ok(this)
+/// Checks what follows the last good record in the first of `logs`.
+fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::Result<Option<Finding>> {
+    let (path, end, last) = (&logs[0].path, cursor.offset(), cursor.last);
+    if end == 0 && are_unused(logs)? {
+        let message = "is empty, as a crash can leave the newest log. The next start removes it";
+        return Ok(Some(Finding::warning(path, message)));
     }
-
-    /// Reads on; false at the end of the file.
-    fn fill(&mut self) -> io::Result<bool> {
-        self.buffer.drain(..self.at);
-        self.start += std::mem::take(&mut self.at);
-        let wanted = READ_BYTES.max(self.buffer.len() as u64);
-        let read = (&self.file).take(wanted).read_to_end(&mut self.buffer)?;
-        (self.on_read)(read as u64);
-        Ok(read > 0)
+    let (verdict, bytes) = cursor.judge(ending, &logs[1..])?;
+    // Apache does not lock its log. A good record where the scan found none was appended since. This check comes after the
+    // verdict, so that it sees every append that the verdict saw.
+    let has_grown = logs.len() == 1 && records::read(&bytes, end).is_ok() && cursor.read_error.is_none();
+    if verdict == Verdict::Clean || has_grown {
+        return Ok(None);
     }
-
-    fn check_header(&self, path: &Path, later: &[NamedFile]) -> io::Result<Option<Finding>> {
-        let header = self.buffer.first_chunk();
-        Ok(if header == Some(&LOG_HEADER) || header == Some(&APACHE_HEADER) {
-            None
-        } else if is_zero(&self.buffer) && are_unused(later)? {
-            Some(Finding::warning(
-                path,
-                "is empty, as a crash can leave the newest log. The next start removes it",
-            ))
-        } else if header.is_some_and(|header| header.starts_with(b"ZKLG")) {
-            Some(Finding::warning(path, "has an unknown version or database id. Servers ignore both").at(4))
-        } else {
-            Some(Finding::damage(path, "is not a transaction log: it does not begin with ZKLG").at(0))
-        })
-    }
-
-    fn next_record(&mut self) -> io::Result<Result<Record<'_>, Ending>> {
-        loop {
-            let rest = &self.buffer[self.at..];
-            let claimed =
-                rest.get(8..12).map(|length| i32::from_be_bytes(*length.first_chunk().expect("4 bytes")));
-            let needed = RECORD_OVERHEAD_BYTES + claimed.map_or(0, |length| length.max(0) as usize);
-            // A damaged length may reach beyond the file.
-            let fits = (self.start + self.at + needed) as u64 <= self.length;
-            if rest.len() >= needed || !fits || !self.fill()? {
-                break;
-            }
-        }
-        Ok(records::read(&self.buffer, self.at).map(|record| {
-            self.at = record.end;
-            Record { offset: self.start + record.offset, end: self.start + record.end, ..record }
-        }))
-    }
-
-    /// Checks what follows the last good record, which is `last`.
-    fn check_end(
-        &self,
-        path: &Path,
-        ending: Ending,
-        last: Zxid,
-        later: &[NamedFile],
-    ) -> io::Result<Option<Finding>> {
-        (self.on_read)(self.length.saturating_sub((self.start + self.buffer.len()) as u64));
-        if self.is_being_written {
-            return Ok(None);
-        }
-        let (bytes, end) = (FileMap::open(path)?, self.start + self.at);
-        if end > bytes.len() {
-            return Err(io::Error::other("it was cut while it was read"));
-        }
-        let verdict = tail::judge(&bytes, end, ending, last);
-        // Apache does not lock its log. A good record where the scan found none was appended since. This check comes after the
-        // verdict, so that it sees every append that the verdict saw.
-        let has_grown = later.is_empty() && records::read(&bytes, end).is_ok();
-        if verdict == Verdict::Clean || has_grown {
-            return Ok(None);
-        }
-        let may_be_torn =
-            are_unused(later)? || was_taken_over(&bytes, &later[0]).map_err(io::Error::other)?;
-        let finding = if verdict == Verdict::Torn && may_be_torn {
-            let message = format!(
-                "the write after {last} is incomplete, as a crash leaves it. The next start cuts it off"
-            );
-            Finding::warning(path, message)
-        } else {
-            Finding::damage(path, format!("damaged after {last}: {ending}. See zkfast log repair"))
-        };
-        Ok(Some(finding.at(end)))
-    }
+    let finding = if verdict == Verdict::Torn {
+        let message =
+            format!("the write after {last} is incomplete, as a crash leaves it. The next start cuts it off");
+        Finding::warning(path, message)
+    } else if let Some(error) = &cursor.read_error {
+        Finding::damage(path, format!("cannot be read: {error}"))
+    } else {
+        let message = format!("damaged after {last}: {ending}. See zkfast log repair");
+        header_damage(cursor).unwrap_or(Finding::damage(path, message))
+    };
+    Ok(Some(finding.at(end)))
 }
 
 #[cfg(test)]

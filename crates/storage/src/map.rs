@@ -2,22 +2,70 @@
 //!
 //! Named module for `unsafe`: a map is a slice only as long as nobody cuts or changes the file. The promise rests on the
 //! data directory's lock (one server per directory) and on order: this server cuts a file only when its map is gone.
+//!
+//! Touching a page that the disk cannot read raises SIGBUS, so every page is read before a map is returned.
 
 use memmap2::{Advice, Mmap};
-use std::{fs::File, io, ops::Deref, path::Path};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
+use std::{fs::File, io, ops::Deref, os::unix::fs::FileExt, path::Path};
+
+/// Stands for each byte of an unreadable block of a log. Zeros would pass for the log's end.
+pub(crate) const UNREADABLE: u8 = 0xff;
 
 /// A whole file as bytes.
 #[derive(Debug)]
 pub struct FileMap(Option<Mmap>);
 
 impl FileMap {
-    /// Maps the file at `path`, to be read once from front to back.
+    /// Maps the file at `path`, to be read once from front to back. Fails if a block is unreadable.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::of(&File::open(path)?)
     }
 
     /// The same for a file that is open, and that nothing writes any more.
     pub(crate) fn of(file: &File) -> io::Result<Self> {
+        let map = Self::unchecked(file)?;
+        map.check(file, |_, error| Err(error)).map(|()| map)
+    }
+
+    /// Maps a log with [`UNREADABLE`] in place of its unreadable pages. Also returns whether all pages are readable.
+    pub(crate) fn with_gaps(file: &File) -> io::Result<(Self, bool)> {
+        let (map, mut is_readable) = (Self::unchecked(file)?, true);
+        let (start, bytes) = (map.as_ptr().cast_mut(), rustix::param::page_size());
+        map.check(file, |offset, _| {
+            is_readable = false;
+            let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE | MapFlags::FIXED);
+            // SAFETY: the page lies within the map, of which no slice exists. It is unmapped with the map.
+            unsafe {
+                let page = mmap_anonymous(start.add(offset).cast(), bytes, access, flags)?;
+                page.cast::<u8>().write_bytes(UNREADABLE, bytes);
+            }
+            Ok(())
+        })?;
+        if let (Some(map), false) = (&map.0, is_readable) {
+            // Readahead would join a good page and a bad one in one folio again.
+            map.advise(Advice::Random)?;
+        }
+        Ok((map, is_readable))
+    }
+
+    /// Reads all pages into the page cache, and calls `on_error` with the offset of each unreadable one.
+    fn check(
+        &self,
+        file: &File,
+        mut on_error: impl FnMut(usize, io::Error) -> io::Result<()>,
+    ) -> io::Result<()> {
+        // This advice needs Linux 5.14, and reports neither the page nor the disk's error.
+        if self.0.as_ref().is_none_or(|map| map.advise(Advice::PopulateRead).is_ok()) {
+            return Ok(());
+        }
+        let mut pages = (0..self.len()).step_by(rustix::param::page_size());
+        pages.try_for_each(|offset| {
+            read_at(file, &mut [0], offset).map(drop).or_else(|error| on_error(offset, error))
+        })
+    }
+
+    fn unchecked(file: &File) -> io::Result<Self> {
         if file.metadata()?.len() == 0 {
             // An empty file cannot be mapped.
             return Ok(Self(None));
@@ -37,4 +85,14 @@ impl Deref for FileMap {
     fn deref(&self) -> &[u8] {
         self.0.as_deref().unwrap_or_default()
     }
+}
+
+/// Reads as `pread` does, but fails only if the page at `offset` itself is unreadable.
+pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: usize) -> io::Result<usize> {
+    file.read_at(buffer, offset as u64).or_else(|_| {
+        // Readahead caches up to 2 MiB as one folio, and one bad block fails all of it.
+        let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
+        file.read_at(buffer, offset as u64)
+    })
 }

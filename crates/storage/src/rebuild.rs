@@ -1,7 +1,7 @@
 //! The files' part in repairing a wrong tree: rebuilding it from a snapshot and the logs, and keeping the evidence.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, list, sync_names},
+    data_dirs::{DataDirs, NamedFile, list, naming, sync_names},
     history::LogReader,
     snapshot::SnapshotFile,
 };
@@ -37,7 +37,8 @@ impl Rebuild {
     }
 
     fn from(dirs: &DataDirs, file: &NamedFile, through: Zxid) -> io::Result<Self> {
-        let snapshot = SnapshotFile::open(&file.path).map_err(io::Error::other)?;
+        let snapshot =
+            SnapshotFile::open(&file.path).map_err(io::Error::other).map_err(naming(&file.path))?;
         let mut log = LogReader::new(dirs, file.zxid, through)?;
         while log.next_record().map_err(io::Error::other)?.is_some() {}
         Ok(Self { snapshot, zxid: file.zxid, log: LogReader::new(dirs, file.zxid, through)? })
@@ -61,7 +62,7 @@ pub(crate) fn contradicts_log(dirs: &DataDirs, tree: &Tree, loaded: Zxid) -> boo
     if tree.last_applied() > loaded {
         return tree.digest_comparison().1.is_some_and(|difference| difference.after == loaded);
     }
-    logged_digest(dirs, loaded).is_some_and(|digest| digest != tree.digest())
+    logged_digest(dirs, loaded).is_some_and(|digest| !tree.has_digest(digest))
 }
 
 /// `None` if the log lacks this transaction, or the transaction has no digest.

@@ -84,6 +84,12 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
+/// The size of the record at the start of `bytes` according to its length field, which may be damaged.
+#[inline]
+pub(crate) fn claimed_bytes(bytes: &[u8]) -> Option<usize> {
+    Some(RECORD_OVERHEAD_BYTES + u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?) as usize)
+}
+
 /// Reads the record at `offset`.
 ///
 /// # Errors

@@ -6,11 +6,11 @@
 //! Promises: a tree that holds every acknowledged transaction, or a refusal that names file, offset and zxid.
 
 use crate::{
-    data_dirs::DataDirs,
+    cut_off,
+    data_dirs::{DataDirs, naming},
     history::{self, Run},
-    map::FileMap,
-    rebuild,
-    records::Records,
+    log_cursor::LogCursor,
+    log_scan, rebuild,
     replay::{self, GapCause, Repair, ReplayError, Replayed},
     snapshot::{self, InvalidSnapshot, SnapshotError, SnapshotFile, SnapshotOptions},
 };
@@ -212,6 +212,37 @@ pub fn recover(
     recover_from_newest(dirs, config, options).map(|(recovered, _)| recovered)
 }
 
+/// [`recover`] for a standalone server with `forceSync=no`, whose log ends at the first sector that a power cut has left unwritten.
+#[doc(hidden)]
+pub fn recover_unsynced(
+    dirs: &DataDirs,
+    config: &TreeConfig,
+    options: &RecoveryOptions,
+) -> Result<Recovered, RecoveryError> {
+    let outcome = recover(dirs, config, options);
+    let (path, end, last) = match &outcome {
+        Err(RecoveryError::Log(ReplayError::Damaged { path, offset, after, .. })) => {
+            (path, *offset as usize, *after)
+        }
+        Err(RecoveryError::Log(ReplayError::NotALog { path, .. })) => {
+            (path, 0, Zxid(log_scan::alone(path).zxid.0 - 1))
+        }
+        Ok(_) | Err(_) => return outcome,
+    };
+    if !cut_off::is_unsynced_tail(dirs, path, end) {
+        return outcome;
+    }
+    cut_off::save_log(path, last).map_err(replay::io_error("keep a copy of", path))?;
+    replay::repair(dirs, &Replayed { repairs: vec![Repair::ending_at(path, end)], ..Replayed::default() })?;
+    log::warn!(
+        "{} has an unwritten block after byte {end}, as a power cut can leave it with forceSync=no. The log is cut after {last}, \
+         and acknowledged writes may be lost. The original is kept in {}. Remove forceSync=no to prevent this",
+        path.display(),
+        dirs.logs.join(cut_off::folder(last)).display()
+    );
+    recover(dirs, config, options)
+}
+
 /// Also returns whether the snapshot contradicts the digests in the log.
 fn recover_from_newest(
     dirs: &DataDirs,
@@ -329,11 +360,7 @@ fn newest_valid(dirs: &DataDirs, config: &TreeConfig) -> io::Result<(Loaded, Vec
             }
             // Falling back to an older snapshot would not fix this error.
             Err(InvalidSnapshot::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let what = format!(
-                    "{}: {error}; give it to the user that runs the server (chown)",
-                    candidate.path.display()
-                );
-                return Err(io::Error::new(error.kind(), what));
+                return Err(naming(&candidate.path)(error));
             }
             Err(reason) => {
                 skipped.push(SkippedSnapshot { path: candidate.path, zxid: candidate.zxid, reason });
@@ -359,7 +386,9 @@ pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(),
 /// Whether any log holds a transaction.
 fn has_records(dirs: &DataDirs) -> io::Result<bool> {
     for log in dirs.logs()? {
-        if Records::new(&FileMap::open(&log.path)?).next().is_some() {
+        // A record after damage counts too.
+        let mut cursor = LogCursor::open(&log, Some(Zxid(i64::MAX))).map_err(naming(&log.path))?;
+        if cursor.advance().is_ok() {
             return Ok(true);
         }
     }

@@ -5,7 +5,8 @@
 //! repair may be interrupted and done again.
 //!
 //! Promises: records come in strictly rising zxid order; none that was logged is missing, from the snapshot on, as far as
-//! the files can tell; only the last log with anything in it may be torn, or one that Apache took over so.
+//! the files can tell; only the last log with anything in it may be torn, or one that Apache took over so. Damage among the
+//! transactions that the snapshot covers is logged as a warning.
 //!
 //! A missing zxid is not necessarily lost. Apache's leader consumes a zxid without logging anything when it fails to
 //! prepare a multi (for example, a part without a path), and its own followers and restarts ignore the gap. A loss within
@@ -15,10 +16,10 @@
 //! other servers.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, first_log_for, sync_names},
-    map::FileMap,
-    records::{Ending, Records},
-    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, is_own},
+    data_dirs::{DataDirs, first_log_for, sync_names, with_fix},
+    log_cursor::{LogCursor, are_unused, previous_log},
+    records::Ending,
+    segment::{FlushMark, LOG_HEADER},
     tail::{self, Verdict},
 };
 use std::{
@@ -90,17 +91,11 @@ pub enum ReplayError {
     },
 }
 
-fn io_error<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> ReplayError + 'a {
-    move |source| {
-        let source = match source.kind() {
-            io::ErrorKind::PermissionDenied => {
-                let what = format!("{source}; give it to the user that runs the server (chown)");
-                io::Error::new(source.kind(), what)
-            }
-            _ => source,
-        };
-        ReplayError::Io { action, path: path.to_owned(), source }
-    }
+pub(crate) fn io_error<'a>(
+    action: &'static str,
+    path: &'a Path,
+) -> impl FnOnce(io::Error) -> ReplayError + 'a {
+    move |source| ReplayError::Io { action, path: path.to_owned(), source: with_fix(source) }
 }
 
 /// A repair that the logs need before the next server uses them.
@@ -125,6 +120,14 @@ pub enum Repair {
         /// The log file.
         path: PathBuf,
     },
+}
+
+impl Repair {
+    /// Ends a log at `end`, or removes it if no record would remain.
+    pub(crate) fn ending_at(path: &Path, end: usize) -> Self {
+        let path = path.to_owned();
+        if end > LOG_HEADER.len() { Self::Cut { path, bytes: end as u64 } } else { Self::Remove { path } }
+    }
 }
 
 /// Zxids of one epoch without a transaction, between two that have one. Of several that were never logged and whose
@@ -221,15 +224,19 @@ pub fn replay<E: From<ReplayError>>(
     // The newest zxid of any record seen, those below the snapshot included.
     let mut newest = None;
 
-    let used = needed.len() - empty_at_the_end(needed)?;
+    let mut used = needed.len();
+    while used > 0 && are_unused(&needed[used - 1..used]).map_err(io_error("open", &needed[used - 1].path))? {
+        used -= 1;
+    }
     for (index, log) in needed[..used].iter().enumerate() {
-        let bytes = FileMap::open(&log.path).map_err(io_error("open", &log.path))?;
-        check_header(log, &bytes)?;
-        let mut records = Records::new(&bytes);
-        let previous = tail::previous(&bytes);
+        let mut cursor = LogCursor::open(log, Some(after)).map_err(io_error("open", &log.path))?;
         let mut is_first = true;
         let mut gap_inside = None;
-        for record in records.by_ref() {
+        let ending = loop {
+            let record = match cursor.advance() {
+                Ok(_) => cursor.record(),
+                Err(ending) => break ending,
+            };
             // Records within one file are contiguous, so nothing is lost between two of them.
             let is_first = std::mem::take(&mut is_first);
             if newest.is_some_and(|newest| record.zxid <= newest) {
@@ -240,7 +247,11 @@ pub fn replay<E: From<ReplayError>>(
             if record.zxid <= after {
                 continue;
             }
-            if is_first && let Some(previous) = previous.filter(|previous| *previous > outcome.last) {
+            let previous = match is_first && record.zxid.0 != outcome.last.0 + 1 {
+                true => previous_log(&log.path).map_err(io_error("read", &log.path))?,
+                false => None,
+            };
+            if let Some(previous) = previous.filter(|previous| *previous > outcome.last) {
                 Err(ReplayError::Missing {
                     path: log.path.clone(),
                     offset: record.offset as u64,
@@ -276,31 +287,28 @@ pub fn replay<E: From<ReplayError>>(
             })?;
             outcome.last = record.zxid;
             outcome.records += 1;
-        }
+        };
         outcome.gaps.extend(gap_inside);
-        let end = records.offset();
-        let last = newest.unwrap_or(Zxid(log.zxid.0 - 1));
-        let may_be_torn = index + 1 == used || was_taken_over(&bytes, &needed[index + 1])?;
-        match tail::judge(&bytes, end, records.ending(), last) {
-            Verdict::Clean if tail::progress(&bytes).is_some() => {
+        let end = cursor.offset();
+        let (verdict, bytes) =
+            cursor.judge(ending, &needed[index + 1..used]).map_err(io_error("read", &log.path))?;
+        match verdict {
+            Verdict::Clean if tail::progress(&bytes).is_some() && cursor.skipped.is_none() => {
                 // In the last block the progress mark lies where the flush mark would: that one never arrived.
                 let marked = FlushMark::file_end(end as u64);
                 let bytes = if marked < bytes.len() as u64 { marked } else { end as u64 };
                 outcome.repairs.push(Repair::Trim { path: log.path.clone(), bytes });
             }
             Verdict::Clean => {}
-            Verdict::Torn if may_be_torn && end == LOG_HEADER.len() => {
-                outcome.repairs.push(Repair::Remove { path: log.path.clone() });
-            }
-            Verdict::Torn if may_be_torn => {
-                outcome.repairs.push(Repair::Cut { path: log.path.clone(), bytes: end as u64 });
-            }
-            Verdict::Torn | Verdict::Damage => Err(ReplayError::Damaged {
-                path: log.path.clone(),
-                offset: end as u64,
-                after: last,
-                ending: records.ending(),
-            })?,
+            Verdict::Torn => outcome.repairs.push(Repair::ending_at(&log.path, end)),
+            Verdict::Damage => return Err(damage(cursor, ending, newest, &bytes).into()),
+        }
+        if let Some(offset) = cursor.skipped {
+            log::warn!(
+                "{} is damaged or unreadable at byte {offset}. No data is lost: recovery from the snapshot at {after} does not need \
+                 that part. Check the disk",
+                log.path.display()
+            );
         }
         outcome.files.push(log.path.clone());
     }
@@ -310,13 +318,17 @@ pub fn replay<E: From<ReplayError>>(
     Ok(outcome)
 }
 
-/// Whether a server was killed with several writes to this file in flight, and Apache went on in `next`: it leaves a torn tail as it is.
-pub(crate) fn was_taken_over(bytes: &[u8], next: &NamedFile) -> Result<bool, ReplayError> {
-    // A finished file ends with a flush mark, or with a record.
-    let is_unfinished = tail::progress(bytes).is_some() || bytes.ends_with(&[0; BLOCK_BYTES]);
-    Ok(is_own(bytes)
-        && is_unfinished
-        && !is_own(&FileMap::open(&next.path).map_err(io_error("open", &next.path))?))
+/// The error for the damage at which `cursor` has stopped in the file's `bytes`, after the transaction `last`.
+fn damage(cursor: LogCursor, ending: Ending, last: Option<Zxid>, bytes: &[u8]) -> ReplayError {
+    let (path, offset) = (cursor.path().to_owned(), cursor.offset() as u64);
+    match cursor.read_error {
+        Some(source) => io_error("read", &path)(source),
+        None if bytes.is_empty() => {
+            ReplayError::NotALog { path, reason: "length 0, with newer logs after it" }
+        }
+        None if offset == 0 => ReplayError::NotALog { path, reason: "its first bytes are not ZKLG" },
+        None => ReplayError::Damaged { path, offset, after: last.unwrap_or(cursor.last), ending },
+    }
 }
 
 /// A record and where it was found.
@@ -332,34 +344,6 @@ pub struct Place<'a> {
     pub offset: u64,
     /// Earlier transactions may be gone ([`GapCause::Unknown`]).
     pub is_behind_hole: bool,
-}
-
-/// Number of logs at the end of `logs` in which nothing was ever written: of length 0 (P10), all zeros, or a header
-/// and zeros.
-fn empty_at_the_end(logs: &[NamedFile]) -> Result<usize, ReplayError> {
-    let mut count = 0;
-    for log in logs.iter().rev() {
-        let bytes = FileMap::open(&log.path).map_err(io_error("open", &log.path))?;
-        let body = match bytes.first_chunk::<4>() {
-            Some(b"ZKLG") => bytes.get(LOG_HEADER.len()..).unwrap_or_default(),
-            _ => &bytes,
-        };
-        if !body.iter().all(|&byte| byte == 0) {
-            break;
-        }
-        count += 1;
-    }
-    Ok(count)
-}
-
-fn check_header(log: &NamedFile, bytes: &[u8]) -> Result<(), ReplayError> {
-    let reason = match bytes.first_chunk::<4>() {
-        // P5: version and dbid are not verified.
-        Some(b"ZKLG") if bytes.len() >= LOG_HEADER.len() => return Ok(()),
-        None if bytes.is_empty() => "length 0, with newer logs after it",
-        _ => "its first bytes are not ZKLG",
-    };
-    Err(ReplayError::NotALog { path: log.path.clone(), reason })
 }
 
 /// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be
@@ -410,26 +394,25 @@ pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError
         return Ok(None);
     }
     let index = first_log_for(&logs, keep);
-    let (end, last) = {
-        let log = &logs[index];
-        let bytes = FileMap::open(&log.path).map_err(io_error("open", &log.path))?;
-        check_header(log, &bytes)?;
-        let mut end = LOG_HEADER.len();
-        let mut last = None;
-        for record in Records::new(&bytes).take_while(|record| record.zxid <= keep) {
-            end = record.end;
-            last = Some(record.zxid);
+    let (log, later) = (&logs[index], &logs[index + 1..]);
+    let mut cursor = LogCursor::open(log, None).map_err(io_error("open", &log.path))?;
+    let (mut end, mut last) = (0, None);
+    while last != Some(keep) {
+        match cursor.advance() {
+            Ok(zxid) if zxid <= keep => (end, last) = (cursor.offset(), Some(zxid)),
+            Ok(_) => break,
+            Err(ending) => match cursor.judge(ending, later).map_err(io_error("read", &log.path))? {
+                (Verdict::Clean, _) => break,
+                // Recovery has cut a torn tail of the last log, so one that is there now is damage.
+                (Verdict::Torn, _) if !later.is_empty() => break,
+                (_, bytes) => return Err(damage(cursor, ending, last, &bytes)),
+            },
         }
-        (end as u64, last)
-    };
-    for log in logs[index + 1..].iter().rev() {
+    }
+    for log in later.iter().rev() {
         fs::remove_file(&log.path).map_err(io_error("remove", &log.path))?;
     }
     sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))?;
-    let cut = match last {
-        Some(_) => Repair::Cut { path: logs[index].path.clone(), bytes: end },
-        None => Repair::Remove { path: logs[index].path.clone() },
-    };
-    repair(dirs, &Replayed { repairs: vec![cut], ..Replayed::default() })?;
+    repair(dirs, &Replayed { repairs: vec![Repair::ending_at(&log.path, end)], ..Replayed::default() })?;
     Ok(last)
 }

@@ -625,7 +625,7 @@ impl SnapshotFile {
         let (mut tree, consumed) = snapshot::load(config, &bytes[SNAPSHOT_HEADER.len()..])?;
         let seal_at = SNAPSHOT_HEADER.len() + consumed;
         // With trailers after it this is an inner seal; without, it was verified already.
-        if seal_at + SEAL_BYTES != bytes.len() {
+        if seal_at + SEAL_BYTES != bytes.len() && !leads_to_last_seal(&bytes[seal_at..]) {
             check_seal(bytes, seal_at)?;
         }
         let trailers = &bytes[seal_at + SEAL_BYTES..];
@@ -658,6 +658,15 @@ pub(crate) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
 pub(crate) fn last_zxid_trailer(bytes: &[u8]) -> Option<Zxid> {
     let rest = bytes.get(digest_trailer(bytes).map_or(0, |_| DIGEST_BYTES + SEAL_BYTES)..)?;
     rest.first_chunk().map(|zxid| Zxid(i64::from_be_bytes(*zxid)))
+}
+
+/// Whether `bytes` begin with a seal whose checksum continues to that of the verified last seal. This saves a pass over the file.
+fn leads_to_last_seal(bytes: &[u8]) -> bool {
+    let Some((sealed @ [_, _, _, _, a, b, c, d, ..], last)) = bytes.split_last_chunk() else { return false };
+    let mut sum = Adler32::from_checksum(u32::from_be_bytes([*a, *b, *c, *d]));
+    let is_seal = sealed.starts_with(&seal_of(&sum));
+    sum.write(sealed);
+    is_seal && seal_of(&sum) == *last
 }
 
 fn check_seal(bytes: &[u8], at: usize) -> Result<(), InvalidSnapshot> {

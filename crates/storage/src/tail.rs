@@ -100,6 +100,29 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
     }
 }
 
+/// The same for a file that may have unreadable blocks. They can hide the mark that proves a bad record to be acknowledged.
+pub(crate) fn judge_with_gaps(
+    bytes: &[u8],
+    end: usize,
+    ending: Ending,
+    last: Zxid,
+    is_readable: bool,
+) -> Verdict {
+    if is_readable || ending == Ending::ZeroLength {
+        judge(bytes, end, ending, last)
+    } else {
+        Verdict::Damage
+    }
+}
+
+/// Whether the bad record at `at` has an intact frame, and the log ends cleanly after it.
+pub(crate) fn is_last_record(bytes: &[u8], at: usize, last: Zxid) -> bool {
+    let is_end = |claimed| judge(bytes, at + claimed, Ending::ZeroLength, last) == Verdict::Clean;
+    records::read(bytes, at) == Err(Ending::Checksum)
+        && records::claimed_bytes(&bytes[at..]).is_some_and(is_end)
+        && good_record_from(bytes, at + 1, last).is_none()
+}
+
 /// The progress mark of a file in which several writes were in flight, and which was never finished.
 pub fn progress(bytes: &[u8]) -> Option<ProgressMark> {
     ProgressMark::decode(bytes.last_chunk()?, bytes.len() as u64)
@@ -196,7 +219,7 @@ fn has_lost_portion(bytes: &[u8], mark: FlushMark) -> bool {
 
 /// Whether a sector of the bad record at `at`, which ends at `bound` or before, still reads as zeros, or zeros and an
 /// older mark. The record may have zeros of its own there.
-fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
+pub(crate) fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
     // The checksum's upper half is zero in every record, so those four bytes testify nothing.
     let start = at + 4;
     let length = bytes.get(at + 8..at + 12).map_or(0, |length| {

@@ -175,7 +175,9 @@ fn recover(
     growth: &Option<GrowthListener>,
     recovery: &RecoveryOptions,
 ) -> Result<Recovered, StartError> {
-    let recovered = recovery::recover(dirs, &tree_config(options, growth), recovery).map_err(refused)?;
+    let is_unsynced = !options.cfg.force_sync && options.ensemble.is_none();
+    let recover = if is_unsynced { recovery::recover_unsynced } else { recovery::recover };
+    let recovered = recover(dirs, &tree_config(options, growth), recovery).map_err(refused)?;
     if recovery.doubts_empty && recovered.is_empty() {
         log::warn!(
             "{} is empty, db.autocreate is false, and there is no file {}: this server does not vote until a leader has \

@@ -7,7 +7,7 @@ use std::{
     os::{fd::AsRawFd, unix::net::UnixStream},
     path::{Path, PathBuf},
 };
-use support::naive_log;
+use support::{damage::Damage, naive_log};
 use tempfile::TempDir;
 use zkfast_storage::{
     LogConfig, TxnLog,
@@ -636,4 +636,69 @@ fn a_lost_file_before_a_new_epoch_is_a_hole() {
         Zxid(epoch_3 + 5),
         "others must not be told that its history goes back to the beginning"
     );
+}
+
+/// Danger: a needed record is skipped together with the damage before it.
+#[test]
+fn damaged_record_is_skipped_only_if_the_snapshot_has_it() {
+    let record_bytes = create(1).len() as u64 + 13;
+    for (covered, has_next_log) in [(3, false), (5, false), (4, true), (5, true)] {
+        let (_root, dirs) = empty();
+        write_snapshot(&dirs, 1..=covered);
+        let path = write_own_log(&dirs, 0, 1..=5);
+        let last = if has_next_log { (1 << 32) + 1 } else { 5 };
+        if has_next_log {
+            write_own_log(&dirs, 5, [last]);
+        }
+        for at in 0..5 * record_bytes {
+            let (zxid, field) = ((at / record_bytes) as i64 + 1, at % record_bytes);
+            // Without its frame, nothing proves that the last record is the last.
+            let is_unproven =
+                zxid == 5 && !has_next_log && ((8..12).contains(&field) || field == record_bytes - 1);
+            Damage::FlippedBit.apply(&path, 16 + at);
+            let found = recover(&dirs, &config(), &RecoveryOptions::default()).ok();
+            let expected = (last, (5 - covered) as u64 + u64::from(has_next_log));
+            assert_eq!(
+                found.map(|found| (found.last.0, found.replayed.records)),
+                (zxid <= covered && !is_unproven).then_some(expected),
+                "byte {field} of record {zxid}, snapshot {covered}, next log {has_next_log}"
+            );
+            Damage::FlippedBit.apply(&path, 16 + at);
+        }
+    }
+}
+
+/// Danger: a truncation silently drops the committed transactions between the damage and the record to keep.
+#[test]
+fn truncate_cuts_nothing_if_damage_precedes_the_kept_record() {
+    for damage in [Damage::FlippedBit, Damage::ZeroedPage, Damage::Truncated] {
+        let (_root, dirs) = empty();
+        let paths = [write_own_log(&dirs, 0, 1..=200), write_own_log(&dirs, 200, 201..=205)];
+        damage.apply(&paths[0], 5000);
+        let contents = || paths.each_ref().map(|path| fs::read(path).unwrap());
+        let before = contents();
+        let error = truncate(&dirs, Zxid(150)).unwrap_err();
+        assert!(matches!(&error, ReplayError::Damaged { path, .. } if *path == paths[0]), "{error}");
+        assert!(contents() == before, "{damage:?}");
+        assert_eq!(truncate(&dirs, Zxid(10)).unwrap(), Some(Zxid(10)), "damage after the cut is harmless");
+    }
+}
+
+/// Danger: the operator cannot find the bad file; or a learner receives the next epoch without the end of this one.
+#[test]
+fn log_reader_names_the_damaged_file() {
+    let next = (1 << 32) + 1;
+    for damage in [Damage::FlippedBit, Damage::ZeroedPage, Damage::Truncated] {
+        for is_own in [true, false] {
+            let (_root, dirs) = empty();
+            let write = |last, zxids| {
+                if is_own { write_own_log(&dirs, last, zxids) } else { write_log(&dirs, zxids, 100) }
+            };
+            damage.apply(&write(0, 1..=200), 5000);
+            write(200, next..=next);
+            let mut reader = LogReader::new(&dirs, Zxid::ZERO, Zxid(next)).unwrap();
+            let error = (0..200).find_map(|_| reader.next_record().err()).expect("an error").to_string();
+            assert!(error.contains("log.1 is damaged at byte"), "{damage:?}: {error}");
+        }
+    }
 }

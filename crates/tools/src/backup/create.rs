@@ -199,7 +199,8 @@ pub(super) fn copy_files(
     writer.put_base(BackupBase { zxid: snapshot.zxid, exact_from, time_ms, znodes: facts.znodes })?;
 
     let (mut last, mut left_out) = (snapshot.zxid, 0_u64);
-    log_scan::scan(logs, snapshot.zxid, &printer.on_read(), |event| {
+    let base = snapshot.zxid;
+    let skipped = log_scan::scan_skipping(logs, base, Some(base), &printer.on_read(), |event| {
         match event {
             LogEvent::Record(Record { zxid, .. }, _) if zxid > committed => left_out += 1,
             LogEvent::Record(record, _) if record.zxid > last => {
@@ -214,6 +215,7 @@ pub(super) fn copy_files(
         }
         Ok(())
     })?;
+    skipped.iter().for_each(|finding| printer.note(format_args!("warning: {finding}")));
     // An unused dataLogDir, named in place of the dataDir, must not yield an empty backup.
     if snapshots.is_empty() && last == Zxid::ZERO {
         return Err(no_snapshot(dirs));
@@ -302,7 +304,7 @@ fn unproven(dirs: &DataDirs) -> ToolError {
 
 /// A time at which the server had the state at `zxid`, if the logs have that transaction or a later one.
 fn time_of_state(logs: &[NamedFile], zxid: Zxid) -> Option<i64> {
-    let found = log_scan::scan(logs, zxid, &|_| {}, |event| match event {
+    let found = log_scan::scan_skipping(logs, zxid, Some(zxid), &|_| {}, |event| match event {
         LogEvent::Record(record, _) if record.zxid >= zxid => {
             Err(TxnHeader::time_of(record.transaction).map(|time_ms| time_ms - i64::from(record.zxid > zxid)))
         }

@@ -6,7 +6,7 @@ use crate::{installation::known_members, secure::shell_word, text::table::printa
 use std::fs::File;
 use zkfast_config::ZooCfg;
 use zkfast_storage::{
-    DataDirs,
+    DataDirs, cut_off,
     data_dirs::{DirsError, first_log_for},
     diverged,
     epochs::{self, EpochError, EpochFile},
@@ -99,7 +99,7 @@ pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagn
     let snapshots = if dirs.snapshots.try_exists().ok()? { dirs.snapshots().ok()? } else { Vec::new() };
     if snapshots.is_empty() {
         return match recovery::check_without_snapshot(&dirs, cfg.trust_empty_snapshot) {
-            Ok(()) => damaged_log(&dirs, Zxid::ZERO, is_running),
+            Ok(()) => damaged_log(cfg, Zxid::ZERO, is_running),
             Err(RecoveryError::Io { .. }) => None,
             Err(refusal) => Some(Diagnosis::error("data", refusal.to_string(), "")),
         };
@@ -108,7 +108,7 @@ pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagn
     for file in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX) {
         let path = file.path.display();
         if snapshot_scan::is_whole(&file.path) {
-            return Some(damaged_log(&dirs, file.zxid, is_running).unwrap_or_else(|| match damaged {
+            return Some(damaged_log(cfg, file.zxid, is_running).unwrap_or_else(|| match damaged {
                 None => Diagnosis::ok("data", format!("{path} has a valid checksum")),
                 Some(newest) => Diagnosis::warning(
                     "data",
@@ -132,15 +132,25 @@ pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagn
 
 /// The first damage in the logs that continue the state at `base`. Beside a running server it is a warning: a record may be half
 /// written, and the next snapshot makes the log unnecessary.
-fn damaged_log(dirs: &DataDirs, base: Zxid, is_running: bool) -> Option<Diagnosis> {
+fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> {
+    let dirs = dirs(cfg);
     let logs = dirs.logs().ok()?;
     let needed = &logs[first_log_for(&logs, Zxid(base.0.saturating_add(1)))..];
-    let scanned = log_scan::scan(needed, base, &|_| {}, |event| match event {
+    let scanned = log_scan::scan_skipping(needed, base, Some(base), &|_| {}, |event| match event {
         LogEvent::Finding(finding) if finding.is_damage => Err(finding),
         LogEvent::Finding(_) | LogEvent::Record(..) => Ok(()),
     });
+    let finding = scanned.map_or_else(Some, |skipped| skipped.into_iter().next())?;
     // Missing permissions have their own finding.
-    let what = scanned.err().filter(|finding| File::open(&finding.path).is_ok())?.to_string();
+    File::open(&finding.path).ok()?;
+    let what = finding.to_string();
+    let is_unsynced = |offset| cut_off::is_unsynced_tail(&dirs, &finding.path, offset as usize);
+    if !finding.is_damage {
+        return Some(Diagnosis::warning("data", what, "The server can start. Check the disk."));
+    } else if !cfg.force_sync && !cfg.is_distributed() && finding.offset.is_some_and(is_unsynced) {
+        let cure = "With forceSync=no, the next start keeps a copy of the log and cuts it there.";
+        return Some(Diagnosis::warning("data", what, cure));
+    }
     let cure =
         "Run zkfast verify on this zoo.cfg, and see docs/runbooks.md before you start or restart the server.";
     Some(if is_running {
