@@ -115,6 +115,10 @@ impl FileWatch {
             Some(Err(TryRecvError::Disconnected)) => self.running = None,
             None if now_ms >= self.next_check_ms => {
                 self.next_check_ms = now_ms + CHECK_MS;
+                // A server that has loaded nothing leaves its files as they are.
+                if state.last_applied() > Zxid::ZERO {
+                    state.snapshots_mut().check_space();
+                }
                 let (check, (sender, receiver)) = (self.check(log, state), sync_channel(1));
                 // Without a thread this check is skipped.
                 let started = self.tasks.start("file-check", move || drop(sender.send(check.run())));

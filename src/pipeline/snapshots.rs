@@ -107,6 +107,8 @@ pub(super) struct Snapshots {
     purger: Option<Arc<Mutex<Purger>>>,
     tasks: BackgroundTasks,
     running: Option<BackgroundTask>,
+    /// The check of the free disk space.
+    making_room: Option<BackgroundTask>,
 }
 
 impl Snapshots {
@@ -138,6 +140,7 @@ impl Snapshots {
             counters,
             tasks: BackgroundTasks::new(clock),
             running: None,
+            making_room: None,
         };
         this.draw();
         this.transactions = this.policy.replayed;
@@ -231,6 +234,7 @@ impl Snapshots {
         let options = SnapshotOptions { is_paced, ..self.policy.snapshot };
         let work = move || {
             let _pinned = pinned;
+            purger.as_deref().into_iter().for_each(make_room);
             match snapshot::write(snapshot, &dirs, options) {
                 Ok(written) => {
                     outcome.get_or_init(|| Outcome::Written {
@@ -247,6 +251,7 @@ impl Snapshots {
                     );
                     if let Some(purger) = purger {
                         purge(&purger);
+                        make_room(&purger);
                     }
                 }
                 // The log still holds everything, so nothing is lost; but an operator must know.
@@ -321,6 +326,23 @@ impl Snapshots {
         self.end_attempt();
     }
 
+    /// With default purging, starts a thread that removes old history if the disk is nearly full.
+    pub(super) fn check_space(&mut self) {
+        if let Some(purger) = self.purger.clone()
+            && self.making_room.as_ref().is_none_or(BackgroundTask::is_finished)
+        {
+            // Without a thread this check is skipped.
+            self.making_room = self.tasks.start("space-check", move || make_room(&purger)).ok();
+        }
+    }
+
+    /// Waits for that thread. It could take a leader's snapshot for an old one while that replaces the files.
+    pub(super) fn await_space_check(&mut self) {
+        if self.making_room.take().is_some_and(|task| task.join().is_err()) {
+            log::error!("the purge thread panicked");
+        }
+    }
+
     /// Takes note of a snapshot that has ended. Does not wait.
     pub(super) fn collect(&mut self) {
         if self.running.as_ref().is_some_and(BackgroundTask::is_finished) {
@@ -356,6 +378,17 @@ fn purge(purger: &Mutex<Purger>) {
             log::debug!("purge: removed {:?}", purged.removed);
         }
         Err(error) => log::error!("purge: {error}. It is tried again after the next snapshot."),
+    }
+}
+
+fn make_room(purger: &Mutex<Purger>) {
+    match purger.lock().unwrap_or_else(PoisonError::into_inner).make_room() {
+        Ok(removed) if removed.is_empty() => {}
+        Ok(removed) => log::warn!(
+            "purge: the disk is nearly full, so old history was removed early: {removed:?}. The current data is not affected. \
+             Free space there, or use a larger disk"
+        ),
+        Err(error) => log::error!("purge: {error}. The disk is nearly full; free space there"),
     }
 }
 

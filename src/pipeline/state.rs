@@ -440,6 +440,7 @@ impl StateMachine {
 
     /// Waits for the snapshot that is being written, if there is one.
     pub(super) fn await_snapshot(&mut self) {
+        self.snapshots.await_space_check();
         self.snapshots.join();
     }
 

@@ -6,7 +6,9 @@
 //! ([`LogHold`]). Runs on a helper; it blocks.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, first_log_for, list, sync_names},
+    cut_off,
+    data_dirs::{DataDirs, NamedFile, first_log_for, hex, list, sync_names},
+    rebuild::COPY_PREFIX,
     snapshot::SUPERSEDED_PREFIX,
     snapshot_scan::is_whole,
 };
@@ -23,6 +25,9 @@ use zkfast_wire::Zxid;
 
 /// Fewest snapshots to keep, whatever `autopurge.snapRetainCount` says.
 pub const KEPT_MIN: usize = 3;
+
+/// Bounds of the free space that is kept for new logs: two of the smallest log files, and 2 s of writes at 256 MiB/s.
+const LOG_RESERVE_BYTES: (u64, u64) = (16 << 20, 512 << 20);
 
 /// How far the logs were purged, and how far they may be: shared by a purge and the pipeline, which sends history from them.
 #[derive(Debug)]
@@ -109,8 +114,47 @@ impl Purger {
     /// # Errors
     /// [`PurgeError`].
     pub fn purge(&mut self) -> Result<Purged, PurgeError> {
+        self.keep(KEPT_MIN)
+    }
+
+    /// Removes old history while a disk lacks space for the next snapshot and the logs until then. The newest verified snapshot and
+    /// its logs always stay. Returns what was removed.
+    #[doc(hidden)]
+    pub fn make_room(&mut self) -> Result<Vec<PathBuf>, PurgeError> {
+        let (dirs, mut removed) = (self.dirs.clone(), Vec::new());
+        // The server's check of its files reports a directory that cannot be listed.
+        let snapshots = dirs.snapshots().unwrap_or_default();
+        let snapshot_bytes =
+            snapshots.last().and_then(|file| file.path.metadata().ok()).map_or(0, |file| file.len());
+        let is_short = |directory: &Path, divisor: u64| {
+            rustix::fs::statvfs(directory).is_ok_and(|disk| {
+                let log_bytes = (disk.f_blocks / 8).saturating_mul(disk.f_frsize);
+                let reserve = 2 * snapshot_bytes + log_bytes.clamp(LOG_RESERVE_BYTES.0, LOG_RESERVE_BYTES.1);
+                // A file system without a limit reports no blocks.
+                disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < reserve / divisor
+            })
+        };
+        remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| is_short(&folder.path, 1))?;
+        for kept in (1..KEPT_MIN).rev() {
+            if is_short(&dirs.snapshots, 1) || is_short(&dirs.logs, 1) {
+                // Verify the remaining snapshots again before their fallback is removed.
+                self.whole.retain(|_| snapshots.len() <= kept);
+                removed.extend(self.keep(kept)?.removed);
+            }
+        }
+        // These may hold the last copy of a write. They wait until half of the reserve is used, and for the next call: some file
+        // systems report freed space late.
+        for prefix in [cut_off::PREFIX, COPY_PREFIX] {
+            if removed.is_empty() {
+                remove_folders(&dirs, prefix, &mut removed, |folder, _| is_short(&folder.path, 2))?;
+            }
+        }
+        Ok(removed)
+    }
+
+    fn keep(&mut self, kept: usize) -> Result<Purged, PurgeError> {
         let whole = &mut self.whole;
-        let purged = purge_by(&self.dirs, KEPT_MIN, &self.mark, |path| {
+        let purged = purge_by(&self.dirs, kept, &self.mark, |path| {
             whole.contains(path) || is_whole(path) && whole.insert(path.to_owned())
         })?;
         self.whole.retain(|path| !purged.removed.contains(path));
@@ -125,7 +169,30 @@ impl Purger {
 /// # Errors
 /// [`PurgeError`].
 pub fn purge(dirs: &DataDirs, kept: usize, mark: &PurgeMark) -> Result<Purged, PurgeError> {
-    purge_by(dirs, kept, mark, is_whole)
+    purge_by(dirs, kept.max(KEPT_MIN), mark, is_whole)
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
+    move |source| PurgeError { action, path: path.to_owned(), source }
+}
+
+/// Removes folders named `prefix` and a zxid, oldest first. `is_unwanted` receives each with the number of newer ones.
+fn remove_folders(
+    dirs: &DataDirs,
+    prefix: &str,
+    removed: &mut Vec<PathBuf>,
+    is_unwanted: impl Fn(&NamedFile, usize) -> bool,
+) -> Result<(), PurgeError> {
+    for directory in [&dirs.snapshots, &dirs.logs] {
+        let folders = list(directory, |name| hex(name.strip_prefix(prefix)?)).unwrap_or_default();
+        for (newer, folder) in folders.into_iter().rev().enumerate().rev() {
+            if is_unwanted(&folder, newer) {
+                fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
+                removed.push(folder.path);
+            }
+        }
+    }
+    Ok(())
 }
 
 fn purge_by(
@@ -134,27 +201,14 @@ fn purge_by(
     mark: &PurgeMark,
     is_whole: impl FnMut(&Path) -> bool,
 ) -> Result<Purged, PurgeError> {
-    let failed = |action, path: &Path| {
-        let path = path.to_owned();
-        move |source| PurgeError { action, path, source }
-    };
     let snapshots = dirs.snapshots().map_err(failed("list", &dirs.snapshots))?;
     let logs = dirs.logs().map_err(failed("list", &dirs.logs))?;
     let mut outcome = Purged::default();
-    let kept = kept.max(KEPT_MIN);
     let oldest_kept = oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole);
-    for directory in [&dirs.snapshots, &dirs.logs] {
-        // What is in such a folder is older than the snapshot that it is named after. Each has a snapshot at least.
-        let superseded =
-            |name: &str| i64::from_str_radix(name.strip_prefix(SUPERSEDED_PREFIX)?, 16).ok().map(Zxid);
-        let folders = list(directory, superseded).map_err(failed("list", directory))?;
-        for (newer, folder) in folders.into_iter().rev().enumerate() {
-            if newer >= kept || Some(folder.zxid) <= oldest_kept {
-                fs::remove_dir_all(&folder.path).map_err(failed("remove", &folder.path))?;
-                outcome.removed.push(folder.path);
-            }
-        }
-    }
+    // What is in such a folder is older than the snapshot that it is named after. Each has a snapshot at least.
+    remove_folders(dirs, SUPERSEDED_PREFIX, &mut outcome.removed, |folder, newer| {
+        newer >= kept || Some(folder.zxid) <= oldest_kept
+    })?;
     let Some(oldest_kept) = oldest_kept else {
         return Ok(outcome);
     };

@@ -126,3 +126,54 @@ fn a_stop_leaves_nothing_to_replay() {
     let server = Server::start(Kind::Zkfast, home.path(), &defaults());
     server.await_log(&["recovered from", "and 0 transactions"]);
 }
+
+/// Danger: 3 snapshots of a large tree and their logs fill the disk, and writes are refused for good.
+#[test]
+fn old_snapshots_are_removed_before_a_write_is_refused() {
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 256, "rw") else { return };
+    let settings = Settings { launcher: disk.launcher(), ..defaults() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let mut client = server.client(10_000);
+    client.create("/often", b"", 0).expect("create");
+    for _ in 0..45_000_000 / VALUE_BYTES {
+        client.create("/large", &vec![b'v'; VALUE_BYTES], 2).expect("create");
+    }
+    for _ in 0..64 {
+        write(&mut client, 8 * MEBIBYTE);
+        // On a busy machine this client could fill any disk while one snapshot is written at low priority.
+        support::await_that("the snapshot is complete", || {
+            client.ping();
+            !taken(&disk.file("version-2")).1.iter().any(|name| name.starts_with("writing-"))
+        });
+    }
+    server.await_log(&["WARN", "nearly full", "snapshot."]);
+    let stat = client.exists("/often", false).expect("exists");
+    server.kill();
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    assert_eq!(server.client(10_000).exists("/often", false), Ok(stat));
+}
+
+/// Danger: the server's own copies keep the disk full, or the most valuable one is removed first.
+#[test]
+fn copies_are_removed_in_order_as_the_disk_fills() {
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 128, "rw") else { return };
+    let server =
+        Server::start(Kind::Zkfast, home.path(), &Settings { launcher: disk.launcher(), ..defaults() });
+    server.client(10_000).create("/a", b"", 0).expect("create");
+    let folders = ["superseded-9", "cut-5", "cut-6", "before-repair-3", "before-restore-1"];
+    for folder in folders {
+        fs::create_dir(disk.file("version-2").join(folder)).expect("a folder");
+        disk.fill(&format!("version-2/{folder}/log.1"), 20 << 20);
+    }
+    for (index, folder) in folders[..4].iter().enumerate() {
+        server.freeze(true);
+        disk.fill(&format!("other-{index}"), usize::MAX);
+        server.freeze(false);
+        server.await_log(&["WARN", "nearly full", folder]);
+        let left = folders.into_iter().filter(|folder| disk.file("version-2").join(folder).exists());
+        assert_eq!(Vec::from_iter(left), folders[index + 1..]);
+    }
+    server.client(10_000).create("/b", b"", 0).expect("create");
+}
