@@ -618,7 +618,7 @@ fn unexpectedly_empty_server_does_not_vote() {
     assert!(story.looks(), "nobody is elected by an empty server");
     // Records alone would leave a log without the snapshot before it: such a disk is none to start from.
     let mut story = story.follow(2);
-    let nothing = Packet::AckEpoch { last: Zxid(-1), current_epoch: Some(Epoch(0)) };
+    let nothing = Packet::AckEpoch { last: Zxid(-2), current_epoch: None };
     assert!(story.asks(&Effect::Send { link: LINK, packet: nothing }));
     story.packet(Packet::Diff { zxid: Zxid::ZERO });
     assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
@@ -662,4 +662,16 @@ fn learner_reports_its_committed_config_version() {
         _ => None,
     });
     assert_eq!(reported, Some(0), "the leader goes by version 0, and refuses a higher one");
+}
+
+/// Danger: two servers stop together, and elect the third as they go. It waits initLimit for them before read-only mode.
+#[test]
+fn elected_server_whose_voters_have_stopped_looks_again() {
+    let mut story = elected(&[z(1, 1)], 1);
+    for (peer, looks) in [(ServerId(1), false), (OTHER, true)] {
+        story.on(Event::PeerDown { peer });
+        story.now_ms += 1100;
+        story.on(Event::Tick);
+        assert_eq!(story.looks(), looks);
+    }
 }
