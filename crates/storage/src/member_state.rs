@@ -52,7 +52,14 @@ pub fn last_trace(dirs: &DataDirs) -> Zxid {
     // A snapshot that is named after the start of an epoch does not show its last transaction.
     let mut last = snapshots.filter(|zxid| zxid.counter() != 0).max().unwrap_or_default();
     // The newest log may have no record yet.
-    for bytes in dirs.logs().iter().flatten().rev().take(2).filter_map(|log| FileMap::open(&log.path).ok()) {
+    for (bytes, _) in dirs
+        .logs()
+        .iter()
+        .flatten()
+        .rev()
+        .take(2)
+        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?).ok())
+    {
         let mut from = 0;
         while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {
             (last, from) = (records::read(&bytes, at).map_or(last, |record| last.max(record.zxid)), end);
