@@ -37,7 +37,7 @@ part_seeds() {
 }
 
 part_faults() {
-    with ZKFAST_ENSEMBLE_ROUNDS=6 ZKFAST_MACHINE_ROUNDS=8 ZKFAST_KILLS=200 \
+    with ZKFAST_ENSEMBLE_ROUNDS=6 ZKFAST_MACHINE_ROUNDS=8 ZKFAST_KILLS=200 ZKFAST_DAMAGE_CELLS=all \
         long_tests 4 ensemble:: interop::leader_changes:: server::kill9::
 }
 

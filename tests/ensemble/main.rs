@@ -13,6 +13,7 @@ mod apaches_race;
 mod ascii_locale;
 mod catch_up;
 mod child_order;
+mod damage_table;
 mod deleted_files;
 mod disks;
 mod diverged;
