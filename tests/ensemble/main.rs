@@ -10,8 +10,10 @@
 
 mod apaches_hole;
 mod apaches_race;
+mod ascii_locale;
 mod catch_up;
 mod child_order;
+mod damage_table;
 mod deleted_files;
 mod disks;
 mod diverged;
