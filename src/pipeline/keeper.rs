@@ -1,8 +1,8 @@
 //! Proposes ClickHouse Keeper's writes. They arrive with the code [`OpCode::KEEPER`], and are logged as ordinary multis.
 
 use super::{
-    admission::ENTRY_BYTES, context::TurnContext, log_writer::LogWriter, memory_guard, options::LogDisk,
-    state::Proposal, store::ReplicatedStore,
+    admission::ENTRY_BYTES, context::TurnContext, log_writer::LogWriter, options::LogDisk, state::Proposal,
+    store::ReplicatedStore,
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{
@@ -26,9 +26,7 @@ impl ReplicatedStore {
             return self.propose(context, &refusal(ErrorCode::MARSHALLING_ERROR));
         };
         let (operations, tree) = (request.operations(), self.state.tree());
-        if self.memory.refuses_if(|| tree.grows_on_success(&worst_case(tree, operations))) {
-            return self.propose(context, &refusal(memory_guard::REFUSAL));
-        }
+        let lacks_memory = self.memory.is_refusing() && tree.grows_on_success(&worst_case(tree, operations));
         // The caller has checked the space for a record as long as the request.
         if operations.iter().any(|operation| matches!(operation.extension, Extension::RemoveRecursive { .. }))
             && log.lacks_space(body.len() + tree.recursive_remove_bytes_max(), context.now_ms)
@@ -40,7 +38,16 @@ impl ReplicatedStore {
             self.replication.node().next_zxid().expect("no request is taken once the counter is used up");
         let Proposal { session, cxid, .. } = *proposal;
         let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms: context.wall_ms, kind: OpCode::Multi };
-        let (record, steps) = self.state.prepare_keeper(&header, operations, proposal);
+        let (record, steps) = if lacks_memory {
+            let mut steps = 0;
+            let (record, is_refused) = self.state.prepare_refused(&header, proposal, |tree, out| {
+                steps = tree.prepare_keeper(&header, operations, proposal.identities, out).1;
+            });
+            self.memory.count_refusal(is_refused);
+            (record, steps)
+        } else {
+            self.state.prepare_keeper(&header, operations, proposal)
+        };
         // A recursive remove that fails is charged too, so that a burst of them cannot fill a turn.
         self.admission.admit(record.len() + (operations.len() + steps) * ENTRY_BYTES);
         self.replication.deliver(context, Event::Submit { zxid, record });

@@ -61,20 +61,16 @@ impl MemoryGuard {
         self.is_full
     }
 
-    /// Whether this request is to be answered with [`REFUSAL`]; if so, it is counted.
+    /// Whether a learner, which cannot validate a write, answers it with [`REFUSAL`]; if so, it is counted.
     #[inline]
     pub(super) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {
-        self.refuses_if(|| tree.would_grow(request))
+        let is_refused = self.is_full && tree.would_grow(request);
+        self.count_refusal(is_refused);
+        is_refused
     }
 
-    /// As [`Self::refuses`], for a write whose growth the caller determines.
-    #[inline]
-    pub(super) fn refuses_if(&self, grows: impl FnOnce() -> bool) -> bool {
-        let is_refused = self.is_full && grows();
-        if is_refused {
-            self.counters.memory.refusals.increment();
-        }
-        is_refused
+    pub(super) fn count_refusal(&self, is_refused: bool) {
+        self.counters.memory.refusals.add(is_refused.into());
     }
 
     /// Compares the tree's size with the limit. Called once a turn, before requests are taken.

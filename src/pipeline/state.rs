@@ -160,6 +160,20 @@ impl StateMachine {
         self.propose(zxid, proposal)
     }
 
+    /// Prepares a write that would grow a full tree: see [`Tree::refuse_if_valid`]. Also returns whether it was refused.
+    #[cold]
+    pub(super) fn prepare_refused(
+        &mut self,
+        header: &TxnHeader,
+        proposal: &Proposal<'_>,
+        prepare: impl FnOnce(&mut Tree, &mut BytesMut),
+    ) -> (Bytes, bool) {
+        self.reserve(0);
+        let is_refused =
+            self.tree.refuse_if_valid(header, super::memory_guard::REFUSAL, &mut self.arena, prepare);
+        (self.propose(header.zxid, proposal), is_refused)
+    }
+
     /// Prepares a reconfig: see [`Tree::prepare_reconfig`].
     #[cold]
     pub(super) fn prepare_reconfig(

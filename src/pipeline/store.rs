@@ -4,7 +4,7 @@ use super::{
     admission::{self, WriteAdmission},
     context::TurnContext,
     log_writer::LogWriter,
-    memory_guard::{self, MemoryGuard},
+    memory_guard::MemoryGuard,
     options::LogDisk,
     reconfig::Reconfiguration,
     replication::Replication,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::runtime::messages::ReplyAddress;
 use bytes::Bytes;
-use zkfast_tree::Draft;
+use zkfast_tree::{Ask, Draft};
 use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
@@ -53,14 +53,21 @@ impl ReplicatedStore {
         self.admission.admit(record_bytes + overhead);
     }
 
-    /// Prepares a transaction within the budgets, and returns its record. A write for which there is no memory becomes an error.
+    /// Prepares a transaction within the budgets, and returns its record. A valid write for which there is no memory becomes an error.
     #[inline]
     pub(super) fn prepare(&mut self, context: &TurnContext, proposal: &Proposal<'_>, zxid: Zxid) -> Bytes {
         let (tree, time_ms) = (self.state.tree(), context.wall_ms);
         let (record, overhead) = match proposal.request {
-            Ok(request) if self.memory.refuses(tree, request) => {
-                let refused = Proposal { request: Err(memory_guard::REFUSAL), ..*proposal };
-                (self.state.prepare(&refused, zxid, time_ms), 0)
+            Ok(request) if self.memory.is_refusing() && tree.grows_on_success(request) => {
+                let Proposal { session, cxid, op, identities, .. } = *proposal;
+                let ask = Ask { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
+                let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms, kind: op };
+                let overhead = admission::overhead_of(tree, session, request);
+                let (record, is_refused) = self
+                    .state
+                    .prepare_refused(&header, proposal, |tree, out| _ = tree.prepare_into(&ask, out));
+                self.memory.count_refusal(is_refused);
+                (record, overhead)
             }
             Ok(Request::CloseSession)
                 if tree.ephemerals_count_of(proposal.session) >= admission::LARGE_SESSION_EPHEMERALS =>

@@ -310,6 +310,12 @@ impl Overlay {
         }
     }
 
+    /// Whether the newest entry belongs to this transaction.
+    pub(crate) fn ends_with(&self, zxid: Zxid) -> bool {
+        self.pushed > self.popped
+            && self.ring[self.place(self.pushed)].as_ref().is_some_and(|last| last.entry.zxid == zxid)
+    }
+
     /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();

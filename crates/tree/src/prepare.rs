@@ -279,6 +279,36 @@ impl Tree {
         Prepared { error }
     }
 
+    /// Runs `prepare`, which prepares one write of znodes. If that write passes validation and changes a znode, it is undone, and its
+    /// record is replaced by an ErrorTxn with `error`. Returns whether it was.
+    #[doc(hidden)]
+    #[cold]
+    pub fn refuse_if_valid(
+        &mut self,
+        header: &TxnHeader,
+        error: ErrorCode,
+        out: &mut BytesMut,
+        prepare: impl FnOnce(&mut Self, &mut BytesMut),
+    ) -> bool {
+        let (start, digest) = (out.len(), self.digests.prepared());
+        prepare(self, out);
+        let is_valid = self.overlay.ends_with(header.zxid);
+        if is_valid {
+            self.roll_back(header.zxid, digest);
+            out.truncate(start);
+            write_error(header.session, header.cxid, header.zxid, header.time_ms, error, out);
+        }
+        is_valid
+    }
+
+    /// Undoes the newest prepared transaction, before which the digest was `digest`.
+    fn roll_back(&mut self, zxid: Zxid, digest: u64) {
+        self.overlay.roll_back(zxid);
+        self.digests.roll_back(digest);
+        self.quotas.roll_back(zxid);
+        self.ephemeral_changes.roll_back(zxid);
+    }
+
     /// Forgets what is prepared and not applied: the leader's epoch ended.
     pub fn discard_pending(&mut self) {
         self.overlay.clear();

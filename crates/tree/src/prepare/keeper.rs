@@ -120,10 +120,7 @@ impl Tree {
             };
             for (place, operation) in operations.iter().enumerate() {
                 let Err(error) = tree.prepare_operation(&mut rewrite, operation) else { continue };
-                tree.overlay.roll_back(header.zxid);
-                tree.digests.roll_back(digest_before);
-                tree.quotas.roll_back(header.zxid);
-                tree.ephemeral_changes.roll_back(header.zxid);
+                tree.roll_back(header.zxid, digest_before);
                 rewrite.out.truncate(count_at + 4);
                 (0..place).try_for_each(|_| rewrite.put_check(path::ROOT))?;
                 put_error_part(error, rewrite.out);

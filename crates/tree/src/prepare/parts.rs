@@ -102,10 +102,7 @@ impl Tree {
                 out.truncate(start);
                 put_error_part(error, out);
                 (0..parts.len()).for_each(|_| put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, out));
-                self.overlay.roll_back(preparation.header.zxid);
-                self.digests.roll_back(digest_before);
-                self.quotas.roll_back(preparation.header.zxid);
-                self.ephemeral_changes.roll_back(preparation.header.zxid);
+                self.roll_back(preparation.header.zxid, digest_before);
                 return;
             }
             let bytes = i32::try_from(out.len() - start - 8).expect("bounded by jute.maxbuffer");
