@@ -65,11 +65,14 @@ fn write(cluster: &Cluster, servers: &[usize], clients: usize) -> Cost {
 fn senders_are_slowed_and_no_follower_is_closed() {
     for (name, is_on_leader) in [("bulk writes at the leader", true), ("bulk writes at the followers", false)]
     {
-        grows_linearly(name, 10, 64, |clients| {
+        grows_linearly(name, 15, 64, |clients| {
             let cluster = ensemble();
             let (leader, before) = (cluster.leader(), elections(&cluster));
-            // The follower outside the quorum drifts behind.
-            cluster.set_way(leader, cluster.follower(), Way::Rate(LINK_BYTES_PER_SECOND / 4 * 3));
+            // The follower outside the quorum drifts behind by 1/3 of the data, over twice what its queue holds. In a small scene
+            // the links are slower, so that they set the pace even on a busy machine.
+            let rate = if is_full() { LINK_BYTES_PER_SECOND } else { LINK_BYTES_PER_SECOND / 3 };
+            (0..3).for_each(|to| cluster.set_way(leader, to, Way::Rate(rate)));
+            cluster.set_way(leader, cluster.follower(), Way::Rate(rate / 3 * 2));
             let servers: Vec<_> = (0..3).filter(|index| (*index == leader) == is_on_leader).collect();
             let cost = write(&cluster, &servers, clients);
             assert_eq!(elections(&cluster), before);
