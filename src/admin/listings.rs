@@ -66,6 +66,7 @@ fn print(
 ) -> Result<Vec<u8>, String> {
     let (name, watches) = (command.names[0], gather.take_watches());
     let fields = match command.word {
+        Word::Wchp | Word::Wchc if let Some(notice) = gather.truncation_notice() => return Err(notice),
         Word::Wchp | Word::Wchc => return print_watches(name, watches.rows(), command.word == Word::Wchp),
         Word::Wchs => {
             let summary = watches.rows().summary();

@@ -2,7 +2,7 @@
 //!
 //! `throttle` decides when a connection is held, and `demand` decides which reads are expensive.
 
-use super::{fair_share::FairShare, progress::TransferProgress};
+use super::fair_share::FairShare;
 use crate::runtime::messages::ConnectionId;
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_config::limits;
@@ -10,23 +10,23 @@ use zkfast_config::limits;
 /// The resource that makes a read expensive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Demand {
-    /// Memory for a long reply.
+    /// Memory alone.
     Value,
-    /// Time, and memory for a long list.
-    List,
-    /// Time, and memory for a long reply.
-    Batch,
-    /// Time alone.
+    /// Time within one turn.
     Walk,
     /// Several turns, during which old versions are kept.
-    Count,
+    Pieces,
 }
 
-/// A large request that is partly read. All of it is counted already, so that it can always be completed.
+/// Bytes of requests that a core accepts even while memory is low. Reading them frees the kernel's buffers.
+const REQUEST_BYTES_MIN: usize = 256 << 10;
+
+/// The memory that a connection waits for.
 #[derive(Debug)]
-struct LargeFrame {
+struct MemoryWait {
     bytes: usize,
-    progress: TransferProgress,
+    /// When the wait is overdue, milliseconds of the server's clock.
+    due_ms: Option<u64>,
 }
 
 /// Whether the input of one connection is held back.
@@ -37,7 +37,11 @@ pub(super) struct Hold {
     since_ns: u64,
     /// Set during a release if the input was held for longer than `throttled_op_wait_time` (R8).
     is_overdue: bool,
-    large_frame: Option<Box<LargeFrame>>,
+    /// Set while a read is answered that a write of its session follows, and that therefore cannot wait (S18).
+    pub(super) is_before_write: bool,
+    /// The length of a large request that is partly read, or 0. All of it is charged already, so that it can be completed.
+    large_frame_bytes: u32,
+    memory_wait: Option<Box<MemoryWait>>,
 }
 
 impl Hold {
@@ -51,12 +55,29 @@ impl Hold {
 
     /// The length of the large request with which its input begins, if that is counted.
     pub(super) fn large_frame_bytes(&self) -> Option<usize> {
-        self.large_frame.as_ref().map(|frame| frame.bytes)
+        (self.large_frame_bytes > 0).then_some(self.large_frame_bytes as usize)
     }
 
-    /// The length and progress of the partly read large request.
-    pub(super) fn large_frame(&mut self) -> Option<(usize, &mut TransferProgress)> {
-        self.large_frame.as_mut().map(|frame| (frame.bytes, &mut frame.progress))
+    /// The bytes of memory that the connection waits for, or 0.
+    pub(super) fn wanted_bytes(&self) -> usize {
+        self.memory_wait.as_ref().map_or(0, |wait| wait.bytes)
+    }
+
+    /// As [`Self::wanted_bytes`], but 0 until the wait is overdue.
+    pub(super) fn overdue_bytes(&self, now_ms: impl FnOnce() -> u64) -> usize {
+        let overdue =
+            self.memory_wait.as_ref().filter(|wait| wait.due_ms.is_some_and(|due_ms| now_ms() >= due_ms));
+        overdue.map_or(0, |wait| wait.bytes)
+    }
+
+    /// Begins or continues a wait. The first `due_ms` is kept.
+    pub(super) fn wait_for_memory(&mut self, bytes: usize, due_ms: Option<u64>) {
+        let wait = self.memory_wait.get_or_insert_with(|| Box::new(MemoryWait { bytes, due_ms }));
+        (wait.bytes, wait.due_ms) = (bytes, wait.due_ms.or(due_ms));
+    }
+
+    pub(super) fn end_memory_wait(&mut self) {
+        self.memory_wait = None;
     }
 
     /// Lets the connection go on. Returns for how many milliseconds it was held.
@@ -77,7 +98,9 @@ pub(super) struct Backpressure {
     requests: usize,
     /// Bytes of request bodies and of partly read large frames.
     bytes: usize,
-    bytes_max: usize,
+    /// The part of them that waits for the pipeline.
+    write_bytes: usize,
+    write_bytes_max: usize,
     pub(super) share: FairShare,
     held: VecDeque<ConnectionId>,
     /// Connections that are held until a time, by that time and their slots.
@@ -95,9 +118,8 @@ pub(super) struct Backpressure {
 }
 
 impl Backpressure {
-    /// For at most `bytes_max` of requests.
-    pub(super) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ..Self::default() }
+    pub(super) fn new(write_bytes_max: usize) -> Self {
+        Self { write_bytes_max, ..Self::default() }
     }
 
     /// Unanswered requests.
@@ -105,33 +127,42 @@ impl Backpressure {
         self.requests
     }
 
-    /// Whether there is memory for one more request of any size.
-    pub(super) fn has_space(&self) -> bool {
-        self.bytes < self.bytes_max
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a large request may begin although memory is low.
+    pub(super) fn is_nearly_empty(&self) -> bool {
+        self.bytes < REQUEST_BYTES_MIN
+    }
+
+    /// Whether the queue to the pipeline takes one more request of any size.
+    pub(super) fn has_space(&self, is_low: bool) -> bool {
+        self.write_bytes < REQUEST_BYTES_MIN || !is_low && self.write_bytes < self.write_bytes_max
     }
 
     /// Counts a request of `bytes`, of which a connection has sent the beginning.
     pub(super) fn begin_large_frame(&mut self, hold: &mut Hold, bytes: usize) {
-        assert!(hold.large_frame.is_none(), "frames come one after the other");
+        assert!(hold.large_frame_bytes == 0, "frames come one after the other");
         self.bytes += bytes;
-        hold.large_frame = Some(Box::new(LargeFrame { bytes, progress: TransferProgress::default() }));
+        hold.large_frame_bytes = u32::try_from(bytes).expect("jute.maxbuffer is below 4 GiB");
+        hold.end_memory_wait();
     }
 
     /// Stops counting a large frame, because it was handled or its connection closed.
     pub(super) fn end_large_frame(&mut self, hold: &mut Hold) {
-        self.bytes -= hold.large_frame.take().map_or(0, |frame| frame.bytes);
+        self.bytes -= std::mem::take(&mut hold.large_frame_bytes) as usize;
     }
 
-    /// Whether [`Self::defers`] may be true though there is memory.
+    /// Whether [`Self::defers`] may be true for a read that is not blocked.
     pub(super) fn is_tight(&self) -> bool {
         self.deferred != 0
     }
 
     /// Whether a read with this demand must wait. It does not overtake one that waits already.
-    pub(super) fn defers(&mut self, demand: Demand, lacks_memory: bool) -> bool {
+    pub(super) fn defers(&mut self, demand: Demand, is_blocked: bool) -> bool {
         let own = 1 << demand as u8;
-        let reasons = if demand == Demand::Value { own } else { own | SHORT_READS_ONLY };
-        let is_deferred = lacks_memory || self.deferred & reasons != 0;
+        let is_deferred = is_blocked || self.deferred & (own | SHORT_READS_ONLY) != 0;
         if is_deferred {
             self.deferred |= own;
         }
@@ -173,14 +204,22 @@ impl Backpressure {
         self.short_turns > 0 && !self.held.is_empty()
     }
 
-    pub(super) fn add_request(&mut self, body_bytes: usize) {
+    pub(super) fn add_request(&mut self, body_bytes: usize, is_write: bool) {
         self.requests += 1;
         self.bytes += body_bytes;
+        if is_write {
+            self.write_bytes += body_bytes;
+            self.share.add_write();
+        }
     }
 
-    pub(super) fn remove_request(&mut self, body_bytes: usize) {
+    pub(super) fn remove_request(&mut self, body_bytes: usize, is_write: bool) {
         self.requests -= 1;
         self.bytes -= body_bytes;
+        if is_write {
+            self.write_bytes -= body_bytes;
+            self.share.remove_write();
+        }
     }
 
     /// Holds a connection's input back until the end of a turn.
@@ -232,11 +271,6 @@ impl Backpressure {
         self.held.len()
     }
 
-    /// Reorders the held connections, smallest key first. Equal keys keep their order.
-    pub(super) fn sort_held(&mut self, mut key: impl FnMut(ConnectionId) -> usize) {
-        self.held.make_contiguous().sort_by_cached_key(|id| key(*id));
-    }
-
     /// The next connection to try again: [`Hold::release`], then [`Self::end_release`].
     pub(super) fn pop_held(&mut self) -> Option<ConnectionId> {
         self.held.pop_front()
@@ -247,6 +281,7 @@ impl Backpressure {
         hold.is_overdue = false;
         if !hold.is_held {
             hold.since_ns = 0;
+            hold.end_memory_wait();
             self.rearm(id);
         } else if was_served {
             self.served.extend(self.held.pop_back_if(|last| *last == id));

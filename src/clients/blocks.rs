@@ -1,14 +1,7 @@
 //! Reference-counted blocks for output that does not fit a connection's own buffer.
 //!
-//! A long list or a burst of events is stored once, and each recipient holds a [`BlockSegment`]. A block is freed when its
-//! last segment is sent. There are three pools with separate limits, so that slow readers of one kind of output do not delay
-//! the other kinds. When a pool is full, reads are deferred (`demand`) and stalled connections are closed (`stalls`).
-
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
-use zkfast_config::limits;
+//! A large value, a long list or a burst of events is stored once, and each recipient holds a [`BlockSegment`]. A block is freed
+//! when its last segment is sent.
 
 /// Bytes of a block of events.
 const EVENT_BLOCK_BYTES: usize = 64 << 10;
@@ -18,44 +11,6 @@ const OPEN_BLOCKS: usize = 8;
 
 /// Memory that a segment takes in a queue that grows by doubling.
 const SEGMENT_BYTES: usize = 2 * size_of::<BlockSegment>();
-
-/// The kind of output in a block.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Pool {
-    /// Replies to one connection.
-    Replies,
-    /// A long list of children, or a long answer to a four-letter command.
-    Lists,
-    /// Watch events.
-    Events,
-    /// Replies in borrowed memory. They are counted by their [`Loan`], so this pool is never full.
-    Borrowed,
-}
-
-/// A block's part of a total that all cores share. It is returned on drop.
-#[derive(Debug)]
-pub(super) struct Loan {
-    bytes: usize,
-    total: Arc<AtomicUsize>,
-}
-
-impl Loan {
-    pub(super) fn new(total: Arc<AtomicUsize>) -> Self {
-        Self { bytes: 0, total }
-    }
-
-    /// Returns false, and changes nothing, if the total would exceed `total_max`.
-    pub(super) fn raise_to(&mut self, bytes: usize, total_max: usize) -> bool {
-        let raised = |total| Some(total - self.bytes + bytes).filter(|total| *total <= total_max);
-        self.total.fetch_update(Relaxed, Relaxed, raised).map(|_| self.bytes = bytes).is_ok()
-    }
-}
-
-impl Drop for Loan {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Relaxed);
-    }
-}
 
 /// Names a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,70 +49,40 @@ impl BlockSegment {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Block {
     bytes: Vec<u8>,
     /// The accounted size: the actual or expected capacity of `bytes`.
     size: usize,
-    pool: Pool,
+    has_events: bool,
     /// Segments of it that wait to be sent.
     users: usize,
     /// The cache of lists keeps it, with users or without.
     is_cached: bool,
     /// The header of a reply whose length is not known yet. Neither it nor what follows it can be sent.
     is_pending: bool,
-    loan: Option<Loan>,
-}
-
-/// The blocks of one pool that have users.
-#[derive(Clone, Copy, Default, Debug)]
-struct Usage {
-    bytes: usize,
-    /// As `bytes`, but each block counts for at most 2/3 of the limit, so that a single reply cannot fill the pool.
-    weight: usize,
 }
 
 /// The blocks of one client core.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Blocks {
     blocks: Vec<Block>,
     free: Vec<BlockId>,
     open: [Option<BlockId>; OPEN_BLOCKS],
-    usage: [Usage; 4],
-    pool_bytes: usize,
-    /// Both follow from `usage`. Each request reads them.
-    pause_bytes: usize,
-    is_tight: bool,
+    used_bytes: usize,
     freed_bytes: usize,
 }
 
 impl Blocks {
-    /// With a bound of `bytes` for all pools together.
-    pub(super) fn new(bytes: usize) -> Self {
-        Self {
-            blocks: Vec::new(),
-            free: Vec::new(),
-            open: [None; OPEN_BLOCKS],
-            usage: Default::default(),
-            pool_bytes: bytes / 3,
-            pause_bytes: limits::OUT_BUFFER_BYTES_PAUSE,
-            is_tight: false,
-            freed_bytes: 0,
-        }
+    /// Stores `bytes` as a block. The caller retains or caches it.
+    pub(super) fn insert(&mut self, bytes: Vec<u8>) -> BlockSegment {
+        self.insert_as(bytes.capacity(), bytes)
     }
 
-    /// Stores `bytes` as a block. The caller retains or caches it.
-    pub(super) fn insert(&mut self, pool: Pool, bytes: Vec<u8>) -> BlockSegment {
+    /// As [`Self::insert`], for a block that is charged `size` bytes.
+    pub(super) fn insert_as(&mut self, size: usize, bytes: Vec<u8>) -> BlockSegment {
         let end = u32::try_from(bytes.len()).expect("a frame is shorter than 2 GiB");
-        let block = Block {
-            size: bytes.capacity(),
-            bytes,
-            pool,
-            users: 0,
-            is_cached: false,
-            is_pending: false,
-            loan: None,
-        };
+        let block = Block { size, bytes, ..Block::default() };
         let id = self.free.pop().unwrap_or(BlockId(self.blocks.len() as u32));
         match self.blocks.get_mut(id.0 as usize) {
             Some(slot) => *slot = block,
@@ -166,35 +91,23 @@ impl Blocks {
         BlockSegment { block: id, start: 0, end }
     }
 
-    /// As [`Self::insert`], for a reply whose memory is borrowed.
-    pub(super) fn insert_borrowed(&mut self, bytes: Vec<u8>, loan: Loan) -> BlockSegment {
-        let segment = self.insert(Pool::Borrowed, bytes);
-        let block = &mut self.blocks[segment.block.0 as usize];
-        (block.size, block.loan) = (0, Some(loan));
-        segment
-    }
-
     /// A block for a list of about `bytes` that is not made yet. Its segment is a placeholder, and must follow a pending header.
     pub(super) fn reserve_list(&mut self, bytes: usize) -> BlockSegment {
-        let segment = self.insert(Pool::Lists, Vec::new());
-        self.blocks[segment.block.0 as usize].size = bytes;
-        BlockSegment { end: bytes as u32, ..segment }
+        BlockSegment { end: bytes as u32, ..self.insert_as(bytes, Vec::new()) }
     }
 
     /// Fills such a block, which is retained. Returns the segment that replaces the placeholders.
-    pub(super) fn fill_list(&mut self, id: BlockId, bytes: Vec<u8>) -> BlockSegment {
+    pub(super) fn fill_list(&mut self, id: BlockId, size: usize, bytes: Vec<u8>) -> BlockSegment {
         let end = u32::try_from(bytes.len()).expect("a frame is shorter than 2 GiB");
         let block = &mut self.blocks[id.0 as usize];
-        let (expected, size) = (block.size, bytes.capacity());
+        self.used_bytes = self.used_bytes - block.size + size;
         (block.bytes, block.size) = (bytes, size);
-        self.add_usage(Pool::Lists, expected, |total, bytes| total - bytes);
-        self.add_usage(Pool::Lists, size, |total, bytes| total + bytes);
         BlockSegment { block: id, start: 0, end }
     }
 
     /// Stores the beginning of a frame whose length lacks that of a list.
     pub(super) fn insert_pending(&mut self, header: Vec<u8>) -> BlockSegment {
-        let segment = self.insert(Pool::Replies, header);
+        let segment = self.insert(header);
         self.blocks[segment.block.0 as usize].is_pending = true;
         segment
     }
@@ -215,11 +128,11 @@ impl Blocks {
     pub(super) fn insert_events(&mut self, key: usize, events: &[u8]) -> BlockSegment {
         let fits = |block: &Block| block.bytes.capacity() - block.bytes.len() >= events.len();
         let open = self.open[key % OPEN_BLOCKS].filter(|id| fits(&self.blocks[id.0 as usize]));
-        let id = open.unwrap_or_else(|| {
-            self.insert(Pool::Events, Vec::with_capacity(EVENT_BLOCK_BYTES.max(events.len()))).block
-        });
+        let id = open
+            .unwrap_or_else(|| self.insert(Vec::with_capacity(EVENT_BLOCK_BYTES.max(events.len()))).block);
         self.open[key % OPEN_BLOCKS] = Some(id);
-        let bytes = &mut self.blocks[id.0 as usize].bytes;
+        let Block { bytes, has_events, .. } = &mut self.blocks[id.0 as usize];
+        *has_events = true;
         let start = bytes.len() as u32;
         bytes.extend_from_slice(events);
         BlockSegment { block: id, start, end: bytes.len() as u32 }
@@ -229,8 +142,10 @@ impl Blocks {
         &self.blocks[segment.block.0 as usize].bytes[segment.start as usize..segment.end as usize]
     }
 
-    pub(super) fn pool(&self, id: BlockId) -> Pool {
-        self.blocks[id.0 as usize].pool
+    /// The memory that is attributed to one user of a block. Unread events count in full, because their number has no bound.
+    pub(super) fn share_bytes(&self, segment: BlockSegment) -> usize {
+        let block = &self.blocks[segment.block.0 as usize];
+        SEGMENT_BYTES + (block.size / block.users).max(if block.has_events { segment.len() } else { 0 })
     }
 
     pub(super) fn has_users(&self, id: BlockId) -> bool {
@@ -239,14 +154,16 @@ impl Blocks {
 
     /// One more segment of the block waits to be sent.
     pub(super) fn retain(&mut self, id: BlockId) {
-        self.count(id, |total, bytes| total + bytes);
-        self.blocks[id.0 as usize].users += 1;
+        let block = &mut self.blocks[id.0 as usize];
+        self.used_bytes += SEGMENT_BYTES + if block.users == 0 { block.size } else { 0 };
+        block.users += 1;
     }
 
     /// Reverses [`Self::retain`].
     pub(super) fn release(&mut self, id: BlockId) {
-        self.blocks[id.0 as usize].users -= 1;
-        self.count(id, |total, bytes| total - bytes);
+        let block = &mut self.blocks[id.0 as usize];
+        block.users -= 1;
+        self.used_bytes -= SEGMENT_BYTES + if block.users == 0 { block.size } else { 0 };
         self.free_if_unused(id);
     }
 
@@ -256,63 +173,13 @@ impl Blocks {
         self.free_if_unused(id);
     }
 
-    /// Adds or subtracts a segment, and with the only one its block.
-    fn count(&mut self, id: BlockId, change: impl Fn(usize, usize) -> usize) {
-        let block = &self.blocks[id.0 as usize];
-        let (pool, bytes) = (block.pool, if block.users == 0 { block.size } else { 0 });
-        self.add_usage(pool, SEGMENT_BYTES, &change);
-        self.add_usage(pool, bytes, &change);
-    }
-
-    fn add_usage(&mut self, pool: Pool, bytes: usize, change: impl Fn(usize, usize) -> usize) {
-        let usage = &mut self.usage[pool as usize];
-        usage.bytes = change(usage.bytes, bytes);
-        usage.weight = change(usage.weight, bytes.min(self.pool_bytes / 3 * 2));
-        let has_many_replies = self.is_full(Pool::Replies);
-        self.is_tight = has_many_replies || self.is_full(Pool::Lists);
-        self.pause_bytes =
-            if has_many_replies { limits::LARGE_MESSAGE_BYTES } else { limits::OUT_BUFFER_BYTES_PAUSE };
-    }
-
     fn free_if_unused(&mut self, id: BlockId) {
         let block = &mut self.blocks[id.0 as usize];
         if block.users == 0 && !block.is_cached {
             self.freed_bytes += std::mem::take(&mut block.bytes).capacity();
-            block.loan = None;
             self.open = self.open.map(|open| open.filter(|open| *open != id));
             self.free.push(id);
         }
-    }
-
-    /// The bound of each pool, bytes.
-    pub(super) fn pool_bytes(&self) -> usize {
-        self.pool_bytes
-    }
-
-    /// Whether the pool is above its bound.
-    pub(super) fn is_full(&self, pool: Pool) -> bool {
-        self.usage[pool as usize].weight > self.pool_bytes
-    }
-
-    /// Whether the pool is below twice its bound. Deferrable long replies stop short of that, so the rest is left for replies
-    /// that a socket accepts at once.
-    pub(super) fn has_reserve(&self, pool: Pool) -> bool {
-        self.usage[pool as usize].weight < 2 * self.pool_bytes
-    }
-
-    /// Whether output that cannot wait has taken the pool far above its bound.
-    pub(super) fn is_overfull(&self, pool: Pool) -> bool {
-        self.usage[pool as usize].bytes > self.pool_bytes + limits::OUTPUT_OVERDRAFT_BYTES
-    }
-
-    /// Whether any read may have to wait for memory.
-    pub(super) fn is_tight(&self) -> bool {
-        self.is_tight
-    }
-
-    /// Unsent bytes at which a connection's requests wait.
-    pub(super) fn pause_bytes(&self) -> usize {
-        self.pause_bytes
     }
 
     /// Bytes of the blocks that were freed since the last call.
@@ -321,8 +188,7 @@ impl Blocks {
     }
 
     /// Bytes of all blocks that have users.
-    #[cfg(test)]
     pub(super) fn used_bytes(&self) -> usize {
-        self.usage.iter().map(|usage| usage.bytes).sum()
+        self.used_bytes
     }
 }

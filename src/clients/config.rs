@@ -47,9 +47,9 @@ pub struct EdgeConfig {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct BufferLimits {
-    /// Bytes of requests that are unanswered or partly read.
+    /// Bytes of writes that wait for the pipeline. This bounds how long the next write waits.
     pub request_bytes: usize,
-    /// Bytes of replies and events that are not sent yet.
+    /// Bytes of output that are kept for reuse after they were sent: cached lists, cached values and freed buffers.
     pub output_bytes: usize,
     /// The whole server's budget.
     pub(super) budget: MemoryBudget,
@@ -73,16 +73,6 @@ impl BufferLimits {
             budget,
             connection_bytes: CONNECTION_BYTES,
         }
-    }
-
-    /// The bytes that the server's watches may take beside the present tree. Its connections may take as much again.
-    pub(super) fn client_bytes(&self, registry: &MetricsRegistry) -> usize {
-        self.budget.client_bytes_beside(registry.pipeline().memory.tree_bytes.get())
-    }
-
-    /// The number of connections for which there is memory beside the present tree.
-    pub(super) fn connections_max(&self, registry: &MetricsRegistry) -> usize {
-        self.client_bytes(registry) / self.connection_bytes
     }
 }
 

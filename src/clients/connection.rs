@@ -177,14 +177,24 @@ impl Connection {
         self.identities = Arc::from(identities);
     }
 
-    /// The memory of its input, translator, identities and withheld changes, bytes. Output and large requests have their own budgets.
+    /// The bytes of its unanswered requests, and of a large request that is partly read.
+    pub(super) fn request_bytes(&self) -> usize {
+        self.outstanding
+            .iter()
+            .map(|waiting| waiting.body_bytes as usize)
+            .chain(self.hold.large_frame_bytes())
+            .sum()
+    }
+
+    /// The memory of its buffers, identities and withheld changes, bytes. Blocks and requests are counted separately.
     pub(super) fn buffered_bytes(&self) -> usize {
         let is_reserved = self.hold.large_frame_bytes().is_some();
         let input = if is_reserved { 0 } else { self.input.capacity() };
         let translator =
             self.translator.as_ref().map_or(0, |translator| translator.buffered_bytes(is_reserved));
         let identities: usize = self.identities.iter().map(|id| size_of::<Id<'_>>() + id.id.len()).sum();
-        input + translator + identities + self.withheld.as_ref().map_or(0, |withheld| withheld.bytes())
+        let withheld = self.withheld.as_ref().map_or(0, |withheld| withheld.bytes());
+        input + self.output.tail_bytes() + translator + identities + withheld
     }
 
     /// When its last packet came, for the pipeline.

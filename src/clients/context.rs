@@ -1,6 +1,8 @@
-//! The configuration, metrics and clock that all parts of a client core use.
+//! The configuration, metrics, clock and memory account that all parts of a client core use.
 
-use super::{EdgeConfig, EdgeShared, cached_clock::CachedClock, connection::Connection};
+use super::{
+    EdgeConfig, EdgeShared, cached_clock::CachedClock, connection::Connection, ledger::MemoryAccount,
+};
 use crate::{
     metrics::{CoreCounters, MetricsRegistry},
     runtime::lease::Lease,
@@ -14,6 +16,7 @@ pub(super) struct CoreContext {
     pub(super) shared: Arc<EdgeShared>,
     pub(super) counters: Arc<CoreCounters>,
     pub(super) clock: CachedClock,
+    pub(super) memory: MemoryAccount,
 }
 
 impl CoreContext {

@@ -13,11 +13,13 @@ use super::{
     context::CoreContext,
     downlink::Downlink,
     four_letter, keeper_output,
+    ledger::MemoryAccount,
     liveness::Liveness,
     mode::ServingMode,
     reply_writer::ReplyWriter,
     request_log::RequestLog,
-    stalls, sweep, throttle,
+    socket::PIECE_BYTES,
+    sweep, throttle,
     uplink::Uplink,
     watch_registry::WatchRegistry,
     workers::Workers,
@@ -48,6 +50,8 @@ pub struct Core {
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
     pub(super) workers: Workers,
+    /// The fixed costs and the buffers of all connections at the last review, bytes.
+    pub(super) measured_bytes: usize,
 }
 
 impl Core {
@@ -65,7 +69,9 @@ impl Core {
     ) -> Self {
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
-        let config = config.into();
+        let config: EdgeConfig = config.into();
+        let memory =
+            MemoryAccount::new(Arc::clone(&shared.ledger), index, config.buffers.budget, config.clock);
         Self {
             mode: if config.serves_from_start { ServingMode::ReadWrite } else { ServingMode::NotServing },
             reader,
@@ -82,7 +88,8 @@ impl Core {
             replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
             request_log: RequestLog::new(config.reporting.audit.clone()),
             workers: Workers::default(),
-            context: CoreContext { clock: CachedClock::new(config.clock), config, shared, counters },
+            measured_bytes: 0,
+            context: CoreContext { clock: CachedClock::new(config.clock), config, shared, counters, memory },
         }
     }
 
@@ -101,6 +108,7 @@ impl Core {
         self.context.clock.refresh();
         let now_ms = self.context.clock.now_ms();
         self.context.counters.connections.increment();
+        self.context.memory.note_traffic(self.context.config.buffers.connection_bytes);
         self.connections.insert(|id| Connection::accepted(id, peer, now_ms))
     }
 
@@ -117,6 +125,7 @@ impl Core {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         self.context.clock.refresh();
         self.context.counters.bytes_received.add(bytes.len() as u64);
+        self.context.memory.note_traffic(bytes.len());
         self.liveness.touch(&mut connection, self.context.clock.now_ms());
         if connection.translator.is_some() {
             self.consume_translated(&mut connection, bytes);
@@ -126,19 +135,19 @@ impl Core {
                 connection.input.extend_from_slice(&bytes[taken..]);
             }
         } else {
-            if let Some((frame_bytes, progress)) = connection.hold.large_frame() {
-                progress.add(bytes.len());
+            if let Some(frame_bytes) = connection.hold.large_frame_bytes()
+                && connection.input.capacity() < frame_bytes
+            {
                 // Once, with space for the last read.
-                if connection.input.capacity() < frame_bytes {
-                    connection
-                        .input
-                        .reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
-                }
+                connection
+                    .input
+                    .reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
             }
             connection.input.extend_from_slice(bytes);
             self.consume_buffered(&mut connection);
         }
         self.replies.put_back(&mut self.connections, connection);
+        self.update_charge(0);
     }
 
     /// Handles the end of input, or a socket error.
@@ -224,6 +233,7 @@ impl Core {
     /// The socket took `count` bytes.
     pub fn sent(&mut self, id: ConnectionId, count: usize) {
         self.context.counters.bytes_sent.add(count as u64);
+        self.context.memory.note_traffic(count);
         let now_ms = self.context.clock.now_ms();
         if let Some(connection) = self.connections.get(id) {
             connection.activity.note_io(now_ms);
@@ -233,10 +243,7 @@ impl Core {
             };
             self.replies.sent(connection, count);
             // Pings are not read while a client receives long output, so its progress counts as a heartbeat.
-            if count >= limits::LARGE_MESSAGE_BYTES
-                && connection.hold.is_held()
-                && connection.phase == Phase::Serving
-            {
+            if count >= PIECE_BYTES && connection.hold.is_held() && connection.phase == Phase::Serving {
                 self.liveness.touch(connection, now_ms);
             }
         }
@@ -265,24 +272,25 @@ impl Core {
     /// Retries held connections, continues long work and wakes the pipeline. Call before flushing the sockets.
     pub fn end_turn(&mut self) {
         self.uplink.pump();
+        self.update_charge(0);
         self.backpressure.begin_releases();
         if self.backpressure.next_due_ns().is_some() {
             self.context.clock.refresh();
             self.backpressure.end_delays(self.context.clock.now_ns());
         }
-        if self.has_held() {
+        if self.has_held() || self.context.memory.has_waiters() {
             self.context.clock.refresh();
             self.release_held();
         }
         self.backpressure.end_turn();
         if self.replies.list_view().is_some() {
-            self.replies.continue_list(&mut self.reader, &mut self.connections);
+            self.replies.continue_list(&self.context.memory, &mut self.reader, &mut self.connections);
         }
         if self.watches.has_closing() {
             self.watches.continue_closing(&self.reader, |slot| self.connections.free_slot(slot));
-        }
-        if self.watches.is_review_due() {
-            self.watches.review(&self.context, &mut self.connections, &mut self.replies);
+            if !self.watches.has_closing() {
+                self.context.memory.request_review();
+            }
         }
         if self.workers.listings().is_active() {
             self.context.clock.refresh();
@@ -346,7 +354,7 @@ impl Core {
         self.replies.has_freed_much()
     }
 
-    /// Touches sessions, and closes idle and stalled connections. Call every [`Self::sweep_interval_ms`].
+    /// Touches sessions, and closes idle connections. Call every [`Self::sweep_interval_ms`].
     pub fn sweep(&mut self) {
         self.context.clock.refresh();
         self.sweep_at_cached_time();
@@ -358,16 +366,7 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
-        stalls::close_stalled(
-            &self.context,
-            &self.reader,
-            &mut self.connections,
-            &mut self.backpressure,
-            &mut self.replies,
-            idle_from_ms == now_ms,
-        );
-        self.watches.review(&self.context, &mut self.connections, &mut self.replies);
-        self.replies.trim_lists();
+        self.replies.trim_caches();
         if let Some(audit) = self.request_log.audit() {
             audit.sweep(now_ms);
         }

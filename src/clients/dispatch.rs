@@ -5,7 +5,6 @@
 
 use super::{
     auth,
-    blocks::Pool,
     connection::{Connection, Phase},
     core::Core,
     demand, four_letter,
@@ -87,7 +86,6 @@ impl Core {
                         &self.uplink,
                         &self.downlink,
                         &self.backpressure,
-                        &self.replies,
                         connection,
                         rest,
                     ) {
@@ -315,18 +313,7 @@ impl Core {
             }
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
             Some(op) if op.is_local() => {
-                if connection.outstanding.is_empty()
-                    && !demand::must_wait(
-                        &self.reader,
-                        &mut self.backpressure,
-                        &self.replies,
-                        connection,
-                        op,
-                        body,
-                    )
-                {
-                    self.answer_local(connection, op, header.xid, body, self.context.clock.now_ns());
-                } else {
+                if !self.answer_at_once(connection, op, header.xid, body) {
                     let body = chunk.share(body_range);
                     self.queue_read(connection, header.xid, op, body);
                 }
@@ -363,31 +350,35 @@ impl Core {
         cost: u32,
         waits_for: WaitsFor,
     ) {
-        throttle::count_large(&self.context, body_bytes);
-        self.backpressure.add_request(body_bytes);
-        if waits_for.is_write() {
-            self.backpressure.share.add_write();
-        }
-        self.context.counters.outstanding.increment();
         let body_bytes = u32::try_from(body_bytes).expect("jute.maxbuffer is below 4 GiB");
-        connection.outstanding.push(Waiting {
-            xid,
-            read_at_ns: self.context.clock.now_ns(),
-            body_bytes,
-            cost,
-            waits_for,
-        });
+        let waiting = Waiting { xid, read_at_ns: self.context.clock.now_ns(), body_bytes, cost, waits_for };
+        throttle::count(&self.context, &mut self.backpressure, &waiting);
+        connection.outstanding.push(waiting);
+    }
+
+    /// Answers a read that has just arrived. Returns false if it must be queued.
+    #[inline(always)]
+    pub(super) fn answer_at_once(
+        &mut self,
+        connection: &mut Connection,
+        op: OpCode,
+        xid: Xid,
+        body: &[u8],
+    ) -> bool {
+        connection.outstanding.is_empty()
+            && !demand::must_wait(&self.reader, &mut self.backpressure, &self.replies, op, body)
+            && self.answer_local(connection, op, xid, body, self.context.clock.now_ns())
     }
 
     /// Queues a read that cannot be answered now. An expensive read must stay deferrable, so no write may follow it yet
     /// (S18).
     pub(super) fn queue_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        let is_plain = matches!(op, OpCode::GetData | OpCode::Exists)
-            && !demand::is_tight(&self.backpressure, &self.replies);
-        let is_expensive = !is_plain && demand::of_read(&self.reader, op, &body).is_some();
+        let is_plain = matches!(op, OpCode::GetData | OpCode::Exists) && !self.context.memory.is_low();
+        let is_deferred = connection.outstanding.is_empty();
+        let is_expensive = is_deferred || !is_plain && demand::of_read(&self.reader, op, &body).is_some();
         let cost = cost(if is_expensive { COST_MAX } else { body.len() });
         self.enqueue_at_cost(connection, xid, body.len(), cost, WaitsFor::Local(op, body));
-        if is_expensive && connection.outstanding.len() == 1 {
+        if is_deferred {
             self.hold(connection);
         }
     }
@@ -474,26 +465,20 @@ impl Core {
                 WaitsFor::LocalAs(kept) => Some((kept.0, &kept.1)),
                 WaitsFor::Refusal | WaitsFor::Throttled | WaitsFor::Answered(_) => None,
             };
-            if let Some((op, body)) = read
-                && (connection.output.len() >= self.replies.blocks().pause_bytes()
-                    || demand::must_wait(
-                        &self.reader,
-                        &mut self.backpressure,
-                        &self.replies,
-                        connection,
-                        op,
-                        body,
-                    ))
-            {
-                if connection.output.len() >= limits::OUT_BUFFER_BYTES_MAX
-                    || !connection.outstanding.has_write()
+            if let Some((op, body)) = read {
+                self.update_charge(connection.output.tail_bytes());
+                let is_paused = connection.output.len() >= self.context.memory.pause_bytes();
+                if is_paused
+                    || demand::must_wait(&self.reader, &mut self.backpressure, &self.replies, op, body)
                 {
-                    return self.hold(connection);
-                }
-                let is_expensive = connection.output.len() >= limits::LARGE_MESSAGE_BYTES
-                    || demand::of_read(&self.reader, op, body).is_some();
-                if is_expensive && self.replies.blocks().is_overfull(Pool::Replies) {
-                    return self.refuse_read(connection);
+                    if connection.output.len() >= limits::OUT_BUFFER_BYTES_MAX
+                        || !connection.outstanding.has_write()
+                    {
+                        return self.hold(connection);
+                    }
+                    if is_paused && self.context.memory.is_overdrawn() {
+                        return self.refuse_read(connection);
+                    }
                 }
             }
             if self.context.clock.now_ns() > until_ns && !connection.outstanding.has_write() {
@@ -505,14 +490,11 @@ impl Core {
                 return;
             };
             match waiting.waits_for {
-                WaitsFor::Local(op, body) => {
-                    self.answer_local(connection, op, waiting.xid, &body, waiting.read_at_ns);
-                }
-                WaitsFor::LocalAs(kept) => {
-                    let (op, body, identities) = *kept;
-                    let proved = std::mem::replace(&mut connection.identities, identities);
-                    self.answer_local(connection, op, waiting.xid, &body, waiting.read_at_ns);
-                    connection.identities = proved;
+                WaitsFor::Local(..) | WaitsFor::LocalAs(_) => {
+                    if !self.answer_queued(connection, &waiting) && !self.defer_or_force(connection, waiting)
+                    {
+                        return;
+                    }
                 }
                 WaitsFor::Answered(outcome) => {
                     self.answer_outcome(connection, waiting.xid, waiting.read_at_ns, outcome);
@@ -530,6 +512,40 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// As [`Self::answer_local`], for a read that has left the queue.
+    #[inline(always)]
+    fn answer_queued(&mut self, connection: &mut Connection, read: &Waiting) -> bool {
+        match &read.waits_for {
+            WaitsFor::Local(op, body) => self.answer_local(connection, *op, read.xid, body, read.read_at_ns),
+            WaitsFor::LocalAs(kept) => {
+                let proved = std::mem::replace(&mut connection.identities, kept.2.clone());
+                let is_answered = self.answer_local(connection, kept.0, read.xid, &kept.1, read.read_at_ns);
+                connection.identities = proved;
+                is_answered
+            }
+            _ => unreachable!("only reads are answered by the core"),
+        }
+    }
+
+    /// Puts a read for which there is no memory back into the queue. If a write follows it, the read cannot wait, and is answered
+    /// with a higher limit. Returns whether it was answered.
+    #[cold]
+    fn defer_or_force(&mut self, connection: &mut Connection, read: Waiting) -> bool {
+        if !connection.outstanding.has_write() {
+            throttle::count(&self.context, &mut self.backpressure, &read);
+            connection.outstanding.push_front(Waiting { cost: cost(COST_MAX), ..read });
+            self.hold(connection);
+            return false;
+        }
+        connection.hold.is_before_write = true;
+        let is_answered = self.answer_queued(connection, &read);
+        connection.hold.is_before_write = false;
+        if !is_answered {
+            self.refuse_read(connection);
+        }
+        is_answered
     }
 
     /// A read can neither be answered nor wait. Its client sees a lost connection, which is better than a wrong order.
@@ -558,6 +574,7 @@ impl Core {
 
     /// Retries each held connection once, starting with the one that was served least recently.
     pub(super) fn release_held(&mut self) {
+        self.context.memory.begin_retries();
         for _ in 0..self.backpressure.held_count() {
             let Some(id) = self.backpressure.pop_held() else { break };
             let Some(mut connection) = self.connections.borrow(id) else { continue };
@@ -585,7 +602,9 @@ impl Core {
             let was_served = packets(&connection) != before;
             self.backpressure.end_release(id, &mut connection.hold, was_served);
             self.replies.put_back(&mut self.connections, connection);
+            self.update_charge(0);
         }
+        self.context.memory.end_retries();
         self.backpressure.end_releases();
     }
 
@@ -619,7 +638,7 @@ impl Core {
         connection.input = input;
     }
 
-    /// Answers an operation of `reads` at this core's view.
+    /// Answers an operation of `reads` at this core's view. Returns false if it must wait for memory.
     pub(super) fn answer_local(
         &mut self,
         connection: &mut Connection,
@@ -627,7 +646,7 @@ impl Core {
         xid: Xid,
         mut body: &[u8],
         read_at_ns: u64,
-    ) {
+    ) -> bool {
         let before = connection.output.len();
         if op != OpCode::GetData
             || !reads::serve_plain_get(&self.context, &self.reader, &mut self.replies, connection, xid, body)
@@ -639,12 +658,16 @@ impl Core {
             }
         }
         let reply_bytes = connection.output.len() - before;
-        assert!(reply_bytes > 0, "{op:?} was not answered");
+        if reply_bytes == 0 {
+            assert!(connection.hold.wanted_bytes() > 0, "{op:?} was not answered");
+            return false;
+        }
         traffic::count_read(&self.context.counters, op, body, reply_bytes);
         let is_short = matches!(op, OpCode::GetData | OpCode::Exists) && reply_bytes <= SHORT_REPLY_BYTES;
         let begun_ns = self.context.clock.now_ns();
         self.context.clock.refresh_after_read(is_short);
         if !is_short {
+            connection.hold.end_memory_wait();
             self.backpressure.add_read_time(self.context.clock.now_ns() - begun_ns);
         }
         let latency_ns = self.context.note_answer(connection, self.reader.view(), op, xid, read_at_ns);
@@ -652,6 +675,7 @@ impl Core {
         if latency_ns >= self.context.config.reporting.slow_request_ns {
             slow::log_read(&self.context, &mut self.request_log, connection, op, latency_ns, body);
         }
+        true
     }
 
     #[inline]

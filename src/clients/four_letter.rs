@@ -1,7 +1,6 @@
 //! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
 
 use super::{
-    blocks::Pool,
     connection::{Connection, Connections, Phase},
     context::CoreContext,
     listings::{Collection, Listings},
@@ -132,10 +131,11 @@ pub(super) fn continue_listings(
     while let Some(printed) = listings.take_printed() {
         finish_command(context, connections, replies, printed.connection, printed.text);
     }
-    let may_begin = |gather: &Arc<Gather>| {
-        !replies.blocks().is_full(Pool::Lists) && context.shared.begin_listing(gather, context.clock.now_ms())
-    };
+    let memory = &context.memory;
+    let may_begin = |gather: &Arc<Gather>| context.shared.begin_listing(gather, context.clock.now_ms());
     if let Some(gather) = listings.begin_next(may_begin) {
+        memory.report();
+        gather.set_bytes_max(memory.left_bytes().max(memory.margin_bytes() as isize / 2));
         uplink.send(Submission::Gather(gather));
     }
     let complete = listings.collect_piece(|collection| {
@@ -144,7 +144,12 @@ pub(super) fn continue_listings(
             let counts = collection.watches.counts(context.config.client_cores);
             watches.count_piece(&mut collection.left, counts, session);
         } else {
-            collection.watches.push(watches.list_piece(&mut collection.left, session));
+            let piece = watches.list_piece(&mut collection.left, session);
+            if collection.gather.take_bytes(piece.bytes()) {
+                collection.watches.push(piece);
+            } else {
+                collection.left = 0..0;
+            }
         }
     });
     if let Some(Collection { gather, watches, .. }) = complete {
@@ -176,7 +181,7 @@ pub(super) fn add_rows(
             rows.connections = connections.iter().map(|connection| status(connection)).collect();
         }
         Needs::Watches => {
-            return listings.collect(gather, watches.path_indices());
+            return listings.collect(gather, watches.table().path_indices());
         }
     }
     complete_rows(uplink, gather, rows);
@@ -229,7 +234,7 @@ fn finish_command(
 
 /// Writes the text of a four-letter command and closes after it.
 fn put_text(context: &CoreContext, replies: &mut ReplyWriter, connection: &mut Connection, text: String) {
-    replies.write_text(connection, text);
+    replies.write_text(&context.memory, connection, text);
     connection.finish(context.clock.now_ms());
 }
 

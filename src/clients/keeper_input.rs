@@ -43,9 +43,6 @@ impl Core {
     pub(super) fn consume_translated(&mut self, connection: &mut Connection, bytes: &[u8]) {
         let Some(mut translator) = connection.translator.take() else { return };
         translator.requests.push(bytes);
-        if let Some((_, progress)) = connection.hold.large_frame() {
-            progress.add(bytes.len());
-        }
         if let Err(error) = self.translate(connection, &mut translator) {
             if matches!(error, FramingError::TooLong(_)) {
                 self.context.counters.large_requests_rejected.increment();
@@ -111,7 +108,10 @@ impl Core {
         if bytes == reserved {
             return true;
         }
-        if reserved.is_none() && !self.backpressure.has_space() {
+        if let (None, Some(bytes)) = (reserved, bytes)
+            && !self.backpressure.is_nearly_empty()
+            && !self.context.memory.reserve(connection, bytes)
+        {
             return false;
         }
         self.backpressure.end_large_frame(&mut connection.hold);

@@ -92,12 +92,10 @@ impl ClientAcceptor {
 
     /// Counts a connection from `host`, or returns why it is refused.
     fn add_connection(&self, host: IpAddr) -> Result<(), String> {
-        let most = self.config.buffers.connections_max(&self.shared.board);
-        if !self.shared.has_memory_for(host, most) {
-            return Err(format!(
-                "memoryLimit allows {most} connections beside the present tree, and the last of them only from \
-                 addresses that have few. Close idle connections, or raise memoryLimit"
-            ));
+        if !self.shared.has_memory_for(host, self.shared.ledger.free_bytes(self.config.buffers.budget) < 0) {
+            return Err(
+                "the server is short of memory. Close idle connections, or raise memoryLimit".to_owned()
+            );
         }
         self.shared.add_connection(host, self.config.connection_limits).map_err(|refused| refused.to_string())
     }

@@ -1,12 +1,12 @@
-//! A bounded cache of long encoded child lists for each client core, like Apache's response cache. The caller checks ACLs.
-//!
-//! When a long list changes, all its watchers read it at once, so it is encoded once into a shared block. Entries are keyed
-//! by path, czxid and pzxid (T13), and therefore never stale.
+//! Encodes long lists of children into cached blocks.
 //!
 //! A very long list is encoded one piece per turn, at the view of its request. Placeholders keep the replies' positions in
 //! the output, so later events follow them (W18). The descendants of a large subtree are counted in the same way.
 
-use super::blocks::{BlockId, BlockSegment, Blocks, Pool};
+use super::{
+    blocks::{BlockId, BlockSegment, Blocks},
+    cache::{BlockCache, CacheKey},
+};
 use crate::runtime::messages::ConnectionId;
 use std::collections::VecDeque;
 use zkfast_config::limits;
@@ -24,6 +24,12 @@ pub(super) fn is_long(node: &NodeRef<'_>) -> bool {
         || estimated_bytes(node) >= limits::SEND_BYTES_PER_TURN
 }
 
+/// Whether that list takes several turns to encode.
+pub(super) fn needs_pieces(node: &NodeRef<'_>) -> bool {
+    node.num_children().unsigned_abs() as usize > limits::LIST_PIECE_CHILDREN
+        || estimated_bytes(node) > limits::LIST_PIECE_BYTES
+}
+
 /// Descendants that are counted at once, some 0.1 ms of work.
 pub(super) const SHORT_COUNT_MAX: usize = 2048;
 
@@ -32,15 +38,6 @@ pub(super) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
     let is_short = node.num_children().unsigned_abs() as usize <= SHORT_COUNT_MAX;
     let count = is_short.then(|| node.descendants().take(SHORT_COUNT_MAX + 1).count());
     count.filter(|count| *count <= SHORT_COUNT_MAX).map(|count| count as i32)
-}
-
-#[derive(Debug)]
-struct List {
-    path: Box<str>,
-    /// The node's czxid and pzxid.
-    version: (Zxid, Zxid),
-    /// Encoded, in a cached block.
-    names: BlockSegment,
 }
 
 /// A list or a count that is being made in pieces.
@@ -101,57 +98,52 @@ impl Build {
 /// A connection that waits for a list, and the pending header of its reply.
 pub(super) type Waiter = (ConnectionId, BlockId);
 
-fn version(node: &NodeRef<'_>) -> (Zxid, Zxid) {
-    let stat = node.persisted();
-    (stat.czxid, stat.pzxid)
+fn key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
+    (node.path(), [node.persisted().czxid, node.persisted().pzxid])
 }
 
-/// The lists of one core, least recently made first.
-#[derive(Debug, Default)]
+/// The lists of one core.
+#[derive(Debug)]
 pub(super) struct Lists {
-    lists: VecDeque<List>,
+    pub(super) cache: BlockCache,
     /// Oldest view first.
     builds: VecDeque<Build>,
-    /// How many of them are counts.
-    counts: usize,
 }
 
 impl Lists {
-    /// The encoded names of the children of `node`, if they are kept.
-    pub(super) fn find(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
-        let list = self.lists.iter().find(|list| *list.path == *node.path())?;
-        (list.version == version(node)).then_some(list.names)
+    pub(super) fn new(cache_bytes: usize) -> Self {
+        Self { cache: BlockCache::new(cache_bytes), builds: VecDeque::new() }
     }
 
-    /// As [`Self::find`], but encodes a missing list or starts to. The segment is valid until the cache changes. It is a
-    /// placeholder while [`Self::waiters`] finds it. `node` is read at `view`.
-    pub(super) fn get(&mut self, node: &NodeRef<'_>, view: Zxid, blocks: &mut Blocks) -> BlockSegment {
-        if let Some(names) = self.find(node) {
-            return names;
-        }
-        if let Some(older) = self.lists.iter().position(|list| *list.path == *node.path()) {
-            self.remove(older, blocks);
-        }
-        self.trim(blocks);
-        if self.lists.len() == limits::LISTS_MAX {
-            self.remove(0, blocks);
-        }
+    /// The encoded names of the children of `node`, if they are kept.
+    pub(super) fn find(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
+        self.cache.find(key(node))
+    }
+
+    /// Encodes a list or starts to, and caches it. The segment is a placeholder of `charge` bytes while [`Self::waiters`] finds it.
+    /// `node` is read at `view`.
+    pub(super) fn encode(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        charge: usize,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
         let estimate = estimated_bytes(node).min(limits::OUTPUT_BYTES);
         let mut bytes = Vec::with_capacity(4 + estimate + estimate / 8);
         let count = node.num_children().unsigned_abs() as usize;
-        let names = if count <= limits::LIST_PIECE_CHILDREN && estimate <= limits::LIST_PIECE_BYTES {
+        let names = if !needs_pieces(node) {
             reply::put_names(&mut bytes, node.children());
-            blocks.insert(Pool::Lists, bytes)
+            blocks.insert(bytes)
         } else {
             jute::put_count(&mut bytes, count);
-            self.begin_build(node, view, (bytes, estimate), None, blocks)
+            self.begin_build(node, view, (bytes, charge.min(estimate)), None, blocks)
         };
-        blocks.set_cached(names.block(), true);
-        self.lists.push_back(List { path: node.path().into(), version: version(node), names });
+        self.cache.insert(key(node), names, blocks);
         names
     }
 
-    /// Starts to count the descendants of `node`, from `first` on. Returns a placeholder, as [`Self::get`] does.
+    /// Starts to count the descendants of `node`, from `first` on. Returns a placeholder, as [`Self::encode`] does.
     pub(super) fn begin_count(
         &mut self,
         node: &NodeRef<'_>,
@@ -159,12 +151,7 @@ impl Lists {
         first: i32,
         blocks: &mut Blocks,
     ) -> BlockSegment {
-        self.counts += 1;
         self.begin_build(node, view, (Vec::new(), size_of::<i32>()), Some(first), blocks)
-    }
-
-    pub(super) fn is_counting(&self) -> bool {
-        self.counts > 0
     }
 
     fn begin_build(
@@ -205,48 +192,24 @@ impl Lists {
         &mut self,
         reader: &Reader,
         blocks: &mut Blocks,
+        charge: impl FnOnce(usize) -> usize,
         mut deliver: impl FnMut(Waiter, BlockSegment, &mut Blocks),
     ) {
         let Some(mut build) = self.builds.pop_front() else { return };
         if !build.add_piece(reader) {
             return self.builds.push_front(build);
         }
-        self.counts -= usize::from(build.count.is_some());
-        let names = blocks.fill_list(build.block, build.bytes);
-        self.lists
-            .iter_mut()
-            .filter(|list| list.names.block() == build.block)
-            .for_each(|list| list.names = names);
+        let names = blocks.fill_list(build.block, charge(build.bytes.len()), build.bytes);
+        self.cache.complete(names);
         build.waiters.into_iter().for_each(|waiter| deliver(waiter, names, blocks));
         blocks.release(build.block);
     }
 
-    /// Drops the oldest of the lists that no connection is being sent, until the rest of them fit the cache.
-    pub(super) fn trim(&mut self, blocks: &mut Blocks) {
-        let mut free = limits::LISTS_BYTES_MAX.min(blocks.pool_bytes());
-        for index in (0..self.lists.len()).rev() {
-            let names = self.lists[index].names;
-            if !blocks.has_users(names.block()) {
-                match free.checked_sub(names.len()) {
-                    Some(left) => free = left,
-                    None => self.remove(index, blocks),
-                }
-            }
-        }
-    }
-
     /// Drops all lists. Returns the connections that waited for one, which will never come.
     pub(super) fn clear(&mut self, blocks: &mut Blocks) -> Vec<Waiter> {
-        self.lists.drain(..).for_each(|list| blocks.set_cached(list.names.block(), false));
-        self.counts = 0;
+        self.cache.clear(blocks);
         self.builds.iter().for_each(|build| blocks.release(build.block));
         self.builds.drain(..).flat_map(|build| build.waiters).collect()
-    }
-
-    fn remove(&mut self, index: usize, blocks: &mut Blocks) {
-        if let Some(list) = self.lists.remove(index) {
-            blocks.set_cached(list.names.block(), false);
-        }
     }
 }
 
@@ -295,10 +258,12 @@ mod tests {
             reply::put_names(&mut expected, node.children());
             // Once to be made, and once to be found.
             for time in 0..2 {
-                let names = lists.get(&node, Zxid(self.zxid), &mut self.blocks);
+                let names = lists
+                    .find(&node)
+                    .unwrap_or_else(|| lists.encode(&node, Zxid(self.zxid), 0, &mut self.blocks));
                 assert_eq!(self.blocks.bytes(names), expected, "{path}, time {time}");
             }
-            assert!(lists.find(&node).is_some() && lists.lists.len() <= limits::LISTS_MAX);
+            assert!(lists.find(&node).is_some());
         }
     }
 
@@ -307,8 +272,8 @@ mod tests {
     #[test]
     fn cached_list_is_never_stale() {
         let config = TreeConfig { local_sessions: true, ..TreeConfig::default() };
-        let mut world = World { tree: Tree::new(config), zxid: 0, blocks: Blocks::new(limits::OUTPUT_BYTES) };
-        let mut lists = Lists::default();
+        let mut world = World { tree: Tree::new(config), zxid: 0, blocks: Blocks::default() };
+        let mut lists = Lists::new(limits::LISTS_BYTES_MAX);
         world.create("/long");
         for child in 0..limits::LIST_KEPT_MIN {
             world.create(&format!("/long/{child}"));
@@ -319,7 +284,7 @@ mod tests {
         world.delete("/long/0");
         world.create("/long/1/grandchild");
         world.check(&mut lists, "/long");
-        assert_eq!(lists.lists.len(), 1, "older versions are dropped");
+        assert!(world.blocks.take_freed_bytes() > 0, "older versions are dropped");
         for other in 0..=limits::LISTS_MAX {
             let path = format!("/other{other}");
             world.create(&path);
@@ -328,7 +293,7 @@ mod tests {
             }
             world.check(&mut lists, &path);
         }
-        assert!(lists.lists.iter().all(|list| *list.path != *"/long"), "the oldest one was evicted");
+        assert!(lists.find(&world.tree.node("/long").unwrap()).is_none(), "the oldest one was evicted");
         world.check(&mut lists, "/long");
     }
 }

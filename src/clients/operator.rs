@@ -37,7 +37,7 @@ fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiec
                 peer: connection.peer,
                 identities: Arc::clone(&connection.identities),
                 received: connection.stats.received,
-                watches: watches.count_of_slot(connection.id.slot),
+                watches: watches.table().count_of(connection.id.slot),
             }),
         })
     };

@@ -3,10 +3,7 @@
 //! Most connections only borrow the small buffer for a turn. Output that outgrows it or remains after a send moves into a
 //! block, where it counts against the memory limits.
 
-use super::{
-    blocks::{BlockId, BlockSegment, Blocks, Pool},
-    progress::TransferProgress,
-};
+use super::blocks::{BlockId, BlockSegment, Blocks};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 
@@ -34,7 +31,6 @@ pub struct OutBuffer {
 struct Backlog {
     /// Never empty; each is retained.
     segments: VecDeque<BlockSegment>,
-    progress: TransferProgress,
 }
 
 impl OutBuffer {
@@ -51,6 +47,11 @@ impl OutBuffer {
     /// Whether everything has been sent.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether the last flush has left output, and nothing was added since.
+    pub(super) fn is_waiting_for_socket(&self) -> bool {
+        !self.is_empty() && !self.is_dirty
     }
 
     /// Marks it as listed for a flush. Returns false if it was.
@@ -107,11 +108,6 @@ impl OutBuffer {
         }
     }
 
-    /// Whether nothing can be sent before a list is made.
-    pub(super) fn awaits_list(&self, blocks: &Blocks) -> bool {
-        self.backlog.as_ref().is_some_and(|backlog| blocks.is_pending(backlog.segments[0].block()))
-    }
-
     #[cold]
     fn seal(&mut self, blocks: &mut Blocks) {
         let mut bytes = std::mem::take(&mut self.tail);
@@ -119,7 +115,7 @@ impl OutBuffer {
             bytes.shrink_to_fit();
         }
         if !bytes.is_empty() {
-            self.push(blocks.insert(Pool::Replies, bytes), blocks);
+            self.push(blocks.insert(bytes), blocks);
         }
     }
 
@@ -173,7 +169,6 @@ impl OutBuffer {
         assert!(count <= self.backlog_bytes, "more was sent than there was");
         self.backlog_bytes -= count;
         let Some(backlog) = &mut self.backlog else { return };
-        backlog.progress.add(count);
         while let Some(segment) = backlog.segments.pop_front_if(|segment| segment.len() <= count) {
             count -= segment.len();
             blocks.release(segment.block());
@@ -189,15 +184,18 @@ impl OutBuffer {
         self.advance_backlog(self.len(), blocks);
     }
 
-    /// The progress of its backlog, if it has one.
-    pub(super) fn progress(&mut self) -> Option<&mut TransferProgress> {
-        self.backlog.as_mut().map(|backlog| &mut backlog.progress)
+    /// The memory of its own buffer, bytes.
+    pub(super) fn tail_bytes(&self) -> usize {
+        self.tail.capacity()
     }
 
-    /// Whether it holds memory of a pool for which `is_meant` holds.
-    pub(super) fn uses_pool(&self, blocks: &Blocks, is_meant: impl Fn(Pool) -> bool) -> bool {
-        let mut segments = self.backlog.iter().flat_map(|backlog| &backlog.segments);
-        segments.any(|segment| is_meant(blocks.pool(segment.block())))
+    /// Its share of the blocks, bytes.
+    pub(super) fn held_bytes(&self, blocks: &Blocks) -> usize {
+        self.backlog
+            .iter()
+            .flat_map(|backlog| &backlog.segments)
+            .map(|segment| blocks.share_bytes(*segment))
+            .sum()
     }
 }
 
@@ -209,7 +207,7 @@ mod tests {
     #[test]
     fn output_matches_plain_queue() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut blocks, mut spare, mut scratch) = (Blocks::new(3 << 20), Vec::new(), Vec::new());
+        let (mut blocks, mut spare, mut scratch) = (Blocks::default(), Vec::new(), Vec::new());
         let mut buffers: [(OutBuffer, Vec<u8>); 3] = Default::default();
         let noise: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(1 << 20).collect();
         for _ in 0..3000 {

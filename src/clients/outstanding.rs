@@ -111,6 +111,12 @@ impl Outstanding {
         self.queue.push_back(waiting);
     }
 
+    /// Reverses [`Self::pop`].
+    pub fn push_front(&mut self, waiting: Waiting) {
+        self.cost += waiting.cost as usize;
+        self.queue.push_front(waiting);
+    }
+
     /// Number of unanswered requests.
     pub fn len(&self) -> usize {
         self.queue.len()

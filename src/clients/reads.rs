@@ -6,16 +6,17 @@
 use super::{
     AccessRules,
     auth::user_name,
+    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
     connection::Connection,
     context::CoreContext,
-    keeper, lists,
-    reply_loan::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+    demand, keeper, lists,
     reply_writer::ReplyWriter,
     watch_registry::WatchRegistry,
     watches::Modes,
 };
 use bytes::BufMut;
 use std::borrow::Cow;
+use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, ReplyHeader, Request, Stat, Xid, Zxid, jute,
@@ -24,6 +25,9 @@ use zkfast_wire::{
     watch::{AddWatchMode, WatcherKind, put_notification},
 };
 
+/// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
+const RESTORED_BYTES_FACTOR: usize = 8;
+
 /// The tree as one connection may see it.
 pub(super) struct ClientView<'a, 'i> {
     reader: &'a Reader,
@@ -31,7 +35,11 @@ pub(super) struct ClientView<'a, 'i> {
     access: &'a AccessRules,
 }
 
-impl<'a> ClientView<'a, '_> {
+impl<'a, 'i> ClientView<'a, 'i> {
+    fn of(context: &'a CoreContext, reader: &'a Reader, connection: &'i Connection) -> Self {
+        Self { reader, identities: &connection.identities, access: &context.config.access }
+    }
+
     pub(super) fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
         self.access.allows(node.acl(), wanted, self.identities)
     }
@@ -62,9 +70,7 @@ pub(super) fn serve_plain_get(
         return false;
     }
     let header = ReplyHeader { xid, zxid: reader.view(), err: ErrorCode::OK };
-    replies.write(connection, header, |out, _| {
-        reply::put_data(out, node.data(), &node.stat());
-    });
+    replies.write_data(&context.memory, connection, header, &node);
     true
 }
 
@@ -77,9 +83,15 @@ pub(super) struct LocalReads<'a> {
 }
 
 impl LocalReads<'_> {
-    /// Decodes a request and writes its reply.
+    /// Decodes a request and writes its reply. Writes nothing if the request must wait for memory.
     #[inline]
     pub(super) fn answer(&mut self, connection: &mut Connection, op: OpCode, xid: Xid, body: &[u8]) {
+        if matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
+            && body.len() >= limits::LARGE_MESSAGE_BYTES
+            && !self.reserve(connection, RESTORED_BYTES_FACTOR * body.len())
+        {
+            return;
+        }
         match Request::decode(op, &mut Decoder::new(body)) {
             Ok(request) => self.serve(connection, xid, request),
             // C27: the connection stays.
@@ -88,6 +100,11 @@ impl LocalReads<'_> {
                 self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
             }
         }
+    }
+
+    fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
+        bytes < limits::LARGE_MESSAGE_BYTES
+            || self.context.memory.reserve(connection, self.context.memory.reply_charge(bytes))
     }
 
     fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
@@ -108,12 +125,13 @@ impl LocalReads<'_> {
                 self.refuse_watch(connection, xid);
             }
             Request::GetData(PathWatch { path, watch }) => {
-                let left = self.read(connection, xid, |view, out| {
-                    let node = view.node(&path, Perms::READ)?;
-                    reply::put_data(out, node.data(), &node.stat());
-                    Ok(())
-                });
-                if watch && left.is_ok() {
+                let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+                let node =
+                    match ClientView::of(self.context, self.reader, connection).node(&path, Perms::READ) {
+                        Ok(node) => node,
+                        Err(code) => return self.replies.reply_code(connection, header.zxid, xid, code),
+                    };
+                if self.replies.write_data(&self.context.memory, connection, header, &node) && watch {
                     self.add_watch(connection, &path, Modes::DATA);
                 }
             }
@@ -133,12 +151,14 @@ impl LocalReads<'_> {
             Request::GetChildren(request) => self.list(connection, xid, &request, false),
             Request::GetChildren2(request) => self.list(connection, xid, &request, true),
             Request::GetAcl(path) => {
-                let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
+                let entries = self.reader.node(&path).map_or(0, |node| node.acl().len());
+                if self.reserve(connection, entries * demand::ENTRY_BYTES) {
+                    let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
+                }
             }
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
-                let _ = self
-                    .read_batch(connection, xid, |view, budget, out| put_parts(view, budget, out, &parts));
+                self.read_batch(connection, xid, |view, budget, out| put_parts(view, budget, out, &parts));
             }
             // C20: whatever the xid was.
             Request::Ping => {
@@ -204,34 +224,40 @@ impl LocalReads<'_> {
         }
     }
 
-    /// As [`Self::read`], for a reply that may be much larger than any znode.
+    /// As [`Self::read`], for a reply that may be much larger than any znode. Returns the reply's code, or `None` if
+    /// the read must wait for memory.
     pub(super) fn read_batch(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
         body: impl FnOnce(&ClientView<'_, '_>, &mut ReplyBudget<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
-    ) -> Result<(), ErrorCode> {
-        let mut budget = ReplyBudget::new(self.context);
-        self.read(connection, xid, |view, out| body(view, &mut budget, out))?;
-        if let Some(loan) = budget.into_loan() {
-            self.replies.attach_loan(connection, loan);
+    ) -> Option<ErrorCode> {
+        let (mut budget, mut out) = (ReplyBudget::new(&self.context.memory, connection), Vec::new());
+        let view = ClientView::of(self.context, self.reader, connection);
+        // A retry does no work until the memory that the last attempt needed is free.
+        let outcome =
+            budget.charge(connection.hold.wanted_bytes()).and_then(|()| body(&view, &mut budget, &mut out));
+        if let Some(bytes) = budget.wanted {
+            self.context.memory.note_waiting(connection, bytes);
+            return None;
         }
-        Ok(())
+        let (err, out) = outcome.map_or_else(|code| (code, Vec::new()), |()| (ErrorCode::OK, out));
+        self.replies.write_body(connection, ReplyHeader { xid, zxid: self.reader.view(), err }, out);
+        Some(err)
     }
 
     /// Answers a getChildren, or with the node's stat a getChildren2.
     fn list(&mut self, connection: &mut Connection, xid: Xid, request: &PathWatch<'_>, with_stat: bool) {
-        let view = ClientView {
-            reader: self.reader,
-            identities: &connection.identities,
-            access: &self.context.config.access,
-        };
+        let view = ClientView::of(self.context, self.reader, connection);
         let node = match view.node(&request.path, Perms::READ) {
             Ok(node) => node,
             Err(code) => return self.replies.reply_code(connection, self.reader.view(), xid, code),
         };
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
-        self.replies.write_children(connection, header, &node, with_stat.then(|| node.stat()));
+        let stat = with_stat.then(|| node.stat());
+        if !self.replies.write_children(&self.context.memory, connection, header, &node, stat) {
+            return;
+        }
         self.reader.hold_view(self.replies.list_view());
         if request.watch {
             self.add_watch(connection, &request.path, Modes::CHILD);
@@ -243,11 +269,7 @@ impl LocalReads<'_> {
         // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
         let itself = i32::from(path.is_empty());
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
-        let view = ClientView {
-            reader: self.reader,
-            identities: &connection.identities,
-            access: &self.context.config.access,
-        };
+        let view = ClientView::of(self.context, self.reader, connection);
         match view.node(path, Perms::READ).map(|node| (lists::short_count(&node), node)) {
             Ok((Some(count), _)) => {
                 self.replies.write(connection, header, |out, _| out.put_i32(itself + count))
@@ -265,16 +287,12 @@ impl LocalReads<'_> {
         self.reader.node(path).is_some() && self.may_read(connection, path)
     }
 
-    /// Fails a request that would set a watch beyond the limits.
+    /// Fails a request that would set a watch beyond `maxSessionWatches`.
     #[cold]
     pub(super) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
         let code = self.watches.refuse(self.context, connection);
         let code = keeper::code_for(connection, code);
         self.replies.reply_code(connection, self.reader.view(), xid, code);
-    }
-
-    pub(super) fn restore_watch(&mut self, connection: &mut Connection, path: &str, modes: Modes) {
-        self.watches.restore(self.context, self.reader, self.replies, connection, (path, modes));
     }
 
     /// Replies with the output of `body`. If `body` fails, replies with only its error code.
@@ -299,7 +317,7 @@ impl LocalReads<'_> {
         outcome
     }
 
-    fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
+    pub(super) fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
         self.watches.add(self.reader, connection.id, path, modes);
     }
 
@@ -338,10 +356,10 @@ impl LocalReads<'_> {
             self.notify_or_watch(connection, path, missed, Modes::CHILD);
         }
         for path in &request.persistent {
-            self.restore_watch(connection, path, Modes::PERSISTENT);
+            self.add_watch(connection, path, Modes::PERSISTENT);
         }
         for path in &request.persistent_recursive {
-            self.restore_watch(connection, path, Modes::RECURSIVE);
+            self.add_watch(connection, path, Modes::RECURSIVE);
         }
         let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
         self.replies.reply_code(connection, self.reader.view(), xid, code);
@@ -361,7 +379,7 @@ impl LocalReads<'_> {
                 if let Some(kind) = missed {
                     connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
                 }
-                self.restore_watch(connection, path, modes);
+                self.add_watch(connection, path, modes);
             }
         }
     }

@@ -1,8 +1,10 @@
 //! Writes replies and events into connections' output buffers, and tracks the connections that must be flushed.
 
 use super::{
-    blocks::{BlockSegment, Blocks, Loan, Pool},
+    blocks::{BlockSegment, Blocks},
+    cache::BlockCache,
     connection::{Connection, Connections},
+    ledger::MemoryAccount,
     lists::{self, Lists},
     out_buffer::GATHER_BYTES,
 };
@@ -11,7 +13,7 @@ use bytes::BufMut;
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader};
-use zkfast_wire::{ErrorCode, Id, ReplyHeader, Stat, Xid, Zxid, frame, reply};
+use zkfast_wire::{ErrorCode, Id, ReplyHeader, Stat, Xid, Zxid, frame, jute, reply};
 
 /// Unsent bytes up to which a connection gets its own copy of events.
 const COPIED_EVENT_BYTES: usize = 4 << 10;
@@ -24,6 +26,7 @@ pub(super) struct ReplyWriter {
     spare: Vec<Vec<u8>>,
     blocks: Blocks,
     lists: Lists,
+    values: BlockCache,
     /// Where short segments are put together for a send.
     scratch: Vec<u8>,
     /// Connections to flush in this turn.
@@ -32,20 +35,24 @@ pub(super) struct ReplyWriter {
     notified: VecDeque<ConnectionId>,
     /// Bytes that were freed since memory was last given back to the kernel.
     freed_bytes: usize,
+    freed_bytes_max: usize,
 }
 
 impl ReplyWriter {
-    /// For at most `output_bytes` that wait to be sent.
+    /// `output_bytes` are divided among cached lists, cached values and freed buffers.
     pub(super) fn new(counters: Arc<CoreCounters>, output_bytes: usize) -> Self {
+        let cache_bytes = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
         Self {
             counters,
             spare: Vec::new(),
-            blocks: Blocks::new(output_bytes),
-            lists: Lists::default(),
+            blocks: Blocks::default(),
+            lists: Lists::new(cache_bytes),
+            values: BlockCache::new(cache_bytes),
             scratch: Vec::new(),
             answered: Vec::new(),
             notified: VecDeque::new(),
             freed_bytes: 0,
+            freed_bytes_max: limits::FREED_BYTES_KEPT.min(output_bytes / 3),
         }
     }
 
@@ -83,10 +90,59 @@ impl ReplyWriter {
         self.write(connection, ReplyHeader { xid, zxid: view, err }, |out, _| body(out));
     }
 
-    /// Keeps `loan` until the reply that was just written has been sent.
-    pub(super) fn attach_loan(&mut self, connection: &mut Connection, loan: Loan) {
-        let reply = self.blocks.insert_borrowed(std::mem::take(connection.output.tail()), loan);
-        connection.output.push_shared(reply, &mut self.blocks);
+    /// Writes a reply whose body is already encoded. A long body is not copied.
+    pub(super) fn write_body(&mut self, connection: &mut Connection, header: ReplyHeader, body: Vec<u8>) {
+        if body.len() < GATHER_BYTES {
+            return self.write(connection, header, |out, _| out.extend_from_slice(&body));
+        }
+        let body = self.blocks.insert_as(body.len(), body);
+        self.write_segment(connection, header, body, None);
+    }
+
+    /// Writes the reply to a getData. Returns false, and writes nothing, if it must wait for memory.
+    #[inline(always)]
+    pub(super) fn write_data(
+        &mut self,
+        memory: &MemoryAccount,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: &NodeRef<'_>,
+    ) -> bool {
+        let data = node.data();
+        if data.is_some_and(|data| data.len() >= limits::LARGE_MESSAGE_BYTES) {
+            return self.write_large_data(memory, connection, header, *node);
+        }
+        self.write(connection, header, |out, _| reply::put_data(out, data, &node.stat()));
+        true
+    }
+
+    #[cold]
+    fn write_large_data(
+        &mut self,
+        memory: &MemoryAccount,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: NodeRef<'_>,
+    ) -> bool {
+        let (stat, bytes) = (node.stat(), size_of::<i32>() + node.data_bytes());
+        let (key, charge) = ((node.path(), [stat.czxid, stat.mzxid]), memory.reply_charge(bytes));
+        if let Some(value) = self.values.find(key) {
+            self.write_segment(connection, header, value, Some(stat));
+        } else if !memory.reserve(connection, charge) {
+            return false;
+        } else if bytes < GATHER_BYTES {
+            self.write(connection, header, |out, _| {
+                out.reserve(bytes + Stat::ENCODED_BYTES);
+                reply::put_data(out, node.data(), &stat);
+            });
+        } else {
+            let mut value = Vec::with_capacity(bytes);
+            jute::put_buffer(&mut value, node.data());
+            let value = self.blocks.insert_as(charge, value);
+            self.values.insert(key, value, &mut self.blocks);
+            self.write_segment(connection, header, value, Some(stat));
+        }
+        true
     }
 
     /// Writes a reply without a body.
@@ -105,26 +161,34 @@ impl ReplyWriter {
         self.reply(connection, Zxid::ZERO, xid, err, body);
     }
 
-    /// Writes the reply to a getChildren, or with `stat` to a getChildren2. The core's reader must hold [`Self::list_view`] afterwards.
+    /// As [`Self::write_data`], for a getChildren, or with `stat` a getChildren2. The core's reader must hold [`Self::list_view`]
+    /// afterwards.
     pub(super) fn write_children(
         &mut self,
+        memory: &MemoryAccount,
         connection: &mut Connection,
         header: ReplyHeader,
         node: &NodeRef<'_>,
         stat: Option<Stat>,
-    ) {
+    ) -> bool {
         if !lists::is_long(node) {
-            return self.write(connection, header, |out, _| {
+            self.write(connection, header, |out, _| {
                 reply::put_names(out, node.children());
                 stat.iter().for_each(|stat| stat.encode(out));
             });
+        } else if let Some(names) = self.lists.find(node) {
+            self.counters.list_cache_hits.increment();
+            self.write_segment(connection, header, names, stat);
+        } else {
+            let charge = memory.reply_charge(lists::estimated_bytes(node));
+            if !memory.reserve(connection, charge) {
+                return false;
+            }
+            self.counters.list_cache_misses.increment();
+            let names = self.lists.encode(node, header.zxid, charge, &mut self.blocks);
+            self.write_segment(connection, header, names, stat);
         }
-        let counters = &self.counters;
-        let lookups =
-            if self.has_list(node) { &counters.list_cache_hits } else { &counters.list_cache_misses };
-        lookups.increment();
-        let names = self.lists.get(node, header.zxid, &mut self.blocks);
-        self.write_segment(connection, header, names, stat);
+        true
     }
 
     /// Writes the reply to a getAllChildrenNumber that is counted in pieces, from `first` on. The core's reader must hold
@@ -140,12 +204,7 @@ impl ReplyWriter {
         self.write_segment(connection, header, placeholder, None);
     }
 
-    /// Whether descendants are being counted in pieces.
-    pub(super) fn is_counting(&self) -> bool {
-        self.lists.is_counting()
-    }
-
-    /// Writes a reply whose body is a segment of [`Lists`], and `stat`.
+    /// Writes a reply whose body is a segment, followed by `stat`.
     fn write_segment(
         &mut self,
         connection: &mut Connection,
@@ -186,8 +245,14 @@ impl ReplyWriter {
 
     /// Encodes the next piece of the oldest unfinished list.
     #[cold]
-    pub(super) fn continue_list(&mut self, reader: &mut Reader, connections: &mut Connections) {
-        self.lists.build_piece(reader, &mut self.blocks, |(id, header), names, blocks| {
+    pub(super) fn continue_list(
+        &mut self,
+        memory: &MemoryAccount,
+        reader: &mut Reader,
+        connections: &mut Connections,
+    ) {
+        let charge = |bytes| memory.reply_charge(bytes);
+        self.lists.build_piece(reader, &mut self.blocks, charge, |(id, header), names, blocks| {
             if let Some(connection) = connections.get(id).filter(|connection| !connection.is_dead()) {
                 connection.output.complete_list(header, names, blocks);
                 if connection.output.set_dirty() {
@@ -204,11 +269,11 @@ impl ReplyWriter {
     }
 
     /// Writes the answer to a four-letter command.
-    pub(super) fn write_text(&mut self, connection: &mut Connection, text: String) {
+    pub(super) fn write_text(&mut self, memory: &MemoryAccount, connection: &mut Connection, text: String) {
         if text.len() < limits::LARGE_MESSAGE_BYTES {
             connection.output.tail().put_slice(text.as_bytes());
         } else {
-            let text = self.blocks.insert(Pool::Lists, text.into_bytes());
+            let text = self.blocks.insert_as(memory.reply_charge(text.len()), text.into_bytes());
             connection.output.push_shared(text, &mut self.blocks);
         }
         self.counters.packets_sent.increment();
@@ -274,6 +339,7 @@ impl ReplyWriter {
 
     /// The core stops reading this tree, and the history of the next may differ. Connections that wait for a list are closed.
     pub(super) fn forget_lists(&mut self, connections: &mut Connections) {
+        self.values.clear(&mut self.blocks);
         for (id, _) in self.lists.clear(&mut self.blocks) {
             if let Some(connection) = connections.get(id) {
                 connection.kill();
@@ -282,9 +348,10 @@ impl ReplyWriter {
         }
     }
 
-    /// At each sweep: frees lists that were kept only while they were being sent.
-    pub(super) fn trim_lists(&mut self) {
-        self.lists.trim(&mut self.blocks);
+    /// At each sweep: frees lists and values that were kept only while they were being sent.
+    pub(super) fn trim_caches(&mut self) {
+        self.lists.cache.trim(&mut self.blocks);
+        self.values.trim(&mut self.blocks);
     }
 
     /// The connection is flushed when this turn ends.
@@ -356,7 +423,7 @@ impl ReplyWriter {
     /// Whether enough was freed to give it back to the kernel, which the caller then does.
     pub(super) fn has_freed_much(&mut self) -> bool {
         self.freed_bytes += self.blocks.take_freed_bytes();
-        let is_much = self.freed_bytes > limits::FREED_BYTES_KEPT.min(self.blocks.pool_bytes());
+        let is_much = self.freed_bytes > self.freed_bytes_max;
         if is_much {
             self.freed_bytes = 0;
         }

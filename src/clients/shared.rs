@@ -1,6 +1,6 @@
 //! The state shared by all client cores: connection counts (rows R3, R4), server-wide limits, the lease and the metrics.
 
-use super::{ConnectionLimits, admission::Admission, schedule::Schedules};
+use super::{ConnectionLimits, admission::Admission, ledger::Ledger, schedule::Schedules};
 use crate::{
     metrics::MetricsRegistry,
     runtime::{gather::Gather, lease::Lease},
@@ -18,10 +18,11 @@ use zkfast_config::protection::ConnectionThrottle;
 /// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
 const LISTING_MS_MAX: u64 = 10_000;
 
-/// How many of `most` connections each sweep frees for new clients. This also bounds the rate at which clients displace others.
-fn spare_connections(most: usize) -> usize {
-    (most / 8).min(64)
-}
+/// Connections that are still accepted once memory is low, for probes and operators.
+const SPARE_CONNECTIONS: u32 = 64;
+
+/// Connections that an address may have in any case, so that one client cannot use up the spare ones.
+const SPARE_PER_HOST: u32 = 4;
 
 /// The state shared by the client cores. Ordinary requests do not access it.
 #[derive(Debug)]
@@ -36,8 +37,7 @@ pub struct EdgeShared {
     pub(super) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
-    /// The sum of the loans in `reply_loan`.
-    pub(super) lent_bytes: Arc<AtomicUsize>,
+    pub(super) ledger: Arc<Ledger>,
     counts: Mutex<ConnectionCounts>,
     /// The last listing of watches or sessions, and when it began.
     listing: Mutex<(Weak<Gather>, u64)>,
@@ -46,6 +46,8 @@ pub struct EdgeShared {
 #[derive(Debug, Default)]
 struct ConnectionCounts {
     all: u32,
+    /// The lowest value of `all` since a connection was last accepted with memory free.
+    before_shortage: u32,
     by_host: HashMap<IpAddr, u32>,
     by_core: Vec<u32>,
 }
@@ -72,11 +74,11 @@ impl EdgeShared {
     pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
         Self {
+            ledger: Arc::new(Ledger::new(Arc::clone(&registry))),
             board: registry,
             admission,
             pulse: lease,
             schedules: Schedules::default(),
-            lent_bytes: Arc::default(),
             large_bytes: AtomicUsize::new(0),
             counts: Mutex::default(),
             listing: Mutex::default(),
@@ -104,36 +106,12 @@ impl EdgeShared {
         self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Whether `host` may connect if there is memory for `most` connections. The last of them are kept for hosts
-    /// that have none, or fewer than the average.
-    pub(super) fn has_memory_for(&self, host: IpAddr, most: usize) -> bool {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let (all, own) = (counts.all as usize, counts.by_host.get(&host).map_or(0, |own| *own as usize));
-        all < most - spare_connections(most) / 2 || all < most && own * counts.by_host.len() < all
-    }
-
-    /// If too few of `most` connections are spare: the highest limit per host that would free enough.
-    pub(super) fn host_ceiling(&self, most: usize) -> Option<u32> {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut left = most - spare_connections(most);
-        if counts.all as usize <= left {
-            return None;
-        }
-        let mut hosts: Vec<u32> = counts.by_host.values().copied().collect();
-        drop(counts);
-        hosts.sort_unstable();
-        hosts.iter().enumerate().find_map(|(index, own)| {
-            let share = left / (hosts.len() - index);
-            left = left.saturating_sub(*own as usize);
-            (*own as usize > share).then_some(share as u32)
-        })
-    }
-
-    /// Whether `host` is still above that ceiling, and too few connections are still spare.
-    pub(super) fn must_give_way(&self, host: IpAddr, ceiling: u32, most: usize) -> bool {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.all as usize > most - spare_connections(most)
-            && counts.by_host.get(&host).is_some_and(|own| *own > ceiling)
+    /// Whether `host` may connect, given whether memory is low.
+    pub(super) fn has_memory_for(&self, host: IpAddr, is_low: bool) -> bool {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.before_shortage = if is_low { counts.before_shortage.min(counts.all) } else { counts.all };
+        counts.all < counts.before_shortage + SPARE_CONNECTIONS
+            || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
     }
 
     /// Counts a connection from `host` in, unless a limit is reached.

@@ -1,9 +1,17 @@
-//! A client's socket as the epoll loop tracks it.
+//! A client's socket as the epoll loop tracks it, and the memory of its buffers.
 
-use super::socket_memory::SocketUsage;
+use super::kernel_buffers;
 use crate::runtime::messages::ConnectionId;
+use socket2::SockRef;
 use std::{net::IpAddr, time::Duration};
-use zkfast_tls::Stream;
+use zkfast_config::limits;
+use zkfast_tls::{Sent, Stream};
+
+/// Bytes of one write to a socket while memory is low. Smaller buffers are part of a connection's fixed cost.
+pub(super) const PIECE_BYTES: usize = 4 << 10;
+
+/// The kernel's default receive buffer. It doubles the size that is set.
+const RECEIVE_BYTES: usize = 128 << 10;
 
 /// A client's stream with its place among the others of its core.
 pub(super) struct Socket {
@@ -11,7 +19,10 @@ pub(super) struct Socket {
     /// The client's address, for the connection counts.
     pub(super) host: IpAddr,
     pub(super) id: ConnectionId,
-    pub(super) usage: SocketUsage,
+    /// The last measurement of its buffers, plus the traffic since.
+    pub(super) buffered_bytes: usize,
+    /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
+    is_narrowed: bool,
     /// Whether the socket is in the read queue.
     is_queued: bool,
 }
@@ -19,7 +30,7 @@ pub(super) struct Socket {
 impl Socket {
     pub(super) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
         stream.end_records_at_messages();
-        Self { stream, host, id, usage: SocketUsage::default(), is_queued: false }
+        Self { stream, host, id, buffered_bytes: 0, is_narrowed: false, is_queued: false }
     }
 
     /// Whether the socket must be queued, which is noted: there may be something to read, and it is not queued yet.
@@ -27,10 +38,55 @@ impl Socket {
         self.stream.has_input() && !std::mem::replace(&mut self.is_queued, true)
     }
 
+    /// The bytes in the kernel's buffers and those of TLS. While memory is low, an enlarged receive buffer is reduced.
+    pub(super) fn measure(&mut self, is_low: bool) -> usize {
+        if self.buffered_bytes < PIECE_BYTES && !self.stream.has_input() {
+            return 0;
+        }
+        let kernel = kernel_buffers::of(&self.stream);
+        if is_low && kernel.is_some_and(|kernel| kernel.input > 2 * RECEIVE_BYTES) {
+            // If this fails, the connection may become the largest holder.
+            let _ = SockRef::from(&self.stream).set_recv_buffer_size(RECEIVE_BYTES / 2);
+        }
+        let guess = if self.stream.is_full() { limits::SEND_BYTES_PER_TURN } else { 0 };
+        self.buffered_bytes =
+            kernel.map_or(guess, |kernel| kernel.input + kernel.output) + self.stream.buffered_bytes();
+        self.buffered_bytes
+    }
+
+    /// As [`Stream::send`]. While memory is low, the socket gets a piece only when it has sent the last one. Otherwise the kernel would
+    /// copy 256 KiB of a shared value for each slow client, and those clients would be disconnected.
+    #[inline]
+    pub(super) fn send(&mut self, bytes: &[u8], is_low: bool) -> Sent {
+        self.buffered_bytes += bytes.len();
+        if is_low | self.is_narrowed { self.send_in_pieces(bytes, is_low) } else { self.stream.send(bytes) }
+    }
+
+    #[cold]
+    fn send_in_pieces(&mut self, bytes: &[u8], is_low: bool) -> Sent {
+        if std::mem::replace(&mut self.is_narrowed, is_low) != is_low {
+            let mark = if is_low { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
+            // In-process connections are not TCP.
+            let _ = SockRef::from(&self.stream).set_tcp_notsent_lowat(mark as u32);
+        }
+        let mut taken = 0;
+        // A write alone would not stop at the mark: the kernel appends to its last packet, up to 64 KiB.
+        while self.stream.poll_writable() {
+            match self.stream.send(&bytes[taken..bytes.len().min(taken + PIECE_BYTES)]) {
+                Sent::Bytes(count) => taken += count,
+                Sent::Broken => return Sent::Broken,
+            }
+            if taken == bytes.len() || self.stream.is_full() {
+                break;
+            }
+        }
+        Sent::Bytes(taken)
+    }
+
     /// Makes the close a reset. After an ordinary close the kernel would keep the unsent output for minutes.
     pub(super) fn discard_on_close(&self) {
         // If it fails the connection closes in the ordinary way.
-        let _ = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+        let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
     }
 
     /// Records that the socket has left the read queue.

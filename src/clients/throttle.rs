@@ -9,7 +9,6 @@ use super::{
     context::CoreContext,
     downlink::Downlink,
     outstanding::{COST_MAX, Waiting},
-    reply_writer::ReplyWriter,
     uplink::Uplink,
 };
 use crate::runtime::messages::ConnectionId;
@@ -28,13 +27,12 @@ pub(super) fn may_take(
     uplink: &Uplink,
     downlink: &Downlink,
     backpressure: &Backpressure,
-    replies: &ReplyWriter,
     connection: &Connection,
     bytes: &[u8],
 ) -> bool {
     if !uplink.has_room()
         || downlink.is_lagging()
-        || connection.output.len() >= replies.blocks().pause_bytes()
+        || connection.output.len() >= context.memory.pause_bytes()
         || matches!(connection.login, LoginStage::Verifying)
     {
         return false;
@@ -51,7 +49,7 @@ pub(super) fn may_take(
                 context.clock.now_ns(),
                 limit,
             ))
-        && (backpressure.has_space() || needs_no_space(connection, bytes))
+        && (backpressure.has_space(context.memory.is_low()) || needs_no_space(connection, bytes))
 }
 
 /// `bytes` are the beginning of a frame. If it is large, it is counted before more of it is read.
@@ -64,7 +62,7 @@ pub(super) fn await_rest(
     if bytes.len() < limits::LARGE_MESSAGE_BYTES || connection.hold.is_held() {
         return;
     }
-    if backpressure.has_space() {
+    if backpressure.is_nearly_empty() || context.memory.reserve(connection, frame_bytes(bytes)) {
         backpressure.begin_large_frame(&mut connection.hold, frame_bytes(bytes));
     } else {
         backpressure.hold(connection.id, &mut connection.hold, context.clock.now_ns());
@@ -97,18 +95,14 @@ pub(super) fn has_room_for_large(context: &CoreContext, bytes: usize) -> bool {
     }
 }
 
-/// Counts a request that begins to wait, if it is large.
+/// Counts a request that enters its connection's queue.
 #[inline]
-pub(super) fn count_large(context: &CoreContext, body_bytes: usize) {
+pub(super) fn count(context: &CoreContext, backpressure: &mut Backpressure, waiting: &Waiting) {
+    let body_bytes = waiting.body_bytes as usize;
+    backpressure.add_request(body_bytes, waiting.waits_for.is_write());
+    context.counters.outstanding.increment();
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
         context.shared.take_large(body_bytes, usize::MAX);
-    }
-}
-
-/// Reverses [`count_large`].
-fn release_large(context: &CoreContext, body_bytes: usize) {
-    if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
-        context.shared.give_back_large(body_bytes);
     }
 }
 
@@ -154,11 +148,11 @@ pub(super) fn pop_waiting(
 /// Releases a request's share of the limits.
 #[inline]
 fn release(context: &CoreContext, backpressure: &mut Backpressure, waiting: &Waiting) {
-    backpressure.remove_request(waiting.body_bytes as usize);
-    if waiting.waits_for.is_write() {
-        backpressure.share.remove_write();
+    let body_bytes = waiting.body_bytes as usize;
+    backpressure.remove_request(body_bytes, waiting.waits_for.is_write());
+    if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
+        context.shared.give_back_large(body_bytes);
     }
-    release_large(context, waiting.body_bytes as usize);
 }
 
 /// Drops the unanswered requests of a connection, and releases their share of the limits.
@@ -184,12 +178,10 @@ pub(super) fn close_after_flush(
     connection.finish(context.clock.now_ms());
 }
 
-/// Whether a request is accepted although the memory for requests is exhausted: it is counted already, or both it and its
-/// connection's queue are small.
+/// Whether a request is accepted although the queue to the pipeline is full: both it and its connection's queue are small.
 #[cold]
 fn needs_no_space(connection: &Connection, bytes: &[u8]) -> bool {
-    connection.hold.large_frame_bytes().is_some()
-        || connection.outstanding.cost().max(frame_bytes(bytes)) < limits::LARGE_MESSAGE_BYTES
+    connection.outstanding.cost().max(frame_bytes(bytes)) < limits::LARGE_MESSAGE_BYTES
 }
 
 /// The length of the frame with which `bytes` begin, as far as that is known.

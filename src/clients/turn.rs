@@ -8,7 +8,6 @@
 //! another client therefore sees it: the write was in the lane before any client saw it, or the lane is marked as
 //! incomplete.
 
-mod buffers;
 mod waiting;
 
 use super::{
@@ -22,7 +21,6 @@ use super::{
     linger::{self, Lingering},
     listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
     socket::Socket,
-    socket_memory::SocketMemory,
     throttle,
     workers::Workers,
 };
@@ -88,7 +86,6 @@ pub struct ClientCore {
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
     lingering: Lingering,
-    memory: SocketMemory,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     has_work_left: bool,
@@ -118,6 +115,7 @@ impl ClientCore {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
         let mut core = Core::new(index, config, shared, counters, reader, submissions, touches, deliveries);
+        core.context.memory.set_bell(bell.doorbell());
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =
             core.context.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
@@ -138,7 +136,6 @@ impl ClientCore {
             buffer: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice(),
             ids: Vec::new(),
             lingering: Lingering::default(),
-            memory: SocketMemory::default(),
             next_sweep_ms,
             has_work_left: false,
             has_unflushed_events: false,
@@ -188,15 +185,29 @@ impl ClientCore {
         self.core.take_verified_tokens();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
-            self.close_excess_connections(now_ms);
-            self.measure_sockets();
-            if self.core.has_freed_much() {
-                memory::give_back();
-            }
+            self.review_memory(true);
             memory::give_back_if_asked();
             self.next_sweep_ms = now_ms + self.core.sweep_interval_ms();
+        } else if self.core.context.memory.take_review_request() || self.core.context.memory.is_review_due() {
+            self.review_memory(false);
         }
         self.end_turn();
+    }
+
+    /// Measures the connections for the ledger, and resets those that the core evicts.
+    #[cold]
+    fn review_memory(&mut self, is_sweep: bool) {
+        let is_low = self.core.context.memory.is_low();
+        let measure = |id| socket(&mut self.sockets, id).map_or(0, |socket| socket.measure(is_low));
+        for id in self.core.review_memory(is_sweep, measure) {
+            socket(&mut self.sockets, id).inspect(|socket| socket.discard_on_close());
+            self.close(id);
+            self.core.context.memory.request_review();
+            self.has_work_left = true;
+        }
+        if (is_sweep || is_low) && self.core.has_freed_much() {
+            memory::give_back();
+        }
     }
 
     /// Reads every socket that is queued, a bounded number of times each.
@@ -204,6 +215,9 @@ impl ClientCore {
         for _ in 0..self.queued.len() {
             let Some(id) = self.queued.pop_front() else { return };
             self.read(id);
+            if self.core.context.memory.is_review_due() {
+                self.review_memory(false);
+            }
         }
     }
 
@@ -220,7 +234,7 @@ impl ClientCore {
             self.core.drain();
             match received {
                 Received::Bytes(count) => {
-                    self.memory.charge(&mut socket.usage, count);
+                    socket.buffered_bytes += count;
                     self.core.received(id, &self.buffer[..count]);
                 }
                 // With TLS, a record may contain no application data.
@@ -347,15 +361,17 @@ impl ClientCore {
             }
         }
         self.ids = ids;
+        self.core.update_charge(0);
         self.has_work_left |= !self.queued.is_empty() || self.core.has_work_left();
         self.core.publish();
     }
 
     /// Sends a connection's output. A closing connection is closed once all of it is sent.
     fn flush(&mut self, id: ConnectionId) {
-        if self.memory.is_measurement_due() {
-            self.measure_sockets();
+        if self.core.context.memory.is_review_due() {
+            self.review_memory(false);
         }
+        let is_low = self.core.context.memory.is_low();
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         self.lingering.forget(id);
         // Epoll reports when it is writable, and the connection is flushed again.
@@ -367,16 +383,15 @@ impl ClientCore {
         if phase == Phase::Dead && socket.stream.is_full() {
             socket.discard_on_close();
         }
-        let stream = &mut socket.stream;
-        let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !stream.holds_back()) {
+        let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !socket.stream.holds_back()) {
             true
-        } else if stream.is_full() {
+        } else if socket.stream.is_full() {
             return;
         } else {
             let wanted = unsent.len();
-            match self.memory.send(&mut socket.usage, stream, unsent) {
+            match socket.send(unsent, is_low) {
                 Sent::Bytes(count) => {
-                    let is_all_sent = count == wanted && !stream.holds_back();
+                    let is_all_sent = count == wanted && !socket.stream.holds_back();
                     if count > 0 {
                         self.core.sent(id, count);
                         self.has_work_left |= self.core.has_held();
@@ -399,6 +414,7 @@ impl ClientCore {
         self.core.context.shared.remove_connection(socket.host);
         self.core.context.shared.release_core(usize::from(id.core));
         self.core.closed(id);
+        self.core.context.memory.note_traffic(socket.buffered_bytes);
         // Its memory may be what a held connection waits for.
         self.has_work_left |= self.core.has_held();
     }

@@ -1,15 +1,15 @@
 //! Keeps a client core's watch table consistent with the tree's interest masks and the watch count metric.
 
 use super::{
-    connection::{Connection, Connections},
+    connection::Connection,
     context::CoreContext,
-    reply_writer::ReplyWriter,
-    watch_limits::{self, WatchLimits},
+    log_throttle::LogThrottle,
     watches::{Interests, Modes, WatchTable},
 };
 use crate::{
     metrics::{
         CoreCounters,
+        limited::Limited,
         watch_list::{WatchCounts, WatchPiece},
     },
     runtime::messages::ConnectionId,
@@ -24,6 +24,9 @@ const RUN_BYTES: usize = 16 << 10;
 
 /// Bytes of a listing that are copied in one turn, if its paths are long.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// A table with more watches is not compacted, because the copy would stop the core for over 50 ms.
+const COMPACTED_WATCHES_MAX: usize = 250_000;
 
 /// Consecutive events that go to the same connections, which get them in one step each.
 #[derive(Debug, Default)]
@@ -41,7 +44,11 @@ pub(super) struct WatchRegistry {
     core: u16,
     counters: Arc<CoreCounters>,
     table: WatchTable,
-    limits: WatchLimits,
+    /// The memory of the table, bytes.
+    bytes: usize,
+    /// `maxSessionWatches`.
+    per_session: usize,
+    refusals: LogThrottle,
     /// The slots of the connections that watch for the last event.
     watchers: Vec<u32>,
     run: EventRun,
@@ -55,7 +62,9 @@ impl WatchRegistry {
             core,
             counters,
             table: WatchTable::default(),
-            limits: WatchLimits::new(per_session),
+            bytes: 0,
+            per_session: per_session.map_or(usize::MAX, |most| most.get() as usize),
+            refusals: LogThrottle::default(),
             watchers: Vec::new(),
             run: EventRun::default(),
             closing: VecDeque::new(),
@@ -71,47 +80,46 @@ impl WatchRegistry {
         self.publish_count();
     }
 
-    /// Whether the limits allow the connection to watch `path`. If not, call [`Self::refuse`] instead of [`Self::add`].
+    /// Whether `maxSessionWatches` allows the connection to watch `path`. If not, call [`Self::refuse`] instead of [`Self::add`].
     #[inline]
     pub(super) fn allows(&self, id: ConnectionId, path: &str) -> bool {
-        self.limits.allows(&self.table, id.slot, path)
+        self.table.count_of(id.slot) < self.per_session || self.table.contains(id.slot, path, Modes::ALL)
     }
 
     /// Counts and logs a watch that is not allowed. Returns the code for the reply.
     pub(super) fn refuse(&mut self, context: &CoreContext, connection: &Connection) -> ErrorCode {
-        self.limits.refuse(context, &self.table, connection)
-    }
-
-    /// Adds a watch that a client had before it reconnected. Closes the connection if its watches exhaust the budget.
-    pub(super) fn restore(
-        &mut self,
-        context: &CoreContext,
-        reader: &Reader,
-        replies: &mut ReplyWriter,
-        connection: &mut Connection,
-        (path, modes): (&str, Modes),
-    ) {
-        if connection.is_dead() || self.limits.is_exhausted_by(&self.table, connection.id.slot) {
-            return watch_limits::close(context, &self.table, replies, connection);
+        let client = self.counters.limited.add(Limited::WatchRefused, &connection.identities, 1);
+        if self.refusals.allow(context.clock.now_ms()).is_some() {
+            log::warn!(
+                "Refusing new watches of {}, client {client}: it watches {} paths, and maxSessionWatches allows no more. Such \
+                 requests fail with QuotaExceeded; its present watches stay. Check that client for a leak, or raise maxSessionWatches.",
+                connection.name(),
+                self.table.count_of(connection.id.slot)
+            );
         }
-        self.add(reader, connection.id, path, modes);
+        ErrorCode::QUOTA_EXCEEDED
     }
 
-    pub(super) fn is_review_due(&self) -> bool {
-        self.limits.is_review_due(&self.table)
+    pub(super) fn table(&self) -> &WatchTable {
+        &self.table
     }
 
-    /// Compares the watches of all cores with their budget. If it is nearly used up, closes the largest user.
-    #[cold]
-    pub(super) fn review(
-        &mut self,
-        context: &CoreContext,
-        connections: &mut Connections,
-        replies: &mut ReplyWriter,
-    ) {
-        if self.limits.review(context, &self.table) && !self.has_closing() {
-            watch_limits::close_largest(context, &self.table, connections, replies);
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Frees the vacant memory of a table that is mostly vacant, if that exceeds `spare_bytes`. Returns the bytes freed.
+    pub(super) fn compact(&mut self, spare_bytes: usize) -> usize {
+        let vacant = self.table.vacant_bytes();
+        if vacant <= spare_bytes.max(2 * self.table.bytes())
+            || self.table.len() > COMPACTED_WATCHES_MAX
+            || self.has_closing()
+        {
+            return 0;
         }
+        self.table = self.table.compacted();
+        self.publish_count();
+        vacant
     }
 
     /// Returns whether there was such a watch.
@@ -170,16 +178,6 @@ impl WatchRegistry {
 
     pub(super) fn contains(&self, id: ConnectionId, path: &str, modes: Modes) -> bool {
         self.table.contains(id.slot, path, modes)
-    }
-
-    /// The number of watches of the connection in this slot.
-    pub(super) fn count_of_slot(&self, slot: u32) -> usize {
-        self.table.count_of(slot)
-    }
-
-    /// The initial range for [`Self::list_piece`].
-    pub(super) fn path_indices(&self) -> Range<u32> {
-        self.table.path_indices()
     }
 
     /// One turn's worth of what the `wch*` commands list (W25), from the front of `left`. `session` maps slots to sessions.
@@ -266,7 +264,8 @@ impl WatchRegistry {
         }
     }
 
-    fn publish_count(&self) {
+    fn publish_count(&mut self) {
+        self.bytes = self.table.bytes() + self.table.vacant_bytes();
         self.counters.watches.set(self.table.total() as u64);
     }
 }

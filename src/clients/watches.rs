@@ -274,6 +274,25 @@ impl WatchTable {
         self.bytes
     }
 
+    /// The memory of the records and paths that were removed, and that only new watches can use.
+    pub(super) const fn vacant_bytes(&self) -> usize {
+        self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES
+    }
+
+    /// A copy without vacant memory. The tree's interests stay as they are.
+    pub(super) fn compacted(&self) -> Self {
+        struct Unchanged;
+        impl Interests for Unchanged {
+            fn watch(&mut self, _: &str, _: bool) {}
+            fn unwatch(&mut self, _: &str, _: bool) {}
+        }
+        let mut copy = Self::default();
+        for slot in 0..self.watchers.len() as u32 {
+            self.of_connection(slot).for_each(|(path, modes)| copy.add(slot, path, modes, &mut Unchanged));
+        }
+        copy
+    }
+
     /// The memory of a connection's watches, as if no other connection watched their paths.
     pub(super) fn bytes_of(&self, slot: u32) -> usize {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.bytes)

@@ -17,10 +17,7 @@ const MEANINGS: &[(&str, &str)] = &[
         "client_requests_delayed",
         "times that a connection of this client was paused because of maxClientRequestsPerSecond",
     ),
-    (
-        "client_watches_refused",
-        "watches of this client that were refused because of maxSessionWatches or memoryLimit",
-    ),
+    ("client_watches_refused", "watches of this client that were refused because of maxSessionWatches"),
     (
         "commit_propagation_latency",
         "from the proposal of a transaction until a learner receives its commit, milliseconds",

@@ -146,6 +146,7 @@ impl Reclaimer {
         let (budget, now_ms) = (context.budget, context.now_ms);
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
         self.next_measurement = (now_ms + MEASURE_MS, applied_bytes + limit / 128);
+        context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
         let usage = self.usage(context, tree);
         self.trimmed.0 = self.trimmed.0.min(usage.overhead());
         // In a host program, neither the size of the process nor the allocator is the server's.

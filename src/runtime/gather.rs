@@ -14,7 +14,7 @@ use crate::metrics::{
 use std::fmt;
 use std::sync::{
     Arc, Mutex, PoisonError,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicIsize, AtomicUsize, Ordering},
 };
 use zkfast_wire::{SessionId, Zxid};
 
@@ -58,6 +58,8 @@ pub struct Gather {
     task: Option<OperatorTask>,
     missing: AtomicUsize,
     omitted_ephemerals: AtomicUsize,
+    /// The memory that the listing may still take. Negative once it is truncated.
+    left_bytes: AtomicIsize,
     rows: Mutex<Rows>,
     watches: Mutex<WatchListing>,
 }
@@ -75,6 +77,7 @@ impl Gather {
             task: None,
             missing: AtomicUsize::new(cores),
             omitted_ephemerals: AtomicUsize::new(0),
+            left_bytes: AtomicIsize::new(isize::MAX),
             rows: Mutex::default(),
             watches: Mutex::default(),
         }
@@ -104,6 +107,17 @@ impl Gather {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner).sessions_dump = dump;
     }
 
+    /// Limits the memory of a listing.
+    pub(crate) fn set_bytes_max(&self, bytes: isize) {
+        self.left_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether rows of `bytes` still fit. A row is held here, sorted or as JSON, and in a text buffer that grows by doubling.
+    pub(crate) fn take_bytes(&self, bytes: usize) -> bool {
+        let bytes = 4 * bytes as isize;
+        self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) >= bytes
+    }
+
     /// Records how many ephemerals did not fit into the memory for `dump`.
     pub(crate) fn set_omitted_ephemerals(&self, count: usize) {
         self.omitted_ephemerals.store(count, Ordering::Relaxed);
@@ -112,7 +126,8 @@ impl Gather {
     /// The notice for an incomplete listing.
     pub(crate) fn truncation_notice(&self) -> Option<String> {
         let count = self.omitted_ephemerals.load(Ordering::Relaxed);
-        (count > 0).then(|| {
+        (self.left_bytes.load(Ordering::Relaxed) < 0).then(|| {
+if count == 0 { return "Truncated: the list of watches does not fit within memoryLimit.".to_owned(); }
             format!(
                 "Truncated: {count} ephemeral znodes are omitted to stay within memoryLimit. Run `zkfast sessions list` for \
                  the number in each session."

@@ -6,6 +6,7 @@ mod durability;
 mod filesystems;
 mod kill9;
 mod load;
+mod memory;
 mod order;
 mod protection;
 mod protocol;

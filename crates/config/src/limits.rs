@@ -46,8 +46,7 @@ pub const OUTSTANDING_BYTES_PER_CONNECTION: usize = 2 << 20;
 /// The weight of each byte of a multi against that limit: a few dozen bytes are enough to change a znode.
 pub const MULTI_BYTE_COST: usize = 4;
 
-/// Requests and replies from this length on wait while their memory is used up; shorter ones never do. It is also the largest
-/// buffer that a connection may have without being counted.
+/// Requests and replies from this length on wait while memory is low; shorter ones never do.
 pub const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
 /// Maximum authenticated identities per connection. Any password creates one, and all are sent with every write; applications use
@@ -61,7 +60,7 @@ pub const IDENTITY_BYTES_MAX: usize = 256 * IDENTITIES_MAX;
 /// say otherwise: 256 connections with 64 in flight each. Full: only connections that wait for nothing are read.
 pub const OUTSTANDING_PER_CORE: u32 = 16_384;
 
-/// Bytes of requests that one client core holds at once, whole or partly read, or less under a memory limit. Full: large
+/// Bytes of writes of one client core that wait for the pipeline, or less under a memory limit. Full: large
 /// requests stay in their sockets, and small ones are read only from connections that wait for little.
 pub const OUTSTANDING_BYTES_PER_CORE: usize = 64 << 20;
 
@@ -92,19 +91,19 @@ pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 /// client to read, and may then show the later write.
 pub const OUT_BUFFER_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of replies and events that wait for all clients together, or less under a memory limit (row R9: Apache queues without
-/// limit). Full: large reads wait, and connections that make no progress are closed (`clients/blocks`).
+/// Bytes of output that all client cores keep for reuse at most, and the most that is allocated in advance for one list.
 pub const OUTPUT_BYTES: usize = 384 << 20;
 
-/// Bytes by which output that cannot wait may exceed its share of that: events, and reads between two writes of a session. More:
-/// watchers get [`STALLED_MS_URGENT`] only, and a connection with such a read is closed if the read is large.
+/// Unused: the memory ledger has replaced this limit.
+#[doc(hidden)]
 pub const OUTPUT_OVERDRAFT_BYTES: usize = 2 * OUT_BUFFER_BYTES_MAX;
 
-/// Milliseconds without progress after which a connection is closed, if others need its memory. Most pauses of a garbage
-/// collector are shorter, and the clients that wait for the memory give up after two thirds of a session timeout.
+/// Unused: the memory ledger has replaced this limit.
+#[doc(hidden)]
 pub const STALLED_MS: u64 = 2000;
 
-/// The same while events exceed their overdraft, or once a read has waited for memory for [`STALLED_MS`].
+/// Unused: the memory ledger has replaced this limit.
+#[doc(hidden)]
 pub const STALLED_MS_URGENT: u64 = 500;
 
 /// Bytes of a long output that one connection is sent in a turn, some 0.1 ms, and that its socket may hold unsent
@@ -127,11 +126,12 @@ pub const JSON_LISTING_BYTES_MAX: usize = 256 << 20;
 /// hundred clients that do not read may hold a hundred times as much, and leave at once.
 pub const FREED_BYTES_KEPT: usize = 16 << 20;
 
-/// Bytes of the results of one multiRead that need no borrowed memory: what one connection may leave unread.
+/// Unused: the memory ledger has replaced this limit.
+#[doc(hidden)]
 pub const MULTI_READ_BYTES: usize = OUT_BUFFER_BYTES_MAX;
 
-/// The same for a `jute.maxbuffer` of `frame_bytes`: four of the largest values must fit. Clients refuse packets that are
-/// much longer than theirs.
+/// Unused: the memory ledger has replaced this limit.
+#[doc(hidden)]
 #[inline]
 pub const fn multi_read_bytes(frame_bytes: usize) -> usize {
     let four = frame_bytes.saturating_mul(4);

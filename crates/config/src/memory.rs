@@ -1,7 +1,7 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
-//! Every large buffer of the server is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
-//! earlier releases. Watches and sockets get what is left.
+//! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
+//! earlier releases. Clients have no shares: the server's memory ledger gives them all memory that is free.
 
 use crate::{cgroup, error::ConfigError, limits, settings::Settings};
 use std::{fmt, path::Path};
@@ -12,9 +12,6 @@ const MIB: u64 = 1 << 20;
 
 /// The smallest limit for which there are budgets, bytes.
 const LIMIT_BYTES_MIN: u64 = 64 * MIB;
-
-/// The memory used by a server without znodes and clients: code, stacks, lanes, and the log's write buffers.
-const BASE_BYTES: u64 = 12 * MIB;
 
 /// How much memory the process may use, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,38 +138,13 @@ impl MemoryBudget {
         }
     }
 
-    /// Replies and events that wait in the buffers of all client connections together.
+    /// Output that all client cores together keep for reuse after it was sent.
     #[inline]
     pub const fn connection_buffer_bytes(self) -> usize {
         self.share(32, 4, 1 << 30)
     }
 
-    /// The watches of all clients together, beside a full tree. `usize::MAX` without a limit.
-    #[inline]
-    pub const fn watch_bytes(self) -> usize {
-        self.client_bytes_beside(u64::MAX)
-    }
-
-    /// The kernel's socket buffers, the connection state and the TLS state of all clients together, beside a full tree.
-    /// `usize::MAX` without a limit.
-    #[inline]
-    pub const fn socket_bytes(self) -> usize {
-        self.client_bytes_beside(u64::MAX)
-    }
-
-    /// What watches, and sockets too, may take beside a tree of this size: their own share, and a third of the space that the
-    /// tree does not use. The result falls as the tree grows.
-    #[inline]
-    pub const fn client_bytes_beside(self, tree_bytes: u64) -> usize {
-        if self.limit == u64::MAX {
-            return usize::MAX;
-        }
-        let own = self.limit.saturating_sub(self.tree_bytes() + self.buffer_bytes()) / 2;
-        let own = if own < MIB { MIB } else { own };
-        (own + self.tree_bytes().saturating_sub(tree_bytes) / 3) as usize
-    }
-
-    /// Requests that all client cores together have read and not answered.
+    /// Writes of all client cores together that wait for the pipeline.
     #[inline]
     pub const fn request_bytes(self) -> usize {
         self.share(32, 2, 256 << 20)
@@ -258,16 +230,6 @@ impl MemoryBudget {
         self.in_flight_bytes() == limits::FORWARDED_BYTES
     }
 
-    /// The memory for everything but the tree, watches and sockets. The history and the transactions in flight share their
-    /// records with the queues of the links, and a server has either those queues or unwritten transactions. A leader also
-    /// holds the forwarded requests of two followers.
-    #[inline]
-    const fn buffer_bytes(self) -> u64 {
-        let clients = self.connection_buffer_bytes() + self.request_bytes();
-        let replication = 2 * self.in_flight_bytes() + 2 * self.link_pause_bytes();
-        BASE_BYTES + (clients + replication + self.old_version_bytes()) as u64
-    }
-
     /// The memory that the tree does not get. It must never rise: a tree that was full under an earlier release has to fit.
     #[inline]
     const fn reserved_bytes(self) -> u64 {
@@ -330,10 +292,6 @@ impl MemoryBudget {
             self.learner_request_bytes() >= 2 * (limits::FORWARDED_BYTES + frame),
             "two followers of any size"
         );
-        if self.limit != u64::MAX {
-            let clients = (self.watch_bytes() + self.socket_bytes()) as u64;
-            assert!(self.tree_bytes() + self.buffer_bytes() + clients <= self.limit);
-        }
     }
 }
 
@@ -384,12 +342,10 @@ mod tests {
         assert_eq!(MemoryLimit::of_system(Some(5), Some(9)), MemoryLimit::Cgroup(5));
     }
 
-    /// The table in docs/reference/limits.md, "Memory budgets".
+    /// The table in docs/reference/limits.md, "Memory".
     #[test]
     fn the_tree_gets_most_of_the_limit() {
         let tree_mib = |limit_mib| MemoryBudget::of(limit_mib * MIB).tree_bytes() / MIB;
         assert_eq!([64, 128, 256, 512, 1024, 2048].map(tree_mib), [20, 78, 172, 360, 760, 1536]);
-        let watch_mib = |limit_mib| MemoryBudget::of(limit_mib * MIB).watch_bytes() >> 20;
-        assert_eq!([64, 128, 256, 512, 1024].map(watch_mib), [3, 5, 8, 14, 22]);
     }
 }

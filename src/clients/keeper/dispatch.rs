@@ -5,7 +5,6 @@ use crate::clients::{
     answers,
     connection::Connection,
     core::Core,
-    demand::must_wait,
     mode::ServingMode,
     outstanding::{Outcome, WaitsFor},
 };
@@ -78,11 +77,7 @@ impl Core {
     }
 
     fn take_keeper_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        if connection.outstanding.is_empty()
-            && !must_wait(&self.reader, &mut self.backpressure, &self.replies, connection, op, &body)
-        {
-            self.answer_local(connection, op, xid, &body, self.context.clock.now_ns());
-        } else {
+        if !self.answer_at_once(connection, op, xid, &body) {
             self.queue_read(connection, xid, op, body);
         }
     }

@@ -5,10 +5,10 @@
 
 use crate::clients::{
     backpressure::Demand,
+    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
     connection::Connection,
     lists,
     reads::{ClientView, LocalReads},
-    reply_loan::{NAMES_MAX, ReplyBudget, TOO_LARGE},
     watches::Modes,
 };
 use bytes::BufMut;
@@ -55,7 +55,7 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
 /// See [`crate::clients::demand::of_read`].
 pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
     if request.len() >= limits::LARGE_MESSAGE_BYTES {
-        return Some(Demand::Batch);
+        return Some(Demand::Walk);
     }
     let bytes = |operation: &KeeperOperation<'_>| {
         let (read, modes) = target(operation);
@@ -70,7 +70,7 @@ pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Dema
         })
     };
     let reply_bytes: usize = KeeperRequest::decode(request).ok()?.operations().iter().filter_map(bytes).sum();
-    (reply_bytes >= limits::LARGE_MESSAGE_BYTES).then_some(Demand::Batch)
+    (reply_bytes >= limits::LARGE_MESSAGE_BYTES).then_some(Demand::Walk)
 }
 
 /// Writes the reply, and sets the watches of the parts that succeeded. Returns false if the request exceeded its budget.
@@ -121,16 +121,16 @@ pub(super) fn answer(
         multi::put_end(out);
         Ok(())
     });
-    for (operation, code) in request.operations().iter().zip(codes).filter(|_| outcome.is_ok()) {
+    for (operation, code) in request.operations().iter().zip(codes).filter(|_| outcome == Some(ErrorCode::OK))
+    {
         let (read, modes) = target(operation);
         // W5: an absent node is watched too.
         let awaits_node = code == ErrorCode::NO_NODE && matches!(operation.request, Request::Exists(_));
         if read.watch && (code == ErrorCode::OK || awaits_node) {
-            // One request may have many watches. They close the connection if they exhaust the budget.
-            reads.restore_watch(connection, &read.path, modes);
+            reads.add_watch(connection, &read.path, modes);
         }
     }
-    outcome != Err(TOO_LARGE)
+    outcome != Some(TOO_LARGE)
 }
 
 /// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
@@ -143,9 +143,10 @@ fn reserve(
     let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
     let nodes = gets.flat_map(|get| view.node(&target(get).0.path, Perms::READ));
     let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
-    budget.bytes.reserve(data_bytes)?;
     // The headers and lengths are shorter than a second stat.
-    out.reserve(data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES);
+    let bytes = data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES;
+    budget.bytes.reserve(bytes)?;
+    out.reserve(bytes);
     Ok(())
 }
 

@@ -2,25 +2,8 @@
 
 use super::*;
 
-/// Bytes of each pool of output, and of requests.
-const POOL_BYTES: usize = 1 << 20;
-
 fn small_core() -> Story {
-    Story::with_lane(1024, |config| {
-        config.buffers.output_bytes = 3 * POOL_BYTES;
-        config.buffers.request_bytes = POOL_BYTES;
-    })
-}
-
-/// Sweeps for `ms` made-up milliseconds. `between` runs before each sweep.
-fn sweep_for(story: &mut Story, ms: u64, mut between: impl FnMut(&mut Story)) {
-    const STEP_MS: u64 = 250;
-    for elapsed_ms in (0..=ms).step_by(STEP_MS as usize) {
-        between(story);
-        story.core.context.clock.refresh();
-        story.core.context.clock.advance(elapsed_ms * 1_000_000);
-        story.core.sweep_at_cached_time();
-    }
+    Story::with_free_memory(1 << 20)
 }
 
 /// A client that has made `path` with so many bytes.
@@ -39,10 +22,10 @@ fn frame_of(request: &Request<'_>) -> Vec<u8> {
     bytes
 }
 
-/// R9. Danger: events take memory for each watcher, a watcher is closed though it reads, or one that trickles stays for ever.
+/// R9. Danger: events take memory for each watcher, a watcher is closed though it reads, or stalled ones keep memory that is needed.
 #[test]
 fn watchers_share_their_events_and_only_stalled_ones_are_closed() {
-    let mut story = small_core();
+    let mut story = Story::with_free_memory(20 << 20);
     let name = format!("/{}", "n".repeat(100_000));
     let writer = writer_of(&mut story, &name, 0);
     let watchers @ [stalled, trickling, steady] = [(); 3].map(|()| story.client());
@@ -50,52 +33,44 @@ fn watchers_share_their_events_and_only_stalled_ones_are_closed() {
         story.ask(id, 1, &Request::AddWatch(name.as_str().into(), 0));
         story.got(id);
     }
-    for xid in 0..200 {
-        story.ask(writer, xid, &set(&name, b"x"));
-        story.commit();
-        story.got(writer);
-    }
+    let change = |story: &mut Story, count| {
+        for xid in 0..count {
+            story.ask(writer, xid, &set(&name, b"x"));
+            story.commit();
+            story.got(writer);
+        }
+    };
+    change(&mut story, 200);
     let unsent = story.unsent(steady);
     assert!(
         unsent > limits::OUT_BUFFER_BYTES_MAX && story.core.replies.blocks().used_bytes() < unsent * 11 / 10
     );
-    let mut read = Vec::new();
-    sweep_for(&mut story, limits::STALLED_MS, |story| {
-        story.take_piece(trickling, 1000, &mut Vec::new());
-        story.take_piece(steady, usize::MAX, &mut read);
-    });
-    assert_eq!(
-        [stalled, trickling, steady].map(|id| story.phase(id)),
-        [Phase::Dead, Phase::Dead, Phase::Serving]
-    );
-    read.extend(story.take_bytes(steady));
-    assert_eq!(frame::decoders(&read, usize::MAX).count(), 200);
+    assert_eq!(story.review_after(5000), [], "memory is free");
+    assert_eq!(story.got(steady).len(), 200);
+    change(&mut story, 50);
+    story.take_piece(trickling, 1000, &mut Vec::new());
+    assert_eq!(story.review_after(0), [stalled, trickling]);
+    assert_eq!(story.got(steady).len(), 50);
     assert_eq!(story.core.replies.blocks().used_bytes(), 0, "memory goes back when it is sent");
 }
 
 /// R9. Danger: many clients with one large reply each fill the memory, a short read waits with them, or more are closed than it takes.
 #[test]
-fn full_pool_defers_large_reads_and_closes_largest_stalled_reader() {
+fn low_memory_defers_large_reads_and_then_closes_the_largest_holder() {
     let mut story = small_core();
-    // A buffer that has grown counts up to twice its length.
-    let probe = writer_of(&mut story, "/large", 300_000);
-    writer_of(&mut story, "/medium", 150_000);
-    let [first, largest, second, waiting] = [(); 4].map(|()| story.client());
-    for (id, path) in [(first, "/medium"), (largest, "/large"), (second, "/medium"), (waiting, "/medium")] {
+    let probe = writer_of(&mut story, "/small", 140_000);
+    let values = [("/a", 200_000), ("/b", 450_000), ("/c", 200_000), ("/d", 300_000)];
+    let ids @ [_, largest, second, waiting] = values.map(|(path, bytes)| writer_of(&mut story, path, bytes));
+    for (id, (path, _)) in ids.into_iter().zip(values) {
         story.ask(id, 1, &get(path, false));
     }
     story.core.end_turn();
     assert!(story.unsent(second) > 0 && story.unsent(waiting) == 0);
     story.ask(probe, 3, &get("/", false));
     assert_eq!(story.got(probe)[0].reply(), (3, ErrorCode::OK));
-    sweep_for(&mut story, limits::STALLED_MS - 1, |_| {});
-    assert_eq!(story.phase(largest), Phase::Serving, "it has its time");
-    sweep_for(&mut story, limits::STALLED_MS, |_| {});
-    assert_eq!(
-        [first, largest, second].map(|id| story.phase(id)),
-        [Phase::Serving, Phase::Dead, Phase::Serving]
-    );
-    story.ask(probe, 4, &get("/large", false));
+    assert_eq!(story.review_after(3300), [], "the session timeout is 10 s");
+    assert_eq!(story.review_after(100), [largest]);
+    story.ask(probe, 4, &get("/small", false));
     assert_eq!(story.unsent(probe), 0, "it does not overtake the read that waits");
     story.core.end_turn();
     assert_eq!(story.got(waiting)[0].reply(), (1, ErrorCode::OK));
@@ -106,13 +81,15 @@ fn full_pool_defers_large_reads_and_closes_largest_stalled_reader() {
 fn a_read_that_waits_for_memory_does_not_show_a_later_write() {
     let mut story = small_core();
     let id = writer_of(&mut story, "/a", 600_000);
-    let stalled = [(); 2].map(|()| story.client());
-    stalled.iter().for_each(|id| story.ask(*id, 1, &get("/a", false)));
+    let stalled = writer_of(&mut story, "/other", 1_000_000);
+    story.ask(stalled, 1, &get("/other", false));
+    story.ask(id, 1, &exists(&"/w".repeat(100_000), true));
+    story.got(id);
     let requests = [create("/b"), get("/a", false), set("/a", b"later")];
     story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
     (0..3).for_each(|_| story.commit());
     assert_eq!(story.got(id).len(), 1);
-    story.take_bytes(stalled[0]);
+    story.take_bytes(stalled);
     story.commit();
     assert!(story.unsent(id) > 600_000);
     story.take_bytes(id);
@@ -124,14 +101,14 @@ fn a_read_that_waits_for_memory_does_not_show_a_later_write() {
 #[test]
 fn reads_between_writes_use_bounded_memory() {
     let mut story = small_core();
-    writer_of(&mut story, "/a", 1_000_000);
+    writer_of(&mut story, "/a", 100_000);
     let ids = [(); 20].map(|()| story.client());
     for id in ids {
         let requests = [vec![set("/", b"")], vec![get("/a", false); 10], vec![set("/", b"")]].concat();
         story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
     }
     story.commit();
-    let most = POOL_BYTES + limits::OUTPUT_OVERDRAFT_BYTES + limits::OUT_BUFFER_BYTES_MAX;
+    let most = (2 << 20) + 2 * story.core.context.memory.margin_bytes();
     assert!(story.core.replies.blocks().used_bytes() < most);
     assert_eq!(story.got(ids[0]).len(), 12);
     assert_eq!((story.got(ids[19]).len(), story.phase(ids[19])), (1, Phase::Finishing));
@@ -154,7 +131,7 @@ fn reading_a_long_reply_keeps_the_session() {
 /// R5. Danger: requests that many connections have sent in part fill the memory, or keep it from clients that send theirs.
 #[test]
 fn partly_read_requests_are_bounded_together() {
-    let mut story = small_core();
+    let mut story = Story::with_free_memory(1_500_000);
     let probe = writer_of(&mut story, "/a", 0);
     let request = frame_of(&set("/a", &vec![7; 600_000]));
     let (beginning, rest) = request.split_at(limits::READ_CHUNK_BYTES);
@@ -165,13 +142,14 @@ fn partly_read_requests_are_bounded_together() {
     story.commit();
     assert_eq!(story.got(probe)[0].reply(), (3, ErrorCode::OK));
     let mut pieces = rest.chunks(20_000);
-    sweep_for(&mut story, limits::STALLED_MS, |story| story.core.received(first, pieces.next().unwrap()));
-    assert_eq!([first, second].map(|id| story.phase(id)), [Phase::Serving, Phase::Dead]);
+    assert_eq!(story.review_after(3000), []);
+    story.core.received(first, pieces.next().unwrap());
+    assert_eq!(story.review_after(400), [second]);
     story.core.end_turn();
     assert!(story.core.wants_input(waiting));
     pieces.for_each(|piece| story.core.received(first, piece));
     story.core.received(waiting, rest);
-    story.commit();
+    (0..2).for_each(|_| story.commit());
     assert_eq!([first, waiting].map(|id| story.got(id)[0].reply()), [(1, ErrorCode::OK); 2]);
 }
 
@@ -281,4 +259,22 @@ fn incremental_list_is_cancelled_when_serving_stops() {
     assert_eq!((story.phase(id), story.core.replies.list_view()), (Phase::Dead, None));
     story.core.closed(id);
     assert_eq!(story.core.replies.blocks().used_bytes(), 0);
+}
+
+/// Danger: a shared value is sent after its znode has changed, or changes while it is sent.
+#[test]
+fn shared_value_is_never_stale() {
+    let mut story = Story::new();
+    let (id, slow) = (writer_of(&mut story, "/a", 200_000), story.client());
+    story.ask(slow, 1, &get("/a", false));
+    for (byte, recreates) in [(1, false), (2, true)] {
+        if recreates {
+            story.ask(id, 1, &Request::Multi(vec![delete("/a"), create("/a")]));
+        }
+        story.ask(id, 2, &set("/a", &vec![byte; 200_000]));
+        story.commit();
+        story.got(id);
+        assert!(story.data(id, "/a") == vec![byte; 200_000]);
+    }
+    assert!(matches!(story.got(slow)[0].body(OpCode::GetData), Reply::Data(Some([7, .., 7]), _)));
 }

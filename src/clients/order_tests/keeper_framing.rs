@@ -196,7 +196,7 @@ fn malformed_input_closes_only_its_connection() {
 #[test]
 fn large_input_waits_for_memory_and_stalled_senders_are_closed() {
     for options in [Options::COMPRESSED, Options::LONG_XIDS] {
-        let mut story = Story::with(|config| config.buffers.request_bytes = 500_000);
+        let mut story = Story::with_free_memory(if options.compression { 4_000_000 } else { 1_200_000 });
         let [stalled, waiting, small] = [(); 3].map(|()| client(&mut story, options));
         let request = encode(options, 1, &set("/", &[7; 900_000]));
         let (first, rest) = request.split_at(60_000);
@@ -207,12 +207,7 @@ fn large_input_waits_for_memory_and_stalled_senders_are_closed() {
         assert_eq!((reserved_bytes(&mut story, waiting), story.core.wants_input(waiting)), (None, false));
         exchange_one(&mut story, small, &packed(options, 1, &get("/", false)));
         assert_eq!(outcomes(&options.packets(&story.take_bytes(small))), [(1, 0)]);
-        for _ in 0..=limits::STALLED_MS / 250 + 1 {
-            story.core.context.clock.advance(250_000_000);
-            story.core.sweep_at_cached_time();
-        }
-        assert_eq!(story.phase(stalled), Phase::Dead);
-        story.core.closed(stalled);
+        assert_eq!(story.review_after(20_000), [stalled]);
         let output =
             exchange(&mut story, waiting, &options.pack(rest, BLOCK_BYTES), limits::READ_CHUNK_BYTES);
         assert_eq!(outcomes(&options.packets(&output)), [(1, 0)]);

@@ -1,7 +1,8 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
-use crate::runtime::clock::ManualTime;
+use crate::{clients::ledger::MemoryAccount, runtime::clock::ManualTime};
+use zkfast_config::MemoryBudget;
 
 /// A core, and the pipeline that the test plays.
 pub(super) struct Story {
@@ -53,7 +54,7 @@ impl Story {
         let mut config = EdgeConfig::new(&cfg, 1, false, Clock::manual(ManualTime::begin()));
         change(&mut config);
         let throttle = cfg.protection.connection_throttle.clone();
-        let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
+        let registry = Arc::new(MetricsRegistry::new(2, &cfg, 0));
         registry.set_serving(true);
         let (to_pipeline, pipeline_end) = lanes::doorbell().unwrap();
         let (to_core, core_end) = lanes::doorbell().unwrap();
@@ -82,6 +83,27 @@ impl Story {
             last: Zxid::ZERO,
             bells: vec![pipeline_end, core_end],
         }
+    }
+
+    /// With a memory limit of 64 MiB, of which a second core holds so much that `bytes` are left before memory is low.
+    pub(super) fn with_free_memory(bytes: usize) -> Self {
+        let budget = MemoryBudget::of(64 << 20);
+        let story = Self::with_lane(1024, |config| config.buffers.budget = budget);
+        let context = &story.core.context;
+        let other = MemoryAccount::new(Arc::clone(&context.shared.ledger), 1, budget, context.config.clock);
+        other.set_charge(other.capacity_bytes() - bytes);
+        context.memory.report();
+        story
+    }
+
+    /// Lets `ms` pass, ends a turn, and reviews the memory as a sweep does. Returns the evicted connections, which it closes.
+    pub(super) fn review_after(&mut self, ms: u64) -> Vec<ConnectionId> {
+        self.core.context.config.clock.manual_time().unwrap().pass(std::time::Duration::from_millis(ms));
+        self.core.end_turn();
+        self.core.take_dirty(&mut Vec::new());
+        let evicted = self.core.review_memory(true, |_| 0);
+        evicted.iter().for_each(|id| self.core.closed(*id));
+        evicted
     }
 
     /// A connection with a session.

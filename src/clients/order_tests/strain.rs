@@ -306,7 +306,7 @@ fn a_four_letter_answer_is_not_cut_off_while_it_is_read() {
 #[test]
 fn oversized_multi_read_fails_before_copying() {
     check_multi_read_limit(64, 4);
-    check_multi_read_limit(256, 12);
+    check_multi_read_limit(256, 20);
 }
 
 /// With this memory limit, a multiRead of `fitting` values of 5 MiB is answered, and one of twice as many is not.

@@ -3,7 +3,6 @@
 use super::*;
 use crate::clients::fair_share::{OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
 use std::num::NonZeroU32;
-use zkfast_config::MemoryBudget;
 
 const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 
@@ -78,34 +77,28 @@ fn session_limit_refuses_only_new_watches() {
     assert_eq!(code_of(&mut story, id, &get("/zookeeper", true)), ErrorCode::OK);
 }
 
-/// Sets watches until one is refused. Returns how many were set.
-fn leak(story: &mut Story, id: ConnectionId) -> usize {
-    let path = |number| format!("/{}/{number:010000}", id.slot);
-    (0..100_000).find(|number| code_of(story, id, &exists(&path(*number), true)) == REFUSED).unwrap()
-}
-
-/// Danger: leaks take all memory for watches, and other clients get none; or restored watches bypass the budget.
+/// Danger: a small user of watches is closed for another's leak, a watch fails with a code, or restored watches bypass the ledger.
 #[test]
-fn largest_user_of_watches_is_refused_and_then_closed() {
-    let budget = MemoryBudget::of(64 << 20);
-    let mut story = Story::with(|config| config.buffers.budget = budget);
-    story.core.context.registry().pipeline().memory.tree_bytes.set(budget.tree_bytes());
+fn largest_user_of_watches_is_closed() {
+    let mut story = Story::with_free_memory(1 << 20);
     let [first, second, bystander, returning] = [(); 4].map(|()| story.client());
-    let percent = leak(&mut story, first) * 10_000 * 100 / budget.watch_bytes();
-    assert!((75..=80).contains(&percent) && story.phase(first) == Phase::Serving, "{percent} %");
-    leak(&mut story, second);
-    story.core.sweep();
     assert_eq!(code_of(&mut story, bystander, &get("/", true)), ErrorCode::OK);
-    assert_eq!([first, second].map(|id| story.phase(id)), [Phase::Dead, Phase::Serving]);
-    story.core.closed(first);
-
-    let persistent = (0..50_000).map(|number| format!("/{number}").into()).collect();
-    let restore = SetWatchesRequest { persistent, ..SetWatchesRequest::default() };
-    story.ask(returning, 1, &Request::SetWatches(restore));
-    assert_eq!(story.phase(returning), Phase::Dead);
-    story.core.sweep();
-    assert!(story.core.context.counters.watch_memory_bytes.get() < budget.watch_bytes() as u64 + 1000);
-    assert_eq!([second, bystander].map(|id| story.phase(id)), [Phase::Serving; 2]);
+    for (id, count, evicted) in [(first, 400, vec![]), (second, 50, vec![first])] {
+        for number in 0..count {
+            let watch = format!("/{}/{number:010000}", id.slot);
+            assert_eq!(code_of(&mut story, id, &exists(&watch, true)), ErrorCode::NO_NODE);
+        }
+        assert_eq!(story.review_after(0), evicted);
+    }
+    let persistent = (0..80_000).map(|number| format!("/{number}").into()).collect();
+    story.ask(
+        returning,
+        1,
+        &Request::SetWatches(SetWatchesRequest { persistent, ..SetWatchesRequest::default() }),
+    );
+    assert_eq!(story.core.context.counters.watches.get(), 51);
+    assert_eq!(story.review_after(3400), [returning]);
+    assert_eq!(story.review_after(500), []);
 }
 
 /// T25, S18. Danger: a count of many nodes stops the core, or is wrong because the tree changes between its pieces.
@@ -148,13 +141,15 @@ fn large_subtree_is_counted_in_pieces_at_the_view_of_its_request() {
 /// Danger: one address takes all the connections that there is memory for.
 #[test]
 fn last_connections_are_kept_for_other_addresses() {
-    let story = Story::new();
+    let story = Story::with(|config| config.connection_limits.per_host = 0);
     let (shared, limits) = (&story.core.context.shared, story.core.context.config.connection_limits);
-    let connect = |host: [u8; 4]| {
-        let add = || shared.add_connection(host.into(), limits).is_ok();
-        (0..).take_while(|_| shared.has_memory_for(host.into(), 40) && add()).count()
+    let connect = |(last, is_low): (u8, bool)| {
+        let host = [127, 0, 0, last].into();
+        (0..100)
+            .take_while(|_| {
+                shared.has_memory_for(host, is_low) && shared.add_connection(host, limits).is_ok()
+            })
+            .count()
     };
-    assert_eq!([1, 2, 3].map(|last| connect([127, 0, 0, last])), [38, 2, 0]);
-    assert_eq!([80, 40, 2].map(|most| shared.host_ceiling(most)), [None, Some(33), Some(1)]);
-    assert_eq!([1, 2].map(|last| shared.must_give_way([127, 0, 0, last].into(), 33, 40)), [true, false]);
+    assert_eq!([(1, false), (1, true), (2, true), (2, false)].map(connect), [100, 63, 4, 100]);
 }

@@ -13,8 +13,8 @@ use rustix::{
 use std::{mem::MaybeUninit, time::Duration};
 use zkfast_config::limits;
 
-/// How often a listing that waits for the server's last one is tried again.
-const LISTING_RETRY: Duration = Duration::from_millis(5);
+/// How often to retry a request that waits for another core: for its memory, or for its listing.
+const RETRY: Duration = Duration::from_millis(5);
 
 impl ClientCore {
     /// Waits until there is something to do, and notes what epoll reports.
@@ -82,7 +82,8 @@ impl ClientCore {
         let left_ms =
             self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
-        let limit = if self.core.workers.listings().has_waiting() { limit.min(LISTING_RETRY) } else { limit };
+        let must_retry = self.core.workers.listings().has_waiting() || self.core.context.memory.has_waiters();
+        let limit = if must_retry { limit.min(RETRY) } else { limit };
         self.core.idle();
         self.core.context.counters.activity.go_on(Doing::Asleep);
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];

@@ -345,7 +345,7 @@ impl ServingRole {
     ) {
         match gather.word().needs() {
             Needs::Sessions => {
-                let dump = self.sessions_dump(context, state, sessions);
+                let dump = self.sessions_dump(context, state, sessions, &gather);
                 let listed: usize = dump.ephemerals.iter().map(|(_, paths)| paths.len()).sum();
                 gather.set_omitted_ephemerals(state.tree().ephemerals_count() - listed);
                 gather.add_sessions(dump);
@@ -366,18 +366,13 @@ impl ServingRole {
         context: &TurnContext,
         state: &StateMachine,
         sessions: &SessionTable,
+        gather: &Gather,
     ) -> SessionsDump {
         let tree = state.tree();
         // Where the server's clock begins, in milliseconds since 1970.
         let begin_ms = context.wall_ms - context.now_ms.cast_signed();
-        let mut left_bytes = context.budget.client_bytes_beside(tree.memory_bytes());
-        let mut fits = |path: &&str| {
-            // A path is held here, as a JSON value, and in a text buffer that grows by doubling.
-            left_bytes = left_bytes.saturating_sub(4 * (path.len() + 2 * size_of::<String>()));
-            left_bytes > 0
-        };
-        let mut paths =
-            |session| tree.ephemerals_of(session).take_while(&mut fits).map(str::to_owned).collect();
+        let fits = |path: &&str| gather.take_bytes(path.len() + 2 * size_of::<String>());
+        let paths = |session| tree.ephemerals_of(session).take_while(fits).map(str::to_owned).collect();
         let global = self.is_learner().then(|| {
             let mut sessions: Vec<_> = tree.sessions().iter().collect();
             sessions.sort_unstable();

@@ -1,6 +1,7 @@
-//! A large multiRead borrows free memory. It must hurt neither other clients nor the growth of the tree.
+//! A large multiRead takes free memory. It must hurt neither other clients nor the growth of the tree.
 
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions};
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions, peak_kib};
+use crate::memory::SHORTAGE;
 use support::{Client, Kind, Server, Settings, client};
 use tempfile::TempDir;
 use zkfast_wire::{ErrorCode, OpCode};
@@ -48,21 +49,41 @@ fn unread_batches_do_not_affect_other_clients() {
 }
 
 #[test]
-fn all_cores_share_the_memory_for_batches() {
+fn batch_waits_for_memory_that_another_core_holds() {
     let (server, mut other, _home) = start(8);
-    let reader = slow_reader(&server, 60);
-    assert_eq!(other.call(OpCode::MultiRead, &batch(60)).err(), Some(ErrorCode::MARSHALLING_ERROR.0));
-    drop(reader);
-    await_that("the memory is free again", || other.call(OpCode::MultiRead, &batch(60)).is_ok());
+    let (mut reader, first) = slow_reader(&server, 120);
+    assert_eq!(
+        other.call(OpCode::MultiRead, &batch(300)).err(),
+        Some(ErrorCode::MARSHALLING_ERROR.0),
+        "it can never fit"
+    );
+    let second = other.submit(OpCode::MultiRead, &batch(120));
+    other.flush().expect("an open connection");
+    server.await_log(&["Delaying large requests"]);
+    assert!(reader.reply(first).expect("the first batch").len() > 120 * VALUE_BYTES);
+    assert!(other.reply(second).expect("the second batch").len() > 120 * VALUE_BYTES);
+    assert!(peak_kib(&server) < 200 << 10, "{} KiB", peak_kib(&server));
+}
+
+#[test]
+fn overdue_batch_displaces_the_largest_holder() {
+    let (server, mut bystander, _home) = start(8);
+    let (stalled, _) = slow_reader(&server, 150);
+    assert!(
+        server.client(9000).call(OpCode::MultiRead, &batch(60)).expect("a batch").len() > 60 * VALUE_BYTES
+    );
+    server.await_log(&[SHORTAGE, &stalled.session.to_string()]);
+    bystander.ping();
 }
 
 #[test]
 fn growing_tree_takes_its_memory_back() {
     let (server, mut writer, _home) = start(2);
-    let (mut reader, _) = slow_reader(&server, 100);
-    for _ in 0..30 {
+    let (mut reader, _) = slow_reader(&server, 180);
+    for _ in 0..100 {
         writer.create("/filler-", &vec![7; VALUE_BYTES], 2).expect("room for a znode");
     }
-    server.await_log(&["the growing tree needs the memory", &reader.session.to_string()]);
+    server.await_log(&[SHORTAGE, &reader.session.to_string()]);
     assert!(reader.next().is_none(), "the connection is closed");
+    assert!(peak_kib(&server) < 256 << 10, "{} KiB", peak_kib(&server));
 }

@@ -12,6 +12,8 @@ mod start_errors;
 mod tenants;
 mod waiting;
 
+pub use tenants::leak;
+
 use crate::busy_machine::{await_that, metric, small_pages};
 use bytes::BufMut;
 use std::{
@@ -302,7 +304,7 @@ fn silent_connections_up_to_the_file_limit_harm_nobody() {
 }
 
 /// The tests of this process share its limit, whatever their order.
-fn raise_own_file_limit() {
+pub fn raise_own_file_limit() {
     let files = 8_000;
     let pid = std::process::id().to_string();
     let status =

@@ -184,17 +184,21 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
 #[test]
 fn memory_of_slow_readers_goes_back_to_the_system() {
     const CLIENTS: u64 = 20;
-    const READS: u64 = 12;
+    const READS: u64 = 120;
+    /// Larger values would be shared.
+    const BYTES: usize = 100_000;
     let home = support::directory();
-    // The limit on unread output follows from the memory limit.
-    let settings = Settings { lines: vec!["memoryLimit=16g".into()], ..Settings::default() };
+    // Neither the allocator's timer nor the pipeline's reaction to a limit may return the memory in place of the client core.
+    let launcher = ["env", "MIMALLOC_PURGE_DELAY=600000"].map(String::from).into();
+    let settings =
+        Settings { lines: vec!["memoryLimit=0".into()], launcher, cores: 2, ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
     let mut good = server.client(LONG_SESSION_MS);
-    good.create("/large", &vec![7; 2 * VALUE_BYTES], 0).expect("a node");
+    good.create("/large", &vec![7; BYTES], 0).expect("a node");
     good.create("/small", b"", 0).expect("a node");
     let before = server.resident_kib();
     // Reads between two writes of one session, taken in together, are answered although nobody reads the answers.
-    let held = CLIENTS * READS * 2 * VALUE_BYTES as u64 / 1024;
+    let held = CLIENTS * READS * BYTES as u64 / 1024;
     let deaf: Vec<_> = (0..CLIENTS)
         .map(|_| {
             let mut client = server.client(LONG_SESSION_MS);

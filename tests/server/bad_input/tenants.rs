@@ -2,12 +2,13 @@
 
 use super::{beside_a_good_client, progress};
 use crate::busy_machine::{await_that, metric, peak_kib};
+use crate::memory::SHORTAGE;
 use std::{
     fs,
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind, Server, Settings, client,
+    Client, DEADLINE, Incoming, Kind, Server, Settings, client,
     cluster::{Cluster, Shape},
 };
 use tempfile::TempDir;
@@ -40,15 +41,21 @@ fn codes(client: &mut Client, op: OpCode, bodies: impl Iterator<Item = Vec<u8>>)
     xids.into_iter().map(|xid| client.reply(xid).err().unwrap_or(0)).collect()
 }
 
-/// Asks for `count` watches on paths of `path_bytes`. Returns how many were set.
-fn leak(client: &mut Client, count: usize, path_bytes: usize) -> usize {
+/// Asks for `count` watches on paths of `path_bytes`. Returns how many were set before the connection was closed.
+pub fn leak(client: &mut Client, count: usize, path_bytes: usize) -> usize {
     let watch = |number: usize| client::path_watch(&format!("/{number:0path_bytes$}"), true);
-    let all = (0..count)
-        .step_by(500)
-        .flat_map(|first| codes(client, OpCode::Exists, (first..first + 500).map(watch)));
-    all.inspect(|code| assert!([NO_NODE, QUOTA_EXCEEDED].contains(code)))
-        .filter(|code| *code == NO_NODE)
-        .count()
+    let is_set = |number: &usize| {
+        if number.is_multiple_of(100) {
+            (*number..number + 100).for_each(|number| _ = client.submit(OpCode::Exists, &watch(number)));
+            // The next read shows whether the connection is closed.
+            let _ = client.flush();
+        }
+        client
+            .next()
+            .inspect(|reply| assert!(matches!(reply, Incoming::Reply { err: NO_NODE, .. }), "{reply:?}"))
+            .is_some()
+    };
+    (0..count).take_while(is_set).count()
 }
 
 fn check_watch_fires(watcher: &mut Client, writer: &mut Client) {
@@ -57,25 +64,27 @@ fn check_watch_fires(watcher: &mut Client, writer: &mut Client) {
     assert_eq!(watcher.event().1, "/watched");
 }
 
-/// Danger: leaked watches take the server beyond its memory limit, or `wchs` does by copying them.
+/// Danger: leaked watches take the server beyond its memory limit, a listing does by copying them, or their memory is never freed.
 #[test]
-fn watch_leak_is_refused_within_the_memory_limit() {
-    let (server, _home) = start(3, "memoryLimit=128m");
-    let (mut leaker, mut other) = (server.client(TIMEOUT_MS), server.client(TIMEOUT_MS));
-    let (count, path_bytes) = (size(20_000, 2_500_000), size(8000, 24));
-    let mut watches = 0;
-    beside_a_good_client(&server, |_| watches = leak(&mut leaker, count, path_bytes));
-    assert!((count / 20..count / 2).contains(&watches), "{watches} watches");
-    // The same paths, on the other core.
-    assert_eq!(leak(&mut other, 500, path_bytes), 500);
-    let before_kib = peak_kib(&server);
-    let summary = format!("2 connections watching {watches} paths\nTotal watches:{}\n", watches + 500);
-    assert_eq!(server.four_letter("wchs"), Some(summary));
-    let peak_kib = peak_kib(&server);
-    assert!(peak_kib < (before_kib + (12 << 10)).min(128 << 10), "{before_kib} KiB, at most {peak_kib} KiB");
-    check_watch_fires(&mut other, &mut leaker);
-    server.await_log(&["Refusing new watches", &leaker.session.to_string(), "memoryLimit"]);
-    assert_eq!(metric(&server, "zk_ip:127.0.0.1_client_watches_refused"), (count - watches) as u64);
+fn watch_leak_is_disconnected_within_the_memory_limit() {
+    for (fitting, path_bytes) in [(10_000, 8000), (700_000, 24)] {
+        let (server, _home) = start(3, "memoryLimit=128m");
+        let [mut leaker, mut other, mut neighbour] = [(); 3].map(|()| server.client(TIMEOUT_MS));
+        assert_eq!(leak(&mut leaker, fitting, path_bytes), fitting);
+        // The same paths, on both cores.
+        assert_eq!([&mut other, &mut neighbour].map(|client| leak(client, 100, path_bytes)), [100; 2]);
+        let summary = format!("3 connections watching {fitting} paths\nTotal watches:{}\n", fitting + 200);
+        assert_eq!(server.four_letter("wchs"), Some(summary));
+        assert!(server.four_letter("wchp").expect("a listing").contains("\nTruncated: "));
+        beside_a_good_client(&server, |_| assert!(leak(&mut leaker, 3 * fitting, path_bytes) < 2 * fitting));
+        server.await_log(&["Closing", &leaker.session.to_string(), SHORTAGE, "memoryLimit"]);
+        await_that("the memory of the watches is back", || server.resident_kib() < 40 << 10);
+        let path = format!("/{:0path_bytes$}", 7);
+        other.create(&path, b"", 0).expect("writes go on");
+        assert!(other.event().1 == path && neighbour.event().1 == path);
+        assert!(peak_kib(&server) < 128 << 10, "{} KiB", peak_kib(&server));
+        assert_eq!(metric(&server, DISCONNECTS), 1);
+    }
 }
 
 /// Danger: a leak on one member makes the leader refuse everybody's writes.
@@ -86,7 +95,9 @@ fn watch_leak_on_an_observer_stops_no_write() {
     let observer = cluster.server(2);
     assert_eq!(observer.mode().as_deref(), Some("observer"));
     let mut leaker = observer.client(TIMEOUT_MS);
-    assert!(leak(&mut leaker, 10_000, 8000) < 2000);
+    assert!(leak(&mut leaker, 10_000, 8000) < 6000);
+    assert!(peak_kib(observer) < 64 << 10, "{} KiB", peak_kib(observer));
+    let mut leaker = leaker.again(observer.address).expect("its session stays");
     check_watch_fires(
         &mut observer.client(TIMEOUT_MS),
         &mut cluster.server(cluster.leader()).client(TIMEOUT_MS),
@@ -109,7 +120,7 @@ fn unsent_bytes(server: &Server) -> usize {
 /// Danger: clients that do not read fill the kernel's socket buffers, which a cgroup counts; or clients that read are closed.
 #[test]
 fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
-    let (server, _home) = start(3, "memoryLimit=128m");
+    let (server, _home) = start(3, "memoryLimit=64m");
     let mut reader = server.client(TIMEOUT_MS);
     // Too short to wait for the memory of replies.
     reader.create("/value", &[7; 15_000], 0).expect("a node");
@@ -121,7 +132,7 @@ fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
             client.flush().expect("small requests fit into the sockets");
         }
         let (begun, mut peak) = (Instant::now(), unsent_bytes(&server));
-        while !server.log_text().contains("the memory for connections is used up") {
+        while !server.log_text().contains("is among the largest") {
             assert!(begun.elapsed() < DEADLINE, "no connection was closed; {peak} bytes");
             assert_eq!(codes(&mut reader, OpCode::GetData, std::iter::repeat_n(get.clone(), 100)), [0; 100]);
             peak = peak.max(unsent_bytes(&server));
@@ -132,7 +143,7 @@ fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
         assert!((1..48 << 20).contains(&peak), "{peak} bytes");
         progress(answers, "clients that do not read");
     });
-    server.await_log(&["Closing 127.0.0.1:", "session", "the memory for connections is used up"]);
+    server.await_log(&["Closing 127.0.0.1:", "session", SHORTAGE]);
     assert!(metric(&server, DISCONNECTS) > 0);
     reader.close();
 }
@@ -244,38 +255,41 @@ fn limit_on_ephemerals_is_exact() {
     assert!(metric(&server, "zk_digest:leaker_client_ephemerals_refused") > 0);
 }
 
-/// Connections that each request `/large`, of 900 kB, 10 times and read nothing.
+/// Connections that each request 10 private copies of `/large`, of 900 kB, and read nothing.
 fn non_readers(server: &Server, count: usize) -> Vec<Client> {
     server.client(TIMEOUT_MS).create("/large", &vec![7; 900_000], 0).expect("a node");
+    let batch = client::multi(&[(OpCode::GetData, client::path_watch("/large", false))]);
     let mut clients: Vec<Client> = (0..count).map(|_| server.client(TIMEOUT_MS)).collect();
     for client in &mut clients {
-        (0..10).for_each(|_| _ = client.submit(OpCode::GetData, &client::path_watch("/large", false)));
+        (0..10).for_each(|_| _ = client.submit(OpCode::MultiRead, &batch));
         client.flush().expect("small requests fit into the sockets");
     }
+    server.await_log(&[SHORTAGE]);
     clients
 }
 
 /// Danger: the metrics do not name a client that is closed for its unread replies.
 #[test]
 fn stalled_reader_counts_as_memory_disconnect() {
-    let (server, _home) = start(2, "memoryLimit=256m");
-    let _stalled = non_readers(&server, 4);
-    server.await_log(&["Closing 127.0.0.1:", "it has read little or nothing"]);
+    let (server, _home) = start(2, "memoryLimit=64m");
+    let _stalled = non_readers(&server, 50);
+    fill(&mut server.client(TIMEOUT_MS));
+    server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
     assert!(metric(&server, DISCONNECTS) > 0);
 }
 
 /// Danger: a client that reads waits until each client that does not read has been served and has timed out.
 #[test]
 fn reader_overtakes_clients_that_do_not_read() {
-    let (server, _home) = start(2, "memoryLimit=256m");
-    let mut reader = server.client(TIMEOUT_MS);
+    let (server, _home) = start(2, "memoryLimit=64m");
+    let mut reader = server.client(9000);
     reader.create("/medium", &[7; 20_000], 0).expect("a node");
     let _stalled = non_readers(&server, 50);
     reader.ping();
     for path in ["/medium"; 50].into_iter().chain(["/large"; 2]) {
         reader.get(path, false).expect("a value");
     }
-    let closed = server.log_text().matches("it has read little or nothing").count();
+    let closed = server.log_text().matches("is among the largest").count();
     assert!(closed < 20, "the reads waited for {closed} stalled connections");
 }
 
@@ -292,31 +306,33 @@ fn dump_is_truncated_at_its_memory_budget() {
     let (server, _home) = start(2, "memoryLimit=64m");
     let mut client = server.client(TIMEOUT_MS);
     let create = |number| client::create(&format!("/{number:04000}"), None, &[Acl::OPEN], 1);
-    assert_eq!(codes(&mut client, OpCode::Create, (0..300).map(create)), [0; 300]);
+    assert_eq!(codes(&mut client, OpCode::Create, (0..1500).map(create)), [0; 1500]);
     let dump = server.four_letter("dump").expect("a dump");
-    assert!(dump.matches("\t/0").count() == 300 && !dump.contains("Truncated"));
+    assert!(dump.matches("\t/0").count() == 1500 && !dump.contains("Truncated"));
     fill(&mut client);
     let dump = server.four_letter("dump").expect("a dump");
-    let omitted = 300 - dump.matches("\t/0").count();
+    let omitted = 1500 - dump.matches("\t/0").count();
     assert!(dump.contains(&format!("\nTruncated: {omitted} ephemeral")), "{omitted} are omitted");
 }
 
 /// Danger: a growing tree reduces the memory for connections, and no client can connect to delete znodes.
 #[test]
 fn excess_connections_give_way_to_new_clients() {
+    super::raise_own_file_limit();
     let (server, _home) = start(3, "memoryLimit=64m");
     let mut oldest = server.client(TIMEOUT_MS);
-    // There is memory for 768 beside a full tree.
-    let _idle: Vec<Client> = (0..780).map(|_| server.client(TIMEOUT_MS)).collect();
+    // There is memory for about 5,700 beside a full tree.
+    let _idle: Vec<Client> = (0..5900).map(|_| server.client(TIMEOUT_MS)).collect();
     // Sleeps because younger connections are not closed.
     std::thread::sleep(Duration::from_secs(2));
-    fill(&mut oldest);
-    server.await_log(&["Closing 127.0.0.1:", "its address is among those with the most"]);
+    // Short requests, so that the writer is not the largest holder.
+    while oldest.create("/fill", &[7; 3000], 2).is_ok() {}
+    server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
     await_that("enough connections are closed", || {
-        (1..=710).contains(&metric(&server, "zk_num_alive_connections"))
+        (1..=5750).contains(&metric(&server, "zk_num_alive_connections"))
     });
-    assert!((70..100).contains(&metric(&server, DISCONNECTS)));
-    server.client(TIMEOUT_MS).delete("/fill0", -1).expect("a new client can free memory");
+    assert!((150..1000).contains(&metric(&server, DISCONNECTS)));
+    server.client(TIMEOUT_MS).delete("/fill0000000001", -1).expect("a new client can free memory");
     oldest.ping();
 }
 

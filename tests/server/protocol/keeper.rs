@@ -173,7 +173,7 @@ fn oversized_reads_fail_whole() {
     call(&mut client, &KeeperRequest::Multi(paths.iter().map(|path| ensure(path, &[0; 500])).collect()))
         .expect("nodes");
     let with_data = list("/a", Extension::ListWithData { filter: Filter::All, stats: false, data: true });
-    for (operation, too_many) in [(with_data, 40), (KeeperOperation::list_recursive("/a", u32::MAX), 140)] {
+    for (operation, too_many) in [(with_data, 100), (KeeperOperation::list_recursive("/a", u32::MAX), 140)] {
         let mut repeat =
             |count| call(&mut client, &KeeperRequest::MultiRead(vec![operation.clone(); count])).err();
         assert_eq!((repeat(too_many), repeat(2)), (Some(ErrorCode::MARSHALLING_ERROR), None));

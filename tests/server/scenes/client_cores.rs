@@ -29,6 +29,10 @@ struct Cost {
 /// Plays a scene on a new server with one client core. A measuring run compares it with a tenth of `size`.
 fn play(name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
     let limit = if is_full_size() { "memoryLimit=8g" } else { "memoryLimit=1g" };
+    play_within(limit, name, size, scene);
+}
+
+fn play_within(limit: &str, name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
     let play_at = |size| {
         let home = support::directory();
         let lines = ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", limit];
@@ -148,13 +152,6 @@ fn skip_frame(stream: &mut impl Read) -> Option<usize> {
     (io::copy(&mut stream.take(length), &mut io::sink()).ok()? == length).then_some(length as usize)
 }
 
-/// Runs `work`, and returns the longest time for which this process did not run.
-fn longest_own_stall(work: impl FnOnce()) -> Duration {
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
-    beside(|| longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed()), work);
-    longest.max(last.elapsed())
-}
-
 /// R9. Danger: a watcher that reads at full speed is closed when a session's ephemerals go at once, or the events take memory for each
 /// watcher that does not read.
 #[test]
@@ -195,29 +192,15 @@ fn thirty_clients_get_a_long_list_that_changes() {
             assert!(skip_frame(&mut stream)? < 100, "the event follows");
             Some(())
         };
-        // The server must close clients that stop reading, so a stall of this process can cost connections.
-        let was_closed = AtomicBool::new(false);
-        let list = |mut lister: Client| {
-            while try_list(&mut lister).is_none() {
-                server.await_log(&[&lister.session.to_string(), "little or nothing"]);
-                was_closed.store(true, Relaxed);
-                lister = server.client(LONG_SESSION_MS);
-            }
-        };
+        let list = |mut lister: Client| try_list(&mut lister).expect("the connection stays open");
         let resident = resident_bytes(server);
         let cost = measure(server, || {
             let change = || drop(writer.create("/p/new-", b"", 2).expect("a child"));
-            let stall = longest_own_stall(|| {
-                beside(change, || {
-                    thread::scope(|scope| {
-                        listers.into_iter().for_each(|lister| drop(scope.spawn(|| list(lister))))
-                    })
-                });
+            beside(change, || {
+                thread::scope(|scope| {
+                    listers.into_iter().for_each(|lister| drop(scope.spawn(|| list(lister))))
+                })
             });
-            assert!(
-                !was_closed.load(Relaxed) || stall > Duration::from_millis(250),
-                "a client that was reading was closed"
-            );
         });
         assert!(cost.peak_bytes < 5 * list_bytes + 64 * MIB, "the lists are not bounded together");
         await_that("the memory of the lists is back", || resident_bytes(server) < resident + 48 * MIB);
@@ -282,7 +265,8 @@ fn deep_paths_under_a_recursive_watch_cost_their_length() {
 /// R5. Danger: requests that many clients have sent in part fill the memory, or keep it when those clients have gone.
 #[test]
 fn partly_sent_requests_are_bounded_together() {
-    play("connections that stop in a request", if is_full_size() { 1000 } else { 300 }, |server, count| {
+    let size = if is_full_size() { 1000 } else { 300 };
+    play_within("memoryLimit=128m", "connections that stop in a request", size, |server, count| {
         let request = client::set("/", Some(&vec![7; 1_000_000]), -1);
         let mut whole = server.client(LONG_SESSION_MS);
         let mut stalled: Vec<Client> = (0..count).map(|_| server.client(LONG_SESSION_MS)).collect();
@@ -297,8 +281,8 @@ fn partly_sent_requests_are_bounded_together() {
             drop(stalled);
             whole.call(OpCode::SetData, &request).expect("a whole request");
         });
-        // The bound of a client core, and what each connection holds beside it (docs/reference/limits.md).
-        let bytes_max = 75 * MIB + count * (50 << 10);
+        // Memory is exhausted at 85 % of the limit.
+        let bytes_max = 128 * MIB * 85 / 100;
         assert!(cost.peak_bytes < bytes_max, "the requests take {} MiB together", cost.peak_bytes / MIB);
         cost
     });

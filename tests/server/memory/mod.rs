@@ -1,0 +1,191 @@
+//! No client waits for, is refused by or is disconnected because of another client's memory while the server has room.
+
+#[path = "../../ensemble/scenes/container.rs"]
+mod container;
+mod random_clients;
+#[path = "../../interop/tls/tunnel.rs"]
+#[allow(dead_code, reason = "the TLS tests use the rest")]
+mod tunnel;
+
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric, peak_kib};
+use std::{io::Read, thread, time::Duration};
+use support::{Client, Kind, Server, Settings, client};
+use tempfile::TempDir;
+use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
+
+const MIB: u64 = 1 << 20;
+
+/// In every log line about a wait, a refusal or a disconnection for memory.
+pub const SHORTAGE: &str = "short of memory";
+
+/// A getData reply without its value: length, header, the value's length and the stat.
+const REPLY_BYTES: usize = 4 + 16 + 4 + 68;
+
+fn start(limit: &str) -> (Server, Client, TempDir) {
+    let (home, lines) =
+        (support::directory(), vec![format!("memoryLimit={limit}"), "forceSync=no".to_owned()]);
+    let settings = Settings { cores: 2, lines, has_default_files: true, ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
+    let client = server.client(LONG_SESSION_MS);
+    (server, client, home)
+}
+
+/// Sends `count` requests, 200 at a time. Each must get `code`.
+fn pipeline(
+    client: &mut Client,
+    (op, code): (OpCode, ErrorCode),
+    count: usize,
+    body: impl Fn(usize) -> Vec<u8>,
+) {
+    for first in (0..count).step_by(200) {
+        let xids =
+            Vec::from_iter((first..count.min(first + 200)).map(|number| client.submit(op, &body(number))));
+        client.flush().expect("an open connection");
+        xids.into_iter()
+            .for_each(|xid| assert_eq!(client.reply(xid).err().unwrap_or(0), code.0, "{op:?} {xid}"));
+    }
+}
+
+fn create_many(client: &mut Client, count: usize, bytes: usize) {
+    let create = |number| client::create(&format!("/n{number}"), Some(&vec![7; bytes]), &[Acl::OPEN], 0);
+    pipeline(client, (OpCode::Create, ErrorCode::OK), count, create);
+}
+
+/// Clients that have each requested `/value` `gets` times.
+fn fetchers(server: &Server, count: usize, gets: usize) -> Vec<Client> {
+    let mut clients: Vec<_> = (0..count).map(|_| server.client(LONG_SESSION_MS)).collect();
+    for client in &mut clients {
+        (0..gets).for_each(|_| _ = client.submit(OpCode::GetData, &client::path_watch("/value", false)));
+        client.flush().expect("an open connection");
+    }
+    clients
+}
+
+/// Each client reads `bytes` at `rate` bytes per second. Except at full size, it reads the rest at once after 6 s.
+fn read_slowly(clients: Vec<Client>, bytes: usize, rate: usize) {
+    let read = |mut client: Client| {
+        let mut buffer = vec![0; rate / 10];
+        for (step, start) in (0..bytes).step_by(buffer.len()).enumerate() {
+            client
+                .stream()
+                .read_exact(&mut buffer[..(bytes - start).min(rate / 10)])
+                .expect("an open connection");
+            if step < 60 || support::is_full_size() {
+                // Sleeps to set the rate of a slow link.
+                thread::sleep(Duration::from_millis(100));
+            }
+        }
+        client.ping();
+    };
+    thread::scope(|scope| clients.into_iter().for_each(|client| drop(scope.spawn(|| read(client)))));
+}
+
+fn assert_nobody_was_hurt(server: &Server) {
+    assert_eq!(metric(server, "zk_connection_drop_count") + metric(server, "zk_connection_rejected"), 0);
+    assert!(!server.log_text().contains(SHORTAGE), "{}", server.log_text());
+}
+
+#[test]
+fn slow_readers_of_pipelined_gets_keep_their_connections() {
+    let (server, mut writer, _home) = start("1g");
+    writer.create("/value", &vec![7; 500_000], 0).expect("a znode");
+    read_slowly(fetchers(&server, 24, 8), 8 * (REPLY_BYTES + 500_000), 100_000);
+    assert_nobody_was_hurt(&server);
+}
+
+#[test]
+fn configuration_push_over_a_slow_link_reaches_every_client() {
+    let (server, mut writer, _home) = start("16g");
+    writer.create("/value", &vec![7; 900_000], 0).expect("a znode");
+    // The clients share 100 Mbit/s.
+    read_slowly(fetchers(&server, 300, 1), REPLY_BYTES + 900_000, 12_500_000 / 300);
+    assert_nobody_was_hurt(&server);
+}
+
+#[test]
+fn watcher_keeps_its_watches_while_the_tree_grows() {
+    let (server, mut watcher, _home) = start("512m");
+    let path = |number| format!("/watched-{number:016}");
+    pipeline(&mut watcher, (OpCode::Exists, ErrorCode::NO_NODE), 250_000, |number| {
+        client::path_watch(&path(number), true)
+    });
+    let mut writer = server.client(LONG_SESSION_MS);
+    create_many(&mut writer, 32_000, 10_000);
+    // The metric changes when the server next compares its memory with the limit.
+    let before = metric(&server, "zk_memory_watch_bytes");
+    writer.create(&path(7), b"", 0).expect("a znode");
+    assert_eq!(watcher.event().1, path(7));
+    await_that("the watches are measured", || metric(&server, "zk_memory_watch_bytes") != before);
+    assert_eq!(metric(&server, "zk_watch_count"), 249_999);
+    assert_nobody_was_hurt(&server);
+}
+
+/// Danger: Curator's TreeCache, which sends these requests, ignores an error code and reports a partial tree as complete.
+#[test]
+fn tree_cache_gets_all_its_watches_on_a_small_server() {
+    const ZNODES: usize = 60_000;
+    let (server, mut client, _home) = start("64m");
+    create_many(&mut client, ZNODES, 100);
+    assert_eq!(client.children("/", true).expect("a list").0.len(), ZNODES + 1);
+    for op in [OpCode::GetData, OpCode::GetChildren2] {
+        pipeline(&mut client, (op, ErrorCode::OK), ZNODES, |number| {
+            client::path_watch(&format!("/n{number}"), true)
+        });
+    }
+    assert_eq!(metric(&server, "zk_watch_count"), 2 * ZNODES as u64 + 1);
+    assert_nobody_was_hurt(&server);
+}
+
+#[test]
+fn full_tree_refuses_a_write_only_after_validation() {
+    let (server, mut client, _home) = start("64m");
+    let create = |path, acl| (OpCode::Create, client::create(path, Some(b"data"), &[acl], 0));
+    let set = |path, version| (OpCode::SetData, client::set(path, Some(b"longer data"), version));
+    client
+        .call(OpCode::Create, &create("/locked", Acl { perms: Perms::READ, ..Acl::OPEN }).1)
+        .expect("a znode");
+    client.create("/ephemeral", b"", 1).expect("a znode");
+    while client.create("/filler-", &vec![7; 900_000], 2).is_ok() {}
+    let root = client.exists("/", false);
+    for (write, code) in [
+        (set("/ephemeral", 7), ErrorCode::BAD_VERSION),
+        (set("/locked", -1), ErrorCode::NO_AUTH),
+        (create("/locked/child", Acl::OPEN), ErrorCode::NO_AUTH),
+        (create("/missing/child", Acl::OPEN), ErrorCode::NO_NODE),
+        (create("/ephemeral/child", Acl::OPEN), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
+    ] {
+        assert_eq!(client.call(write.0, &write.1), Err(code.0));
+        let multi = client.call(OpCode::Multi, &client::multi(&[create("/new", Acl::OPEN), write]));
+        assert_eq!(multi.map(|body| client::multi_errors(&body)), Ok(Some(vec![0, code.0])));
+    }
+    for (op, body) in [set("/ephemeral", 0), create("/new", Acl::OPEN)] {
+        assert_eq!(client.call(op, &body), Err(ErrorCode::QUOTA_EXCEEDED.0));
+    }
+    assert_eq!(client.exists("/", false), root);
+    client.set("/ephemeral", b"", 0).expect("the refused write has left no trace");
+    assert_eq!(
+        ["zk_memory_refused_count", "zk_digest_mismatches_count"].map(|name| metric(&server, name)),
+        [3, 0]
+    );
+}
+
+/// With the smaller limit, the kernel's copies would exhaust the memory unless the sockets were given small pieces.
+#[test]
+fn thousand_clients_share_one_copy_of_a_value() {
+    crate::bad_input::raise_own_file_limit();
+    for limit in ["1000m", "256m"] {
+        let (server, mut writer, _home) = start(limit);
+        let value = Vec::from_iter((0..1_000_000).map(|index| (index % 251) as u8));
+        writer.create("/value", &value, 0).expect("a znode");
+        let before_kib = server.resident_kib();
+        let clients = fetchers(&server, 1000, 1);
+        clients.iter().for_each(|client| _ = client.stream().peek(&mut [0]).expect("the start of the reply"));
+        for mut client in clients {
+            let reply = client.next_frame().expect("a reply").expect("an open connection");
+            assert!(reply[20..].starts_with(&value));
+        }
+        let grown_kib = peak_kib(&server) - before_kib;
+        println!("{limit}: the connections and their replies took {grown_kib} KiB");
+        assert!(grown_kib < 8 << 10, "{limit}: {grown_kib} KiB");
+    }
+}

@@ -1,0 +1,178 @@
+//! Seeded mixes of well-behaved clients beside a growing tree, in a memory cgroup, alone and with offenders.
+
+use super::{
+    MIB, SHORTAGE, assert_nobody_was_hurt, container::Container, create_many, pipeline, tunnel::Tunnel,
+};
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric, peak_kib};
+use std::{
+    io::Write,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
+use support::{
+    Client, Dice, Kind, Server, Settings,
+    authority::{self, Authority},
+    client,
+};
+use zkfast_wire::{ErrorCode, OpCode};
+
+const LIMIT_MIB: u64 = 256;
+const VALUES: usize = 60;
+const VALUE_BYTES: usize = 400_000;
+
+/// A request waits for memory for about 1/3 of this.
+const TIMEOUT_MS: i32 = 30_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Habit {
+    Idle,
+    Slow,
+    Pausing,
+    Watching,
+    Batches,
+    Writing,
+}
+
+const HABITS: [Habit; 6] =
+    [Habit::Idle, Habit::Slow, Habit::Pausing, Habit::Watching, Habit::Batches, Habit::Writing];
+
+fn get(dice: &mut Dice) -> Vec<u8> {
+    client::path_watch(&format!("/n{}", dice.below(VALUES)), false)
+}
+
+fn batch(dice: &mut Dice, values: usize) -> Vec<u8> {
+    client::multi(&Vec::from_iter((0..values).map(|_| (OpCode::GetData, get(dice)))))
+}
+
+/// Runs until `is_over`. Panics if a request fails or the connection is closed.
+fn behave(mut client: Client, habit: Habit, mut dice: Dice, is_over: &AtomicBool) {
+    // Sleeps because being slow is the behaviour under test.
+    let pause = |ms: usize| thread::sleep(Duration::from_millis(ms as u64));
+    let session = client.session;
+    if let Habit::Watching = habit {
+        let watch = |number| client::path_watch(&format!("/{session}-{number}"), true);
+        pipeline(&mut client, (OpCode::Exists, ErrorCode::NO_NODE), 10_000 + dice.below(20_000), watch);
+    }
+    loop {
+        match habit {
+            Habit::Idle | Habit::Watching => {}
+            Habit::Slow | Habit::Pausing => {
+                let xids = [(); 6].map(|()| client.submit(OpCode::GetData, &get(&mut dice)));
+                client.flush().expect("an open connection");
+                pause(if let Habit::Pausing = habit { 3000 + dice.below(1000) } else { 0 });
+                for xid in xids {
+                    assert!(client.reply(xid).expect("a value").len() > VALUE_BYTES);
+                    pause(dice.below(400));
+                }
+            }
+            Habit::Batches => {
+                let values = 1 + dice.below(8);
+                assert!(
+                    client.call(OpCode::MultiRead, &batch(&mut dice, values)).expect("a batch").len()
+                        > values * VALUE_BYTES
+                );
+            }
+            Habit::Writing => {
+                _ = client
+                    .set(&format!("/n{}", dice.below(VALUES)), &vec![8; VALUE_BYTES], -1)
+                    .expect("a set")
+            }
+        }
+        let is_last = is_over.load(Relaxed);
+        client.ping();
+        if is_last {
+            return;
+        }
+        pause(dice.below(500));
+    }
+}
+
+/// Runs `meanwhile` and grows the tree beside 18 well-behaved clients. `check` gets the peak memory in percent of the limit.
+fn play(meanwhile: impl FnOnce(&Server, &mut Dice) + Send, check: impl FnOnce(&Server, u64)) {
+    let seed = Dice::seed();
+    println!("seed {seed}");
+    let (mut dice, container) = (Dice::new(seed), Container::new(LIMIT_MIB));
+    let (home, port) = (support::directory(), support::server::free_port());
+    let authority = Authority::new(home.path());
+    authority.issue("server", "/CN=localhost", authority::SERVER);
+    let lines = vec![
+        format!("secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none"),
+        format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
+    ];
+    let (cores, launcher) = (2 + dice.below(3) as u32, container.launcher());
+    let settings = Settings { cores, lines, launcher, has_default_files: true, ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
+    let tunnel = Tunnel::open(([127, 0, 0, 1], port).into(), &authority, None);
+    let mut writer = server.client(TIMEOUT_MS);
+    create_many(&mut writer, VALUES, VALUE_BYTES);
+    let (is_over, mut socket_bytes) = (&AtomicBool::new(false), 0);
+    thread::scope(|scope| {
+        for number in 0..18 {
+            let habit = HABITS[if number < 12 { number / 2 } else { dice.below(HABITS.len()) }];
+            let client = Client::connect([server.address, tunnel.address][number % 2], TIMEOUT_MS);
+            println!("session {}: {habit:?}", client.session);
+            let dice = Dice::new(dice.next());
+            scope.spawn(move || behave(client, habit, dice, is_over));
+        }
+        let growth = scope.spawn(|| {
+            for _ in 0..50 {
+                writer.create("/filler-", &vec![7; 1_000_000], 2).expect("room for a znode");
+                socket_bytes = socket_bytes.max(metric(&server, "zk_memory_socket_bytes"));
+            }
+        });
+        let outcomes = [scope.spawn(|| meanwhile(&server, &mut dice)).join(), growth.join()];
+        is_over.store(true, Relaxed);
+        assert!(outcomes.iter().all(Result::is_ok), "seed {seed}");
+    });
+    let percent = (peak_kib(&server) * 1024 + socket_bytes) * 100 / (LIMIT_MIB * MIB);
+    println!("the peak was {percent} % of the limit");
+    check(&server, percent);
+}
+
+#[test]
+fn well_behaved_clients_are_not_hurt_below_70_percent() {
+    play(
+        |_, _| {},
+        |server, percent| {
+            assert!(percent > 35, "the load is too small: {percent} %");
+            assert_nobody_was_hurt(server);
+        },
+    );
+}
+
+/// Together the offenders ask for several times the limit.
+fn offend(server: &Server, dice: &mut Dice) {
+    let mut offenders: Vec<Client> = (0..60).map(|_| server.client(LONG_SESSION_MS)).collect();
+    let mut leakers = offenders.split_off(58);
+    for (number, offender) in offenders.iter_mut().enumerate() {
+        let mut unsent = 0;
+        if number < 12 || dice.one_in(4) {
+            let values = 30 + dice.below(30);
+            offender.submit(OpCode::MultiRead, &batch(dice, values));
+        } else if dice.one_in(2) {
+            (0..100).for_each(|_| _ = offender.submit(OpCode::GetData, &get(dice)));
+        } else {
+            offender.submit(OpCode::SetData, &client::set("/", Some(&vec![7; 1_000_000]), -1));
+            unsent = 950_000;
+        }
+        let bytes = offender.take_submitted();
+        offender.stream().write_all(&bytes[..bytes.len() - unsent]).expect("the sockets take this much");
+    }
+    server.await_log(&[SHORTAGE]);
+    for leaker in &mut leakers {
+        let watches = crate::bad_input::leak(leaker, 100_000, 8000);
+        assert!(watches < 30_000, "{watches} watches");
+        server.await_log(&["Closing", &leaker.session.to_string(), SHORTAGE]);
+    }
+    drop(offenders);
+    await_that("the leaked watches are gone", || metric(server, "zk_memory_watch_bytes") < 30 * MIB);
+}
+
+#[test]
+fn offenders_pay_and_the_others_keep_their_connections() {
+    play(offend, |server, _| {
+        assert!(peak_kib(server) < LIMIT_MIB << 10, "{} KiB", peak_kib(server));
+        server.client(TIMEOUT_MS).get("/n0", false).expect("the server has survived");
+    });
+}
