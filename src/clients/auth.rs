@@ -2,7 +2,7 @@
 
 use super::{
     AccessRules, backpressure::Backpressure, connection::Connection, context::CoreContext,
-    reply_writer::ReplyWriter, request_log::RequestLog, throttle,
+    reply_writer::ReplyWriter, request_log::RequestLog, throttle, workers::Workers,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
@@ -66,86 +66,104 @@ fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
 }
 
-/// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
-pub(super) fn authenticate(
-    context: &CoreContext,
-    backpressure: &mut Backpressure,
-    replies: &mut ReplyWriter,
-    request_log: &mut RequestLog,
-    connection: &mut Connection,
-    xid: Xid,
-    body: &[u8],
-) -> bool {
-    let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
-        log::warn!("Closing {}: an auth packet cannot be read.", connection.name());
-        context.counters.connections_dropped.increment();
-        connection.kill();
-        return false;
-    };
-    let proved = match (&*request.scheme, request.auth) {
-        ("digest", Some(credentials)) if context.config.protection.digest_enabled => {
-            let id = digest_identity(credentials, context.config.protection.digest_algorithm);
-            let is_super = context
-                .config
-                .access
-                .super_digest
-                .iter()
-                .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
-            let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
-            // A6: a client that knows the password after `superDigest` may do everything.
-            let more = is_super.then_some(Id::new("super", ""));
-            Some(more.into_iter().chain([own]).collect::<Vec<_>>())
-        }
-        // The address is proved already.
-        ("ip", _) => Some(Vec::new()),
-        ("ensemble", name) => match context.config.protection.ensemble_names.judge(name) {
-            NameVerdict::NoScheme => None,
-            NameVerdict::Skipped => {
-                context.counters.ensemble_names_skipped.increment();
-                Some(Vec::new())
+/// The parts of a client core that authenticate a client.
+pub(super) struct ClientAuthenticator<'a> {
+    pub(super) context: &'a CoreContext,
+    pub(super) backpressure: &'a mut Backpressure,
+    pub(super) replies: &'a mut ReplyWriter,
+    pub(super) request_log: &'a mut RequestLog,
+    pub(super) workers: &'a Workers,
+}
+
+impl ClientAuthenticator<'_> {
+    /// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
+    pub(super) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
+        let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
+            log::warn!("Closing {}: an auth packet cannot be read.", connection.name());
+            self.context.counters.connections_dropped.increment();
+            connection.kill();
+            return false;
+        };
+        let proved = match (&*request.scheme, request.auth) {
+            ("digest", Some(credentials)) if self.context.config.protection.digest_enabled => {
+                let id = digest_identity(credentials, self.context.config.protection.digest_algorithm);
+                let is_super = self
+                    .context
+                    .config
+                    .access
+                    .super_digest
+                    .iter()
+                    .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
+                let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
+                // A6: a client that knows the password after `superDigest` may do everything.
+                let more = is_super.then_some(Id::new("super", ""));
+                Some(more.into_iter().chain([own]).collect::<Vec<_>>())
             }
-            NameVerdict::Right => {
-                context.counters.ensemble_names_right.increment();
-                Some(Vec::new())
+            // The address is proved already.
+            ("ip", _) => Some(Vec::new()),
+            ("ensemble", name) => match self.context.config.protection.ensemble_names.judge(name) {
+                NameVerdict::NoScheme => None,
+                NameVerdict::Skipped => {
+                    self.context.counters.ensemble_names_skipped.increment();
+                    Some(Vec::new())
+                }
+                NameVerdict::Right => {
+                    self.context.counters.ensemble_names_right.increment();
+                    Some(Vec::new())
+                }
+                NameVerdict::Wrong => {
+                    self.context.counters.ensemble_names_wrong.increment();
+                    let name = String::from_utf8_lossy(name.unwrap_or_default());
+                    self.request_log.warn_refused(
+                        self.context.clock.now_ms(),
+                        format_args!(
+                            "Closing {}: it expects the ensemble {:?}.",
+                            connection.name(),
+                            beginning(&name)
+                        ),
+                    );
+                    connection.kill();
+                    return false;
+                }
+            },
+            _ => None,
+        };
+        let reason = match proved {
+            Some(ids) if are_too_many(&connection.identities, &ids) => {
+                "it has too many identities, or too long ones".to_owned()
             }
-            NameVerdict::Wrong => {
-                context.counters.ensemble_names_wrong.increment();
-                let name = String::from_utf8_lossy(name.unwrap_or_default());
-                request_log.warn_refused(
-                    context.clock.now_ms(),
-                    format_args!(
-                        "Closing {}: it expects the ensemble {:?}.",
-                        connection.name(),
-                        beginning(&name)
-                    ),
-                );
-                connection.kill();
-                return false;
+            Some(ids) => {
+                // A new identity costs a pass over the queued requests and the withheld changes; a repeated one must not.
+                let is_new = ids.iter().any(|id| !connection.identities.contains(id));
+                if is_new {
+                    connection.prove(ids);
+                }
+                self.replies.reply_unordered(connection, xid, ErrorCode::OK, |_| {});
+                return is_new;
             }
-        },
-        _ => None,
-    };
-    let reason = match proved {
-        Some(ids) if are_too_many(&connection.identities, &ids) => {
-            "it has too many identities, or too long ones".to_owned()
-        }
-        Some(ids) => {
-            // A new identity costs a pass over the queued requests and the withheld changes; a repeated one must not.
-            let is_new = ids.iter().any(|id| !connection.identities.contains(id));
-            if is_new {
-                connection.prove(ids);
-            }
-            replies.reply_unordered(connection, xid, ErrorCode::OK, |_| {});
-            return is_new;
-        }
-        None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
-    };
-    context.counters.auth_failed.increment();
-    request_log
-        .warn_refused(context.clock.now_ms(), format_args!("Closing {}: {reason}.", connection.name()));
-    replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
-    throttle::close_after_flush(context, backpressure, connection);
-    false
+            None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
+        };
+        self.context.counters.auth_failed.increment();
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!("Closing {}: {reason}.", connection.name()),
+        );
+        self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
+        throttle::close_after_flush(self.context, self.backpressure, connection);
+        false
+    }
+
+    pub(super) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!(
+                "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
+                connection.name()
+            ),
+        );
+        self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
+        throttle::close_after_flush(self.context, self.backpressure, connection);
+    }
 }
 
 /// A18: whether `enforce.auth.schemes` permits this operation on the connection.
@@ -154,25 +172,6 @@ pub(super) fn permits(context: &CoreContext, connection: &Connection, op: Option
     context.config.protection.enforced_schemes.is_empty()
         || matches!(op, Some(OpCode::Auth | OpCode::Sasl))
         || connection.identities.iter().any(|id| context.config.protection.enforces(&id.scheme))
-}
-
-pub(super) fn refuse_unauthenticated(
-    context: &CoreContext,
-    backpressure: &mut Backpressure,
-    replies: &mut ReplyWriter,
-    request_log: &mut RequestLog,
-    connection: &mut Connection,
-    header: RequestHeader,
-) {
-    request_log.warn_refused(
-        context.clock.now_ms(),
-        format_args!(
-            "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
-            connection.name()
-        ),
-    );
-    replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
-    throttle::close_after_flush(context, backpressure, connection);
 }
 
 #[cfg(test)]

@@ -7,12 +7,15 @@
 
 use super::{
     EdgeConfig, EdgeShared,
+    auth::ClientAuthenticator,
     backpressure::Backpressure,
     cached_clock::CachedClock,
     connection::{Connection, Connections, Phase},
     context::CoreContext,
     downlink::Downlink,
-    four_letter, keeper_output,
+    four_letter::CommandRunner,
+    handshake::SessionOpener,
+    keeper_output,
     ledger::MemoryAccount,
     liveness::Liveness,
     mode::ServingMode,
@@ -90,6 +93,29 @@ impl Core {
             workers: Workers::default(),
             measured_bytes: 0,
             context: CoreContext { clock: CachedClock::new(config.clock), config, shared, counters, memory },
+        }
+    }
+
+    pub(super) fn session_opener(&mut self) -> SessionOpener<'_> {
+        let Self { context, mode, reader, uplink, connections, replies, .. } = self;
+        SessionOpener { context, mode: *mode, reader, uplink, connections, replies }
+    }
+
+    pub(super) fn authenticator(&mut self) -> ClientAuthenticator<'_> {
+        let Self { context, backpressure, replies, request_log, workers, .. } = self;
+        ClientAuthenticator { context, backpressure, replies, request_log, workers }
+    }
+
+    pub(super) fn commands(&mut self) -> CommandRunner<'_> {
+        let Self { context, reader, uplink, connections, watches, replies, workers, .. } = self;
+        CommandRunner {
+            context,
+            reader,
+            uplink,
+            connections,
+            watches,
+            replies,
+            listings: workers.listings_mut(),
         }
     }
 
@@ -294,14 +320,7 @@ impl Core {
         }
         if self.workers.listings().is_active() {
             self.context.clock.refresh();
-            four_letter::continue_listings(
-                &self.context,
-                &mut self.uplink,
-                &mut self.connections,
-                &self.watches,
-                &mut self.replies,
-                self.workers.listings_mut(),
-            );
+            self.commands().continue_listings();
         }
         self.liveness.send_late_touches(&mut self.connections);
         self.uplink.ring();

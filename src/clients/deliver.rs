@@ -12,7 +12,7 @@ use super::{
     connection::{Connection, Phase},
     core::Core,
     events::EventFanout,
-    four_letter, handshake, keeper,
+    keeper,
     mode::ServingMode,
     outstanding::{Outcome, WaitsFor},
     slow,
@@ -53,12 +53,7 @@ impl Core {
                 Delivery::Resumed { connection, session, timeout_ms } => {
                     self.resumed(connection, session, timeout_ms);
                 }
-                Delivery::Refused { connection } => handshake::refuse_resume(
-                    &self.context,
-                    &mut self.connections,
-                    &mut self.replies,
-                    connection,
-                ),
+                Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
                 Delivery::Synced { asker: reply_to } => self.complete(reply_to, Completion::Synced),
                 Delivery::Ephemerals { asker: reply_to, paths } => {
                     self.complete(reply_to, Completion::Ephemerals(paths));
@@ -69,13 +64,7 @@ impl Core {
                 Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
                 Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
                 Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
-                Delivery::NotReadOnly { connection } => handshake::refuse_read_only(
-                    &self.context,
-                    &self.reader,
-                    &mut self.connections,
-                    &mut self.replies,
-                    connection,
-                ),
+                Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
                 Delivery::LocalClosed { asker: reply_to, session } => {
                     self.complete(reply_to, Completion::Write(&Answer::SessionClosed, None));
                     self.session_ended(session, Some(reply_to.connection));
@@ -86,21 +75,8 @@ impl Core {
                     self.take_reader(*reader);
                 }
                 Delivery::StartOver => self.start_over(),
-                Delivery::Gather(gather) => four_letter::add_rows(
-                    &mut self.uplink,
-                    &mut self.connections,
-                    &self.watches,
-                    &mut self.replies,
-                    self.workers.listings_mut(),
-                    gather,
-                ),
-                Delivery::Gathered(gather) => four_letter::answer_gathered(
-                    &self.context,
-                    &mut self.connections,
-                    &mut self.replies,
-                    self.workers.listings_mut(),
-                    gather,
-                ),
+                Delivery::Gather(gather) => self.commands().add_rows(gather),
+                Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
                 Delivery::Stop => self.mode.enter(ServingMode::Stopping),
             }
         }
@@ -140,21 +116,8 @@ impl Core {
     pub(crate) fn start_over_evicted(&mut self) {
         while let Some(delivery) = self.downlink.pop() {
             match delivery {
-                Delivery::Gather(gather) => four_letter::add_rows(
-                    &mut self.uplink,
-                    &mut self.connections,
-                    &self.watches,
-                    &mut self.replies,
-                    self.workers.listings_mut(),
-                    gather,
-                ),
-                Delivery::Gathered(gather) => four_letter::answer_gathered(
-                    &self.context,
-                    &mut self.connections,
-                    &mut self.replies,
-                    self.workers.listings_mut(),
-                    gather,
-                ),
+                Delivery::Gather(gather) => self.commands().add_rows(gather),
+                Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
                 Delivery::Stop => self.mode.enter(ServingMode::Stopping),
                 _ => {}
             }
@@ -221,13 +184,7 @@ impl Core {
     fn session_established(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
         match self.connections.borrow(id) {
             Some(mut connection) => {
-                if handshake::establish(
-                    &mut self.connections,
-                    &mut self.replies,
-                    &mut connection,
-                    session,
-                    timeout_ms,
-                ) {
+                if self.session_opener().establish(&mut connection, session, timeout_ms) {
                     self.backpressure.rearm(id);
                     self.consume_buffered(&mut connection);
                 }

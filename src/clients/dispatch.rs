@@ -5,13 +5,12 @@
 
 use super::{
     auth,
-    connection::{Connection, Phase},
+    connection::{Connection, LoginStage, Phase},
     core::Core,
-    demand, four_letter,
+    demand,
     handshake::{self, Protocol},
     keeper,
     kerberos::VerifiedToken,
-    login,
     mode::ServingMode,
     outstanding::{COST_MAX, Outcome, Waiting, WaitsFor, cost},
     prefetch, rate_limit,
@@ -81,14 +80,7 @@ impl Core {
                     }
                 }
                 Phase::Serving => {
-                    if !throttle::may_take(
-                        &self.context,
-                        &self.uplink,
-                        &self.downlink,
-                        &self.backpressure,
-                        connection,
-                        rest,
-                    ) {
+                    if !self.may_take(connection, rest) {
                         self.hold(connection);
                         break;
                     }
@@ -131,6 +123,32 @@ impl Core {
         taken
     }
 
+    /// Whether one more request of `connection` may be taken in now. `bytes` begin with it.
+    #[inline]
+    fn may_take(&self, connection: &Connection, bytes: &[u8]) -> bool {
+        if !self.uplink.has_room()
+            || self.downlink.is_lagging()
+            || connection.output.len() >= self.context.memory.pause_bytes()
+            || matches!(connection.login, LoginStage::Verifying)
+        {
+            return false;
+        }
+        // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one (O40).
+        let own = connection.outstanding.cost();
+        let limit = self.context.config.outstanding_limit;
+        (own == 0
+            || own < COST_MAX
+                && self.backpressure.requests() < limit
+                && self.backpressure.share.admits(
+                    connection.outstanding.len(),
+                    connection.stats.last_latency_ns,
+                    self.context.clock.now_ns(),
+                    limit,
+                ))
+            && (self.backpressure.has_space(self.context.memory.is_low())
+                || throttle::needs_no_space(connection, bytes))
+    }
+
     /// Whether the request must wait because its client exceeds `rate`. If so, the connection is held until its turn.
     #[cold]
     fn delays(&mut self, connection: &mut Connection, payload: &[u8], rate: NonZeroU32) -> bool {
@@ -156,16 +174,7 @@ impl Core {
             }
             Protocol::ZooKeeper => self.read_handshake(connection, bytes),
             Protocol::FourLetterCommand(word) => {
-                if let Some(gather) = four_letter::answer_command(
-                    &self.context,
-                    &self.reader,
-                    &mut self.replies,
-                    connection,
-                    word,
-                    &bytes[word.len()..],
-                ) {
-                    four_letter::begin_gather(&mut self.uplink, self.workers.listings_mut(), gather);
-                }
+                self.commands().answer_command(connection, word, &bytes[word.len()..]);
                 bytes.len()
             }
             Protocol::Http => {
@@ -239,14 +248,7 @@ impl Core {
         let body_range = range.start + RequestHeader::ENCODED_BYTES..range.end;
         let op = OpCode::from_i32(header.op);
         if !auth::permits(&self.context, connection, op) {
-            return auth::refuse_unauthenticated(
-                &self.context,
-                &mut self.backpressure,
-                &mut self.replies,
-                &mut self.request_log,
-                connection,
-                header,
-            );
+            return self.authenticator().refuse_unauthenticated(connection, header);
         }
         if self.context.counters.request_picker.picks() {
             self.context.counters.picked.keep(connection.session, connection.peer, op, body);
@@ -272,28 +274,12 @@ impl Core {
         }
         match op {
             Some(OpCode::Auth) => {
-                if auth::authenticate(
-                    &self.context,
-                    &mut self.backpressure,
-                    &mut self.replies,
-                    &mut self.request_log,
-                    connection,
-                    header.xid,
-                    body,
-                ) {
+                if self.authenticator().authenticate(connection, header.xid, body) {
                     self.local_reads().release_withheld(connection);
                 }
             }
             Some(OpCode::Sasl) => {
-                if let Some(verified) = login::verify_token(
-                    &self.context,
-                    &mut self.replies,
-                    &mut self.request_log,
-                    &self.workers,
-                    connection,
-                    header.xid,
-                    body,
-                ) {
+                if let Some(verified) = self.authenticator().verify_token(connection, header.xid, body) {
                     self.continue_login(connection, verified);
                 }
             }
@@ -701,14 +687,7 @@ impl Core {
     }
 
     fn continue_login(&mut self, connection: &mut Connection, verified: VerifiedToken) {
-        if login::answer_token(
-            &self.context,
-            &mut self.backpressure,
-            &mut self.replies,
-            &mut self.request_log,
-            connection,
-            verified,
-        ) {
+        if self.authenticator().answer_token(connection, verified) {
             self.local_reads().release_withheld(connection);
         }
     }

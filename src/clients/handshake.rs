@@ -68,166 +68,156 @@ fn count_failed_handshake(context: &CoreContext) {
     context.counters.connections_dropped.increment();
 }
 
-/// Handles the ConnectRequest at the start of `bytes`. Returns the bytes consumed, 0 if it is incomplete.
-pub(super) fn read_connect_request(
-    context: &CoreContext,
-    mode: ServingMode,
-    reader: &Reader,
-    uplink: &mut Uplink,
-    replies: &mut ReplyWriter,
-    connection: &mut Connection,
-    bytes: &[u8],
-) -> usize {
-    // The usual frame limit applies (R1): a password may have any length, and bytes after the read-only flag are ignored
-    // (J5).
-    let payload = match frame::cut(bytes, context.config.frame_bytes_limit) {
-        Ok(None) => return 0,
-        Ok(Some(payload)) => payload,
-        Err(error) => {
-            log::warn!("{} does not begin as a ZooKeeper client does ({error}); closed.", connection.peer);
-            count_failed_handshake(context);
-            connection.kill();
-            return bytes.len();
-        }
-    };
-    context.counters.packets_received.increment();
-    connection.stats.received += 1;
-    match ConnectRequest::decode(&mut Decoder::new(payload)) {
-        Ok(request) => {
-            request_session(context, mode, reader, uplink, replies, connection, &request);
-            frame::LENGTH_BYTES + payload.len()
-        }
-        Err(error) => {
-            log::warn!("{} sent an unreadable ConnectRequest ({error}); closed.", connection.peer);
-            count_failed_handshake(context);
-            connection.kill();
-            bytes.len()
-        }
-    }
+/// The parts of a client core that open or resume a session.
+pub(super) struct SessionOpener<'a> {
+    pub(super) context: &'a CoreContext,
+    pub(super) mode: ServingMode,
+    pub(super) reader: &'a Reader,
+    pub(super) uplink: &'a mut Uplink,
+    pub(super) connections: &'a mut Connections,
+    pub(super) replies: &'a mut ReplyWriter,
 }
 
-fn request_session(
-    context: &CoreContext,
-    mode: ServingMode,
-    reader: &Reader,
-    uplink: &mut Uplink,
-    replies: &mut ReplyWriter,
-    connection: &mut Connection,
-    request: &ConnectRequest<'_>,
-) {
-    if !mode.is_serving() {
-        // As Apache does while its server is not running: the client shall find another one.
-        log::debug!("Closing {}: this server has no role in its ensemble now.", connection.peer);
-        context.counters.connections_rejected.increment();
-        return connection.kill();
+impl SessionOpener<'_> {
+    /// Handles the ConnectRequest at the start of `bytes`. Returns the bytes consumed, 0 if it is incomplete.
+    pub(super) fn read_connect_request(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+        // The usual frame limit applies (R1): a password may have any length, and bytes after the read-only flag are ignored
+        // (J5).
+        let payload = match frame::cut(bytes, self.context.config.frame_bytes_limit) {
+            Ok(None) => return 0,
+            Ok(Some(payload)) => payload,
+            Err(error) => {
+                log::warn!(
+                    "{} does not begin as a ZooKeeper client does ({error}); closed.",
+                    connection.peer
+                );
+                count_failed_handshake(self.context);
+                connection.kill();
+                return bytes.len();
+            }
+        };
+        self.context.counters.packets_received.increment();
+        connection.stats.received += 1;
+        match ConnectRequest::decode(&mut Decoder::new(payload)) {
+            Ok(request) => {
+                self.request_session(connection, &request);
+                frame::LENGTH_BYTES + payload.len()
+            }
+            Err(error) => {
+                log::warn!("{} sent an unreadable ConnectRequest ({error}); closed.", connection.peer);
+                count_failed_handshake(self.context);
+                connection.kill();
+                bytes.len()
+            }
+        }
     }
-    // C7: the client must find a server that accepts writes.
-    if mode == ServingMode::ReadOnly && request.read_only != Some(true) {
-        log::info!("Refusing session request for not-read-only client {}.", connection.peer);
-        context.counters.connections_rejected.increment();
-        return connection.kill();
+
+    fn request_session(&mut self, connection: &mut Connection, request: &ConnectRequest<'_>) {
+        if !self.mode.is_serving() {
+            // As Apache does while its server is not running: the client shall find another one.
+            log::debug!("Closing {}: this server has no role in its ensemble now.", connection.peer);
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // C7: the client must find a server that accepts writes.
+        if self.mode == ServingMode::ReadOnly && request.read_only != Some(true) {
+            log::info!("Refusing session request for not-read-only client {}.", connection.peer);
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // C6: the client has seen a newer zxid than this server, so it must find another server.
+        if request.last_zxid_seen > self.reader.view() {
+            log::info!(
+                "Closing {}: it has seen zxid {}, this server has only seen {}.",
+                connection.peer,
+                request.last_zxid_seen,
+                self.reader.view()
+            );
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // R7: a client that is turned away tries again, here or on another server.
+        let is_new = request.session == SessionId(0);
+        if !self.context.shared.admission.admits(is_new, self.context.clock.now_ms()) {
+            log::debug!(
+                "Closing {}: more sessions at once than connection_throttle_tokens.",
+                connection.peer
+            );
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
+        let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
+        let timeout_ms = request
+            .timeout_ms
+            .clamp(self.context.config.timeouts.session_ms_min, self.context.config.timeouts.session_ms_max);
+        connection.phase = Phase::Opening { read_only };
+        let id = connection.id;
+        if request.session == SessionId(0) {
+            self.context.counters.connection_requests.increment();
+            return self.uplink.send(Submission::OpenSession { connection: id, timeout_ms });
+        }
+        self.context.counters.session_renewals.increment();
+        match <[u8; PASSWORD_BYTES]>::try_from(request.password) {
+            Ok(password) => self.uplink.send(Submission::ResumeSession {
+                connection: id,
+                session: request.session,
+                password,
+                timeout_ms,
+            }),
+            Err(_) => self.refuse_session(connection),
+        }
     }
-    // C6: the client has seen a newer zxid than this server, so it must find another server.
-    if request.last_zxid_seen > reader.view() {
+
+    /// C10: the client reads this as "your session has expired".
+    fn refuse_session(&mut self, connection: &mut Connection) {
+        let Phase::Opening { read_only } = connection.phase else { return };
+        self.put_response(connection, &ConnectResponse::refused(read_only));
+        connection.finish(self.context.clock.now_ms());
+    }
+
+    /// The pipeline will not let the session be resumed.
+    pub(super) fn refuse_resume(&mut self, id: ConnectionId) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
         log::info!(
-            "Closing {}: it has seen zxid {}, this server has only seen {}.",
-            connection.peer,
-            request.last_zxid_seen,
-            reader.view()
+            "Refusing the session that {} wants to resume: unknown, expired or wrong password.",
+            connection.peer
         );
-        context.counters.connections_rejected.increment();
-        return connection.kill();
+        self.refuse_session(&mut connection);
+        self.replies.put_back(self.connections, connection);
     }
-    // R7: a client that is turned away tries again, here or on another server.
-    let is_new = request.session == SessionId(0);
-    if !context.shared.admission.admits(is_new, context.clock.now_ms()) {
-        log::debug!("Closing {}: more sessions at once than connection_throttle_tokens.", connection.peer);
-        context.counters.connections_rejected.increment();
-        return connection.kill();
+
+    /// S16: refuses a session with a bare reply header, as Apache's `ReadOnlyRequestProcessor` does.
+    pub(super) fn refuse_read_only(&mut self, id: ConnectionId) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        if matches!(connection.phase, Phase::Opening { .. }) {
+            self.replies.reply_code(&mut connection, self.reader.view(), Xid(0), ErrorCode::NOT_READ_ONLY);
+            connection.finish(self.context.clock.now_ms());
+        }
+        self.replies.put_back(self.connections, connection);
     }
-    // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
-    let read_only = request.read_only.map(|_| mode == ServingMode::ReadOnly);
-    let timeout_ms = request
-        .timeout_ms
-        .clamp(context.config.timeouts.session_ms_min, context.config.timeouts.session_ms_max);
-    connection.phase = Phase::Opening { read_only };
-    let id = connection.id;
-    if request.session == SessionId(0) {
-        context.counters.connection_requests.increment();
-        return uplink.send(Submission::OpenSession { connection: id, timeout_ms });
+
+    /// Binds a new or resumed session and writes the ConnectResponse. Returns false if the connection is closing.
+    pub(super) fn establish(
+        &mut self,
+        connection: &mut Connection,
+        session: SessionId,
+        timeout_ms: i32,
+    ) -> bool {
+        let Phase::Opening { read_only } = connection.phase else { return false };
+        connection.phase = Phase::Serving;
+        connection.session = session;
+        connection.timeout_ms = timeout_ms;
+        self.connections.bind(session, connection.id);
+        let password = session::password(session);
+        self.put_response(connection, &ConnectResponse { timeout_ms, session, password, read_only });
+        log::debug!("Established session {session} with {}, timeout {timeout_ms} ms.", connection.peer);
+        true
     }
-    context.counters.session_renewals.increment();
-    match <[u8; PASSWORD_BYTES]>::try_from(request.password) {
-        Ok(password) => uplink.send(Submission::ResumeSession {
-            connection: id,
-            session: request.session,
-            password,
-            timeout_ms,
-        }),
-        Err(_) => refuse_session(context, replies, connection),
+
+    fn put_response(&mut self, connection: &mut Connection, response: &ConnectResponse) {
+        self.replies.write_packet(connection, |out| frame::write(out, |out| response.encode(out)));
     }
-}
-
-/// C10: the client reads this as "your session has expired".
-fn refuse_session(context: &CoreContext, replies: &mut ReplyWriter, connection: &mut Connection) {
-    let Phase::Opening { read_only } = connection.phase else { return };
-    put_response(replies, connection, &ConnectResponse::refused(read_only));
-    connection.finish(context.clock.now_ms());
-}
-
-/// The pipeline will not let the session be resumed.
-pub(super) fn refuse_resume(
-    context: &CoreContext,
-    connections: &mut Connections,
-    replies: &mut ReplyWriter,
-    id: ConnectionId,
-) {
-    let Some(mut connection) = connections.borrow(id) else { return };
-    log::info!(
-        "Refusing the session that {} wants to resume: unknown, expired or wrong password.",
-        connection.peer
-    );
-    refuse_session(context, replies, &mut connection);
-    replies.put_back(connections, connection);
-}
-
-/// S16: refuses a session with a bare reply header, as Apache's `ReadOnlyRequestProcessor` does.
-pub(super) fn refuse_read_only(
-    context: &CoreContext,
-    reader: &Reader,
-    connections: &mut Connections,
-    replies: &mut ReplyWriter,
-    id: ConnectionId,
-) {
-    let Some(mut connection) = connections.borrow(id) else { return };
-    if matches!(connection.phase, Phase::Opening { .. }) {
-        replies.reply_code(&mut connection, reader.view(), Xid(0), ErrorCode::NOT_READ_ONLY);
-        connection.finish(context.clock.now_ms());
-    }
-    replies.put_back(connections, connection);
-}
-
-/// Binds a new or resumed session and writes the ConnectResponse. Returns false if the connection is closing.
-pub(super) fn establish(
-    connections: &mut Connections,
-    replies: &mut ReplyWriter,
-    connection: &mut Connection,
-    session: SessionId,
-    timeout_ms: i32,
-) -> bool {
-    let Phase::Opening { read_only } = connection.phase else { return false };
-    connection.phase = Phase::Serving;
-    connection.session = session;
-    connection.timeout_ms = timeout_ms;
-    connections.bind(session, connection.id);
-    let password = session::password(session);
-    put_response(replies, connection, &ConnectResponse { timeout_ms, session, password, read_only });
-    log::debug!("Established session {session} with {}, timeout {timeout_ms} ms.", connection.peer);
-    true
-}
-
-fn put_response(replies: &mut ReplyWriter, connection: &mut Connection, response: &ConnectResponse) {
-    replies.write_packet(connection, |out| frame::write(out, |out| response.encode(out)));
 }
 
 #[cfg(test)]

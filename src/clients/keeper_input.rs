@@ -6,7 +6,7 @@
 use super::{
     connection::{Connection, Phase},
     core::Core,
-    handshake, keeper,
+    keeper,
     keeper_framing::{FramingError, KeeperHandshake, Translator},
 };
 use zkfast_config::limits;
@@ -15,27 +15,15 @@ impl Core {
     /// Handles a ConnectRequest, plain or Keeper's. Returns the bytes consumed, 0 if it is incomplete.
     pub(super) fn read_handshake(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
         let (framing, request, rest) = match KeeperHandshake::parse(bytes) {
-            KeeperHandshake::Other => return self.read_connect_request(connection, bytes),
+            KeeperHandshake::Other => return self.session_opener().read_connect_request(connection, bytes),
             KeeperHandshake::Incomplete => return 0,
             KeeperHandshake::Complete { framing, request, rest } => (framing, request, rest),
         };
         let mut translator = Translator::new(framing, self.context.config.frame_bytes_limit);
         translator.requests.push(rest);
         connection.translator = Some(Box::new(translator));
-        self.read_connect_request(connection, &request);
+        self.session_opener().read_connect_request(connection, &request);
         bytes.len()
-    }
-
-    fn read_connect_request(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
-        handshake::read_connect_request(
-            &self.context,
-            self.mode,
-            &self.reader,
-            &mut self.uplink,
-            &mut self.replies,
-            connection,
-            bytes,
-        )
     }
 
     /// Adds `bytes` to the input of a connection that has a translator, and handles as many requests as the limits allow.

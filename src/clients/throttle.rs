@@ -5,11 +5,9 @@
 
 use super::{
     backpressure::Backpressure,
-    connection::{Connection, Connections, LoginStage},
+    connection::{Connection, Connections},
     context::CoreContext,
-    downlink::Downlink,
-    outstanding::{COST_MAX, Waiting},
-    uplink::Uplink,
+    outstanding::Waiting,
 };
 use crate::runtime::messages::ConnectionId;
 use zkfast_config::limits;
@@ -19,38 +17,6 @@ const HEADER_BYTES: usize = RequestHeader::ENCODED_BYTES;
 
 /// With this many held connections, sockets are read in small pieces.
 const MANY_HELD: usize = 64;
-
-/// Whether one more request of `connection` may be taken in now. `bytes` begin with it.
-#[inline]
-pub(super) fn may_take(
-    context: &CoreContext,
-    uplink: &Uplink,
-    downlink: &Downlink,
-    backpressure: &Backpressure,
-    connection: &Connection,
-    bytes: &[u8],
-) -> bool {
-    if !uplink.has_room()
-        || downlink.is_lagging()
-        || connection.output.len() >= context.memory.pause_bytes()
-        || matches!(connection.login, LoginStage::Verifying)
-    {
-        return false;
-    }
-    // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one (O40).
-    let own = connection.outstanding.cost();
-    let limit = context.config.outstanding_limit;
-    (own == 0
-        || own < COST_MAX
-            && backpressure.requests() < limit
-            && backpressure.share.admits(
-                connection.outstanding.len(),
-                connection.stats.last_latency_ns,
-                context.clock.now_ns(),
-                limit,
-            ))
-        && (backpressure.has_space(context.memory.is_low()) || needs_no_space(connection, bytes))
-}
 
 /// `bytes` are the beginning of a frame. If it is large, it is counted before more of it is read.
 pub(super) fn await_rest(
@@ -180,7 +146,7 @@ pub(super) fn close_after_flush(
 
 /// Whether a request is accepted although the queue to the pipeline is full: both it and its connection's queue are small.
 #[cold]
-fn needs_no_space(connection: &Connection, bytes: &[u8]) -> bool {
+pub(super) fn needs_no_space(connection: &Connection, bytes: &[u8]) -> bool {
     connection.outstanding.cost().max(frame_bytes(bytes)) < limits::LARGE_MESSAGE_BYTES
 }
 

@@ -17,7 +17,6 @@ use super::{
     busy_poll::BusyPoller,
     connection::Phase,
     core::Core,
-    four_letter,
     linger::{self, Lingering},
     listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
     socket::Socket,
@@ -255,12 +254,7 @@ impl ClientCore {
     fn take_new(&mut self) {
         while let Some(inquiry) = self.inbox.take_inquiry() {
             match inquiry {
-                Inquiry::Rows(gather) => four_letter::inquire(
-                    &self.core.reader,
-                    &mut self.core.uplink,
-                    self.core.workers.listings_mut(),
-                    gather,
-                ),
+                Inquiry::Rows(gather) => self.core.commands().inquire(gather),
                 Inquiry::Tree(handle_request) => self.core.uplink.send(Submission::Lend(handle_request)),
                 Inquiry::Connection(local) => self.take_local(&local),
             }
