@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use zkfast_config::{JavaFlags, MemoryLimit, StartError};
+use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo};
 use zkfast_tools::{
     arguments::Arguments,
     launch::{kerberos, options::ServeOptions},
@@ -151,10 +151,12 @@ impl EmbeddedServer {
     /// Reads the configuration, adapts it to a shared process, and notes the address and the data directory.
     fn configure(&mut self) -> Result<ServeOptions, StartError> {
         let mut options = ServeOptions::resolve(&self.arguments, &JavaFlags::default())?;
-        for warning in &options.cfg.warnings {
-            if self.temporary.is_some() && warning.contains("Did you mean") {
+        for typo in &options.cfg.typos {
+            if let (Typo::Key(warning), Some(_)) = (typo, &self.temporary) {
                 return Err(StartError::configuration(warning, "Correct the key."));
             }
+        }
+        for warning in &options.cfg.warnings {
             log::warn!("zoo.cfg: {warning}");
         }
         kerberos::check(&options.cfg);

@@ -18,6 +18,16 @@ pub struct ConfigError {
     pub cure: String,
 }
 
+/// A likely typing mistake in the configuration, with its warning.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Typo {
+    /// A key that resembles a known key.
+    Key(String),
+    /// A value with unintended extra text.
+    Value(String),
+}
+
 impl ConfigError {
     /// An error that is not about one line of a file.
     pub fn new(what: impl Into<String>, cure: impl Into<String>) -> Self {
@@ -33,27 +43,25 @@ impl ConfigError {
         self
     }
 
-    /// Adds the `warnings` that may explain the error: a misspelt key, or a value with unintended extra text. When startup fails,
-    /// the operator would not see them otherwise.
-    pub(crate) fn with_causes(mut self, warnings: &[String]) -> Self {
-        let is_cause =
-            |text: &&String| text.contains("Did you mean") || text.contains(crate::properties::NOT_MEANT);
-        for warning in warnings.iter().filter(is_cause) {
-            self.cure += " Note: ";
-            self.cure += warning;
-        }
+    /// Adds the `typos`, which may explain the error. When startup fails, the operator would not see them otherwise.
+    pub(crate) fn with_causes(mut self, typos: &[Typo]) -> Self {
+        self.cure.extend(typos.iter().flat_map(|(Typo::Key(text) | Typo::Value(text))| [" Note: ", text]));
         self
+    }
+
+    /// The location and the problem, without the fix.
+    pub(crate) fn located(&self) -> String {
+        match (&self.file, self.line) {
+            (Some(file), Some(line)) => format!("{}:{line}: {}", file.display(), self.what),
+            (Some(file), None) => format!("{}: {}", file.display(), self.what),
+            (None, _) => self.what.clone(),
+        }
     }
 }
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.file, self.line) {
-            (Some(file), Some(line)) => write!(f, "{}:{line}: ", file.display())?,
-            (Some(file), None) => write!(f, "{}: ", file.display())?,
-            (None, _) => {}
-        }
-        write!(f, "{}. {}", self.what, self.cure)
+        write!(f, "{}. {}", self.located(), self.cure)
     }
 }
 

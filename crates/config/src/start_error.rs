@@ -117,11 +117,7 @@ impl std::error::Error for StartError {}
 
 impl From<ConfigError> for StartError {
     fn from(error: ConfigError) -> Self {
-        let cure = error.cure.clone();
-        let whole = error.to_string();
-        // A config error reads "place: what. cure" already.
-        let what = whole.strip_suffix(&format!(". {cure}")).unwrap_or(&whole).to_owned();
-        Self::configuration(what, cure)
+        Self::configuration(error.located(), error.cure)
     }
 }
 

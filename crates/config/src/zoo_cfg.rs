@@ -12,7 +12,7 @@ use zkfast_wire::ServerId;
 use crate::{
     admin::AdminKeys,
     ensemble::{self, Ensemble, EnsembleSettings, HostPort, MemberKeys, PeerType},
-    error::ConfigError,
+    error::{ConfigError, Typo},
     java_flags::JavaFlags,
     keeper::KeeperKeys,
     keys::{self, Treatment, Way},
@@ -147,6 +147,9 @@ pub struct ZooCfg {
     pub container_never_used_ms_max: i64,
     /// Warnings for the operator: unknown keys, keys without effect, values replaced. One sentence or two each.
     pub warnings: Vec<String>,
+    /// The warnings that point to a typing mistake.
+    #[doc(hidden)]
+    pub typos: Vec<Typo>,
 }
 
 /// Which of the storage keys whose default differs from Apache's are set explicitly.
@@ -173,7 +176,7 @@ impl ZooCfg {
             Err(error) => cfg.warnings.push(format!("{error} A standalone server does not need the file.")),
         }
         ensemble::files::keep_removed_server(&mut cfg, path);
-        cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.warnings))?;
+        cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.typos))?;
         Ok(cfg)
     }
 
@@ -257,7 +260,7 @@ impl ZooCfg {
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let (data_dir, data_log_dir) = directories(&mut set, data_dir)?;
-        check_treatments(&mut set);
+        let typos = check_treatments(&mut set);
 
         let (client_port, client_host) = client_address(&mut set)?;
         let tick_ms = tick_ms(&set)?;
@@ -347,6 +350,7 @@ impl ZooCfg {
                 as u32,
             container_never_used_ms_max: container(&mut set, "znode.container.maxNeverUsedIntervalMs", 0, 0),
             warnings: Vec::new(),
+            typos,
         };
         warn_of_ignored_values(&mut set);
         cfg.warnings = set.warnings;
@@ -593,8 +597,8 @@ pub(crate) fn is_misread(value: &str) -> bool {
 }
 
 /// Names in a warning every setting that will not do what it says.
-fn check_treatments(set: &mut Settings) {
-    let mut warnings = Vec::new();
+fn check_treatments(set: &mut Settings) -> Vec<Typo> {
+    let (mut warnings, mut typos) = (Vec::new(), Vec::new());
     let idle = set.idle.iter().map(|(setting, way)| (setting, Some(*way)));
     for (setting, idle) in set.all().map(|setting| (setting, None)).chain(idle) {
         let Setting { key, value, treatment, .. } = setting;
@@ -605,6 +609,7 @@ fn check_treatments(set: &mut Settings) {
         }
         if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
             warnings.push(format!("{setting}: {piece} {}.", properties::NOT_MEANT));
+            typos.extend(warnings.last().cloned().map(Typo::Value));
         }
         match (treatment, idle) {
             (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {}
@@ -618,6 +623,7 @@ fn check_treatments(set: &mut Settings) {
                 };
                 if let Some(meant) = keys::likely_meant(key).filter(counts) {
                     warnings.push(format!("{setting} has no effect. Did you mean {meant}?"));
+                    typos.extend(warnings.last().cloned().map(Typo::Key));
                 }
             }
             (Some(Treatment::Obeyed), None) if keys::PROTECTING.contains(&key.as_str()) => {
@@ -633,9 +639,10 @@ fn check_treatments(set: &mut Settings) {
                 "{setting} has no effect as a flag, as with Apache; write {key}={value} into zoo.cfg."
             )),
             (None, _) => {
-                let hint =
-                    keys::likely_meant(key).map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
+                let meant = keys::likely_meant(key);
+                let hint = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
                 warnings.push(format!("{setting}: unknown key, it has no effect.{hint}"));
+                typos.extend(meant.and(warnings.last().cloned()).map(Typo::Key));
             }
         }
     }
@@ -643,6 +650,7 @@ fn check_treatments(set: &mut Settings) {
         warnings.push("enforce.auth.schemes has no effect without enforce.auth.enabled=true.".to_owned());
     }
     set.warnings.extend(warnings);
+    typos
 }
 
 #[cfg(test)]

@@ -172,6 +172,7 @@ fn configuration(key: &str, line: &str, flags: &str) -> Result<String, String> {
     let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::parse("", flags), None);
     let mut cfg = cfg.map_err(|error| error.to_string())?;
     cfg.warnings.clear();
+    cfg.typos.clear();
     Ok(format!("{cfg:?}"))
 }
 

@@ -87,8 +87,7 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
         }
         Err(error) => {
             let refusal = Diagnosis::refusal("zoo.cfg", error);
-            let is_about_myid = !has_role && refusal.what.contains("myid");
-            findings.push(if is_about_myid { hosts.with_own_id(&cfg, refusal) } else { refusal });
+            findings.push(if has_role { refusal } else { hosts.with_own_id(&cfg, refusal) });
             findings.extend(resources::examine(&cfg, 1));
         }
     }

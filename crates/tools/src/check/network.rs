@@ -16,7 +16,9 @@ use crate::{
     secure::shell_word,
     status::cluster,
 };
-use zkfast_config::{Member, PeerAddress, StartError, ZooCfg, ensemble::HostPort, zoo_cfg::literal};
+use zkfast_config::{
+    ConfigError, Member, PeerAddress, StartError, ZooCfg, ensemble::HostPort, my_id, zoo_cfg::literal,
+};
 
 /// The topic of a peer whose host replies, but which does not run. That is normal before the first start.
 pub(crate) const PEER_DOWN: &str = "peer down";
@@ -82,11 +84,17 @@ impl Hosts {
         Some(format!("This host is server.{id}. Run: {make}echo {id} > {dir}/myid"))
     }
 
-    /// A refusal of `myid`, with the id that this host should have.
+    /// If `myid` is the cause of the refusal, adds the id that this host should have.
     pub(super) fn with_own_id(&self, cfg: &ZooCfg, refusal: Diagnosis) -> Diagnosis {
-        // A file that cannot be read may hold the right id.
-        let cure =
-            self.myid_cure(cfg).filter(|_| !refusal.what.contains("cannot read") && !cfg.extended_types);
+        let is_wrong = match my_id::read(&cfg.data_dir) {
+            Ok(Some(id)) if cfg.extended_types && !(0..=0xfe).contains(&id.0) => true,
+            Ok(Some(id)) if cfg.ensemble.member(id).is_some() => return refusal,
+            _ if !cfg.is_distributed() => return refusal,
+            // A file that cannot be read may hold the right id.
+            Err(ConfigError { line: None, .. }) => false,
+            Ok(_) | Err(_) => true,
+        };
+        let cure = self.myid_cure(cfg).filter(|_| is_wrong && !cfg.extended_types);
         Diagnosis { topic: "myid", cure: cure.unwrap_or(refusal.cure), ..refusal }
     }
 
