@@ -22,17 +22,6 @@ pub(crate) enum Limited {
     Disconnected,
 }
 
-impl Limited {
-    pub(super) const fn metric(self) -> &'static str {
-        match self {
-            Self::RequestDelayed => "client_requests_delayed",
-            Self::WatchRefused => "client_watches_refused",
-            Self::EphemeralRefused => "client_ephemerals_refused",
-            Self::Disconnected => "client_memory_disconnects",
-        }
-    }
-}
-
 /// A kind of limiting and a client's name.
 pub(crate) type LimitedSeries = (Limited, String);
 

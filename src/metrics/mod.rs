@@ -15,7 +15,6 @@ pub mod histogram;
 pub(crate) mod keeper;
 pub(crate) mod limited;
 pub mod links;
-mod meanings;
 mod memory;
 pub(crate) mod namespaces;
 pub mod operations;

@@ -3,10 +3,7 @@
 //! Prometheus' linter rejects some of these names, because counters should end in `_total`, but existing dashboards and alerts
 //! depend on them. New deployments can opt into names and units that follow Prometheus conventions.
 
-use super::{
-    catalog::{Measure, Metric, QUANTILES, Value},
-    meanings::meaning,
-};
+use super::catalog::{Measure, Metric, QUANTILES, Value, meaning};
 use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
 
 /// The HTTP content type.

@@ -64,21 +64,23 @@ fn list_of_options_is_current() {
     assert_current("docs/reference/all-options.md", "All commands and options", &page);
 }
 
-/// The string literals of a table in the code. The tables are private, so their source is read.
-fn literals(path: &str, table: &str) -> Vec<String> {
+/// The names and meanings in a table of metrics. The tables are private, so their source is read.
+fn metric_rows(path: &str) -> Vec<(String, String)> {
     let source = text(path);
-    let (_, rest) = source.split_once(&format!("const {table}: ")).expect("the table");
-    let lines = rest.lines().take_while(|line| *line != "];").filter(|line| !line.trim().starts_with("//"));
-    lines.flat_map(|line| line.split('"').skip(1).step_by(2)).map(str::to_owned).collect()
+    let (_, rest) = source.split_once("\nmetrics! {").expect("the table");
+    let lines: Vec<_> = rest.lines().take_while(|line| *line != "}").map(str::trim).collect();
+    let row = |pair: &[&str]| {
+        Some((pair[1].split_once(':')?.0.to_owned(), pair[0].strip_prefix("/// ")?.to_owned()))
+    };
+    lines.windows(2).filter_map(row).collect()
 }
 
 /// Danger: the same for a metric.
 #[test]
 fn list_of_metrics_is_current() {
-    let literals =
-        [literals("src/metrics/meanings.rs", "MEANINGS"), literals("src/metrics/counts.rs", "COUNTS")]
-            .concat();
-    let metrics: BTreeMap<&String, &String> = literals.chunks(2).map(|pair| (&pair[0], &pair[1])).collect();
+    let metrics = BTreeMap::from_iter(
+        ["src/metrics/catalog/table.rs", "src/metrics/counts.rs"].map(metric_rows).concat(),
+    );
     assert!(metrics.len() > 100 && metrics.keys().all(|name| !name.contains(' ')), "{metrics:#?}");
     let mut page = "This page lists every metric with its help text. The [metrics reference](metrics.md#naming) explains how the names\n\
         appear in `mntr` and at `/metrics`.\n\n| Metric | Meaning |\n|---|---|\n"
