@@ -30,18 +30,19 @@ impl Core {
     }
 
     /// Measures all connections, and disconnects as many as the ledger requires. Returns those; the caller closes their sockets.
+    /// `measure_socket` returns the bytes in a socket's buffers, and whether the socket is full.
     #[cold]
     pub(super) fn review_memory(
         &mut self,
         is_sweep: bool,
-        socket_bytes: impl FnMut(ConnectionId) -> usize,
+        measure_socket: impl FnMut(ConnectionId) -> (usize, bool),
     ) -> Vec<ConnectionId> {
         // A listing refers to the indices of the watch table.
         if !self.workers.listings().is_collecting() {
             let spare_bytes = self.context.memory.margin_bytes() / 4 / self.context.config.client_cores;
-            self.replies.note_freed(self.watches.compact(spare_bytes));
+            self.watches.compact(spare_bytes);
         }
-        let (mut holders, mut evicted) = (self.measure(socket_bytes), Vec::new());
+        let (mut holders, mut evicted) = (self.measure(measure_socket), Vec::new());
         self.update_charge(0);
         self.context.memory.report();
         // The watches of a closed connection are removed over several turns, which may free enough.
@@ -65,11 +66,12 @@ impl Core {
         evicted
     }
 
-    fn measure(&mut self, mut socket_bytes: impl FnMut(ConnectionId) -> usize) -> Vec<Holder> {
+    fn measure(&mut self, mut measure_socket: impl FnMut(ConnectionId) -> (usize, bool)) -> Vec<Holder> {
         let (memory, base_bytes) = (&self.context.memory, self.context.config.buffers.connection_bytes);
         let now_ms = self.context.config.clock.now_ms();
         let holders = Vec::from_iter(self.connections.iter().map(|connection| {
-            let measured_bytes = base_bytes + socket_bytes(connection.id) + connection.buffered_bytes();
+            let (socket_bytes, is_full) = measure_socket(connection.id);
+            let measured_bytes = base_bytes + socket_bytes + connection.buffered_bytes();
             let bytes = measured_bytes
                 + connection.request_bytes()
                 + connection.output.held_bytes(self.replies.blocks())
@@ -77,7 +79,7 @@ impl Core {
                 // A huge request does not displace clients that hold less than it needs.
                 + memory.overdue_bytes(connection).saturating_sub(memory.margin_bytes());
             let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
-            let awaits_client = connection.output.is_waiting_for_socket()
+            let awaits_client = is_full && !connection.output.is_empty()
                 || connection.hold.large_frame_bytes().is_some() && connection.wants_input();
             let stalled_ms =
                 if awaits_client { now_ms.saturating_sub(connection.activity.last_io_ms()) } else { 0 };
@@ -87,7 +89,9 @@ impl Core {
         self.measured_bytes = holders.iter().map(|holder| holder.measured_bytes).sum();
         let counters = &self.context.counters;
         counters.socket_memory_bytes.set((self.measured_bytes - holders.len() * base_bytes) as u64);
-        counters.watch_memory_bytes.set(self.watches.table().bytes() as u64);
+        let watch_bytes = self.watches.bytes();
+        self.replies.note_freed((counters.watch_memory_bytes.get() as usize).saturating_sub(watch_bytes));
+        counters.watch_memory_bytes.set(watch_bytes as u64);
         holders
     }
 

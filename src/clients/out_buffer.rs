@@ -49,11 +49,6 @@ impl OutBuffer {
         self.len() == 0
     }
 
-    /// Whether the last flush has left output, and nothing was added since.
-    pub(super) fn is_waiting_for_socket(&self) -> bool {
-        !self.is_empty() && !self.is_dirty
-    }
-
     /// Marks it as listed for a flush. Returns false if it was.
     pub fn set_dirty(&mut self) -> bool {
         !std::mem::replace(&mut self.is_dirty, true)

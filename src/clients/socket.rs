@@ -10,9 +10,6 @@ use zkfast_tls::{Sent, Stream};
 /// Bytes of one write to a socket while memory is low. Smaller buffers are part of a connection's fixed cost.
 pub(super) const PIECE_BYTES: usize = 4 << 10;
 
-/// The kernel's default receive buffer. It doubles the size that is set.
-const RECEIVE_BYTES: usize = 128 << 10;
-
 /// A client's stream with its place among the others of its core.
 pub(super) struct Socket {
     pub(super) stream: Stream,
@@ -38,16 +35,12 @@ impl Socket {
         self.stream.has_input() && !std::mem::replace(&mut self.is_queued, true)
     }
 
-    /// The bytes in the kernel's buffers and those of TLS. While memory is low, an enlarged receive buffer is reduced.
-    pub(super) fn measure(&mut self, is_low: bool) -> usize {
+    /// The bytes in the kernel's buffers and those of TLS.
+    pub(super) fn measure(&mut self) -> usize {
         if self.buffered_bytes < PIECE_BYTES && !self.stream.has_input() {
             return 0;
         }
         let kernel = kernel_buffers::of(&self.stream);
-        if is_low && kernel.is_some_and(|kernel| kernel.input > 2 * RECEIVE_BYTES) {
-            // If this fails, the connection may become the largest holder.
-            let _ = SockRef::from(&self.stream).set_recv_buffer_size(RECEIVE_BYTES / 2);
-        }
         let guess = if self.stream.is_full() { limits::SEND_BYTES_PER_TURN } else { 0 };
         self.buffered_bytes =
             kernel.map_or(guess, |kernel| kernel.input + kernel.output) + self.stream.buffered_bytes();

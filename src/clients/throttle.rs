@@ -29,6 +29,8 @@ pub(super) fn await_rest(
         return;
     }
     if backpressure.is_nearly_empty() || context.memory.reserve(connection, frame_bytes(bytes)) {
+        // The client is not stalled: it may have waited for this server.
+        connection.activity.note_io(context.clock.now_ms());
         backpressure.begin_large_frame(&mut connection.hold, frame_bytes(bytes));
     } else {
         backpressure.hold(connection.id, &mut connection.hold, context.clock.now_ns());

@@ -197,7 +197,10 @@ impl ClientCore {
     #[cold]
     fn review_memory(&mut self, is_sweep: bool) {
         let is_low = self.core.context.memory.is_low();
-        let measure = |id| socket(&mut self.sockets, id).map_or(0, |socket| socket.measure(is_low));
+        let measure = |id| {
+            socket(&mut self.sockets, id)
+                .map_or((0, false), |socket| (socket.measure(), socket.stream.is_full()))
+        };
         for id in self.core.review_memory(is_sweep, measure) {
             socket(&mut self.sockets, id).inspect(|socket| socket.discard_on_close());
             self.close(id);

@@ -108,18 +108,13 @@ impl WatchRegistry {
         self.bytes
     }
 
-    /// Frees the vacant memory of a table that is mostly vacant, if that exceeds `spare_bytes`. Returns the bytes freed.
-    pub(super) fn compact(&mut self, spare_bytes: usize) -> usize {
-        let vacant = self.table.vacant_bytes();
-        if vacant <= spare_bytes.max(2 * self.table.bytes())
-            || self.table.len() > COMPACTED_WATCHES_MAX
-            || self.has_closing()
-        {
-            return 0;
+    /// Frees the vacant memory of a table that is mostly vacant, if that exceeds `spare_bytes`.
+    pub(super) fn compact(&mut self, spare_bytes: usize) {
+        let is_sparse = self.table.vacant_bytes() > spare_bytes.max(2 * self.table.bytes());
+        if is_sparse && self.table.len() <= COMPACTED_WATCHES_MAX && !self.has_closing() {
+            self.table = self.table.compacted();
+            self.publish_count();
         }
-        self.table = self.table.compacted();
-        self.publish_count();
-        vacant
     }
 
     /// Returns whether there was such a watch.

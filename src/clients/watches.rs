@@ -26,6 +26,11 @@ const WATCH_BYTES: usize = 32;
 /// The same for a path, without its text.
 const PATH_BYTES: usize = 48;
 
+/// The memory of a path of this length. The allocator has four size classes for each power of two.
+fn path_bytes(length: usize) -> usize {
+    PATH_BYTES + length.next_multiple_of((length.next_power_of_two() / 8).max(8))
+}
+
 /// Where the table registers the paths that are watched.
 pub trait Interests {
     /// The first watch on `path`; `recursive` if it concerns all descendants too.
@@ -351,7 +356,7 @@ impl WatchTable {
     }
 
     fn new_path(&mut self, path: &str) -> u32 {
-        self.bytes += PATH_BYTES + path.len();
+        self.bytes += path_bytes(path.len());
         let index = match self.free_paths.pop() {
             Some(index) => {
                 self.paths[index] = path.into();
@@ -401,7 +406,7 @@ impl WatchTable {
         let watcher = &mut self.watchers[slot as usize];
         watcher.first = index;
         watcher.count += 1;
-        watcher.bytes += WATCH_BYTES + PATH_BYTES + self.paths[path].len();
+        watcher.bytes += WATCH_BYTES + path_bytes(self.paths[path].len());
         self.bytes += WATCH_BYTES;
         if next_of_path != NONE {
             self.index_pair(next_of_path);
@@ -508,7 +513,7 @@ impl WatchTable {
         }
         let watcher = &mut self.watchers[watch.slot as usize];
         watcher.count -= 1;
-        watcher.bytes -= WATCH_BYTES + PATH_BYTES + self.paths[watch.path].len();
+        watcher.bytes -= WATCH_BYTES + path_bytes(self.paths[watch.path].len());
         self.bytes -= WATCH_BYTES;
         match watch.previous_of_slot {
             NONE => watcher.first = watch.next_of_slot,
@@ -522,7 +527,7 @@ impl WatchTable {
 
     fn drop_path(&mut self, index: u32) {
         let path = std::mem::take(&mut self.paths[index]);
-        self.bytes -= PATH_BYTES + path.len();
+        self.bytes -= path_bytes(path.len());
         let hash = self.path_hash(&path);
         self.by_path.find_entry(hash, |found| *found == index).expect("each path is indexed").remove();
         self.free_paths.push(index);

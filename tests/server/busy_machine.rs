@@ -22,9 +22,18 @@ pub fn small_pages() -> Settings {
 
 /// The peak of the server's resident memory, in KiB.
 pub fn peak_kib(server: &Server) -> u64 {
+    status_kib(server, "VmHWM:")
+}
+
+/// The same without the pages of its program, which the kernel can reclaim. This is what a memory limit bounds.
+pub fn anonymous_peak_kib(server: &Server) -> u64 {
+    peak_kib(server) - status_kib(server, "RssFile:")
+}
+
+fn status_kib(server: &Server, key: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a running server");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    peak.expect("the peak").parse().expect("a number")
+    let kib = status.lines().find_map(|line| line.strip_prefix(key)?.trim().strip_suffix(" kB"));
+    kib.expect("a size").parse().expect("a number")
 }
 
 /// A number from `mntr`, or 0 if `mntr` does not list it yet.

@@ -100,8 +100,8 @@ impl Story {
     pub(super) fn review_after(&mut self, ms: u64) -> Vec<ConnectionId> {
         self.core.context.config.clock.manual_time().unwrap().pass(std::time::Duration::from_millis(ms));
         self.core.end_turn();
-        self.core.take_dirty(&mut Vec::new());
-        let evicted = self.core.review_memory(true, |_| 0);
+        self.core.context.clock.refresh();
+        let evicted = self.core.review_memory(true, |_| (0, true));
         evicted.iter().for_each(|id| self.core.closed(*id));
         evicted
     }

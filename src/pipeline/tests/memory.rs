@@ -99,7 +99,12 @@ fn refusal_depends_only_on_the_tree_and_the_voters_limits() {
             let is_full = before >= limits_mib[0].min(limits_mib[1]) * MIB;
             store.prepare(context, &Proposal::internal(SessionId(9), &request), zxid(counter));
             let is_refused = matches!(store.state.apply_next().answer, Answer::Error(REFUSAL));
-            assert_eq!(is_refused, is_full && copy.would_grow(&request), "seed {seed}, write {counter}");
+            let is_malformed = matches!(&request, Request::Multi(parts) if parts.iter().any(|part| !part.op().is_multi_part()));
+            assert_eq!(
+                is_refused,
+                is_full && !is_malformed && copy.would_grow(&request),
+                "seed {seed}, write {counter}"
+            );
             // The estimate rounds, and adds an eighth to the data.
             let grown = store.state.tree().memory_bytes().saturating_sub(before);
             assert!(

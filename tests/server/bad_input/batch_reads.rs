@@ -1,6 +1,6 @@
 //! A large multiRead takes free memory. It must hurt neither other clients nor the growth of the tree.
 
-use crate::busy_machine::{LONG_SESSION_MS, long_sessions, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions};
 use crate::memory::SHORTAGE;
 use support::{Client, Kind, Server, Settings, client};
 use tempfile::TempDir;
@@ -62,7 +62,7 @@ fn batch_waits_for_memory_that_another_core_holds() {
     server.await_log(&["Delaying large requests"]);
     assert!(reader.reply(first).expect("the first batch").len() > 120 * VALUE_BYTES);
     assert!(other.reply(second).expect("the second batch").len() > 120 * VALUE_BYTES);
-    assert!(peak_kib(&server) < 200 << 10, "{} KiB", peak_kib(&server));
+    assert!(anonymous_peak_kib(&server) < 200 << 10, "{} KiB", anonymous_peak_kib(&server));
 }
 
 #[test]
@@ -85,5 +85,5 @@ fn growing_tree_takes_its_memory_back() {
     }
     server.await_log(&[SHORTAGE, &reader.session.to_string()]);
     assert!(reader.next().is_none(), "the connection is closed");
-    assert!(peak_kib(&server) < 256 << 10, "{} KiB", peak_kib(&server));
+    assert!(anonymous_peak_kib(&server) < 256 << 10, "{} KiB", anonymous_peak_kib(&server));
 }

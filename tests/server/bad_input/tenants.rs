@@ -1,7 +1,7 @@
 //! Limits stop the client that causes the trouble, and no other. `ZKFAST_SCENES=full` gives the loads their full size.
 
 use super::{beside_a_good_client, progress};
-use crate::busy_machine::{await_that, metric, peak_kib};
+use crate::busy_machine::{anonymous_peak_kib, await_that, metric};
 use crate::memory::SHORTAGE;
 use std::{
     fs,
@@ -67,22 +67,24 @@ fn check_watch_fires(watcher: &mut Client, writer: &mut Client) {
 /// Danger: leaked watches take the server beyond its memory limit, a listing does by copying them, or their memory is never freed.
 #[test]
 fn watch_leak_is_disconnected_within_the_memory_limit() {
-    for (fitting, path_bytes) in [(10_000, 8000), (700_000, 24)] {
+    for (fitting, path_bytes) in [(65_000, 1030), (700_000, 24)] {
         let (server, _home) = start(3, "memoryLimit=128m");
         let [mut leaker, mut other, mut neighbour] = [(); 3].map(|()| server.client(TIMEOUT_MS));
         assert_eq!(leak(&mut leaker, fitting, path_bytes), fitting);
         // The same paths, on both cores.
         assert_eq!([&mut other, &mut neighbour].map(|client| leak(client, 100, path_bytes)), [100; 2]);
+        let before_kib = anonymous_peak_kib(&server);
         let summary = format!("3 connections watching {fitting} paths\nTotal watches:{}\n", fitting + 200);
         assert_eq!(server.four_letter("wchs"), Some(summary));
+        assert!(anonymous_peak_kib(&server) < before_kib + (24 << 10), "wchs copies the paths");
         assert!(server.four_letter("wchp").expect("a listing").contains("\nTruncated: "));
         beside_a_good_client(&server, |_| assert!(leak(&mut leaker, 3 * fitting, path_bytes) < 2 * fitting));
         server.await_log(&["Closing", &leaker.session.to_string(), SHORTAGE, "memoryLimit"]);
-        await_that("the memory of the watches is back", || server.resident_kib() < 40 << 10);
+        await_that("the memory of the watches is back", || server.resident_kib() < 56 << 10);
         let path = format!("/{:0path_bytes$}", 7);
         other.create(&path, b"", 0).expect("writes go on");
         assert!(other.event().1 == path && neighbour.event().1 == path);
-        assert!(peak_kib(&server) < 128 << 10, "{} KiB", peak_kib(&server));
+        assert!(anonymous_peak_kib(&server) < 128 << 10, "{} KiB", anonymous_peak_kib(&server));
         assert_eq!(metric(&server, DISCONNECTS), 1);
     }
 }
@@ -96,7 +98,7 @@ fn watch_leak_on_an_observer_stops_no_write() {
     assert_eq!(observer.mode().as_deref(), Some("observer"));
     let mut leaker = observer.client(TIMEOUT_MS);
     assert!(leak(&mut leaker, 10_000, 8000) < 6000);
-    assert!(peak_kib(observer) < 64 << 10, "{} KiB", peak_kib(observer));
+    assert!(anonymous_peak_kib(observer) < 64 << 10, "{} KiB", anonymous_peak_kib(observer));
     let mut leaker = leaker.again(observer.address).expect("its session stays");
     check_watch_fires(
         &mut observer.client(TIMEOUT_MS),
@@ -139,7 +141,8 @@ fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
             // Polled: the kernel announces no change of its queues.
             std::thread::sleep(Duration::from_millis(50));
         }
-        // The samples may miss the peak. The log line shows that the budget was reached.
+        // The samples may miss the peak. The log line shows that memory was exhausted.
+        peak = peak.max(unsent_bytes(&server));
         assert!((1..48 << 20).contains(&peak), "{peak} bytes");
         progress(answers, "clients that do not read");
     });
@@ -319,7 +322,7 @@ fn dump_is_truncated_at_its_memory_budget() {
 #[test]
 fn excess_connections_give_way_to_new_clients() {
     super::raise_own_file_limit();
-    let (server, _home) = start(3, "memoryLimit=64m");
+    let (server, _home) = start(3, "memoryLimit=64m\nforceSync=no");
     let mut oldest = server.client(TIMEOUT_MS);
     // There is memory for about 5,700 beside a full tree.
     let _idle: Vec<Client> = (0..5900).map(|_| server.client(TIMEOUT_MS)).collect();

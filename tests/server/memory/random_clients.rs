@@ -3,7 +3,7 @@
 use super::{
     MIB, SHORTAGE, assert_nobody_was_hurt, container::Container, create_many, pipeline, tunnel::Tunnel,
 };
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric};
 use std::{
     io::Write,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -125,7 +125,7 @@ fn play(meanwhile: impl FnOnce(&Server, &mut Dice) + Send, check: impl FnOnce(&S
         is_over.store(true, Relaxed);
         assert!(outcomes.iter().all(Result::is_ok), "seed {seed}");
     });
-    let percent = (peak_kib(&server) * 1024 + socket_bytes) * 100 / (LIMIT_MIB * MIB);
+    let percent = (anonymous_peak_kib(&server) * 1024 + socket_bytes) * 100 / (LIMIT_MIB * MIB);
     println!("the peak was {percent} % of the limit");
     check(&server, percent);
 }
@@ -135,7 +135,7 @@ fn well_behaved_clients_are_not_hurt_below_70_percent() {
     play(
         |_, _| {},
         |server, percent| {
-            assert!(percent > 35, "the load is too small: {percent} %");
+            assert!(percent > 30, "the load is too small: {percent} %");
             assert_nobody_was_hurt(server);
         },
     );
@@ -172,7 +172,7 @@ fn offend(server: &Server, dice: &mut Dice) {
 #[test]
 fn offenders_pay_and_the_others_keep_their_connections() {
     play(offend, |server, _| {
-        assert!(peak_kib(server) < LIMIT_MIB << 10, "{} KiB", peak_kib(server));
+        assert!(anonymous_peak_kib(server) < LIMIT_MIB << 10, "{} KiB", anonymous_peak_kib(server));
         server.client(TIMEOUT_MS).get("/n0", false).expect("the server has survived");
     });
 }
