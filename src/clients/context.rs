@@ -1,7 +1,8 @@
 //! The configuration, metrics, clock and memory account that all parts of a client core use.
 
 use super::{
-    EdgeConfig, EdgeShared, cached_clock::CachedClock, connection::Connection, ledger::MemoryAccount,
+    EdgeConfig, EdgeShared, cached_clock::CachedClock, limits::ledger::MemoryAccount,
+    session::connection::Connection,
 };
 use crate::{
     metrics::{CoreCounters, MetricsRegistry},
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use zkfast_wire::{OpCode, Xid, Zxid};
 
 /// Passed by shared reference. Only the core itself refreshes the clock.
-pub(super) struct CoreContext {
+pub(crate) struct CoreContext {
     pub(super) config: EdgeConfig,
     pub(super) shared: Arc<EdgeShared>,
     pub(super) counters: Arc<CoreCounters>,

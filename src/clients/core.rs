@@ -7,24 +7,24 @@
 
 use super::{
     EdgeConfig, EdgeShared,
-    auth::ClientAuthenticator,
-    backpressure::Backpressure,
     cached_clock::CachedClock,
-    connection::{Connection, Connections, Phase},
+    commands::four_letter::CommandRunner,
     context::CoreContext,
-    downlink::Downlink,
-    four_letter::CommandRunner,
-    handshake::SessionOpener,
-    keeper_output,
-    ledger::MemoryAccount,
-    liveness::Liveness,
+    keeper,
+    limits::{backpressure::Backpressure, ledger::MemoryAccount, throttle},
     mode::ServingMode,
-    reply_writer::ReplyWriter,
-    request_log::RequestLog,
-    socket::PIECE_BYTES,
-    sweep, throttle,
-    uplink::Uplink,
-    watch_registry::WatchRegistry,
+    net::socket::PIECE_BYTES,
+    output::reply_writer::ReplyWriter,
+    reporting::request_log::RequestLog,
+    requests::{downlink::Downlink, uplink::Uplink},
+    session::{
+        auth::ClientAuthenticator,
+        connection::{Connection, Connections, Phase},
+        handshake::SessionOpener,
+        liveness::Liveness,
+        sweep,
+    },
+    watches::registry::WatchRegistry,
     workers::Workers,
 };
 use crate::{
@@ -240,7 +240,7 @@ impl Core {
         let connection = self.connections.get(id)?;
         Some(match connection.phase {
             Phase::Dead => (&[], Phase::Dead),
-            _ if connection.translator.is_some() => keeper_output::output(&mut self.replies, connection)?,
+            _ if connection.translator.is_some() => keeper::output::output(&mut self.replies, connection)?,
             Phase::Finishing => {
                 let piece = self.replies.front(connection);
                 (piece, if piece.len() < connection.output.len() { Phase::Serving } else { Phase::Finishing })
@@ -265,7 +265,7 @@ impl Core {
             connection.activity.note_io(now_ms);
             let count = match connection.translator {
                 None => count,
-                Some(_) => keeper_output::sent(&mut self.replies, connection, count),
+                Some(_) => keeper::output::sent(&mut self.replies, connection, count),
             };
             self.replies.sent(connection, count);
             // Pings are not read while a client receives long output, so its progress counts as a heartbeat.

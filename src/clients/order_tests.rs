@@ -1,6 +1,6 @@
 //! Tests of request ordering. They drive a client core with bytes, a real tree and a scripted pipeline.
 
-use super::{EdgeConfig, EdgeShared, connection::Phase, core::Core};
+use super::{EdgeConfig, EdgeShared, core::Core, session::connection::Phase};
 use crate::{
     metrics::MetricsRegistry,
     runtime::{

@@ -1,6 +1,9 @@
 //! The state shared by all client cores: connection counts (rows R3, R4), server-wide limits, the lease and the metrics.
 
-use super::{ConnectionLimits, admission::Admission, ledger::Ledger, schedule::Schedules};
+use super::{
+    ConnectionLimits,
+    limits::{admission::Admission, ledger::Ledger, schedule::Schedules},
+};
 use crate::{
     metrics::MetricsRegistry,
     runtime::{gather::Gather, lease::Lease},

@@ -12,15 +12,16 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
-    accept::{Accepted, ClientInbox},
-    auth::certified,
-    busy_poll::BusyPoller,
-    connection::Phase,
     core::Core,
-    linger::{self, Lingering},
-    listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
-    socket::Socket,
-    throttle,
+    limits::throttle,
+    net::{
+        accept::{Accepted, ClientInbox},
+        busy_poll::BusyPoller,
+        linger::{self, Lingering},
+        listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
+        socket::Socket,
+    },
+    session::{auth::certified, connection::Phase},
     workers::Workers,
 };
 use crate::{

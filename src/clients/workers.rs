@@ -1,6 +1,6 @@
 //! The background work of a client core: Kerberos logins, and long output of four-letter commands.
 
-use super::{kerberos::KerberosWorker, listings::Listings};
+use super::{commands::listings::Listings, session::kerberos::KerberosWorker};
 use crate::runtime::{background::BackgroundTasks, lanes::Doorbell};
 use std::io;
 

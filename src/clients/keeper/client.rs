@@ -6,7 +6,7 @@ use zkfast_wire::keeper::Features;
 
 /// The state of a connection that has used an extension.
 #[derive(Debug, Default)]
-pub(in crate::clients) struct KeeperClient {
+pub(crate) struct KeeperClient {
     /// All flags that it was shown. Empty until it reads them.
     pub(super) offered: Features,
     /// Whether it has tried to read the flags, also with the extensions off. If so, it knows Keeper's error codes only.

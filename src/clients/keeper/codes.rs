@@ -1,6 +1,6 @@
 //! Replaces the error codes that ClickHouse does not know. On such a code, 25.8 aborts and 26.3 hangs.
 
-use crate::clients::connection::Connection;
+use crate::clients::session::connection::Connection;
 use zkfast_tree::{Answer, MultiAnswer};
 use zkfast_wire::ErrorCode;
 

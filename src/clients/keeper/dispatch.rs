@@ -2,11 +2,13 @@
 
 use super::{BROKEN_PROMISE, counted_as, nodes, offered_to, reads};
 use crate::clients::{
-    answers,
-    connection::Connection,
     core::Core,
     mode::ServingMode,
-    outstanding::{Outcome, WaitsFor},
+    requests::{
+        answers,
+        outstanding::{Outcome, WaitsFor},
+    },
+    session::connection::Connection,
 };
 use bytes::Bytes;
 use zkfast_tree::Answer;

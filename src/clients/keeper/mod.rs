@@ -6,7 +6,10 @@
 pub(super) mod client;
 mod codes;
 mod dispatch;
+pub mod framing;
+mod input;
 mod nodes;
+pub(super) mod output;
 mod reads;
 mod writes;
 
@@ -15,7 +18,7 @@ pub(super) use nodes::FLAGS_PATH;
 pub(super) use reads::demand;
 pub(super) use writes::{answer_write, work_bytes};
 
-use super::{connection::Connection, context::CoreContext};
+use super::{context::CoreContext, session::connection::Connection};
 use zkfast_wire::{
     OpCode,
     keeper::{Extension, Features, KeeperOperation, KeeperRequest, OPERATION_NUMBERS, plain_op},

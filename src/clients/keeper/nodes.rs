@@ -5,7 +5,7 @@
 //! it keep working.
 
 use crate::{
-    clients::{connection::Connection, context::CoreContext, reply_writer::ReplyWriter},
+    clients::{context::CoreContext, output::reply_writer::ReplyWriter, session::connection::Connection},
     metrics::keeper::API_VERSION,
 };
 use zkfast_tree::{NodeRef, Reader};

@@ -4,11 +4,13 @@
 //! that was cut short would look complete to the client.
 
 use crate::clients::{
-    backpressure::Demand,
-    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
-    connection::Connection,
-    lists,
-    reads::{ClientView, LocalReads},
+    limits::backpressure::Demand,
+    requests::{
+        batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+        lists,
+        reads::{ClientView, LocalReads},
+    },
+    session::connection::Connection,
     watches::Modes,
 };
 use bytes::BufMut;
@@ -52,7 +54,7 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
     }
 }
 
-/// See [`crate::clients::demand::of_read`].
+/// See [`crate::clients::limits::demand::of_read`].
 pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
     if request.len() >= limits::LARGE_MESSAGE_BYTES {
         return Some(Demand::Walk);

@@ -1,7 +1,7 @@
 //! Builds the replies to Keeper's writes from their requests. The records are multis whose parts may differ from the request's.
 
 use super::counted_as;
-use crate::clients::{answers, connection::Connection, reply_writer::ReplyWriter};
+use crate::clients::{output::reply_writer::ReplyWriter, requests::answers, session::connection::Connection};
 use zkfast_config::limits;
 use zkfast_tree::{Answer, MultiAnswer};
 use zkfast_wire::{

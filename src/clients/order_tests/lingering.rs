@@ -1,14 +1,14 @@
 //! Tests of which replies may linger.
 
 use super::*;
-use crate::clients::linger::CROWD_REQUESTS;
+use crate::clients::net::linger::CROWD_REQUESTS;
 
 fn write_many(story: &mut Story, id: ConnectionId, count: usize) {
     (0..count).for_each(|xid| story.ask(id, 100 + xid as i32, &set("/other", b"")));
 }
 
 fn may_linger(story: &mut Story, id: ConnectionId) -> bool {
-    crate::clients::linger::may_linger(&mut story.core.connections, &story.core.backpressure, id)
+    crate::clients::net::linger::may_linger(&mut story.core.connections, &story.core.backpressure, id)
 }
 
 /// Danger: a client waits though the core has time for it, for an answer that nothing will follow, or because of its own requests.

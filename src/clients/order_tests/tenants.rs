@@ -1,7 +1,7 @@
 //! Tests that one client's load, leak or long read does not harm the others.
 
 use super::*;
-use crate::clients::fair_share::{OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
+use crate::clients::limits::fair_share::{OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
 use std::num::NonZeroU32;
 
 const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;

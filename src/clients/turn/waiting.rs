@@ -2,7 +2,7 @@
 
 use super::{BELL, ClientCore, LISTENER, socket};
 use crate::{
-    clients::listener::OwnListener,
+    clients::net::listener::OwnListener,
     metrics::Doing,
     runtime::{expectation::LOOK_NS_MAX, lanes::timespec},
 };

@@ -22,7 +22,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/pipeline/store.rs", "ctime and mtime of transactions"),
     ("src/pipeline/keeper.rs", "ctime and mtime of ClickHouse Keeper's writes"),
     ("src/pipeline/state.rs", "times of the node that holds the configuration"),
-    ("src/clients/activity.rs", "since when a connection stands, for `cons`"),
+    ("src/clients/session/activity.rs", "since when a connection stands, for `cons`"),
     ("crates/tls/src/credentials.rs", "whether a certificate is valid"),
     ("crates/tls/src/own_keys.rs", "whether a certificate is valid"),
     ("crates/tools/src/secure/authority.rs", "from when a certificate is valid"),

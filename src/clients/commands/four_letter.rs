@@ -1,0 +1,254 @@
+//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
+
+use super::{
+    listings::{Collection, Listings},
+    operator,
+};
+use crate::{
+    clients::{
+        context::CoreContext,
+        output::reply_writer::ReplyWriter,
+        requests::uplink::Uplink,
+        session::connection::{Connection, Connections, Phase},
+        watches::registry::WatchRegistry,
+    },
+    metrics::{
+        four_letter::{self, Act, Needs, Word},
+        snapshot::{ConnectionStatus, QuotaStatus, SessionStatus},
+    },
+    runtime::{
+        gather::{Gather, Inquirer, Rows},
+        messages::{ConnectionId, Submission},
+    },
+};
+use std::sync::Arc;
+use zkfast_tree::{Reader, quota::NamespaceQuota};
+use zkfast_wire::{OpCode, SessionId};
+
+/// Output with at least this many rows, about 1 ms of work, is rendered on a background thread.
+const MANY_ROWS: usize = 2000;
+
+/// The parts of a client core that run four-letter commands.
+pub(crate) struct CommandRunner<'a> {
+    pub(crate) context: &'a CoreContext,
+    pub(crate) reader: &'a Reader,
+    pub(crate) uplink: &'a mut Uplink,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) watches: &'a WatchRegistry,
+    pub(crate) replies: &'a mut ReplyWriter,
+    pub(crate) listings: &'a mut Listings,
+}
+
+impl CommandRunner<'_> {
+    /// Answers a four-letter command; `rest` is the input after it. A command that needs rows from all cores is answered later.
+    pub(crate) fn answer_command(&mut self, connection: &mut Connection, word: [u8; 4], rest: &[u8]) {
+        self.context.counters.packets_received.increment();
+        if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask) && allows(self.context, Word::Stmk) {
+            // Apache checks once for the eight bytes of the mask (O87).
+            let Some(mask) = rest.first_chunk() else {
+                log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
+                return connection.kill();
+            };
+            self.context.registry().set_trace_mask(i64::from_be_bytes(*mask));
+        }
+        self.run_command(connection, word)
+    }
+
+    fn run_command(&mut self, connection: &mut Connection, word: [u8; 4]) {
+        let Some(word) = Word::parse(&word) else {
+            log::warn!(
+                "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter command; closed.",
+                connection.peer,
+                String::from_utf8_lossy(&word)
+            );
+            self.context.counters.unsuccessful_handshakes.increment();
+            return connection.kill();
+        };
+        log::debug!("{} asks {}.", connection.peer, word.text());
+        let is_allowed = allows(self.context, word);
+        if is_allowed && needs_cores(word) && self.context.registry().is_serving() {
+            let inquirer = Inquirer::Connection(connection.id);
+            let gather = Gather::new(word, inquirer, self.context.config.client_cores);
+            connection.phase = Phase::Collecting;
+            return self.begin_gather(Arc::new(gather));
+        }
+        let mut status = self.context.registry().status(word);
+        if is_allowed && word == Word::Mntr && status.serving && self.reader.is_awake() {
+            status.quotas = quotas(self.reader);
+        }
+        if is_allowed && word.act() == Act::ResetServer {
+            self.context.registry().reset();
+        }
+        let text = four_letter::render(word, &status, &self.context.config.whitelist);
+        self.put_text(connection, text);
+    }
+
+    /// Handles a command from another thread, such as the AdminServer's.
+    pub(crate) fn inquire(&mut self, gather: Arc<Gather>) {
+        if needs_cores(gather.word()) {
+            return self.begin_gather(gather);
+        }
+        if gather.word() == Word::Mntr && self.reader.is_awake() {
+            gather.add_quotas(quotas(self.reader));
+        }
+        if let Inquirer::Thread(wake) = gather.inquirer() {
+            wake();
+        }
+    }
+
+    /// Sends a collector to all cores. Listings of watches or sessions are queued, because they may have millions of rows.
+    fn begin_gather(&mut self, gather: Arc<Gather>) {
+        match gather.word().needs() {
+            Needs::Watches | Needs::Sessions => self.listings.enqueue(gather),
+            Needs::Numbers | Needs::Digests | Needs::Connections => {
+                self.uplink.send(Submission::Gather(gather))
+            }
+        }
+    }
+
+    /// Once a turn while there are listings: takes each stage one step further.
+    #[cold]
+    pub(crate) fn continue_listings(&mut self) {
+        while let Some(printed) = self.listings.take_printed() {
+            self.finish_command(printed.connection, printed.text);
+        }
+        let memory = &self.context.memory;
+        let may_begin =
+            |gather: &Arc<Gather>| self.context.shared.begin_listing(gather, self.context.clock.now_ms());
+        if let Some(gather) = self.listings.begin_next(may_begin) {
+            memory.report();
+            gather.set_bytes_max(memory.left_bytes().max(memory.margin_bytes() as isize / 2));
+            self.uplink.send(Submission::Gather(gather));
+        }
+        let complete = self.listings.collect_piece(|collection| {
+            let session = |slot| Some(self.connections.at(slot)?.session);
+            if collection.gather.word() == Word::Wchs {
+                let counts = collection.watches.counts(self.context.config.client_cores);
+                self.watches.count_piece(&mut collection.left, counts, session);
+            } else {
+                let piece = self.watches.list_piece(&mut collection.left, session);
+                if collection.gather.take_bytes(piece.bytes()) {
+                    collection.watches.push(piece);
+                } else {
+                    collection.left = 0..0;
+                }
+            }
+        });
+        if let Some(Collection { gather, watches: listed, .. }) = complete {
+            gather.add_watches(listed);
+            self.complete_rows(gather, Rows::default());
+        }
+    }
+
+    /// Adds this core's rows to a collector that passes by.
+    pub(crate) fn add_rows(&mut self, gather: Arc<Gather>) {
+        let mut rows = Rows::default();
+        if let Some(task) = gather.task() {
+            operator::run_task(self.connections, self.watches, self.replies, task);
+            return self.complete_rows(gather, rows);
+        }
+        if gather.word().act() == Act::ResetConnections {
+            self.connections.iter().for_each(|connection| connection.stats.reset());
+        }
+        match gather.word().needs() {
+            Needs::Numbers | Needs::Digests => {}
+            Needs::Connections | Needs::Sessions => {
+                rows.connections = self.connections.iter().map(|connection| status(connection)).collect();
+            }
+            Needs::Watches => {
+                return self.listings.collect(gather, self.watches.table().path_indices());
+            }
+        }
+        self.complete_rows(gather, rows);
+    }
+
+    fn complete_rows(&mut self, gather: Arc<Gather>, rows: Rows) {
+        if gather.add(rows) {
+            self.uplink.send(Submission::Gathered(gather));
+        }
+    }
+
+    /// Answers a command whose collector has the rows of all cores.
+    pub(crate) fn answer_gathered(&mut self, gather: Arc<Gather>) {
+        let Inquirer::Connection(id) = *gather.inquirer() else { return };
+        let (mut status, whitelist) =
+            (self.context.registry().status(gather.word()), self.context.config.whitelist.clone());
+        let mut print = move |gather: &Gather| {
+            let listed = gather.take_watches();
+            gather.fill(&mut status);
+            let mut text = four_letter::render_with(gather.word(), &status, listed.rows(), &whitelist);
+            text.extend(gather.truncation_notice().map(|notice| notice + "\n"));
+            text
+        };
+        let text = if gather.row_count() < MANY_ROWS {
+            Some(print(&gather))
+        } else {
+            self.listings.print(id, gather, print)
+        };
+        if let Some(text) = text {
+            self.finish_command(id, text);
+        }
+    }
+
+    fn finish_command(&mut self, id: ConnectionId, text: String) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        if connection.phase == Phase::Collecting {
+            self.put_text(&mut connection, text);
+        }
+        self.replies.put_back(self.connections, connection);
+    }
+
+    /// Writes the text of a four-letter command and closes after it.
+    fn put_text(&mut self, connection: &mut Connection, text: String) {
+        self.replies.write_text(&self.context.memory, connection, text);
+        connection.finish(self.context.clock.now_ms());
+    }
+}
+
+fn allows(context: &CoreContext, word: Word) -> bool {
+    four_letter::refusal(word, &context.config.whitelist).is_none()
+}
+
+fn quotas(reader: &Reader) -> Vec<QuotaStatus> {
+    let quotas = reader.quotas().into_iter();
+    quotas
+        .map(|(namespace, NamespaceQuota { limit, usage })| QuotaStatus { namespace, limit, usage })
+        .collect()
+}
+
+/// Whether a command needs rows, or an action, of each core.
+fn needs_cores(word: Word) -> bool {
+    word.needs() != Needs::Numbers || word.act() == Act::ResetConnections
+}
+
+fn status(connection: &Connection) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let ms = |ns: u64| ns / 1_000_000;
+    ConnectionStatus {
+        peer: connection.peer,
+        interest: match (connection.phase, connection.output.is_empty()) {
+            (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
+            (_, true) => 1,
+            (_, false) => 5,
+        },
+        outstanding: connection.outstanding.len() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        is_secure: connection.is_secure,
+        session: (connection.session != SessionId(0)).then(|| SessionStatus {
+            id: connection.session,
+            last_operation: OpCode::from_i32(stats.last_op).map_or("NA", four_letter::operation_name),
+            established_ms: connection.activity.accepted_wall_ms(),
+            timeout_ms: connection.timeout_ms.unsigned_abs(),
+            last_xid: stats.last_cxid.into(),
+            last_zxid: stats.last_zxid,
+            last_response_ms: ms(stats.last_response_ns),
+            latency_ms: [
+                ms(stats.last_latency_ns),
+                ms(stats.min_latency_ns),
+                ms(stats.latency_sum_ns.checked_div(stats.answered).unwrap_or(0)),
+                ms(stats.max_latency_ns),
+            ],
+        }),
+    }
+}

@@ -1,0 +1,74 @@
+//! Keeps the queue of writes short while several clients write.
+//!
+//! Writes are ordered first come, first served, so a write waits for all that are in flight: 16 ms after 4,096 small ones.
+//! A client core therefore has a window of writes in flight. While it is full, connections that have [`OWN_REQUESTS`] in
+//! flight wait in their sockets and take turns, and the others overtake them. A client that writes alone has no window.
+
+use crate::runtime::messages::{ConnectionId, Step};
+
+/// Requests that a connection may have in flight however full the window is. A write waits for this many of each busy connection.
+pub(crate) const OWN_REQUESTS: usize = 16;
+
+/// The window with a fast disk and network: the pipeline flushes so few small writes itself, without waking a log thread.
+/// 256 would double both a bulk writer's rate and the other clients' latency (tuning.md, "One client beside heavy writers").
+pub(crate) const WINDOW_MIN: usize = 64;
+
+/// Slow commits need more writes in flight for the same rate. Far fewer are added than the pipeline orders in a millisecond,
+/// so the window's own delay does not open it further.
+const WINDOW_PER_MS: usize = 64;
+
+/// The largest window, about Apache's default `globalOutstandingLimit`.
+pub(crate) const WINDOW_MAX: usize = 1024;
+
+/// The window applies for at least this long, and at most twice as long, after two clients have written.
+pub(crate) const SHARED_NS: u64 = 5_000_000_000;
+
+/// The window of one client core.
+#[derive(Debug, Default)]
+pub(crate) struct FairShare {
+    writes: usize,
+    /// The last connection that changed the tree, unless it was another server's.
+    last_writer: Option<ConnectionId>,
+    shared_until_ns: u64,
+}
+
+impl FairShare {
+    pub(crate) fn add_write(&mut self) {
+        self.writes += 1;
+    }
+
+    pub(crate) fn remove_write(&mut self) {
+        self.writes -= 1;
+    }
+
+    /// Finds out from committed transactions whether several clients write, through any core or server.
+    pub(crate) fn note_commits(&mut self, steps: &[Step], now_ns: u64) {
+        if self.shared_until_ns > now_ns + SHARED_NS {
+            return;
+        }
+        for step in steps.iter().filter(|step| !step.changes.is_empty()) {
+            let writer = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
+            let before = std::mem::replace(&mut self.last_writer, writer);
+            if writer.is_none() || before.is_some() && before != writer {
+                self.shared_until_ns = now_ns + 2 * SHARED_NS;
+            }
+        }
+    }
+
+    /// Whether a connection may add a request to its `in_flight` ones; `latency_ns` is that of its last reply.
+    /// `outstanding_limit` is the core's; an operator who raises it above its default raises the largest window in proportion.
+    #[inline]
+    pub(crate) fn admits(
+        &self,
+        in_flight: usize,
+        latency_ns: u64,
+        now_ns: u64,
+        outstanding_limit: usize,
+    ) -> bool {
+        in_flight < OWN_REQUESTS || now_ns >= self.shared_until_ns || {
+            let latency_ms = (latency_ns / 1_000_000) as usize;
+            self.writes
+                < (WINDOW_MIN + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16))
+        }
+    }
+}

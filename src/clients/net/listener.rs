@@ -1,0 +1,144 @@
+//! Accepts connections on a client port and enforces the connection limits (rows R3, R4, R6, C30).
+//!
+//! `accept` decides on which thread this runs.
+
+use crate::{
+    clients::{EdgeConfig, EdgeShared, reporting::log_throttle::LogThrottle},
+    metrics::CoreCounters,
+};
+use rustix::{
+    io::Errno,
+    net::{SocketFlags, acceptfrom_with, sockopt::set_tcp_nodelay},
+};
+use std::{
+    net::{IpAddr, SocketAddr, TcpListener},
+    os::fd::OwnedFd,
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long accepting pauses after an error such as "too many open files" (R6), and while all inboxes are full, milliseconds.
+pub(crate) const ACCEPT_PAUSE_MS: u64 = 10;
+
+/// A connection that was accepted, and is counted.
+pub(crate) struct NewSocket {
+    pub(crate) socket: OwnedFd,
+    pub(crate) peer: SocketAddr,
+    pub(crate) host: IpAddr,
+}
+
+/// The result of one call to accept.
+pub(crate) enum AcceptOutcome {
+    New(NewSocket),
+    /// A client that has gone again, or was refused; there may be others.
+    Gone,
+    Empty,
+    /// The kernel hands out no connection now; it is asked again after [`ACCEPT_PAUSE_MS`].
+    Failed,
+}
+
+/// Accepts connections. A server has one, for its counters have one writer.
+#[derive(Debug)]
+pub struct ClientAcceptor {
+    pub(crate) config: EdgeConfig,
+    pub(crate) shared: Arc<EdgeShared>,
+    pub(crate) counters: Arc<CoreCounters>,
+    refusals: LogThrottle,
+    errors: LogThrottle,
+}
+
+impl ClientAcceptor {
+    /// `counters` are written by no other thread.
+    pub fn new(config: impl Into<EdgeConfig>, shared: Arc<EdgeShared>, counters: Arc<CoreCounters>) -> Self {
+        Self {
+            config: config.into(),
+            shared,
+            counters,
+            refusals: LogThrottle::default(),
+            errors: LogThrottle::default(),
+        }
+    }
+
+    /// Accepts the connection that has waited longest at `listener`, which does not block.
+    pub(crate) fn accept(&mut self, listener: &TcpListener, now_ms: u64) -> AcceptOutcome {
+        let (socket, address) = match acceptfrom_with(listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC)
+        {
+            Ok(accepted) => accepted,
+            // No connection is left, or the listener was shut down.
+            Err(Errno::AGAIN | Errno::INVAL) => return AcceptOutcome::Empty,
+            Err(Errno::INTR | Errno::CONNABORTED) => return AcceptOutcome::Gone,
+            Err(error) => {
+                if let Some(suppressed) = self.errors.allow(now_ms) {
+                    log::warn!(
+                        "Accepting connections fails ({suppressed} more since the last line): {error}."
+                    );
+                }
+                return AcceptOutcome::Failed;
+            }
+        };
+        let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
+        let host = peer.ip().to_canonical();
+        if let Err(reason) = self.add_connection(host) {
+            self.counters.connections_rejected.increment();
+            if let Some(suppressed) = self.refusals.allow(now_ms) {
+                log::warn!("Refusing {peer} ({suppressed} more since the last line): {reason}.");
+            }
+            reset(socket);
+            return AcceptOutcome::Gone;
+        }
+        if let Err(error) = set_tcp_nodelay(&socket, true) {
+            log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
+        }
+        AcceptOutcome::New(NewSocket { socket, peer, host })
+    }
+
+    /// Counts a connection from `host`, or returns why it is refused.
+    fn add_connection(&self, host: IpAddr) -> Result<(), String> {
+        if !self.shared.has_memory_for(host, self.shared.ledger.free_bytes(self.config.buffers.budget) < 0) {
+            return Err(
+                "the server is short of memory. Close idle connections, or raise memoryLimit".to_owned()
+            );
+        }
+        self.shared.add_connection(host, self.config.connection_limits).map_err(|refused| refused.to_string())
+    }
+}
+
+/// Closes with a reset (R3), so that the client's connect does not look like a success that was then lost.
+fn reset(socket: OwnedFd) {
+    // If it fails the connection closes in the ordinary way.
+    let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+}
+
+/// The listener of a client core that accepts its connections itself, and must never block. It is watched
+/// edge-triggered.
+pub(crate) struct OwnListener {
+    acceptor: ClientAcceptor,
+    listener: Arc<TcpListener>,
+    /// From when on to call accept, milliseconds of the server's clock; `None` until epoll reports a connection.
+    pub(crate) due_ms: Option<u64>,
+}
+
+impl OwnListener {
+    pub(crate) fn new(acceptor: ClientAcceptor, listener: Arc<TcpListener>) -> Self {
+        Self { acceptor, listener, due_ms: None }
+    }
+
+    /// Epoll reports a connection. That does not end a pause.
+    pub(crate) fn note_ready(&mut self) {
+        self.due_ms.get_or_insert(0);
+    }
+
+    /// As [`ClientAcceptor::accept`]; `Empty`, without a system call, unless it is due.
+    pub(crate) fn accept(&mut self, now_ms: u64) -> AcceptOutcome {
+        if self.due_ms.is_none_or(|due_ms| now_ms < due_ms) {
+            return AcceptOutcome::Empty;
+        }
+        let found = self.acceptor.accept(&self.listener, now_ms);
+        match found {
+            AcceptOutcome::New(_) | AcceptOutcome::Gone => {}
+            AcceptOutcome::Empty => self.due_ms = None,
+            AcceptOutcome::Failed => self.due_ms = Some(now_ms + ACCEPT_PAUSE_MS),
+        }
+        found
+    }
+}

@@ -1,0 +1,89 @@
+//! A client's socket as the epoll loop tracks it, and the memory of its buffers.
+
+use super::kernel_buffers;
+use crate::runtime::messages::ConnectionId;
+use socket2::SockRef;
+use std::{net::IpAddr, time::Duration};
+use zkfast_config::limits;
+use zkfast_tls::{Sent, Stream};
+
+/// Bytes of one write to a socket while memory is low. Smaller buffers are part of a connection's fixed cost.
+pub(crate) const PIECE_BYTES: usize = 4 << 10;
+
+/// A client's stream with its place among the others of its core.
+pub(crate) struct Socket {
+    pub(crate) stream: Stream,
+    /// The client's address, for the connection counts.
+    pub(crate) host: IpAddr,
+    pub(crate) id: ConnectionId,
+    /// The last measurement of its buffers, plus the traffic since.
+    pub(crate) buffered_bytes: usize,
+    /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
+    is_narrowed: bool,
+    /// Whether the socket is in the read queue.
+    is_queued: bool,
+}
+
+impl Socket {
+    pub(crate) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
+        stream.end_records_at_messages();
+        Self { stream, host, id, buffered_bytes: 0, is_narrowed: false, is_queued: false }
+    }
+
+    /// Whether the socket must be queued, which is noted: there may be something to read, and it is not queued yet.
+    pub(crate) fn must_queue(&mut self) -> bool {
+        self.stream.has_input() && !std::mem::replace(&mut self.is_queued, true)
+    }
+
+    /// The bytes in the kernel's buffers and those of TLS.
+    pub(crate) fn measure(&mut self) -> usize {
+        if self.buffered_bytes < PIECE_BYTES && !self.stream.has_input() {
+            return 0;
+        }
+        let kernel = kernel_buffers::of(&self.stream);
+        let guess = if self.stream.is_full() { limits::SEND_BYTES_PER_TURN } else { 0 };
+        self.buffered_bytes =
+            kernel.map_or(guess, |kernel| kernel.input + kernel.output) + self.stream.buffered_bytes();
+        self.buffered_bytes
+    }
+
+    /// As [`Stream::send`]. While memory is low, the socket gets a piece only when it has sent the last one. Otherwise the kernel would
+    /// copy 256 KiB of a shared value for each slow client, and those clients would be disconnected.
+    #[inline]
+    pub(crate) fn send(&mut self, bytes: &[u8], is_low: bool) -> Sent {
+        self.buffered_bytes += bytes.len();
+        if is_low | self.is_narrowed { self.send_in_pieces(bytes, is_low) } else { self.stream.send(bytes) }
+    }
+
+    #[cold]
+    fn send_in_pieces(&mut self, bytes: &[u8], is_low: bool) -> Sent {
+        if std::mem::replace(&mut self.is_narrowed, is_low) != is_low {
+            let mark = if is_low { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
+            // In-process connections are not TCP.
+            let _ = SockRef::from(&self.stream).set_tcp_notsent_lowat(mark as u32);
+        }
+        let mut taken = 0;
+        // A write alone would not stop at the mark: the kernel appends to its last packet, up to 64 KiB.
+        while self.stream.poll_writable() {
+            match self.stream.send(&bytes[taken..bytes.len().min(taken + PIECE_BYTES)]) {
+                Sent::Bytes(count) => taken += count,
+                Sent::Broken => return Sent::Broken,
+            }
+            if taken == bytes.len() || self.stream.is_full() {
+                break;
+            }
+        }
+        Sent::Bytes(taken)
+    }
+
+    /// Makes the close a reset. After an ordinary close the kernel would keep the unsent output for minutes.
+    pub(crate) fn discard_on_close(&self) {
+        // If it fails the connection closes in the ordinary way.
+        let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+    }
+
+    /// Records that the socket has left the read queue.
+    pub(crate) fn unqueue(&mut self) {
+        self.is_queued = false;
+    }
+}

@@ -1,0 +1,239 @@
+//! The unsent output of one connection: segments of the core's [`Blocks`], followed by a small buffer of its own.
+//!
+//! Most connections only borrow the small buffer for a turn. Output that outgrows it or remains after a send moves into a
+//! block, where it counts against the memory limits.
+
+use super::blocks::{BlockId, BlockSegment, Blocks};
+use std::collections::VecDeque;
+use zkfast_config::limits;
+
+/// Spare buffers of one core: one for each connection that a turn may answer.
+const SPARES_MAX: usize = 256;
+
+/// Segments shorter than this are copied together for one send.
+pub(crate) const GATHER_BYTES: usize = limits::SEND_BYTES_PER_TURN / 2;
+
+/// The unsent output of a connection.
+#[derive(Debug, Default)]
+pub struct OutBuffer {
+    backlog: Option<Box<Backlog>>,
+    /// Bytes of its segments.
+    backlog_bytes: usize,
+    /// Follows the backlog.
+    tail: Vec<u8>,
+    /// It is in the core's list of connections to flush.
+    is_dirty: bool,
+    /// A watch event is among the unsent bytes.
+    has_event: bool,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    /// Never empty; each is retained.
+    segments: VecDeque<BlockSegment>,
+}
+
+impl OutBuffer {
+    /// Where replies and events are appended.
+    pub fn tail(&mut self) -> &mut Vec<u8> {
+        &mut self.tail
+    }
+
+    /// Bytes that have not been sent.
+    pub fn len(&self) -> usize {
+        self.backlog_bytes + self.tail.len()
+    }
+
+    /// Whether everything has been sent.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Marks it as listed for a flush. Returns false if it was.
+    pub fn set_dirty(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_dirty, true)
+    }
+
+    /// Records that the connection has left the flush list.
+    pub fn clear_dirty(&mut self) {
+        self.is_dirty = false;
+    }
+
+    /// A watch event was appended.
+    pub fn note_event(&mut self) {
+        self.has_event = true;
+    }
+
+    /// Whether a watch event is among the unsent bytes.
+    pub fn has_event(&self) -> bool {
+        self.has_event
+    }
+
+    /// Takes a spare buffer, if it has none.
+    pub fn lend(&mut self, spare: &mut Vec<Vec<u8>>) {
+        if self.tail.capacity() == 0
+            && let Some(buffer) = spare.pop()
+        {
+            self.tail = buffer;
+        }
+    }
+
+    /// Moves a buffer that has outgrown its size into a block.
+    pub(crate) fn settle(&mut self, blocks: &mut Blocks) {
+        if self.tail.capacity() > limits::LARGE_MESSAGE_BYTES {
+            self.seal(blocks);
+        }
+    }
+
+    /// Appends bytes that other connections may get too.
+    pub(crate) fn push_shared(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
+        if !self.tail.is_empty() {
+            self.seal(blocks);
+        }
+        self.push(segment, blocks);
+    }
+
+    /// A list is made: it replaces the placeholder that follows the pending block `header`.
+    pub(crate) fn complete_list(&mut self, header: BlockId, names: BlockSegment, blocks: &mut Blocks) {
+        let segments = self.backlog.iter_mut().flat_map(|backlog| &mut backlog.segments);
+        if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {
+            self.backlog_bytes = self.backlog_bytes - placeholder.len() + names.len();
+            *placeholder = names;
+            blocks.complete_pending(header, names.len());
+        }
+    }
+
+    #[cold]
+    fn seal(&mut self, blocks: &mut Blocks) {
+        let mut bytes = std::mem::take(&mut self.tail);
+        if bytes.len() < bytes.capacity() / 4 {
+            bytes.shrink_to_fit();
+        }
+        if !bytes.is_empty() {
+            self.push(blocks.insert(bytes), blocks);
+        }
+    }
+
+    fn push(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
+        self.backlog_bytes += segment.len();
+        let segments = &mut self.backlog.get_or_insert_default().segments;
+        if !segments.back_mut().is_some_and(|last| last.extend(segment)) {
+            blocks.retain(segment.block());
+            segments.push_back(segment);
+        }
+    }
+
+    /// The bytes for the next send: all that are ready, or [`GATHER_BYTES`] at least. They may be copied into `scratch`.
+    pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        let Some(backlog) = &self.backlog else { return &self.tail };
+        let first = blocks.bytes(backlog.segments[0]);
+        if first.len() >= GATHER_BYTES.min(self.len()) {
+            return &first[..first.len().min(limits::SEND_BYTES_PER_TURN)];
+        }
+        scratch.clear();
+        let ready = backlog
+            .segments
+            .iter()
+            .map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
+        for bytes in ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes) {
+            let free = limits::SEND_BYTES_PER_TURN - scratch.len();
+            scratch.extend_from_slice(&bytes[..bytes.len().min(free)]);
+            if bytes.len() >= free {
+                break;
+            }
+        }
+        scratch
+    }
+
+    /// The socket took `count` bytes. A buffer that is empty then goes back to `spare`, so that an idle connection has none.
+    pub(crate) fn advance(&mut self, count: usize, blocks: &mut Blocks, spare: &mut Vec<Vec<u8>>) {
+        if self.backlog.is_some() || count != self.tail.len() {
+            return self.advance_backlog(count, blocks);
+        }
+        self.has_event = false;
+        let mut buffer = std::mem::take(&mut self.tail);
+        if spare.len() < SPARES_MAX && (1..=limits::LARGE_MESSAGE_BYTES).contains(&buffer.capacity()) {
+            buffer.clear();
+            spare.push(buffer);
+        }
+    }
+
+    #[cold]
+    fn advance_backlog(&mut self, mut count: usize, blocks: &mut Blocks) {
+        self.seal(blocks);
+        assert!(count <= self.backlog_bytes, "more was sent than there was");
+        self.backlog_bytes -= count;
+        let Some(backlog) = &mut self.backlog else { return };
+        while let Some(segment) = backlog.segments.pop_front_if(|segment| segment.len() <= count) {
+            count -= segment.len();
+            blocks.release(segment.block());
+        }
+        match backlog.segments.front_mut() {
+            Some(segment) => segment.advance(count),
+            None => (self.backlog, self.has_event) = (None, false),
+        }
+    }
+
+    /// Drops all that is unsent.
+    pub(crate) fn discard(&mut self, blocks: &mut Blocks) {
+        self.advance_backlog(self.len(), blocks);
+    }
+
+    /// The memory of its own buffer, bytes.
+    pub(crate) fn tail_bytes(&self) -> usize {
+        self.tail.capacity()
+    }
+
+    /// Its share of the blocks, bytes.
+    pub(crate) fn held_bytes(&self, blocks: &Blocks) -> usize {
+        self.backlog
+            .iter()
+            .flat_map(|backlog| &backlog.segments)
+            .map(|segment| blocks.share_bytes(*segment))
+            .sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: bytes are lost, repeated or reordered between a connection's own and shared ones, or a block is never freed.
+    #[test]
+    fn output_matches_plain_queue() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut blocks, mut spare, mut scratch) = (Blocks::default(), Vec::new(), Vec::new());
+        let mut buffers: [(OutBuffer, Vec<u8>); 3] = Default::default();
+        let noise: Vec<u8> = std::iter::repeat_with(|| random.u8(..)).take(1 << 20).collect();
+        for _ in 0..3000 {
+            let most = [20, 5000, 400_000][random.usize(..3)];
+            let bytes = &noise[random.usize(..1000)..][..random.usize(1..most)];
+            let (buffer, expected) = &mut buffers[random.usize(..3)];
+            match random.u8(..8) {
+                0 => {
+                    buffer.lend(&mut spare);
+                    buffer.tail().extend_from_slice(bytes);
+                    buffer.settle(&mut blocks);
+                    expected.extend_from_slice(bytes);
+                }
+                1 => {
+                    let segment = blocks.insert_events(random.usize(..2), bytes);
+                    for (buffer, expected) in &mut buffers[random.usize(..3)..] {
+                        buffer.push_shared(segment, &mut blocks);
+                        expected.extend_from_slice(bytes);
+                    }
+                }
+                _ => {
+                    let front = buffer.front(&blocks, &mut scratch);
+                    assert!(front.len() >= GATHER_BYTES.min(expected.len()) && expected.starts_with(front));
+                    let count = front.len().min(bytes.len());
+                    buffer.advance(count, &mut blocks, &mut spare);
+                    expected.drain(..count);
+                    assert_eq!(buffer.len(), expected.len());
+                }
+            }
+        }
+        buffers.iter_mut().for_each(|(buffer, _)| buffer.discard(&mut blocks));
+        assert_eq!(blocks.used_bytes(), 0);
+    }
+}

@@ -1,0 +1,246 @@
+//! Sends the writes of this core's clients to the audit log when they are answered (O107).
+//!
+//! The details of a request are copied before its body moves to the pipeline. They outlive the connection, because a write
+//! may commit after its client has disconnected.
+
+use crate::{
+    clients::session::connection::Connection,
+    runtime::{
+        audit::{AuditEvent, AuditResult, AuditSender, Audited, AuditedClient},
+        messages::{ConnectionId, ReplyAddress, Step},
+    },
+};
+use hashbrown::HashMap;
+use std::collections::VecDeque;
+use zkfast_config::limits;
+use zkfast_tree::{Answer, Change, ChangeKind, MultiAnswer};
+use zkfast_wire::{
+    Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid,
+    keeper::{Extension, KeeperRequest},
+    op::AuditAs,
+};
+
+/// A write that is under way.
+#[derive(Debug)]
+struct PendingWrite {
+    xid: Xid,
+    /// The line if it fails, and if it succeeds alone.
+    whole: AuditEvent,
+    /// The lines of a multi that succeeds, with the place of each among its answers.
+    parts: Vec<(usize, AuditEvent)>,
+    /// Of each operation of a Keeper write, whose answer has other parts than its request. Otherwise empty.
+    extensions: Vec<Extension>,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionWrites {
+    noted: VecDeque<PendingWrite>,
+    /// When its connection was closed, milliseconds of the server's clock.
+    closed_ms: Option<u64>,
+}
+
+/// The writes of this core's clients that are under way.
+#[derive(Debug)]
+pub(crate) struct AuditNotes {
+    sender: AuditSender,
+    in_flight: HashMap<ConnectionId, ConnectionWrites>,
+}
+
+impl AuditNotes {
+    pub(crate) fn new(sender: AuditSender) -> Self {
+        Self { sender, in_flight: HashMap::new() }
+    }
+
+    /// A write goes to the pipeline.
+    pub(crate) fn note(&mut self, connection: &Connection, xid: Xid, op: OpCode, body: &[u8]) {
+        let keeper = (op == OpCode::KEEPER).then(|| KeeperRequest::decode(body).ok()).flatten();
+        let whole_op = match &keeper {
+            Some(KeeperRequest::Alone(only)) => only.request.op(),
+            Some(_) => OpCode::Multi,
+            None => op,
+        };
+        let Some(operation) = operation(whole_op) else { return };
+        let mut whole = AuditEvent {
+            session: Some(connection.session),
+            client: Some(AuditedClient {
+                identities: connection.identities.clone(),
+                address: connection.peer.ip(),
+            }),
+            operation,
+            znode: None,
+            create_flags: None,
+            acl: None,
+            result: AuditResult::Failure,
+        };
+        let operations = keeper.as_ref().map_or(&[][..], KeeperRequest::operations);
+        let request = match keeper {
+            Some(_) => {
+                Ok(Request::Multi(operations.iter().map(|operation| operation.request.clone()).collect()))
+            }
+            None => Request::decode(op, &mut Decoder::new(body)),
+        };
+        let parts = match request {
+            Ok(Request::Multi(parts)) => {
+                if whole_op != OpCode::Multi {
+                    describe(&mut whole, &parts[0]);
+                }
+                let parts = parts.iter().enumerate().filter_map(|(place, part)| {
+                    let mut event = whole.clone();
+                    describe(&mut event, part).then_some((place, event))
+                });
+                parts.collect()
+            }
+            Ok(request) => {
+                describe(&mut whole, &request);
+                Vec::new()
+            }
+            // The pipeline will reject this request.
+            Err(_) => Vec::new(),
+        };
+        let extensions = operations.iter().map(|operation| operation.extension).collect();
+        self.in_flight.entry(connection.id).or_default().noted.push_back(PendingWrite {
+            xid,
+            whole,
+            parts,
+            extensions,
+        });
+    }
+
+    /// The pipeline has answered. `step` is the transaction, if there is one.
+    pub(crate) fn answered(&mut self, reply_to: ReplyAddress, answer: &Answer, step: Option<&Step>) {
+        let Some(writes) = self.in_flight.get_mut(&reply_to.connection) else { return };
+        // Answers arrive in order. A request that the leader skipped gets none, and its connection is closed.
+        let Some(place) = writes.noted.iter().position(|noted| noted.xid == reply_to.xid) else { return };
+        writes.noted.drain(..place);
+        let noted = writes.noted.pop_front().expect("the one at that place");
+        let own = (!noted.extensions.is_empty()).then(|| answer.for_keeper(noted.extensions.iter().copied()));
+        let changes = step.filter(|_| own.is_some()).map_or(&[][..], |step| &step.changes[..]);
+        emit_all(noted, own.as_ref().unwrap_or(answer), changes, |event| self.sender.tell(event));
+    }
+
+    /// Records that the connection has closed. Its writes may still commit.
+    pub(crate) fn closed(&mut self, id: ConnectionId, now_ms: u64) {
+        if let Some(writes) = self.in_flight.get_mut(&id) {
+            writes.closed_ms = Some(now_ms);
+        }
+    }
+
+    /// Removes connections without writes in flight, and those closed so long ago that no answer can follow.
+    pub(crate) fn sweep(&mut self, now_ms: u64) {
+        self.in_flight.retain(|_, writes| {
+            let is_recent = |closed_ms| now_ms < closed_ms + limits::AUDITED_MS_MAX;
+            !writes.noted.is_empty() && writes.closed_ms.is_none_or(is_recent)
+        });
+    }
+}
+
+/// The lines of a write with this answer. The `changes` of a Keeper write name the descendants that it deleted.
+fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: impl FnMut(AuditEvent)) {
+    let done = |mut event: AuditEvent, path: Option<&str>| {
+        event.result = AuditResult::Success;
+        // A sequential node has another name than was asked for.
+        if let Some(path) = path.filter(|path| event.znode.as_deref() != Some(path)) {
+            event.znode = Some(path.to_owned());
+        }
+        event
+    };
+    let failed = |answer: &MultiAnswer| matches!(answer, MultiAnswer::Error(code) if *code != ErrorCode::OK);
+    match answer {
+        Answer::Error(_) => emit(noted.whole),
+        Answer::Multi(answers) if answers.iter().any(failed) => emit(noted.whole),
+        Answer::Multi(answers) => {
+            let mut deleted = changes
+                .iter()
+                .filter(|change| change.kind == ChangeKind::Deleted)
+                .map(|change| &*change.path);
+            for (place, part) in noted.parts {
+                let path = match answers.get(place) {
+                    Some(MultiAnswer::Created { path, .. }) => Some(&**path),
+                    Some(MultiAnswer::Deleted) => {
+                        // The znode that a part names is deleted after its descendants.
+                        for path in deleted.by_ref().take_while(|path| part.znode.as_deref() != Some(*path)) {
+                            emit(done(part.clone(), Some(path)));
+                        }
+                        None
+                    }
+                    // A Keeper operation without effect.
+                    Some(MultiAnswer::Checked) => continue,
+                    _ => None,
+                };
+                emit(done(part, path));
+            }
+        }
+        Answer::Created { path, .. } => emit(done(noted.whole, Some(path))),
+        Answer::Empty | Answer::Stat(_) | Answer::SessionCreated { .. } | Answer::SessionClosed => {
+            emit(done(noted.whole, None));
+        }
+    }
+}
+
+const fn operation(op: OpCode) -> Option<Audited> {
+    match op.audit_as() {
+        AuditAs::Nothing => None,
+        AuditAs::Create => Some(Audited::Create),
+        AuditAs::Delete => Some(Audited::Delete),
+        AuditAs::SetData => Some(Audited::SetData),
+        AuditAs::SetAcl => Some(Audited::SetAcl),
+        AuditAs::Multi => Some(Audited::Multi),
+        AuditAs::Reconfig => Some(Audited::Reconfig),
+    }
+}
+
+/// Puts what a request, or a part of one, is about into its line; false for a part that changes nothing.
+fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
+    let Some(operation) = operation(request.op()) else { return false };
+    let path = match request {
+        Request::Create(_, create) => {
+            event.create_flags = Some(create.flags);
+            &create.path
+        }
+        Request::Delete(delete) => &delete.path,
+        Request::SetData(set) => &set.path,
+        Request::SetAcl(set) => {
+            event.acl = Some(set.acl.iter().flatten().map(acl_text).collect());
+            &set.path
+        }
+        Request::Check(..)
+        | Request::DeleteContainer(..)
+        | Request::Exists(..)
+        | Request::GetData(..)
+        | Request::GetAcl(..)
+        | Request::GetChildren(..)
+        | Request::GetChildren2(..)
+        | Request::Sync(..)
+        | Request::Ping
+        | Request::Multi(..)
+        | Request::MultiRead(..)
+        | Request::Reconfig(..)
+        | Request::CheckWatches(..)
+        | Request::RemoveWatches(..)
+        | Request::Auth(..)
+        | Request::SetWatches(..)
+        | Request::Sasl(..)
+        | Request::GetEphemerals(..)
+        | Request::GetAllChildrenNumber(..)
+        | Request::AddWatch(..)
+        | Request::WhoAmI
+        | Request::CreateSession(..)
+        | Request::CloseSession => return false,
+    };
+    event.operation = operation;
+    event.znode = Some(path.clone().into_owned());
+    true
+}
+
+/// As Apache writes an entry (`ZKUtil.aclToString`), with nothing between two of them.
+fn acl_text(acl: &Acl<'_>) -> String {
+    let letters = [
+        (Perms::CREATE, 'c'),
+        (Perms::DELETE, 'd'),
+        (Perms::READ, 'r'),
+        (Perms::WRITE, 'w'),
+        (Perms::ADMIN, 'a'),
+    ];
+    let perms = letters.iter().filter(|(perm, _)| acl.perms.any(*perm)).map(|(_, letter)| *letter);
+    format!("{}:{}:{}", acl.id.scheme, acl.id.id, perms.collect::<String>())
+}

@@ -1,0 +1,104 @@
+//! Converts the pipeline's answers into replies.
+
+use super::outstanding::{AwaitedKind, Outcome, WaitsFor};
+use crate::{
+    clients::{
+        context::CoreContext,
+        limits::{backpressure::Backpressure, throttle},
+        output::reply_writer::ReplyWriter,
+        session::connection::Connection,
+    },
+    runtime::messages::Step,
+};
+use std::sync::Arc;
+use zkfast_tree::{Answer, MultiAnswer, Reader};
+use zkfast_wire::{ErrorCode, OpCode, Xid, jute, multi};
+
+/// The reply is that of a getData of the configuration (Q65).
+#[cold]
+pub(crate) fn answer_reconfig(
+    reader: &Reader,
+    replies: &mut ReplyWriter,
+    connection: &mut Connection,
+    xid: Xid,
+) {
+    let node = reader.node(zkfast_tree::path::CONFIG).expect("it cannot be deleted");
+    let (text, stat) = (node.data().map(<[u8]>::to_vec), node.stat());
+    replies.reply(connection, reader.view(), xid, ErrorCode::OK, |out| {
+        jute::put_buffer(out, text.as_deref());
+        stat.encode(out);
+    });
+}
+
+/// Sends the earlier replies and closes, without answering the refused request. A client that received SessionMoved would
+/// keep sending requests to this server (C28, E26, ZOOKEEPER-710).
+pub(crate) fn close_refused(
+    context: &CoreContext,
+    backpressure: &mut Backpressure,
+    connection: &mut Connection,
+    why: &str,
+) {
+    log::info!("Closing {}: {why}.", connection.name());
+    throttle::close_after_flush(context, backpressure, connection);
+}
+
+/// An answer from the pipeline.
+pub(crate) enum Completion<'a> {
+    /// To a write, with its transaction if there is one.
+    Write(&'a Answer, Option<&'a Step>),
+    /// To a `sync`.
+    Synced,
+    /// To a `getEphemerals`.
+    Ephemerals(Arc<[Box<str>]>),
+}
+
+impl Completion<'_> {
+    pub(crate) const fn kind(&self) -> AwaitedKind {
+        match self {
+            Self::Write(..) => AwaitedKind::Write,
+            Self::Synced => AwaitedKind::Sync,
+            Self::Ephemerals(_) => AwaitedKind::Ephemerals,
+        }
+    }
+
+    /// Combines the answer with its request into an owned value that can wait in the queue.
+    pub(crate) fn keep(self, waits_for: WaitsFor) -> Outcome {
+        match (self, waits_for) {
+            (Self::Write(answer, _), WaitsFor::Write(op)) => Outcome::Write(op, answer.clone()),
+            (Self::Synced, WaitsFor::Sync(body)) => Outcome::Synced(body),
+            (Self::Ephemerals(paths), WaitsFor::Ephemerals) => Outcome::Ephemerals(paths),
+            _ => unreachable!("`find` looked for a request of this kind"),
+        }
+    }
+}
+
+/// The body of a write's reply (T31, T32).
+pub(crate) fn put_answer(out: &mut Vec<u8>, op: OpCode, answer: &Answer) {
+    match answer {
+        Answer::Error(_) | Answer::Empty | Answer::SessionCreated { .. } | Answer::SessionClosed => {}
+        Answer::Created { path, stat } => {
+            jute::put_text(out, path);
+            if let (true, Some(stat)) = (op != OpCode::Create, stat) {
+                stat.encode(out);
+            }
+        }
+        Answer::Stat(stat) => stat.encode(out),
+        Answer::Multi(answers) => {
+            for answer in answers {
+                put_multi_answer(out, answer);
+            }
+            multi::put_end(out);
+        }
+    }
+}
+
+pub(crate) fn put_multi_answer(out: &mut Vec<u8>, answer: &MultiAnswer) {
+    match answer {
+        MultiAnswer::Created { path, stat: None } => multi::put_created(out, path),
+        MultiAnswer::Created { path, stat: Some(stat) } => multi::put_created_stat(out, path, stat),
+        MultiAnswer::Deleted => multi::put_deleted(out),
+        MultiAnswer::Stat(stat) => multi::put_data_set(out, stat),
+        MultiAnswer::Checked => multi::put_checked(out),
+        MultiAnswer::Error(code) => multi::put_error(out, *code),
+    }
+}

@@ -1,0 +1,61 @@
+//! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
+
+use crate::clients::{limits::ledger::MemoryAccount, session::connection::Connection};
+use zkfast_config::limits;
+use zkfast_wire::ErrorCode;
+
+/// A core copies a reply in one turn, and a frame's length has 31 bits.
+const REPLY_BYTES_MAX: usize = 1 << 30;
+
+/// The children that one multiRead may list. Each costs a cache miss, so 1 GiB of names would stop the core for many seconds.
+pub(crate) const NAMES_MAX: usize = 4 << 20;
+
+/// The error of a read whose reply would not fit even if no other client held memory.
+pub(crate) const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
+
+/// The memory of one reply, in bytes.
+pub(crate) struct ReplyBudget<'a> {
+    memory: &'a MemoryAccount,
+    connection: &'a Connection,
+    used: usize,
+    /// The length for which the caller has allocated its buffer.
+    planned: usize,
+    charged: usize,
+    /// Set if the read has failed only because other connections hold the memory.
+    pub(crate) wanted: Option<usize>,
+}
+
+impl<'a> ReplyBudget<'a> {
+    pub(crate) fn new(memory: &'a MemoryAccount, connection: &'a Connection) -> Self {
+        Self { memory, connection, used: 0, planned: limits::LARGE_MESSAGE_BYTES, charged: 0, wanted: None }
+    }
+
+    /// Charges `bytes` more, which the caller then allocates at once.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        self.planned = self.used + bytes;
+        self.charge(self.planned)
+    }
+
+    /// Counts `bytes` more. A buffer that grows is copied, so the earlier bytes count twice.
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        self.used += bytes;
+        if self.used <= self.planned { Ok(()) } else { self.charge(2 * self.used - bytes) }
+    }
+
+    /// Raises the charge to `bytes`.
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        if bytes <= self.charged.max(limits::LARGE_MESSAGE_BYTES) {
+            return Ok(());
+        }
+        let bytes = bytes.next_multiple_of(limits::LARGE_MESSAGE_BYTES);
+        if bytes > self.memory.capacity_bytes().min(REPLY_BYTES_MAX) {
+            return Err(TOO_LARGE);
+        }
+        if !self.memory.extend(self.connection, self.charged, bytes) {
+            self.wanted = Some(bytes);
+            return Err(TOO_LARGE);
+        }
+        self.charged = bytes;
+        Ok(())
+    }
+}

@@ -1,0 +1,399 @@
+//! Handles the pipeline's deliveries in order (ARCHITECTURE.md, "The path of a write").
+//!
+//! For each committed transaction the core moves its view, fires the watches, writes the reply, and then answers the reads
+//! that were queued after that write. As a result:
+//!
+//! - A client that pipelines write, read, write reads the state after the first write, even if both are in one batch.
+//! - An event precedes every reply that shows its change (W16), including the reply to the write itself (W17).
+//! - A watch that is set between two transactions of a batch fires for the second (W18).
+
+use super::{
+    answers::{self, Completion},
+    outstanding::{Outcome, WaitsFor},
+};
+use crate::{
+    clients::{
+        core::Core,
+        keeper,
+        limits::throttle,
+        mode::ServingMode,
+        reporting::{slow, traffic},
+        session::{
+            connection::{Connection, Phase},
+            sweep::{NO_LEASE, has_lease},
+        },
+        watches::events::EventFanout,
+    },
+    runtime::messages::{
+        CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved,
+    },
+};
+use zkfast_config::limits;
+use zkfast_mutation::Mutation;
+use zkfast_tree::{Answer, Reader};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, jute, reply};
+
+impl Core {
+    /// Handles the deliveries in the lane. Returns whether there were any.
+    pub fn drain(&mut self) -> bool {
+        // Checked before draining: if true, the lane holds every write that any client had seen when the last bytes arrived.
+        let is_whole = self.downlink.is_whole();
+        let has_any = self.take_deliveries();
+        self.downlink.note_drained(is_whole);
+        if has_any && !self.downlink.is_whole() {
+            self.uplink.note_free_slots();
+        }
+        has_any
+    }
+
+    fn take_deliveries(&mut self) -> bool {
+        if self.downlink.is_empty() {
+            return false;
+        }
+        self.context.clock.refresh();
+        // Bounded by the lane's capacity. Later deliveries wait for the next turn.
+        for _ in 0..limits::COMMIT_LANE_SLOTS {
+            let Some(delivery) = self.downlink.pop() else { break };
+            match delivery {
+                Delivery::Batch(batch) => self.deliver_batch(&batch),
+                Delivery::Resumed { connection, session, timeout_ms } => {
+                    self.resumed(connection, session, timeout_ms);
+                }
+                Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
+                Delivery::Synced { asker: reply_to } => self.complete(reply_to, Completion::Synced),
+                Delivery::Ephemerals { asker: reply_to, paths } => {
+                    self.complete(reply_to, Completion::Ephemerals(paths));
+                }
+                Delivery::Failed { asker: reply_to, code } => {
+                    self.complete(reply_to, Completion::Write(&Answer::Error(code), None));
+                }
+                Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
+                Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
+                Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
+                Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
+                Delivery::LocalClosed { asker: reply_to, session } => {
+                    self.complete(reply_to, Completion::Write(&Answer::SessionClosed, None));
+                    self.session_ended(session, Some(reply_to.connection));
+                }
+                Delivery::StopServing => self.stop_serving(),
+                Delivery::View(view) => self.reader.set_view(view),
+                Delivery::Tree(reader) => {
+                    self.take_reader(*reader);
+                }
+                Delivery::StartOver => self.start_over(),
+                Delivery::Gather(gather) => self.commands().add_rows(gather),
+                Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
+                Delivery::Stop => self.mode.enter(ServingMode::Stopping),
+            }
+        }
+        true
+    }
+
+    /// A member of an ensemble has a role, or serves reads because it found none.
+    fn begin_serving(&mut self, reader: Reader, mode: ServingMode) {
+        assert!(self.watches.is_empty(), "watches went with their connections");
+        self.mode.enter(mode);
+        self.take_reader(reader);
+    }
+
+    /// Switches to a new reader, which may itself have been evicted already.
+    fn take_reader(&mut self, reader: Reader) {
+        self.reader = reader;
+        // The new tree may have a different history.
+        self.replies.forget_lists(&mut self.connections);
+        self.mode.end_eviction();
+        self.activate();
+    }
+
+    /// Disconnects all clients when this member loses its role (Q59). Unanswered requests are lost, as in Apache.
+    fn stop_serving(&mut self) {
+        self.drop_clients();
+        self.uplink.send(Submission::Quiet);
+    }
+
+    /// Disconnects all clients after this core stalled and was evicted, because it has missed transactions.
+    fn start_over(&mut self) {
+        log::warn!("client core {} did not run for a while: closing its connections", self.index());
+        self.drop_clients();
+        self.uplink.send(Submission::StartedOver);
+    }
+
+    /// An evicted core must not read the tree, so it discards the deliveries that would.
+    pub(crate) fn start_over_evicted(&mut self) {
+        while let Some(delivery) = self.downlink.pop() {
+            match delivery {
+                Delivery::Gather(gather) => self.commands().add_rows(gather),
+                Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
+                Delivery::Stop => self.mode.enter(ServingMode::Stopping),
+                _ => {}
+            }
+        }
+        self.start_over();
+    }
+
+    fn drop_clients(&mut self) {
+        self.mode.stop_serving();
+        let ids: Vec<ConnectionId> = self.connections.iter().map(|connection| connection.id).collect();
+        // Remove all watches now, including those of closing connections: they are registered in a tree that may be replaced
+        // before the sockets close.
+        self.watches.clear(&self.reader, ids.iter().map(|id| id.slot));
+        for id in ids {
+            if let Some(connection) = self.connections.get(id)
+                && matches!(connection.phase, Phase::Opening { .. } | Phase::Serving)
+            {
+                self.replies.disconnect(connection);
+            }
+        }
+        self.replies.forget_lists(&mut self.connections);
+        self.reader.hold_view(None);
+        self.connections.unbind_all();
+        self.liveness.forget_all(&mut self.connections);
+    }
+
+    fn deliver_batch(&mut self, batch: &CommitBatch) {
+        self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
+        for step in &batch.steps {
+            self.reader.set_view(step.zxid);
+            if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
+                self.fire_watches(step);
+            }
+            if let Some((reply_to, answer)) = &step.answer
+                && reply_to.connection.core == self.index()
+            {
+                self.answer_step(*reply_to, answer, step);
+            }
+            if let Some(session) = step.closed_session {
+                let closed_by = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
+                self.session_ended(session, closed_by);
+            }
+            if Mutation::EventsLast.is_on() {
+                self.fire_watches(step);
+            }
+        }
+    }
+
+    fn fire_watches(&mut self, step: &Step) {
+        let Self { context, reader, connections, watches, replies, .. } = self;
+        EventFanout { context, reader, connections, watches, replies }
+            .fire_changes(step.changes.iter(), step.zxid);
+    }
+
+    fn answer_step(&mut self, reply_to: ReplyAddress, answer: &Answer, step: &Step) {
+        match (answer, step.opened_session) {
+            (Answer::SessionCreated { timeout_ms }, Some(session)) => {
+                self.session_established(reply_to.connection, session, *timeout_ms);
+            }
+            _ => self.complete(reply_to, Completion::Write(answer, Some(step))),
+        }
+    }
+
+    fn session_established(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
+        match self.connections.borrow(id) {
+            Some(mut connection) => {
+                if self.session_opener().establish(&mut connection, session, timeout_ms) {
+                    self.backpressure.rearm(id);
+                    self.consume_buffered(&mut connection);
+                }
+                // The client counts its time from this answer, and could not send while it waited.
+                let waited_ms =
+                    self.context.clock.now_ms().saturating_sub(connection.activity.last_packet_ms());
+                if waited_ms > u64::from(timeout_ms.unsigned_abs()) / 4 {
+                    self.liveness.touch(&mut connection, self.context.clock.now_ms());
+                }
+                self.replies.put_back(&mut self.connections, connection);
+            }
+            // The client did not wait. The session lives until it expires, as in Apache.
+            None => self.uplink.send(Submission::Gone { connection: id, session, heard: None }),
+        }
+    }
+
+    fn resumed(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
+        // A deposed leader resumes sessions by its own table. This one may have expired, and its client would trust its locks.
+        if !has_lease(self.context.lease(), self.context.clock.now_ms(), timeout_ms)
+            && let Some(connection) = self.connections.get(id)
+        {
+            log::info!("Closing {}: {NO_LEASE}.", connection.name());
+            self.replies.disconnect(connection);
+            return self.uplink.send(Submission::Gone { connection: id, session, heard: None });
+        }
+        self.session_established(id, session, timeout_ms);
+    }
+
+    fn close_at_once(&mut self, id: ConnectionId, reason: CloseReason) {
+        if matches!(reason, CloseReason::SessionMoved | CloseReason::LeaderDeposed) {
+            // Its last touch is out of date: the session may have another timeout where it is now.
+            if let Some(connection) = self.connections.get(id) {
+                self.liveness.forget(connection);
+            }
+            // All its requests are in the lane by now, and its socket is not read again.
+            self.uplink.send(Submission::Closed { connection: id });
+        }
+        let why = match reason {
+            CloseReason::SessionMoved => "its session came in on another connection",
+            CloseReason::ReadOnly => "this server is read-only now, and cannot ask for its session",
+            CloseReason::LocalExpired => "its local session has expired",
+            CloseReason::Undecided => "it is not decided yet whether its session goes on",
+            CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
+            CloseReason::LeaderDeposed => {
+                "this server was replaced as the leader, and the outcome of its request is unknown"
+            }
+            CloseReason::PassedOver => return self.skipped_by_leader(id),
+        };
+        // `Close` is delivered once for each request in flight.
+        let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_dead()) else {
+            return;
+        };
+        log::info!("Closing {}: {why}.", connection.name());
+        self.replies.disconnect(connection);
+    }
+
+    /// Closes a connection because the leader skipped one of its requests.
+    fn skipped_by_leader(&mut self, id: ConnectionId) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        if !connection.is_ending() {
+            answers::close_refused(
+                &self.context,
+                &mut self.backpressure,
+                &mut connection,
+                "the leader did not order what it asked",
+            );
+        }
+        self.replies.put_back(&mut self.connections, connection);
+    }
+
+    /// Closes the connection of an ended session and removes its watches. After closeSession the output is sent first (C24).
+    /// After an expiry it is discarded (R13).
+    fn session_ended(&mut self, session: SessionId, closed_by: Option<ConnectionId>) {
+        let Some(id) = self.connections.unbind(session) else { return };
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        throttle::forget_outstanding(&self.context, &mut self.backpressure, &mut connection);
+        if closed_by == Some(id) {
+            connection.finish(self.context.clock.now_ms());
+        } else {
+            connection.kill();
+            self.context.counters.connections_dropped.increment();
+        }
+        self.replies.put_back(&mut self.connections, connection);
+        self.watches.remove_connection(&self.reader, id);
+    }
+
+    /// Writes the pipeline's answer if its request is at the head of the queue. Otherwise stores it in the queue.
+    fn complete(&mut self, reply_to: ReplyAddress, completion: Completion<'_>) {
+        if let (Some(audit), Completion::Write(answer, step)) = (self.request_log.audit(), &completion) {
+            audit.answered(reply_to, answer, *step);
+        }
+        let Some(mut connection) = self.connections.borrow(reply_to.connection) else { return };
+        if connection.is_ending() {
+            return self.replies.put_back(&mut self.connections, connection);
+        }
+        let position = connection.outstanding.find(completion.kind(), reply_to.xid);
+        let position = position.expect("the pipeline answered what nobody asked");
+        if let Completion::Write(_, Some(step)) = &completion {
+            let body_bytes =
+                || connection.outstanding.iter().nth(position).map_or(0, |write| write.body_bytes as usize);
+            traffic::count_write(&self.context.counters, step, body_bytes);
+        }
+        match position {
+            0 => {
+                let waiting = throttle::pop_waiting(&self.context, &mut self.backpressure, &mut connection)
+                    .expect("found at the head");
+                match (waiting.waits_for, completion) {
+                    (WaitsFor::Write(op), Completion::Write(answer, step)) => {
+                        self.answer_write(&mut connection, op, waiting.xid, waiting.read_at_ns, answer, step);
+                    }
+                    (waits_for, completion) => {
+                        let outcome = completion.keep(waits_for);
+                        self.answer_outcome(&mut connection, waiting.xid, waiting.read_at_ns, outcome);
+                    }
+                }
+                self.advance(&mut connection);
+            }
+            position => {
+                connection.outstanding.keep(position, |waits_for| completion.keep(waits_for));
+            }
+        }
+        self.replies.put_back(&mut self.connections, connection);
+    }
+
+    /// Writes the reply for a request that has left the head of its queue.
+    pub(crate) fn answer_outcome(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        read_at_ns: u64,
+        outcome: Outcome,
+    ) {
+        match outcome {
+            Outcome::Write(op, answer) => self.answer_write(connection, op, xid, read_at_ns, &answer, None),
+            Outcome::Synced(body) => {
+                // The path is echoed as it came, null included.
+                let Ok(Request::Sync(path)) = Request::decode(OpCode::Sync, &mut Decoder::new(&body)) else {
+                    unreachable!("decoded before it was sent");
+                };
+                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
+                    jute::put_buffer(out, path.as_deref().map(str::as_bytes));
+                });
+                self.context.note_answer(connection, self.reader.view(), OpCode::Sync, xid, read_at_ns);
+            }
+            Outcome::Ephemerals(paths) => {
+                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
+                    reply::put_names(out, paths.iter().map(AsRef::as_ref));
+                });
+                self.context.note_answer(
+                    connection,
+                    self.reader.view(),
+                    OpCode::GetEphemerals,
+                    xid,
+                    read_at_ns,
+                );
+            }
+        }
+    }
+
+    fn answer_write(
+        &mut self,
+        connection: &mut Connection,
+        mut op: OpCode,
+        xid: Xid,
+        read_at_ns: u64,
+        answer: &Answer,
+        step: Option<&Step>,
+    ) {
+        if says_moved(answer) {
+            return answers::close_refused(
+                &self.context,
+                &mut self.backpressure,
+                connection,
+                "its session has moved to another server",
+            );
+        }
+        let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
+        let answer = failure.as_deref().unwrap_or(answer);
+        let code = match answer {
+            Answer::Error(code) => *code,
+            _ => ErrorCode::OK,
+        };
+        if op == OpCode::Reconfig && code == ErrorCode::OK {
+            answers::answer_reconfig(&self.reader, &mut self.replies, connection, xid);
+        } else if op == OpCode::KEEPER {
+            op = keeper::answer_write(&mut self.replies, connection, self.reader.view(), xid, answer);
+        } else {
+            self.replies
+                .reply(connection, self.reader.view(), xid, code, |out| answers::put_answer(out, op, answer));
+        }
+        let latency_ns = self.context.note_answer(connection, self.reader.view(), op, xid, read_at_ns);
+        self.context.counters.latencies.record(op, latency_ns);
+        if self.context.counters.write_picker.picks() {
+            slow::count_stages(&self.context, read_at_ns, step);
+        }
+        if latency_ns >= self.context.config.reporting.slow_request_ns {
+            slow::log_write(&self.context, &mut self.request_log, connection, op, latency_ns, step);
+        }
+        if matches!(answer, Answer::SessionClosed) {
+            // Requests after closeSession are neither executed nor answered (C26). The pipeline rejects such writes itself
+            // (S6).
+            throttle::forget_outstanding(&self.context, &mut self.backpressure, connection);
+            connection.finish(self.context.clock.now_ms());
+        }
+    }
+}

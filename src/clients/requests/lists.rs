@@ -1,0 +1,301 @@
+//! Encodes long lists of children into cached blocks.
+//!
+//! A very long list is encoded one piece per turn, at the view of its request. Placeholders keep the replies' positions in
+//! the output, so later events follow them (W18). The descendants of a large subtree are counted in the same way.
+
+use crate::{
+    clients::output::{
+        blocks::{BlockId, BlockSegment, Blocks},
+        cache::{BlockCache, CacheKey},
+    },
+    runtime::messages::ConnectionId,
+};
+use std::collections::VecDeque;
+use zkfast_config::limits;
+use zkfast_tree::{NodeRef, Reader};
+use zkfast_wire::{Zxid, jute, reply};
+
+/// Bytes of the names of the children of `node`, roughly: those of one parent are of about one length.
+pub(crate) fn estimated_bytes(node: &NodeRef<'_>) -> usize {
+    node.num_children().unsigned_abs() as usize * (4 + node.children().next().map_or(0, str::len))
+}
+
+/// Whether the list of the children of `node` is worth sharing.
+pub(crate) fn is_long(node: &NodeRef<'_>) -> bool {
+    node.num_children().unsigned_abs() as usize >= limits::LIST_KEPT_MIN
+        || estimated_bytes(node) >= limits::SEND_BYTES_PER_TURN
+}
+
+/// Whether that list takes several turns to encode.
+pub(crate) fn needs_pieces(node: &NodeRef<'_>) -> bool {
+    node.num_children().unsigned_abs() as usize > limits::LIST_PIECE_CHILDREN
+        || estimated_bytes(node) > limits::LIST_PIECE_BYTES
+}
+
+/// Descendants that are counted at once, some 0.1 ms of work.
+pub(crate) const SHORT_COUNT_MAX: usize = 2048;
+
+/// The number of descendants of `node`, unless there are too many to count at once.
+pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
+    let is_short = node.num_children().unsigned_abs() as usize <= SHORT_COUNT_MAX;
+    let count = is_short.then(|| node.descendants().take(SHORT_COUNT_MAX + 1).count());
+    count.filter(|count| *count <= SHORT_COUNT_MAX).map(|count| count as i32)
+}
+
+/// A list or a count that is being made in pieces.
+#[derive(Debug)]
+struct Build {
+    path: Box<str>,
+    view: Zxid,
+    /// Reserved for it, and retained.
+    block: BlockId,
+    bytes: Vec<u8>,
+    /// For a count: the number so far.
+    count: Option<i32>,
+    /// The path of the last node that was listed or counted.
+    last_child: Option<String>,
+    waiters: Vec<Waiter>,
+}
+
+impl Build {
+    /// Does one turn's work. Returns whether `bytes` are complete.
+    fn add_piece(&mut self, reader: &Reader) -> bool {
+        let Some(count) = &mut self.count else { return self.add_names(reader) };
+        let first_child = |path: &str| reader.held_children(path, None).next();
+        let top = first_child(&self.path).and_then(|child| child.parent()).expect("it has many descendants");
+        let last = self.last_child.take();
+        let last = last.as_deref().unwrap_or(&self.path);
+        // The walk goes on with the first child of the last node, or the next sibling of that node or of an ancestor.
+        let mut next = first_child(last).or_else(|| {
+            std::iter::successors(Some(last), |path| path.rsplit_once('/').map(|(parent, _)| parent))
+                .take_while(|path| path.len() > self.path.len())
+                .find_map(|path| reader.held_children(path, Some(path)).next())
+        });
+        let piece_end = *count + limits::LIST_PIECE_CHILDREN as i32;
+        while let Some(node) = next {
+            *count += 1;
+            if *count == piece_end {
+                self.last_child = Some(node.path().to_owned());
+                return false;
+            }
+            next = node.next_in_walk(top);
+        }
+        self.bytes.extend(count.to_be_bytes());
+        true
+    }
+
+    fn add_names(&mut self, reader: &Reader) -> bool {
+        let piece_end = self.bytes.len() + limits::LIST_PIECE_BYTES;
+        for (child, count) in reader.held_children(&self.path, self.last_child.as_deref()).zip(1..) {
+            jute::put_text(&mut self.bytes, child.name());
+            if count == limits::LIST_PIECE_CHILDREN || self.bytes.len() >= piece_end {
+                self.last_child = Some(child.path().to_owned());
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// A connection that waits for a list, and the pending header of its reply.
+pub(crate) type Waiter = (ConnectionId, BlockId);
+
+fn key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
+    (node.path(), [node.persisted().czxid, node.persisted().pzxid])
+}
+
+/// The lists of one core.
+#[derive(Debug)]
+pub(crate) struct Lists {
+    pub(crate) cache: BlockCache,
+    /// Oldest view first.
+    builds: VecDeque<Build>,
+}
+
+impl Lists {
+    pub(crate) fn new(cache_bytes: usize) -> Self {
+        Self { cache: BlockCache::new(cache_bytes), builds: VecDeque::new() }
+    }
+
+    /// The encoded names of the children of `node`, if they are kept.
+    pub(crate) fn find(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
+        self.cache.find(key(node))
+    }
+
+    /// Encodes a list or starts to, and caches it. The segment is a placeholder of `charge` bytes while [`Self::waiters`] finds it.
+    /// `node` is read at `view`.
+    pub(crate) fn encode(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        charge: usize,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
+        let estimate = estimated_bytes(node).min(limits::OUTPUT_BYTES);
+        let mut bytes = Vec::with_capacity(4 + estimate + estimate / 8);
+        let count = node.num_children().unsigned_abs() as usize;
+        let names = if !needs_pieces(node) {
+            reply::put_names(&mut bytes, node.children());
+            blocks.insert(bytes)
+        } else {
+            jute::put_count(&mut bytes, count);
+            self.begin_build(node, view, (bytes, charge.min(estimate)), None, blocks)
+        };
+        self.cache.insert(key(node), names, blocks);
+        names
+    }
+
+    /// Starts to count the descendants of `node`, from `first` on. Returns a placeholder, as [`Self::encode`] does.
+    pub(crate) fn begin_count(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        first: i32,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
+        self.begin_build(node, view, (Vec::new(), size_of::<i32>()), Some(first), blocks)
+    }
+
+    fn begin_build(
+        &mut self,
+        node: &NodeRef<'_>,
+        view: Zxid,
+        (bytes, expected_bytes): (Vec<u8>, usize),
+        count: Option<i32>,
+        blocks: &mut Blocks,
+    ) -> BlockSegment {
+        let placeholder = blocks.reserve_list(expected_bytes);
+        let (path, block) = (node.path().into(), placeholder.block());
+        blocks.retain(block);
+        self.builds.push_back(Build {
+            path,
+            view,
+            block,
+            bytes,
+            count,
+            last_child: None,
+            waiters: Vec::new(),
+        });
+        placeholder
+    }
+
+    /// The connections that wait for these names, if they are still being made.
+    pub(crate) fn waiters(&mut self, names: BlockSegment) -> Option<&mut Vec<Waiter>> {
+        self.builds.iter_mut().find(|build| build.block == names.block()).map(|build| &mut build.waiters)
+    }
+
+    /// The view that the core's reader must hold: that of the oldest list that is being made.
+    pub(crate) fn needed_view(&self) -> Option<Zxid> {
+        self.builds.front().map(|build| build.view)
+    }
+
+    /// Adds a piece to that list. If that completes it, `deliver` gets it for each waiter.
+    pub(crate) fn build_piece(
+        &mut self,
+        reader: &Reader,
+        blocks: &mut Blocks,
+        charge: impl FnOnce(usize) -> usize,
+        mut deliver: impl FnMut(Waiter, BlockSegment, &mut Blocks),
+    ) {
+        let Some(mut build) = self.builds.pop_front() else { return };
+        if !build.add_piece(reader) {
+            return self.builds.push_front(build);
+        }
+        let names = blocks.fill_list(build.block, charge(build.bytes.len()), build.bytes);
+        self.cache.complete(names);
+        build.waiters.into_iter().for_each(|waiter| deliver(waiter, names, blocks));
+        blocks.release(build.block);
+    }
+
+    /// Drops all lists. Returns the connections that waited for one, which will never come.
+    pub(crate) fn clear(&mut self, blocks: &mut Blocks) -> Vec<Waiter> {
+        self.cache.clear(blocks);
+        self.builds.iter().for_each(|build| blocks.release(build.block));
+        self.builds.drain(..).flat_map(|build| build.waiters).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_tree::{Ask, Tree, TreeConfig};
+    use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest, request::PathVersion};
+
+    struct World {
+        tree: Tree,
+        zxid: i64,
+        blocks: Blocks,
+    }
+
+    impl World {
+        fn change(&mut self, request: &Request<'_>) {
+            self.zxid += 1;
+            let ask = Ask {
+                session: SessionId(0),
+                cxid: 0,
+                zxid: Zxid(self.zxid),
+                time_ms: self.zxid,
+                op: request.op(),
+                request,
+                identities: &[],
+            };
+            let mut record = Vec::new();
+            assert!(self.tree.prepare(&ask, &mut record).error.is_ok());
+            self.tree.apply(&record.into()).expect("just prepared");
+        }
+
+        fn create(&mut self, path: &str) {
+            let acl = Some(vec![Acl::OPEN]);
+            let create = CreateRequest { path: path.into(), data: None, acl, flags: 0, ttl_ms: None };
+            self.change(&Request::Create(OpCode::Create, create));
+        }
+
+        fn delete(&mut self, path: &str) {
+            self.change(&Request::Delete(PathVersion { path: path.into(), version: -1 }));
+        }
+
+        fn check(&mut self, lists: &mut Lists, path: &str) {
+            let node = self.tree.node(path).expect("a node");
+            let mut expected = Vec::new();
+            reply::put_names(&mut expected, node.children());
+            // Once to be made, and once to be found.
+            for time in 0..2 {
+                let names = lists
+                    .find(&node)
+                    .unwrap_or_else(|| lists.encode(&node, Zxid(self.zxid), 0, &mut self.blocks));
+                assert_eq!(self.blocks.bytes(names), expected, "{path}, time {time}");
+            }
+            assert!(lists.find(&node).is_some());
+        }
+    }
+
+    /// Danger: a client that was notified of a change reads the list from before it, also where a node was deleted
+    /// and created again with as many children.
+    #[test]
+    fn cached_list_is_never_stale() {
+        let config = TreeConfig { local_sessions: true, ..TreeConfig::default() };
+        let mut world = World { tree: Tree::new(config), zxid: 0, blocks: Blocks::default() };
+        let mut lists = Lists::new(limits::LISTS_BYTES_MAX);
+        world.create("/long");
+        for child in 0..limits::LIST_KEPT_MIN {
+            world.create(&format!("/long/{child}"));
+        }
+        world.check(&mut lists, "/long");
+        world.create("/long/new");
+        world.check(&mut lists, "/long");
+        world.delete("/long/0");
+        world.create("/long/1/grandchild");
+        world.check(&mut lists, "/long");
+        assert!(world.blocks.take_freed_bytes() > 0, "older versions are dropped");
+        for other in 0..=limits::LISTS_MAX {
+            let path = format!("/other{other}");
+            world.create(&path);
+            for child in 0..limits::LIST_KEPT_MIN {
+                world.create(&format!("{path}/{child}"));
+            }
+            world.check(&mut lists, &path);
+        }
+        assert!(lists.find(&world.tree.node("/long").unwrap()).is_none(), "the oldest one was evicted");
+        world.check(&mut lists, "/long");
+    }
+}

@@ -1,0 +1,492 @@
+//! The operations that a client core answers from its own view and watch table.
+//!
+//! The ACL check, the data and the stat of a read come from one view. A watch is set at that same view and misses no change,
+//! because the view moves only when the lane is drained (W18).
+
+use super::{
+    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+    lists,
+};
+use crate::clients::{
+    AccessRules,
+    context::CoreContext,
+    keeper,
+    limits::demand,
+    output::reply_writer::ReplyWriter,
+    session::{auth::user_name, connection::Connection},
+    watches::{Modes, registry::WatchRegistry},
+};
+use bytes::BufMut;
+use std::borrow::Cow;
+use zkfast_config::limits;
+use zkfast_tree::{NodeRef, Reader, acl};
+use zkfast_wire::{
+    Acl, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, ReplyHeader, Request, Stat, Xid, Zxid, jute,
+    multi, reply,
+    request::{PathWatch, SetWatchesRequest},
+    watch::{AddWatchMode, WatcherKind, put_notification},
+};
+
+/// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
+const RESTORED_BYTES_FACTOR: usize = 8;
+
+/// The tree as one connection may see it.
+pub(crate) struct ClientView<'a, 'i> {
+    reader: &'a Reader,
+    identities: &'i [Id<'static>],
+    access: &'a AccessRules,
+}
+
+impl<'a, 'i> ClientView<'a, 'i> {
+    fn of(context: &'a CoreContext, reader: &'a Reader, connection: &'i Connection) -> Self {
+        Self { reader, identities: &connection.identities, access: &context.config.access }
+    }
+
+    pub(crate) fn may(&self, node: &NodeRef<'_>, wanted: Perms) -> bool {
+        self.access.allows(node.acl(), wanted, self.identities)
+    }
+
+    /// The node at `path`, if it exists and the connection has any of `wanted` on it.
+    #[inline(always)]
+    pub(crate) fn node(&self, path: &str, wanted: Perms) -> Result<NodeRef<'a>, ErrorCode> {
+        let node = self.reader.node(path).ok_or(ErrorCode::NO_NODE)?;
+        if self.may(&node, wanted) { Ok(node) } else { Err(ErrorCode::NO_AUTH) }
+    }
+}
+
+/// The fast path for a successful getData without a watch. Returns false in all other cases. A path that matches a node is
+/// valid UTF-8, so decoding is skipped, which saves 10 % of the time.
+#[inline]
+pub(crate) fn serve_plain_get(
+    context: &CoreContext,
+    reader: &Reader,
+    replies: &mut ReplyWriter,
+    connection: &mut Connection,
+    xid: Xid,
+    body: &[u8],
+) -> bool {
+    let path = jute::leading_buffer(body).filter(|path| body[size_of::<i32>() + path.len()..] == [0]);
+    let path = path.filter(|path| *path != keeper::FLAGS_PATH.as_bytes());
+    let Some(node) = path.and_then(|path| reader.node_named(path)) else { return false };
+    if !context.config.access.allows(node.acl(), Perms::READ, &connection.identities) {
+        return false;
+    }
+    let header = ReplyHeader { xid, zxid: reader.view(), err: ErrorCode::OK };
+    replies.write_data(&context.memory, connection, header, &node);
+    true
+}
+
+/// The parts of a client core that a read or a watch operation uses.
+pub(crate) struct LocalReads<'a> {
+    pub(crate) context: &'a CoreContext,
+    pub(crate) reader: &'a mut Reader,
+    pub(crate) watches: &'a mut WatchRegistry,
+    pub(crate) replies: &'a mut ReplyWriter,
+}
+
+impl LocalReads<'_> {
+    /// Decodes a request and writes its reply. Writes nothing if the request must wait for memory.
+    #[inline]
+    pub(crate) fn answer(&mut self, connection: &mut Connection, op: OpCode, xid: Xid, body: &[u8]) {
+        if matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
+            && body.len() >= limits::LARGE_MESSAGE_BYTES
+            && !self.reserve(connection, RESTORED_BYTES_FACTOR * body.len())
+        {
+            return;
+        }
+        match Request::decode(op, &mut Decoder::new(body)) {
+            Ok(request) => self.serve(connection, xid, request),
+            // C27: the connection stays.
+            Err(error) => {
+                log::debug!("{}: {op:?} cannot be read: {error}.", connection.name());
+                self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
+            }
+        }
+    }
+
+    fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
+        bytes < limits::LARGE_MESSAGE_BYTES
+            || self.context.memory.reserve(connection, self.context.memory.reply_charge(bytes))
+    }
+
+    fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
+        match request {
+            Request::GetData(PathWatch { path, watch: true })
+            | Request::GetChildren(PathWatch { path, watch: true })
+            | Request::GetChildren2(PathWatch { path, watch: true })
+                if !self.watches.allows(connection.id, &path) && self.finds(connection, &path) =>
+            {
+                self.refuse_watch(connection, xid);
+            }
+            Request::Exists(PathWatch { path, watch: true })
+                if !self.watches.allows(connection.id, &path) && self.may_read(connection, &path) =>
+            {
+                self.refuse_watch(connection, xid);
+            }
+            Request::AddWatch(path, _) if !self.watches.allows(connection.id, &path) => {
+                self.refuse_watch(connection, xid);
+            }
+            Request::GetData(PathWatch { path, watch }) => {
+                let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+                let node =
+                    match ClientView::of(self.context, self.reader, connection).node(&path, Perms::READ) {
+                        Ok(node) => node,
+                        Err(code) => return self.replies.reply_code(connection, header.zxid, xid, code),
+                    };
+                if self.replies.write_data(&self.context.memory, connection, header, &node) && watch {
+                    self.add_watch(connection, &path, Modes::DATA);
+                }
+            }
+            Request::Exists(PathWatch { path, watch }) => {
+                let left = self.read(connection, xid, |view, out| {
+                    if path.contains('\0') {
+                        return Err(ErrorCode::BAD_ARGUMENTS);
+                    }
+                    view.node(&path, Perms::READ)?.stat().encode(out);
+                    Ok(())
+                });
+                // W5: an absent node is watched too.
+                if watch && matches!(left, Ok(()) | Err(ErrorCode::NO_NODE)) {
+                    self.add_watch(connection, &path, Modes::DATA);
+                }
+            }
+            Request::GetChildren(request) => self.list(connection, xid, &request, false),
+            Request::GetChildren2(request) => self.list(connection, xid, &request, true),
+            Request::GetAcl(path) => {
+                let entries = self.reader.node(&path).map_or(0, |node| node.acl().len());
+                if self.reserve(connection, entries * demand::ENTRY_BYTES) {
+                    let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
+                }
+            }
+            Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
+            Request::MultiRead(parts) => {
+                self.read_batch(connection, xid, |view, budget, out| put_parts(view, budget, out, &parts));
+            }
+            // C20: whatever the xid was.
+            Request::Ping => {
+                self.replies.reply_code(connection, self.reader.view(), Xid::PING, ErrorCode::OK)
+            }
+            Request::AddWatch(path, mode) => match AddWatchMode::from_i32(mode) {
+                Some(mode) => {
+                    let modes = match mode {
+                        AddWatchMode::Persistent => Modes::PERSISTENT,
+                        AddWatchMode::PersistentRecursive => Modes::RECURSIVE,
+                    };
+                    self.add_watch(connection, &path, modes);
+                    // G7: the four bytes of an ErrorResponse.
+                    self.replies
+                        .reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| out.put_i32(0));
+                }
+                None => {
+                    self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR)
+                }
+            },
+            Request::CheckWatches(path, kind) => {
+                let code = match WatcherKind::from_i32(kind) {
+                    Some(kind) if self.watches.contains(connection.id, &path, Modes::of_kind(kind)) => {
+                        ErrorCode::OK
+                    }
+                    Some(_) => ErrorCode::NO_WATCHER,
+                    None => ErrorCode::MARSHALLING_ERROR,
+                };
+                self.replies.reply_code(connection, self.reader.view(), xid, code);
+            }
+            Request::RemoveWatches(path, kind) => {
+                let code = match WatcherKind::from_i32(kind) {
+                    Some(kind) => self.remove_watch(connection, &path, Modes::of_kind(kind)),
+                    None => ErrorCode::MARSHALLING_ERROR,
+                };
+                self.replies.reply_code(connection, self.reader.view(), xid, code);
+            }
+            Request::SetWatches(request) => self.set_watches(connection, xid, &request),
+            Request::WhoAmI => {
+                let infos: Vec<_> = connection
+                    .identities
+                    .iter()
+                    .map(|id| Id { scheme: id.scheme.clone(), id: Cow::Owned(user_name(id)) })
+                    .collect();
+                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
+                    reply::put_client_infos(out, infos.into_iter());
+                });
+            }
+            Request::Create(..)
+            | Request::Delete(..)
+            | Request::Check(..)
+            | Request::DeleteContainer(..)
+            | Request::SetData(..)
+            | Request::SetAcl(..)
+            | Request::Sync(..)
+            | Request::Multi(..)
+            | Request::Reconfig(..)
+            | Request::Auth(..)
+            | Request::Sasl(..)
+            | Request::GetEphemerals(..)
+            | Request::CreateSession(..)
+            | Request::CloseSession => unreachable!("`dispatch` sends these elsewhere"),
+        }
+    }
+
+    /// As [`Self::read`], for a reply that may be much larger than any znode. Returns the reply's code, or `None` if
+    /// the read must wait for memory.
+    pub(crate) fn read_batch(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body: impl FnOnce(&ClientView<'_, '_>, &mut ReplyBudget<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
+    ) -> Option<ErrorCode> {
+        let (mut budget, mut out) = (ReplyBudget::new(&self.context.memory, connection), Vec::new());
+        let view = ClientView::of(self.context, self.reader, connection);
+        // A retry does no work until the memory that the last attempt needed is free.
+        let outcome =
+            budget.charge(connection.hold.wanted_bytes()).and_then(|()| body(&view, &mut budget, &mut out));
+        if let Some(bytes) = budget.wanted {
+            self.context.memory.note_waiting(connection, bytes);
+            return None;
+        }
+        let (err, out) = outcome.map_or_else(|code| (code, Vec::new()), |()| (ErrorCode::OK, out));
+        self.replies.write_body(connection, ReplyHeader { xid, zxid: self.reader.view(), err }, out);
+        Some(err)
+    }
+
+    /// Answers a getChildren, or with the node's stat a getChildren2.
+    fn list(&mut self, connection: &mut Connection, xid: Xid, request: &PathWatch<'_>, with_stat: bool) {
+        let view = ClientView::of(self.context, self.reader, connection);
+        let node = match view.node(&request.path, Perms::READ) {
+            Ok(node) => node,
+            Err(code) => return self.replies.reply_code(connection, self.reader.view(), xid, code),
+        };
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let stat = with_stat.then(|| node.stat());
+        if !self.replies.write_children(&self.context.memory, connection, header, &node, stat) {
+            return;
+        }
+        self.reader.hold_view(self.replies.list_view());
+        if request.watch {
+            self.add_watch(connection, &request.path, Modes::CHILD);
+        }
+    }
+
+    /// Answers a getAllChildrenNumber. It walks the subtree, the root's too: the pipeline's count is of another view.
+    fn count(&mut self, connection: &mut Connection, xid: Xid, path: &str) {
+        // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
+        let itself = i32::from(path.is_empty());
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let view = ClientView::of(self.context, self.reader, connection);
+        match view.node(path, Perms::READ).map(|node| (lists::short_count(&node), node)) {
+            Ok((Some(count), _)) => {
+                self.replies.write(connection, header, |out, _| out.put_i32(itself + count))
+            }
+            Ok((None, node)) => {
+                self.replies.write_long_count(connection, header, &node, itself);
+                self.reader.hold_view(self.replies.list_view());
+            }
+            Err(code) => self.replies.reply_code(connection, header.zxid, xid, code),
+        }
+    }
+
+    /// Whether a read of `path` finds a node that the connection may read.
+    fn finds(&self, connection: &Connection, path: &str) -> bool {
+        self.reader.node(path).is_some() && self.may_read(connection, path)
+    }
+
+    /// Fails a request that would set a watch beyond `maxSessionWatches`.
+    #[cold]
+    pub(crate) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
+        let code = self.watches.refuse(self.context, connection);
+        let code = keeper::code_for(connection, code);
+        self.replies.reply_code(connection, self.reader.view(), xid, code);
+    }
+
+    /// Replies with the output of `body`. If `body` fails, replies with only its error code.
+    pub(crate) fn read(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body: impl FnOnce(&ClientView<'_, '_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
+    ) -> Result<(), ErrorCode> {
+        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let mut outcome = Ok(());
+        self.replies.write(connection, header, |out, identities| {
+            let view = ClientView { reader: self.reader, identities, access: &self.context.config.access };
+            let start = out.len();
+            outcome = body(&view, out);
+            if let Err(code) = outcome {
+                out.truncate(start);
+                // The code is the last field of the header in front.
+                out[start - 4..].copy_from_slice(&code.0.to_be_bytes());
+            }
+        });
+        outcome
+    }
+
+    pub(crate) fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
+        self.watches.add(self.reader, connection.id, path, modes);
+    }
+
+    fn remove_watch(&mut self, connection: &Connection, path: &str, modes: Modes) -> ErrorCode {
+        let had = self.watches.remove(self.reader, connection.id, path, modes);
+        if had { ErrorCode::OK } else { ErrorCode::NO_WATCHER }
+    }
+
+    /// W20: sends the events that a reconnecting client missed and may read, before the reply. Restores its other watches.
+    ///
+    /// | list | node is gone | changed since | else |
+    /// |---|---|---|---|
+    /// | data | NodeDeleted | NodeDataChanged | watch |
+    /// | exist | watch | NodeCreated (it is there) | - |
+    /// | child | NodeDeleted | NodeChildrenChanged | watch |
+    fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {
+        let since = request.relative_zxid;
+        for path in &request.data {
+            let missed = match self.reader.node(path).map(|node| node.persisted().mzxid) {
+                None => Some(EventKind::NodeDeleted),
+                Some(mzxid) if mzxid > since => Some(EventKind::NodeDataChanged),
+                Some(_) => None,
+            };
+            self.notify_or_watch(connection, path, missed, Modes::DATA);
+        }
+        for path in &request.exist {
+            let missed = self.reader.node(path).map(|_| EventKind::NodeCreated);
+            self.notify_or_watch(connection, path, missed, Modes::DATA);
+        }
+        for path in &request.child {
+            let missed = match self.reader.node(path).map(|node| node.persisted().pzxid) {
+                None => Some(EventKind::NodeDeleted),
+                Some(pzxid) if pzxid > since => Some(EventKind::NodeChildrenChanged),
+                Some(_) => None,
+            };
+            self.notify_or_watch(connection, path, missed, Modes::CHILD);
+        }
+        for path in &request.persistent {
+            self.add_watch(connection, path, Modes::PERSISTENT);
+        }
+        for path in &request.persistent_recursive {
+            self.add_watch(connection, path, Modes::RECURSIVE);
+        }
+        let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
+        self.replies.reply_code(connection, self.reader.view(), xid, code);
+    }
+
+    fn notify_or_watch(
+        &mut self,
+        connection: &mut Connection,
+        path: &str,
+        missed: Option<EventKind>,
+        modes: Modes,
+    ) {
+        match missed {
+            Some(kind) if self.may_read(connection, path) => self.put_missed(connection, path, kind),
+            _ => {
+                // With a watch either way, so that checkWatches does not reveal the change.
+                if let Some(kind) = missed {
+                    connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
+                }
+                self.add_watch(connection, path, modes);
+            }
+        }
+    }
+
+    /// Sends the missed changes that a connection may read with its new identities. The C client sets its watches again before it
+    /// authenticates (W22): without this it would wait for ever.
+    pub(crate) fn release_withheld(&mut self, connection: &mut Connection) {
+        for (path, number) in connection.withheld.take().unwrap_or_default().into_changes() {
+            if !self.may_read(connection, &path) {
+                connection.withheld.get_or_insert_default().insert((path, number));
+                continue;
+            }
+            let kind = EventKind::from_i32(number).expect("made of one");
+            let modes = if kind == EventKind::NodeChildrenChanged { Modes::CHILD } else { Modes::DATA };
+            self.remove_watch(connection, &path, modes);
+            self.put_missed(connection, &path, kind);
+        }
+    }
+
+    /// That a node is absent is no secret: `exists` shows it to any client.
+    fn may_read(&self, connection: &Connection, path: &str) -> bool {
+        self.reader.node(path).is_none_or(|node| {
+            self.context.config.access.allows(node.acl(), Perms::READ, &connection.identities)
+        })
+    }
+
+    fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
+        // C19: there is no transaction to name.
+        self.replies.write_event(connection, |out| put_notification(out, Zxid(-1), kind, path));
+    }
+}
+
+/// OP10: without ADMIN the secrets of digest entries are masked.
+fn put_acl(view: &ClientView<'_, '_>, out: &mut Vec<u8>, path: &str) -> Result<(), ErrorCode> {
+    let node = view.node(path, Perms::READ.or(Perms::ADMIN))?;
+    if view.may(&node, Perms::ADMIN) {
+        Acl::encode_list(node.acl(), out);
+    } else {
+        jute::put_count(out, node.acl().len());
+        node.acl().iter().for_each(|entry| acl::masked(entry).encode(out));
+    }
+    node.stat().encode(out);
+    Ok(())
+}
+
+/// The result of one part of a multiRead. Parts fail independently (OP18).
+enum Found<'a> {
+    Data(NodeRef<'a>),
+    Children(NodeRef<'a>),
+    Error(ErrorCode),
+}
+
+impl<'a> Found<'a> {
+    fn by(view: &ClientView<'a, '_>, part: &Request<'_>) -> Self {
+        let (Request::GetData(PathWatch { path, .. }) | Request::GetChildren(PathWatch { path, .. })) = part
+        else {
+            return Self::Error(ErrorCode::MARSHALLING_ERROR);
+        };
+        match view.node(path, Perms::READ) {
+            Ok(node) if matches!(part, Request::GetData(_)) => Self::Data(node),
+            Ok(node) => Self::Children(node),
+            Err(code) => Self::Error(code),
+        }
+    }
+
+    /// The size of the result without its framing.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Data(node) => node.data_bytes() + size_of::<Stat>(),
+            Self::Children(node) => node.children().map(|name| name.len() + 4).sum(),
+            Self::Error(_) => size_of::<ErrorCode>(),
+        }
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Data(node) => multi::put_data(out, node.data(), &node.stat()),
+            Self::Children(node) => multi::put_children(out, node.children()),
+            Self::Error(code) => multi::put_error(out, *code),
+        }
+    }
+}
+
+/// Writes the results of a multiRead (OP18). Fails with MarshallingError (-5), before copying anything, if they exceed
+/// the budget: a request of 1 MiB can name 50,000 nodes of 1 MiB each. Apache has no such limit.
+fn put_parts(
+    view: &ClientView<'_, '_>,
+    budget: &mut ReplyBudget<'_>,
+    out: &mut Vec<u8>,
+    parts: &[Request<'_>],
+) -> Result<(), ErrorCode> {
+    let results: Vec<_> = parts.iter().map(|part| Found::by(view, part)).collect();
+    let (mut bytes, mut names) = (0, 0);
+    for found in &results {
+        if let Found::Children(node) = found {
+            names += node.num_children().unsigned_abs() as usize;
+        }
+        if names > NAMES_MAX {
+            return Err(TOO_LARGE);
+        }
+        bytes += found.bytes();
+    }
+    budget.reserve(bytes)?;
+    out.reserve(bytes + 64 * parts.len());
+    results.iter().for_each(|found| found.put(out));
+    multi::put_end(out);
+    Ok(())
+}

@@ -1,0 +1,214 @@
+//! Derives a client's identities from auth packets and certificates (rows A1-A7, A9, A11, A18, A19, A21, C21).
+
+use super::connection::Connection;
+use crate::clients::{
+    AccessRules,
+    context::CoreContext,
+    limits::{backpressure::Backpressure, throttle},
+    output::reply_writer::ReplyWriter,
+    reporting::request_log::RequestLog,
+    workers::Workers,
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use sha1::{Digest, Sha1};
+use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
+use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
+use std::borrow::Cow;
+use subtle::ConstantTimeEq;
+use zkfast_config::{
+    limits,
+    protection::{DigestAlgorithm, NameVerdict},
+};
+use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, RequestHeader, Xid};
+
+/// The identity that `user:password` proves: the user and a digest of the whole (A4).
+///
+/// Bytes that are no UTF-8 are read as Java's `new String(bytes)` reads them.
+pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String {
+    let text = String::from_utf8_lossy(credentials);
+    let user = text.split(':').next().unwrap_or_default();
+    let digest = match algorithm {
+        DigestAlgorithm::Sha1 => STANDARD.encode(Sha1::digest(text.as_bytes())),
+        DigestAlgorithm::Sha224 => STANDARD.encode(Sha224::digest(text.as_bytes())),
+        DigestAlgorithm::Sha256 => STANDARD.encode(Sha256::digest(text.as_bytes())),
+        DigestAlgorithm::Sha384 => STANDARD.encode(Sha384::digest(text.as_bytes())),
+        DigestAlgorithm::Sha512 => STANDARD.encode(Sha512::digest(text.as_bytes())),
+        DigestAlgorithm::Sha512To224 => STANDARD.encode(Sha512_224::digest(text.as_bytes())),
+        DigestAlgorithm::Sha512To256 => STANDARD.encode(Sha512_256::digest(text.as_bytes())),
+        DigestAlgorithm::Sha3To224 => STANDARD.encode(Sha3_224::digest(text.as_bytes())),
+        DigestAlgorithm::Sha3To256 => STANDARD.encode(Sha3_256::digest(text.as_bytes())),
+        DigestAlgorithm::Sha3To384 => STANDARD.encode(Sha3_384::digest(text.as_bytes())),
+        DigestAlgorithm::Sha3To512 => STANDARD.encode(Sha3_512::digest(text.as_bytes())),
+    };
+    format!("{user}:{digest}")
+}
+
+/// The identities that a certificate with this subject proves (A9), that of a super user among them (A7).
+pub(crate) fn certified(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
+    let is_super = access.super_subject.as_ref() == Some(&subject);
+    let more = is_super.then(|| Id { scheme: Cow::Borrowed("super"), id: Cow::Owned(subject.clone()) });
+    [Id { scheme: Cow::Borrowed("x509"), id: Cow::Owned(subject) }].into_iter().chain(more).collect()
+}
+
+/// The name that whoAmI shows for an identity: without the digest's secret part (OP29).
+pub fn user_name(id: &Id<'_>) -> String {
+    match &*id.scheme {
+        "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
+        // The certificate's subject is listed as a separate identity.
+        "super" => String::new(),
+        _ => id.id.clone().into_owned(),
+    }
+}
+
+/// Whether a connection with the identities `old` may not have `new` too.
+fn are_too_many(old: &[Id<'_>], new: &[Id<'_>]) -> bool {
+    let lengths = old.iter().chain(new.iter().filter(|id| !old.contains(id))).map(|id| id.id.len());
+    lengths.clone().count() > limits::IDENTITIES_MAX || lengths.sum::<usize>() > limits::IDENTITY_BYTES_MAX
+}
+
+/// Truncates text from an unauthenticated client for a log line.
+fn beginning(text: &str) -> &str {
+    &text[..text.floor_char_boundary(64)]
+}
+
+/// The parts of a client core that authenticate a client.
+pub(crate) struct ClientAuthenticator<'a> {
+    pub(crate) context: &'a CoreContext,
+    pub(crate) backpressure: &'a mut Backpressure,
+    pub(crate) replies: &'a mut ReplyWriter,
+    pub(crate) request_log: &'a mut RequestLog,
+    pub(crate) workers: &'a Workers,
+}
+
+impl ClientAuthenticator<'_> {
+    /// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
+    pub(crate) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
+        let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
+            log::warn!("Closing {}: an auth packet cannot be read.", connection.name());
+            self.context.counters.connections_dropped.increment();
+            connection.kill();
+            return false;
+        };
+        let proved = match (&*request.scheme, request.auth) {
+            ("digest", Some(credentials)) if self.context.config.protection.digest_enabled => {
+                let id = digest_identity(credentials, self.context.config.protection.digest_algorithm);
+                let is_super = self
+                    .context
+                    .config
+                    .access
+                    .super_digest
+                    .iter()
+                    .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
+                let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
+                // A6: a client that knows the password after `superDigest` may do everything.
+                let more = is_super.then_some(Id::new("super", ""));
+                Some(more.into_iter().chain([own]).collect::<Vec<_>>())
+            }
+            // The address is proved already.
+            ("ip", _) => Some(Vec::new()),
+            ("ensemble", name) => match self.context.config.protection.ensemble_names.judge(name) {
+                NameVerdict::NoScheme => None,
+                NameVerdict::Skipped => {
+                    self.context.counters.ensemble_names_skipped.increment();
+                    Some(Vec::new())
+                }
+                NameVerdict::Right => {
+                    self.context.counters.ensemble_names_right.increment();
+                    Some(Vec::new())
+                }
+                NameVerdict::Wrong => {
+                    self.context.counters.ensemble_names_wrong.increment();
+                    let name = String::from_utf8_lossy(name.unwrap_or_default());
+                    self.request_log.warn_refused(
+                        self.context.clock.now_ms(),
+                        format_args!(
+                            "Closing {}: it expects the ensemble {:?}.",
+                            connection.name(),
+                            beginning(&name)
+                        ),
+                    );
+                    connection.kill();
+                    return false;
+                }
+            },
+            _ => None,
+        };
+        let reason = match proved {
+            Some(ids) if are_too_many(&connection.identities, &ids) => {
+                "it has too many identities, or too long ones".to_owned()
+            }
+            Some(ids) => {
+                // A new identity costs a pass over the queued requests and the withheld changes; a repeated one must not.
+                let is_new = ids.iter().any(|id| !connection.identities.contains(id));
+                if is_new {
+                    connection.prove(ids);
+                }
+                self.replies.reply_unordered(connection, xid, ErrorCode::OK, |_| {});
+                return is_new;
+            }
+            None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
+        };
+        self.context.counters.auth_failed.increment();
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!("Closing {}: {reason}.", connection.name()),
+        );
+        self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
+        throttle::close_after_flush(self.context, self.backpressure, connection);
+        false
+    }
+
+    pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!(
+                "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
+                connection.name()
+            ),
+        );
+        self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
+        throttle::close_after_flush(self.context, self.backpressure, connection);
+    }
+}
+
+/// A18: whether `enforce.auth.schemes` permits this operation on the connection.
+#[inline]
+pub(crate) fn permits(context: &CoreContext, connection: &Connection, op: Option<OpCode>) -> bool {
+    context.config.protection.enforced_schemes.is_empty()
+        || matches!(op, Some(OpCode::Auth | OpCode::Sasl))
+        || connection.identities.iter().any(|id| context.config.protection.enforces(&id.scheme))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The digest of Apache's documentation and of zkCli's `addauth digest user1:password1`.
+    #[test]
+    fn digests_match_known_values() {
+        let sha1 = |text: &[u8]| digest_identity(text, DigestAlgorithm::Sha1);
+        assert_eq!(sha1(b"super:test"), "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
+        assert_eq!(sha1(b"user1:password1"), "user1:XDkd2dsEuhc9ImU3q8pa8UOdtpI=");
+        assert!(sha1(b"nocolon").starts_with("nocolon:"));
+        // The user ends at the first colon (A4), or no list could name him (A5).
+        let several = sha1(b"bob:pass:word");
+        assert_eq!(several.split(':').collect::<Vec<_>>(), ["bob", "SPSPLmKW+966THWzDOL2lGAgURQ="]);
+        // By `printf user1:password1 | openssl dgst -sha256 -binary | base64`.
+        let sha256 = digest_identity(b"user1:password1", DigestAlgorithm::Sha256);
+        assert_eq!(sha256, "user1:5H+turoKCWLiKx8hdFikQWYmkXyXEGaXljKFRfuNMIE=");
+        // The same with -sha3-256 and -sha512-256.
+        let sha3 = digest_identity(b"user1:password1", DigestAlgorithm::Sha3To256);
+        assert_eq!(sha3, "user1:PBu3bl6MKt688zwCaosxLz+LyE6w/uIxViDgIMIxfJ8=");
+        let short = digest_identity(b"user1:password1", DigestAlgorithm::Sha512To256);
+        assert_eq!(short, "user1:wfHYJObovNeT8VWqiuHe5mZbSVlybbM9/NY6etxEJXo=");
+    }
+
+    /// OP29.
+    #[test]
+    fn who_am_i_omits_password_digest() {
+        assert_eq!(user_name(&Id::new("digest", "bob:secret=")), "bob");
+        assert_eq!(user_name(&Id::new("ip", "::1")), "::1");
+        assert_eq!(user_name(&Id::new("x509", "CN=a")), "CN=a");
+        assert_eq!(user_name(&Id::new("super", "CN=a")), "");
+    }
+}

@@ -1,0 +1,242 @@
+//! Handles the first bytes of a connection: detects the protocol, and opens or resumes a session (rows C2-C14, S10, S14).
+
+use super::connection::{Connection, Connections, Phase};
+use crate::{
+    clients::{
+        context::CoreContext, mode::ServingMode, output::reply_writer::ReplyWriter, requests::uplink::Uplink,
+    },
+    runtime::messages::{ConnectionId, Submission},
+};
+use zkfast_config::admin_location;
+use zkfast_tree::{Reader, session};
+use zkfast_wire::{
+    ConnectRequest, ConnectResponse, Decoder, ErrorCode, SessionId, Xid, frame, handshake::PASSWORD_BYTES,
+};
+
+/// The client's protocol, detected from the first four bytes. In ZooKeeper's protocol they are a length.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Protocol {
+    ZooKeeper,
+    FourLetterCommand([u8; 4]),
+    Http,
+    Tls,
+}
+
+impl Protocol {
+    pub(crate) fn of(first: [u8; 4]) -> Self {
+        match &first {
+            b"GET " | b"POST" | b"HEAD" | b"PUT " | b"OPTI" | b"DELE" | b"PATC" | b"CONN" | b"PRI "
+            | b"TRAC" => Self::Http,
+            // A TLS record of type handshake, version 3.x.
+            [0x16, 0x03, ..] => Self::Tls,
+            word if word.iter().all(u8::is_ascii_lowercase) => Self::FourLetterCommand(first),
+            _ => Self::ZooKeeper,
+        }
+    }
+}
+
+/// Answers an HTTP request with an explanation and the AdminServer's location, and closes.
+pub(crate) fn refuse_http(context: &CoreContext, connection: &mut Connection, bytes: &[u8]) {
+    if !admin_location::is_request(bytes) {
+        log::warn!(
+            "{} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.",
+            connection.peer
+        );
+        count_failed_handshake(context);
+    }
+    let location = admin_location::header_line(context.registry().admin_server().get(), connection.peer);
+    let text = "This is the client port of a ZooKeeper server (zkfast). It does not speak HTTP.\n";
+    let out = connection.output.tail();
+    out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n");
+    out.extend_from_slice(format!("{location}Content-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
+    connection.finish(context.clock.now_ms());
+}
+
+/// Closes a connection that starts a TLS handshake on a plain port.
+pub(crate) fn refuse_tls(context: &CoreContext, connection: &mut Connection) {
+    log::warn!(
+        "{} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.",
+        connection.peer
+    );
+    count_failed_handshake(context);
+    connection.kill();
+}
+
+fn count_failed_handshake(context: &CoreContext) {
+    context.counters.unsuccessful_handshakes.increment();
+    context.counters.connections_dropped.increment();
+}
+
+/// The parts of a client core that open or resume a session.
+pub(crate) struct SessionOpener<'a> {
+    pub(crate) context: &'a CoreContext,
+    pub(crate) mode: ServingMode,
+    pub(crate) reader: &'a Reader,
+    pub(crate) uplink: &'a mut Uplink,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) replies: &'a mut ReplyWriter,
+}
+
+impl SessionOpener<'_> {
+    /// Handles the ConnectRequest at the start of `bytes`. Returns the bytes consumed, 0 if it is incomplete.
+    pub(crate) fn read_connect_request(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+        // The usual frame limit applies (R1): a password may have any length, and bytes after the read-only flag are ignored
+        // (J5).
+        let payload = match frame::cut(bytes, self.context.config.frame_bytes_limit) {
+            Ok(None) => return 0,
+            Ok(Some(payload)) => payload,
+            Err(error) => {
+                log::warn!(
+                    "{} does not begin as a ZooKeeper client does ({error}); closed.",
+                    connection.peer
+                );
+                count_failed_handshake(self.context);
+                connection.kill();
+                return bytes.len();
+            }
+        };
+        self.context.counters.packets_received.increment();
+        connection.stats.received += 1;
+        match ConnectRequest::decode(&mut Decoder::new(payload)) {
+            Ok(request) => {
+                self.request_session(connection, &request);
+                frame::LENGTH_BYTES + payload.len()
+            }
+            Err(error) => {
+                log::warn!("{} sent an unreadable ConnectRequest ({error}); closed.", connection.peer);
+                count_failed_handshake(self.context);
+                connection.kill();
+                bytes.len()
+            }
+        }
+    }
+
+    fn request_session(&mut self, connection: &mut Connection, request: &ConnectRequest<'_>) {
+        if !self.mode.is_serving() {
+            // As Apache does while its server is not running: the client shall find another one.
+            log::debug!("Closing {}: this server has no role in its ensemble now.", connection.peer);
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // C7: the client must find a server that accepts writes.
+        if self.mode == ServingMode::ReadOnly && request.read_only != Some(true) {
+            log::info!("Refusing session request for not-read-only client {}.", connection.peer);
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // C6: the client has seen a newer zxid than this server, so it must find another server.
+        if request.last_zxid_seen > self.reader.view() {
+            log::info!(
+                "Closing {}: it has seen zxid {}, this server has only seen {}.",
+                connection.peer,
+                request.last_zxid_seen,
+                self.reader.view()
+            );
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // R7: a client that is turned away tries again, here or on another server.
+        let is_new = request.session == SessionId(0);
+        if !self.context.shared.admission.admits(is_new, self.context.clock.now_ms()) {
+            log::debug!(
+                "Closing {}: more sessions at once than connection_throttle_tokens.",
+                connection.peer
+            );
+            self.context.counters.connections_rejected.increment();
+            return connection.kill();
+        }
+        // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
+        let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
+        let timeout_ms = request
+            .timeout_ms
+            .clamp(self.context.config.timeouts.session_ms_min, self.context.config.timeouts.session_ms_max);
+        connection.phase = Phase::Opening { read_only };
+        let id = connection.id;
+        if request.session == SessionId(0) {
+            self.context.counters.connection_requests.increment();
+            return self.uplink.send(Submission::OpenSession { connection: id, timeout_ms });
+        }
+        self.context.counters.session_renewals.increment();
+        match <[u8; PASSWORD_BYTES]>::try_from(request.password) {
+            Ok(password) => self.uplink.send(Submission::ResumeSession {
+                connection: id,
+                session: request.session,
+                password,
+                timeout_ms,
+            }),
+            Err(_) => self.refuse_session(connection),
+        }
+    }
+
+    /// C10: the client reads this as "your session has expired".
+    fn refuse_session(&mut self, connection: &mut Connection) {
+        let Phase::Opening { read_only } = connection.phase else { return };
+        self.put_response(connection, &ConnectResponse::refused(read_only));
+        connection.finish(self.context.clock.now_ms());
+    }
+
+    /// The pipeline will not let the session be resumed.
+    pub(crate) fn refuse_resume(&mut self, id: ConnectionId) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        log::info!(
+            "Refusing the session that {} wants to resume: unknown, expired or wrong password.",
+            connection.peer
+        );
+        self.refuse_session(&mut connection);
+        self.replies.put_back(self.connections, connection);
+    }
+
+    /// S16: refuses a session with a bare reply header, as Apache's `ReadOnlyRequestProcessor` does.
+    pub(crate) fn refuse_read_only(&mut self, id: ConnectionId) {
+        let Some(mut connection) = self.connections.borrow(id) else { return };
+        if matches!(connection.phase, Phase::Opening { .. }) {
+            self.replies.reply_code(&mut connection, self.reader.view(), Xid(0), ErrorCode::NOT_READ_ONLY);
+            connection.finish(self.context.clock.now_ms());
+        }
+        self.replies.put_back(self.connections, connection);
+    }
+
+    /// Binds a new or resumed session and writes the ConnectResponse. Returns false if the connection is closing.
+    pub(crate) fn establish(
+        &mut self,
+        connection: &mut Connection,
+        session: SessionId,
+        timeout_ms: i32,
+    ) -> bool {
+        let Phase::Opening { read_only } = connection.phase else { return false };
+        connection.phase = Phase::Serving;
+        connection.session = session;
+        connection.timeout_ms = timeout_ms;
+        self.connections.bind(session, connection.id);
+        let password = session::password(session);
+        self.put_response(connection, &ConnectResponse { timeout_ms, session, password, read_only });
+        log::debug!("Established session {session} with {}, timeout {timeout_ms} ms.", connection.peer);
+        true
+    }
+
+    fn put_response(&mut self, connection: &mut Connection, response: &ConnectResponse) {
+        self.replies.write_packet(connection, |out| frame::write(out, |out| response.encode(out)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a browser or a TLS client is taken for a frame of a gigabyte, or a real length for a command.
+    #[test]
+    fn protocols_are_recognised_by_four_bytes() {
+        for (first, sender) in [
+            (*b"GET ", Protocol::Http),
+            (*b"POST", Protocol::Http),
+            (*b"PRI ", Protocol::Http),
+            ([0x16, 3, 1, 2], Protocol::Tls),
+            (*b"ruok", Protocol::FourLetterCommand(*b"ruok")),
+            (45i32.to_be_bytes(), Protocol::ZooKeeper),
+            (28i32.to_be_bytes(), Protocol::ZooKeeper),
+            ([0xff, 0xf4, 0xff, 0xfd], Protocol::ZooKeeper),
+        ] {
+            assert_eq!(Protocol::of(first), sender, "{first:?}");
+        }
+    }
+}

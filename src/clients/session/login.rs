@@ -1,0 +1,110 @@
+//! SASL authentication of clients (rows A7, A18, A20, A21).
+//!
+//! DIGEST-MD5 takes microseconds and runs on the core. Kerberos tokens go to a worker thread (`kerberos`). The connection's
+//! input is paused meanwhile, so the request after a login has the new identity.
+
+use super::{
+    auth::ClientAuthenticator,
+    connection::{Connection, LoginStage},
+    kerberos::VerifiedToken,
+};
+use crate::clients::limits::throttle;
+use std::borrow::Cow;
+use zkfast_sasl::{LoginStep, Refusal};
+use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, Xid, jute};
+
+impl ClientAuthenticator<'_> {
+    /// Verifies the token of a SASL packet. Returns the result if it is available at once.
+    ///
+    /// A21: without a SASL configuration a token is answered by a null token, and the client goes on without.
+    /// Without even a token the connection ends, as with Apache.
+    pub(crate) fn verify_token(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        body: &[u8],
+    ) -> Option<VerifiedToken> {
+        let Ok(Request::Sasl(Some(token))) = Request::decode(OpCode::Sasl, &mut Decoder::new(body)) else {
+            log::warn!("Closing {}: a SASL packet has no token.", connection.name());
+            self.context.counters.connections_dropped.increment();
+            connection.kill();
+            return None;
+        };
+        let Some(logins) = &self.context.config.access.logins else {
+            self.reply_token(connection, xid, ErrorCode::OK, None);
+            return None;
+        };
+        let mut login = match std::mem::replace(&mut connection.login, LoginStage::Verifying) {
+            LoginStage::Untried => Box::new(logins.acceptor.begin()),
+            LoginStage::Begun(login) => login,
+            LoginStage::Verifying => unreachable!("nothing is taken in meanwhile"),
+        };
+        let Some(kerberos) = self.workers.kerberos() else {
+            let step = login.step(token);
+            return Some(VerifiedToken { connection: connection.id, xid, login, step });
+        };
+        if !kerberos.submit(connection.id, xid, login, token) {
+            // Close without an error reply, because a client does not retry after one.
+            self.warn_failed_login(connection, "too many wait for Kerberos");
+            self.context.counters.connections_dropped.increment();
+            connection.kill();
+        }
+        None
+    }
+
+    /// Replies to a verified token. Returns whether the connection has gained an identity.
+    pub(crate) fn answer_token(
+        &mut self,
+        connection: &mut Connection,
+        VerifiedToken { xid, login, step, .. }: VerifiedToken,
+    ) -> bool {
+        // A finished login is kept and rejects further tokens, so a connection has one attempt.
+        connection.login = LoginStage::Begun(login);
+        match step {
+            Ok(LoginStep::Challenge(token)) => self.reply_token(connection, xid, ErrorCode::OK, Some(&token)),
+            Ok(LoginStep::Proven { token, name }) => {
+                let logins = self.context.config.access.logins.as_ref().expect("they have begun this one");
+                let identity = logins.naming.identity(&name);
+                log::info!(
+                    "Successfully authenticated client: authenticationID={};  authorizationID={}. It is {}.",
+                    name.escape_debug(),
+                    identity.escape_debug(),
+                    connection.name()
+                );
+                let more = logins.super_users.contains(&identity).then_some(Id::new("super", ""));
+                let own = Id { scheme: Cow::Borrowed("sasl"), id: Cow::Owned(identity) };
+                connection.prove([own].into_iter().chain(more));
+                self.reply_token(connection, xid, ErrorCode::OK, token.as_deref());
+                return true;
+            }
+            Err(refusal) => self.refuse_login(connection, xid, &refusal),
+        }
+        false
+    }
+
+    fn refuse_login(&mut self, connection: &mut Connection, xid: Xid, refusal: &Refusal) {
+        self.context.counters.auth_failed.increment();
+        self.warn_failed_login(connection, &refusal.to_string());
+        let may_stay = self.context.config.access.logins.as_ref().is_some_and(|logins| logins.allows_failed);
+        let code = match (self.context.config.protection.enforces("sasl"), may_stay) {
+            (true, _) => ErrorCode::SESSION_CLOSED_REQUIRE_AUTH,
+            (false, false) => ErrorCode::AUTH_FAILED,
+            (false, true) => ErrorCode::OK,
+        };
+        self.reply_token(connection, xid, code, None);
+        if code != ErrorCode::OK {
+            throttle::close_after_flush(self.context, self.backpressure, connection);
+        }
+    }
+
+    fn warn_failed_login(&mut self, connection: &Connection, reason: &str) {
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!("Client {} failed to SASL authenticate: {reason}.", connection.name()),
+        );
+    }
+
+    fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {
+        self.replies.reply_unordered(connection, xid, code, |out| jute::put_buffer(out, token));
+    }
+}

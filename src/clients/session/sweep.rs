@@ -1,0 +1,50 @@
+//! Closes connections that have been idle for too long, whose lease has expired, or that rely on a leader that is gone.
+//! Runs several times per tick.
+
+use super::connection::{Connections, Phase};
+use crate::{
+    clients::{context::CoreContext, keeper, output::reply_writer::ReplyWriter},
+    runtime::lease::Lease,
+};
+use zkfast_mutation::Mutation;
+
+/// Why a client is disconnected when the lease is over.
+pub(crate) const NO_LEASE: &str = "the ensemble has not confirmed this server for half of the session's timeout, so the client must find another server";
+
+/// Whether no other server may expire a session with this timeout before its client has been disconnected.
+pub(crate) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
+    !lease.is_over(now_ms, timeout_ms) || Mutation::PulseUnheard.is_on() || Mutation::DiskAwaited.is_on()
+}
+
+/// S13, S14, R9: closes the connections whose `idle_until_ms` has passed, and those whose [`Lease`] is over.
+/// A sweep over all connections, a few times a tick: cheaper than a timer for each.
+pub(crate) fn close_idle(
+    context: &CoreContext,
+    connections: &mut Connections,
+    replies: &mut ReplyWriter,
+    idle_from_ms: u64,
+) {
+    let now_ms = context.clock.now_ms();
+    let (sessionless_ms, lease) = (context.config.timeouts.sessionless_ms, context.lease());
+    for connection in connections.iter() {
+        connection.activity.note_io(connection.activity.last_io_ms().max(idle_from_ms));
+        let has_lease = connection.phase != Phase::Serving || has_lease(lease, now_ms, connection.timeout_ms);
+        let is_promise_broken =
+            connection.phase == Phase::Serving && keeper::is_promise_broken(context, connection);
+        if has_lease && !is_promise_broken && now_ms < connection.idle_until_ms(sessionless_ms) {
+            continue;
+        }
+        let why = match connection.phase {
+            _ if !has_lease => NO_LEASE,
+            _ if is_promise_broken => keeper::BROKEN_PROMISE,
+            Phase::Finishing => "it does not take its last answers",
+            Phase::Serving => "nothing came or went for longer than its session's timeout",
+            _ => {
+                context.counters.sessionless_expired.increment();
+                "no session was asked for in time"
+            }
+        };
+        log::info!("Closing {}: {why}.", connection.name());
+        replies.disconnect(connection);
+    }
+}

@@ -1,0 +1,127 @@
+//! Sends watch events to the connections that watch a changed node and may read it.
+
+use super::registry::WatchRegistry;
+use crate::clients::{
+    context::CoreContext, output::reply_writer::ReplyWriter, session::connection::Connections,
+};
+use zkfast_tree::{Change, ChangeKind, Reader};
+use zkfast_wire::{Acl, EventKind, Perms, Zxid};
+
+/// Which clients may get an event; `None` for all.
+type Readers<'a> = Option<&'a [Acl<'static>]>;
+
+/// The properties shared by the events of the current run.
+#[derive(Default)]
+struct RunScope<'a> {
+    acl: Readers<'a>,
+    /// Its watchers are exactly those that watch the children of this path recursively.
+    parent: Option<&'a str>,
+}
+
+/// The parts of a client core that turn changes into events.
+pub(crate) struct EventFanout<'a> {
+    pub(crate) context: &'a CoreContext,
+    pub(crate) reader: &'a Reader,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) watches: &'a mut WatchRegistry,
+    pub(crate) replies: &'a mut ReplyWriter,
+}
+
+impl EventFanout<'_> {
+    /// Fires the events of one transaction. For each change, the node's own event precedes its parent's (W15).
+    pub(crate) fn fire_changes<'a>(&mut self, changes: impl Iterator<Item = &'a Change>, zxid: Zxid) {
+        let mut scope = RunScope::default();
+        for change in changes {
+            let (own, changes_children) = match change.kind {
+                ChangeKind::Created => (EventKind::NodeCreated, true),
+                ChangeKind::Deleted => (EventKind::NodeDeleted, true),
+                ChangeKind::DataChanged => (EventKind::NodeDataChanged, false),
+            };
+            self.fire(&change.path, own, zxid, change.acl.as_deref(), &mut scope);
+            if changes_children && let Some(parent) = parent_of(&change.path) {
+                self.fire(
+                    parent,
+                    EventKind::NodeChildrenChanged,
+                    zxid,
+                    change.parent_acl.as_deref(),
+                    &mut scope,
+                );
+            }
+        }
+        self.deliver_run(scope.acl);
+    }
+
+    /// Adds one event to the present run, or to a new one. It is encoded once.
+    fn fire<'a>(
+        &mut self,
+        path: &'a str,
+        kind: EventKind,
+        zxid: Zxid,
+        acl: Readers<'a>,
+        scope: &mut RunScope<'a>,
+    ) {
+        // Equal ACLs usually share one allocation. If they do not, the runs are only shorter.
+        let may_join = self.watches.has_open_run() && acl.map(<[_]>::as_ptr) == scope.acl.map(<[_]>::as_ptr);
+        // Siblings without watches of their own have the same watchers, which need not be found again for each of a million.
+        let is_plain_child =
+            may_join && kind != EventKind::NodeChildrenChanged && !self.watches.is_watched(path);
+        let parent = is_plain_child.then(|| parent_of(path)).flatten();
+        if parent.is_none() || parent != scope.parent {
+            if !self.watches.fire(self.reader, path, kind) {
+                return;
+            }
+            if !may_join || !self.watches.has_watchers_of_run() {
+                self.deliver_run(scope.acl);
+                self.watches.begin_run();
+            }
+            *scope = RunScope { acl, parent };
+        }
+        self.watches.add_to_run(path, kind, zxid);
+    }
+
+    /// Writes the run to each of its watchers that may read the nodes (W10).
+    fn deliver_run(&mut self, acl: Readers<'_>) {
+        self.watches.end_run(|run| {
+            let events = (&run.encoded[..], run.counts.iter().sum());
+            let key = run.watchers[0] as usize + run.watchers.len();
+            let (mut shared, mut receivers) = (None, 0);
+            for slot in &run.watchers {
+                let Some(connection) = self.connections.at(*slot) else { continue };
+                let may_read =
+                    |acl| self.context.config.access.allows(acl, Perms::READ, &connection.identities);
+                if !connection.is_ending() && acl.is_none_or(may_read) {
+                    self.replies.write_events(connection, events, key, &mut shared);
+                    receivers += 1;
+                }
+            }
+            self.context.counters.watch_bytes.add(receivers * run.encoded.len() as u64);
+            let fired = &self.context.counters.watches_fired;
+            for (counter, count) in
+                [&fired.created, &fired.deleted, &fired.changed, &fired.children].into_iter().zip(run.counts)
+            {
+                counter.add(receivers * count);
+            }
+        });
+    }
+}
+
+/// The parent in the sense of watches: that of "/x" is "/"; the root has none.
+fn parent_of(path: &str) -> Option<&str> {
+    match path.rfind('/')? {
+        0 if path.len() == 1 => None,
+        0 => Some("/"),
+        end => Some(&path[..end]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_root_has_no_parent() {
+        assert_eq!(parent_of("/"), None);
+        assert_eq!(parent_of("/a"), Some("/"));
+        assert_eq!(parent_of("/a/b"), Some("/a"));
+    }
+}

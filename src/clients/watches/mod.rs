@@ -1,0 +1,548 @@
+//! The watches of one client core's connections (rows W1-W15, W24).
+//!
+//! There is one record per (connection, path) pair, for all watch modes, so a connection receives each event once (W3, W12).
+//! Each record is in two linked lists with 32-bit indices: that of its path and that of its connection. One hash index finds
+//! paths. A second one finds pairs, but only for paths with several watchers. Likewise, recursive watches are counted only
+//! on paths that have several. 1,000,000 watches on distinct paths of 24 bytes take less than 95 MB.
+//!
+//! The table registers its paths with the tree *before* the caller reads (see [`Interests`]), so that the
+//! pipeline wakes this core for a change that comes later, and this core sees every change that came before.
+
+mod chunks;
+pub(super) mod events;
+mod modes;
+pub(super) mod registry;
+pub(super) mod withheld;
+
+use chunks::Chunks;
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+pub use modes::Modes;
+use std::hash::BuildHasher;
+use zkfast_tree::PrefixHasher;
+use zkfast_wire::EventKind;
+
+/// Index that stands for "none" in chains.
+const NONE: u32 = u32::MAX;
+
+/// The memory of a record, with its share of the indices.
+const WATCH_BYTES: usize = 32;
+
+/// The same for a path, without its text.
+const PATH_BYTES: usize = 48;
+
+/// The memory of a path of this length. The allocator has four size classes for each power of two.
+fn path_bytes(length: usize) -> usize {
+    PATH_BYTES + length.next_multiple_of((length.next_power_of_two() / 8).max(8))
+}
+
+/// Where the table registers the paths that are watched.
+pub trait Interests {
+    /// The first watch on `path`; `recursive` if it concerns all descendants too.
+    fn watch(&mut self, path: &str, recursive: bool);
+    /// The last watch (or last recursive watch) on `path` is gone.
+    fn unwatch(&mut self, path: &str, recursive: bool);
+}
+
+#[derive(Clone, Debug)]
+struct Watch {
+    slot: u32,
+    path: u32,
+    next_of_path: u32,
+    previous_of_path: u32,
+    next_of_slot: u32,
+    previous_of_slot: u32,
+}
+
+/// The rest of a record, in a byte beside it.
+#[derive(Clone, Copy, Debug)]
+struct State {
+    modes: Modes,
+}
+
+impl State {
+    /// The bit of `modes` that stands for: it is in `by_pair`. One that is not has been alone on its path since it was
+    /// made, so it is the first of the path's chain.
+    const INDEXED: u8 = 1 << 7;
+    const NEW: Self = Self { modes: Modes(0) };
+
+    const fn modes(self) -> Modes {
+        Modes(self.modes.0 & !Self::INDEXED)
+    }
+
+    const fn is_indexed(self) -> bool {
+        self.modes.0 & Self::INDEXED != 0
+    }
+
+    const fn set_modes(&mut self, modes: Modes) {
+        self.modes = Modes(modes.0 | self.modes.0 & Self::INDEXED);
+    }
+
+    const fn set_indexed(&mut self) {
+        self.modes.0 |= Self::INDEXED;
+    }
+}
+
+/// How many recursive watches there are on a path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum RecursiveCount {
+    None,
+    One,
+    /// The number is in `recursive_counts`.
+    Several,
+}
+
+#[derive(Clone, Debug)]
+struct Watcher {
+    first: u32,
+    count: u32,
+    notified_at: u32,
+    /// The memory of its watches, as if no other connection watched their paths.
+    bytes: usize,
+}
+
+const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, notified_at: 0, bytes: 0 };
+
+/// The table.
+#[derive(Debug, Default)]
+pub struct WatchTable {
+    watches: Chunks<Watch>,
+    /// By watch.
+    states: Chunks<State>,
+    free_watches: Vec<u32>,
+    paths: Chunks<Box<str>>,
+    /// By path: the first of its watches.
+    firsts: Chunks<u32>,
+    /// By path: what its recursive watches are.
+    below: Chunks<RecursiveCount>,
+    free_paths: Vec<u32>,
+    /// Paths that are watched recursively.
+    recursive_paths: usize,
+    /// Number of recursive watches by path, where there are several: where there is one, `below` is enough.
+    recursive_counts: HashMap<u32, u32>,
+    /// By connection slot.
+    watchers: Vec<Watcher>,
+    by_path: HashTable<u32>,
+    by_pair: HashTable<u32>,
+    /// See [`WatchTable::total`].
+    total: usize,
+    /// The memory of all records and paths.
+    bytes: usize,
+    hasher: PrefixHasher<DefaultHashBuilder>,
+    /// Number of the event being fired, so that a connection is notified of it once.
+    event: u32,
+}
+
+impl WatchTable {
+    /// Adds `modes` of `slot` on `path`; adding what is there already changes nothing (W4).
+    pub fn add(&mut self, slot: u32, path: &str, modes: Modes, interests: &mut impl Interests) {
+        let path_index = match self.find_path(path) {
+            Some(index) => index,
+            None => {
+                interests.watch(path, false);
+                self.new_path(path)
+            }
+        };
+        let watch_index = match self.find_pair(slot, path_index) {
+            Some(index) => index,
+            None => self.new_watch(slot, path_index),
+        };
+        let before = self.states[watch_index].modes();
+        if modes.any(Modes::RECURSIVE) && !before.any(Modes::RECURSIVE) {
+            self.add_recursive(path_index, interests);
+        }
+        let after = before.or(modes);
+        self.total += after.tables() - before.tables();
+        self.states[watch_index].set_modes(after);
+    }
+
+    /// Removes `modes` of `slot` from `path`; whether there were any (else -121).
+    pub fn remove(&mut self, slot: u32, path: &str, modes: Modes, interests: &mut impl Interests) -> bool {
+        let Some(index) = self.find_path(path).and_then(|path| self.find_pair(slot, path)) else {
+            return false;
+        };
+        let had = self.states[index].modes().any(modes);
+        self.reduce(index, modes, interests);
+        had
+    }
+
+    /// Whether `slot` watches `path` in any of `modes`.
+    pub fn contains(&self, slot: u32, path: &str, modes: Modes) -> bool {
+        self.find_path(path)
+            .and_then(|path| self.find_pair(slot, path))
+            .is_some_and(|index| self.states[index].modes().any(modes))
+    }
+
+    /// Forgets all watches of a connection (W1).
+    pub fn remove_connection(&mut self, slot: u32, interests: &mut impl Interests) {
+        self.remove_some(slot, usize::MAX, interests);
+    }
+
+    /// Forgets up to `count` watches of a connection. Returns how many.
+    pub(super) fn remove_some(&mut self, slot: u32, count: usize, interests: &mut impl Interests) -> usize {
+        let count = count.min(self.count_of(slot));
+        for _ in 0..count {
+            self.reduce(self.watchers[slot as usize].first, Modes::ALL, interests);
+        }
+        count
+    }
+
+    /// Appends to `notified` every connection that watches for `kind` on `path`, each once, and uses up the one-shot
+    /// watches that it finds.
+    pub fn fire(
+        &mut self,
+        path: &str,
+        kind: EventKind,
+        interests: &mut impl Interests,
+        notified: &mut Vec<u32>,
+    ) {
+        if self.by_path.is_empty() {
+            return;
+        }
+        self.begin_event();
+        let (concerned, consumed) = match kind {
+            EventKind::NodeCreated | EventKind::NodeDataChanged => {
+                (Modes::DATA.or(Modes::PERSISTENT).or(Modes::RECURSIVE), Modes::DATA)
+            }
+            EventKind::NodeDeleted => (Modes::ALL, Modes::DATA.or(Modes::CHILD)),
+            EventKind::NodeChildrenChanged => (Modes::CHILD.or(Modes::PERSISTENT), Modes::CHILD),
+        };
+        if let Some(index) = self.find_path(path) {
+            self.fire_path(index, concerned, consumed, interests, notified);
+        }
+        if self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged {
+            let hasher = self.hasher.clone();
+            for (ancestor, hash) in hasher.ancestors(path) {
+                let is_recursive_on_it = |index: &u32| {
+                    self.below[*index] != RecursiveCount::None && *self.paths[*index] == *ancestor
+                };
+                if let Some(index) = self.by_path.find(hash, is_recursive_on_it).copied() {
+                    self.fire_path(index, Modes::RECURSIVE, Modes(0), interests, notified);
+                }
+            }
+        }
+    }
+
+    fn fire_path(
+        &mut self,
+        path: u32,
+        concerned: Modes,
+        consumed: Modes,
+        interests: &mut impl Interests,
+        notified: &mut Vec<u32>,
+    ) {
+        let mut index = self.firsts[path];
+        while index != NONE {
+            let Watch { slot, next_of_path, .. } = self.watches[index];
+            let modes = self.states[index].modes();
+            if modes.any(concerned) {
+                let watcher = &mut self.watchers[slot as usize];
+                if watcher.notified_at != self.event {
+                    watcher.notified_at = self.event;
+                    notified.push(slot);
+                }
+                if modes.any(consumed) {
+                    self.reduce(index, consumed, interests);
+                }
+            }
+            index = next_of_path;
+        }
+    }
+
+    fn begin_event(&mut self) {
+        self.event = self.event.wrapping_add(1);
+        if self.event == 0 {
+            // After four billion events the stamps start again.
+            self.watchers.iter_mut().for_each(|watcher| watcher.notified_at = 0);
+            self.event = 1;
+        }
+    }
+
+    /// Number of (connection, path) pairs.
+    pub fn len(&self) -> usize {
+        self.watches.len() - self.free_watches.len()
+    }
+
+    /// `watch_count` of mntr: the pairs that Apache's table of data watches and its table of child watches would hold
+    /// together. A pair with a data and a child watch counts twice, one with a persistent watch too.
+    pub const fn total(&self) -> usize {
+        self.total
+    }
+
+    /// Whether there are no watches.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Number of paths that a connection watches.
+    pub fn count_of(&self, slot: u32) -> usize {
+        self.watchers.get(slot as usize).map_or(0, |watcher| watcher.count as usize)
+    }
+
+    /// The memory of the watches, bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The memory of the records and paths that were removed, and that only new watches can use.
+    pub(super) const fn vacant_bytes(&self) -> usize {
+        self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES
+    }
+
+    /// A copy without vacant memory. The tree's interests stay as they are.
+    pub(super) fn compacted(&self) -> Self {
+        struct Unchanged;
+        impl Interests for Unchanged {
+            fn watch(&mut self, _: &str, _: bool) {}
+            fn unwatch(&mut self, _: &str, _: bool) {}
+        }
+        let mut copy = Self::default();
+        for slot in 0..self.watchers.len() as u32 {
+            self.of_connection(slot).for_each(|(path, modes)| copy.add(slot, path, modes, &mut Unchanged));
+        }
+        copy
+    }
+
+    /// The memory of a connection's watches, as if no other connection watched their paths.
+    pub(super) fn bytes_of(&self, slot: u32) -> usize {
+        self.watchers.get(slot as usize).map_or(0, |watcher| watcher.bytes)
+    }
+
+    /// The watches of a connection.
+    pub fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&str, Modes)> {
+        let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
+        std::iter::from_fn(move || {
+            let watch = self.watches.get(index)?;
+            let modes = self.states[index].modes();
+            index = watch.next_of_slot;
+            Some((&*self.paths[watch.path], modes))
+        })
+    }
+
+    /// The indices of all paths. A path keeps its index for as long as it is watched.
+    pub(super) fn path_indices(&self) -> std::ops::Range<u32> {
+        0..self.paths.len() as u32
+    }
+
+    /// The path with this index, and the slots that watch it, with their modes. The index may be out of use by now.
+    pub(super) fn watchers_at(&self, path: u32) -> (&str, impl Iterator<Item = (u32, Modes)>) {
+        let mut index = self.firsts.get(path).copied().unwrap_or(NONE);
+        let watchers = std::iter::from_fn(move || {
+            let watch = self.watches.get(index)?;
+            let modes = self.states[index].modes();
+            index = watch.next_of_path;
+            Some((watch.slot, modes))
+        });
+        (self.paths.get(path).map_or("", |path| path), watchers)
+    }
+
+    fn path_hash(&self, path: &str) -> u64 {
+        self.hasher.hash(path)
+    }
+
+    fn pair_hash(&self, slot: u32, path: u32) -> u64 {
+        self.hasher.inner().hash_one(u64::from(slot) << 32 | u64::from(path))
+    }
+
+    pub(super) fn find_path(&self, path: &str) -> Option<u32> {
+        self.by_path.find(self.path_hash(path), |index| *self.paths[*index] == *path).copied()
+    }
+
+    fn find_pair(&self, slot: u32, path: u32) -> Option<u32> {
+        let first = self.firsts[path];
+        if self.watches.get(first).is_some_and(|watch| watch.slot == slot) {
+            return Some(first);
+        }
+        let is_pair = |index: &u32| {
+            let watch = &self.watches[*index];
+            watch.slot == slot && watch.path == path
+        };
+        self.by_pair.find(self.pair_hash(slot, path), is_pair).copied()
+    }
+
+    fn new_path(&mut self, path: &str) -> u32 {
+        self.bytes += path_bytes(path.len());
+        let index = match self.free_paths.pop() {
+            Some(index) => {
+                self.paths[index] = path.into();
+                self.firsts[index] = NONE;
+                index
+            }
+            None => {
+                self.paths.push(path.into());
+                self.firsts.push(NONE);
+                self.below.push(RecursiveCount::None);
+                last_of(&self.paths)
+            }
+        };
+        let hash = self.path_hash(path);
+        let Self { by_path, paths, hasher, .. } = self;
+        by_path.insert_unique(hash, index, |index| hasher.hash(&paths[*index]));
+        index
+    }
+
+    fn new_watch(&mut self, slot: u32, path: u32) -> u32 {
+        if self.watchers.len() <= slot as usize {
+            self.watchers.resize(slot as usize + 1, NO_WATCHER);
+        }
+        let next_of_path = self.firsts[path];
+        let next_of_slot = self.watchers[slot as usize].first;
+        let watch =
+            Watch { slot, path, next_of_path, previous_of_path: NONE, next_of_slot, previous_of_slot: NONE };
+        let index = match self.free_watches.pop() {
+            Some(index) => {
+                self.watches[index] = watch;
+                self.states[index] = State::NEW;
+                index
+            }
+            None => {
+                self.watches.push(watch);
+                self.states.push(State::NEW);
+                last_of(&self.watches)
+            }
+        };
+        if next_of_path != NONE {
+            self.watches[next_of_path].previous_of_path = index;
+        }
+        if next_of_slot != NONE {
+            self.watches[next_of_slot].previous_of_slot = index;
+        }
+        self.firsts[path] = index;
+        let watcher = &mut self.watchers[slot as usize];
+        watcher.first = index;
+        watcher.count += 1;
+        watcher.bytes += WATCH_BYTES + path_bytes(self.paths[path].len());
+        self.bytes += WATCH_BYTES;
+        if next_of_path != NONE {
+            self.index_pair(next_of_path);
+            self.index_pair(index);
+        }
+        index
+    }
+
+    /// Puts a record into the index of pairs, if it is not there.
+    fn index_pair(&mut self, index: u32) {
+        let Watch { slot, path, .. } = self.watches[index];
+        if !self.states[index].is_indexed() {
+            self.states[index].set_indexed();
+            let hash = self.pair_hash(slot, path);
+            let Self { by_pair, watches, hasher, .. } = self;
+            by_pair.insert_unique(hash, index, |index| {
+                let watch = &watches[*index];
+                hasher.inner().hash_one(u64::from(watch.slot) << 32 | u64::from(watch.path))
+            });
+        }
+    }
+
+    /// Takes `modes` from a record, and the record and its path out of the table when nothing is left of them.
+    fn reduce(&mut self, index: u32, modes: Modes, interests: &mut impl Interests) {
+        let before = self.states[index].modes();
+        let left = before.without(modes);
+        self.states[index].set_modes(left);
+        self.total -= before.tables() - left.tables();
+        let path = self.watches[index].path;
+        if before.any(Modes::RECURSIVE) && modes.any(Modes::RECURSIVE) {
+            self.remove_recursive(path, interests);
+        }
+        if left.is_empty() {
+            self.drop_watch(index);
+            if self.firsts[path] == NONE {
+                interests.unwatch(&self.paths[path], false);
+                self.drop_path(path);
+            }
+            if self.is_empty() && self.watches.is_large() {
+                self.give_back();
+            }
+        }
+    }
+
+    /// One more recursive watch on a path.
+    fn add_recursive(&mut self, path: u32, interests: &mut impl Interests) {
+        match self.below[path] {
+            RecursiveCount::None => {
+                interests.watch(&self.paths[path], true);
+                self.below[path] = RecursiveCount::One;
+                self.recursive_paths += 1;
+            }
+            RecursiveCount::One => {
+                self.recursive_counts.insert(path, 2);
+                self.below[path] = RecursiveCount::Several;
+            }
+            RecursiveCount::Several => *self.count_on(path) += 1,
+        }
+    }
+
+    /// Reverses [`Self::add_recursive`].
+    fn remove_recursive(&mut self, path: u32, interests: &mut impl Interests) {
+        match self.below[path] {
+            RecursiveCount::None => unreachable!("each recursive watch is counted"),
+            RecursiveCount::One => {
+                self.below[path] = RecursiveCount::None;
+                self.recursive_paths -= 1;
+                interests.unwatch(&self.paths[path], true);
+            }
+            RecursiveCount::Several => {
+                let count_on = self.count_on(path);
+                *count_on -= 1;
+                if *count_on == 1 {
+                    self.recursive_counts.remove(&path);
+                    self.below[path] = RecursiveCount::One;
+                }
+            }
+        }
+    }
+
+    /// Number of recursive watches on a path that has several.
+    fn count_on(&mut self, path: u32) -> &mut u32 {
+        self.recursive_counts.get_mut(&path).expect("several are counted")
+    }
+
+    /// Frees the memory of a large table that has become empty.
+    fn give_back(&mut self) {
+        let (watchers, hasher) = (std::mem::take(&mut self.watchers), self.hasher.clone());
+        *self = Self { watchers, hasher, event: self.event, ..Self::default() };
+    }
+
+    fn drop_watch(&mut self, index: u32) {
+        let watch = self.watches[index].clone();
+        if self.states[index].is_indexed() {
+            let hash = self.pair_hash(watch.slot, watch.path);
+            self.by_pair.find_entry(hash, |found| *found == index).expect("it is marked as indexed").remove();
+        }
+        match watch.previous_of_path {
+            NONE => self.firsts[watch.path] = watch.next_of_path,
+            previous => self.watches[previous].next_of_path = watch.next_of_path,
+        }
+        if watch.next_of_path != NONE {
+            self.watches[watch.next_of_path].previous_of_path = watch.previous_of_path;
+        }
+        let watcher = &mut self.watchers[watch.slot as usize];
+        watcher.count -= 1;
+        watcher.bytes -= WATCH_BYTES + path_bytes(self.paths[watch.path].len());
+        self.bytes -= WATCH_BYTES;
+        match watch.previous_of_slot {
+            NONE => watcher.first = watch.next_of_slot,
+            previous => self.watches[previous].next_of_slot = watch.next_of_slot,
+        }
+        if watch.next_of_slot != NONE {
+            self.watches[watch.next_of_slot].previous_of_slot = watch.previous_of_slot;
+        }
+        self.free_watches.push(index);
+    }
+
+    fn drop_path(&mut self, index: u32) {
+        let path = std::mem::take(&mut self.paths[index]);
+        self.bytes -= path_bytes(path.len());
+        let hash = self.path_hash(&path);
+        self.by_path.find_entry(hash, |found| *found == index).expect("each path is indexed").remove();
+        self.free_paths.push(index);
+    }
+}
+
+/// The index of the entry that was just appended.
+fn last_of<T>(chunks: &Chunks<T>) -> u32 {
+    let index = u32::try_from(chunks.len() - 1).ok().filter(|index| *index != NONE);
+    index.expect("a core has fewer than 2^32 - 1 watches")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,288 @@
+//! Keeps a client core's watch table consistent with the tree's interest masks and the watch count metric.
+
+use super::{Interests, Modes, WatchTable};
+use crate::{
+    clients::{context::CoreContext, reporting::log_throttle::LogThrottle, session::connection::Connection},
+    metrics::{
+        CoreCounters,
+        limited::Limited,
+        watch_list::{WatchCounts, WatchPiece},
+    },
+    runtime::messages::ConnectionId,
+};
+use std::{collections::VecDeque, num::NonZeroU32, ops::Range, sync::Arc};
+use zkfast_config::limits;
+use zkfast_tree::Reader;
+use zkfast_wire::{ErrorCode, EventKind, SessionId, Zxid, watch};
+
+/// Bytes of events after which a run ends.
+const RUN_BYTES: usize = 16 << 10;
+
+/// Bytes of a listing that are copied in one turn, if its paths are long.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A table with more watches is not compacted, because the copy would stop the core for over 50 ms.
+const COMPACTED_WATCHES_MAX: usize = 250_000;
+
+/// Consecutive events that go to the same connections, which get them in one step each.
+#[derive(Debug, Default)]
+pub(crate) struct EventRun {
+    /// The slots of those connections. Empty if there is no run.
+    pub(crate) watchers: Vec<u32>,
+    pub(crate) encoded: Vec<u8>,
+    /// The number of events: created, deleted, data changed, children changed.
+    pub(crate) counts: [u64; 4],
+}
+
+/// Owns the core's [`WatchTable`].
+#[derive(Debug)]
+pub(crate) struct WatchRegistry {
+    core: u16,
+    counters: Arc<CoreCounters>,
+    table: WatchTable,
+    /// The memory of the table, bytes.
+    bytes: usize,
+    /// `maxSessionWatches`.
+    per_session: usize,
+    refusals: LogThrottle,
+    /// The slots of the connections that watch for the last event.
+    watchers: Vec<u32>,
+    run: EventRun,
+    /// The slots of closed connections that have watches left. They are not used again before those are gone.
+    closing: VecDeque<u32>,
+}
+
+impl WatchRegistry {
+    pub(crate) fn new(core: u16, counters: Arc<CoreCounters>, per_session: Option<NonZeroU32>) -> Self {
+        Self {
+            core,
+            counters,
+            table: WatchTable::default(),
+            bytes: 0,
+            per_session: per_session.map_or(usize::MAX, |most| most.get() as usize),
+            refusals: LogThrottle::default(),
+            watchers: Vec::new(),
+            run: EventRun::default(),
+            closing: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
+    pub(crate) fn add(&mut self, reader: &Reader, id: ConnectionId, path: &str, modes: Modes) {
+        self.table.add(id.slot, path, modes, &mut TreeInterests { reader, core: self.core });
+        self.publish_count();
+    }
+
+    /// Whether `maxSessionWatches` allows the connection to watch `path`. If not, call [`Self::refuse`] instead of [`Self::add`].
+    #[inline]
+    pub(crate) fn allows(&self, id: ConnectionId, path: &str) -> bool {
+        self.table.count_of(id.slot) < self.per_session || self.table.contains(id.slot, path, Modes::ALL)
+    }
+
+    /// Counts and logs a watch that is not allowed. Returns the code for the reply.
+    pub(crate) fn refuse(&mut self, context: &CoreContext, connection: &Connection) -> ErrorCode {
+        let client = self.counters.limited.add(Limited::WatchRefused, &connection.identities, 1);
+        if self.refusals.allow(context.clock.now_ms()).is_some() {
+            log::warn!(
+                "Refusing new watches of {}, client {client}: it watches {} paths, and maxSessionWatches allows no more. Such \
+                 requests fail with QuotaExceeded; its present watches stay. Check that client for a leak, or raise maxSessionWatches.",
+                connection.name(),
+                self.table.count_of(connection.id.slot)
+            );
+        }
+        ErrorCode::QUOTA_EXCEEDED
+    }
+
+    pub(crate) fn table(&self) -> &WatchTable {
+        &self.table
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Frees the vacant memory of a table that is mostly vacant, if that exceeds `spare_bytes`.
+    pub(crate) fn compact(&mut self, spare_bytes: usize) {
+        let is_sparse = self.table.vacant_bytes() > spare_bytes.max(2 * self.table.bytes());
+        if is_sparse && self.table.len() <= COMPACTED_WATCHES_MAX && !self.has_closing() {
+            self.table = self.table.compacted();
+            self.publish_count();
+        }
+    }
+
+    /// Returns whether there was such a watch.
+    pub(crate) fn remove(&mut self, reader: &Reader, id: ConnectionId, path: &str, modes: Modes) -> bool {
+        let had = self.table.remove(id.slot, path, modes, &mut TreeInterests { reader, core: self.core });
+        self.publish_count();
+        had
+    }
+
+    /// Removes a connection's watches, or as many as fit into a turn. Returns whether those were all.
+    pub(crate) fn remove_connection(&mut self, reader: &Reader, id: ConnectionId) -> bool {
+        self.table.remove_some(
+            id.slot,
+            limits::WATCHES_PER_TURN,
+            &mut TreeInterests { reader, core: self.core },
+        );
+        self.publish_count();
+        self.table.count_of(id.slot) == 0
+    }
+
+    /// As [`Self::remove_connection`], for a closed connection. [`Self::continue_closing`] removes the rest.
+    pub(crate) fn close(&mut self, reader: &Reader, id: ConnectionId) -> bool {
+        let is_done = self.remove_connection(reader, id);
+        if !is_done {
+            self.closing.push_back(id.slot);
+        }
+        is_done
+    }
+
+    pub(crate) fn has_closing(&self) -> bool {
+        !self.closing.is_empty()
+    }
+
+    /// Removes one turn's worth of the watches of closed connections. `free` gets each slot that has none left.
+    pub(crate) fn continue_closing(&mut self, reader: &Reader, mut free: impl FnMut(u32)) {
+        let mut left = limits::WATCHES_PER_TURN;
+        while left > 0
+            && let Some(slot) = self.closing.front().copied()
+        {
+            left -= self.table.remove_some(slot, left, &mut TreeInterests { reader, core: self.core });
+            if self.table.count_of(slot) == 0 {
+                self.closing.pop_front();
+                free(slot);
+            }
+        }
+        self.publish_count();
+    }
+
+    /// Removes all watches at once, of the connections in `slots` and of closed ones.
+    pub(crate) fn clear(&mut self, reader: &Reader, slots: impl Iterator<Item = u32>) {
+        for slot in slots.chain(self.closing.iter().copied()) {
+            self.table.remove_connection(slot, &mut TreeInterests { reader, core: self.core });
+        }
+        self.publish_count();
+    }
+
+    pub(crate) fn contains(&self, id: ConnectionId, path: &str, modes: Modes) -> bool {
+        self.table.contains(id.slot, path, modes)
+    }
+
+    /// One turn's worth of what the `wch*` commands list (W25), from the front of `left`. `session` maps slots to sessions.
+    pub(crate) fn list_piece(
+        &self,
+        left: &mut Range<u32>,
+        mut session: impl FnMut(u32) -> Option<SessionId>,
+    ) -> WatchPiece {
+        let mut piece = WatchPiece::default();
+        for index in left.take(limits::WATCHES_PER_TURN) {
+            let (path, watchers) = self.table.watchers_at(index);
+            let listed = watchers.filter(|(_, modes)| modes.any(Modes::DATA_TABLE));
+            piece.push(path, listed.filter_map(|(slot, _)| session(slot)));
+            if piece.bytes() >= PIECE_BYTES {
+                break;
+            }
+        }
+        piece
+    }
+
+    /// As [`Self::list_piece`], but only adds to `counts`.
+    pub(crate) fn count_piece(
+        &self,
+        left: &mut Range<u32>,
+        counts: &mut WatchCounts,
+        mut session: impl FnMut(u32) -> Option<SessionId>,
+    ) {
+        let mut work = 0;
+        while work < limits::WATCHES_PER_TURN
+            && let Some(index) = left.next()
+        {
+            let (path, watchers) = self.table.watchers_at(index);
+            work += 1 + path.len() / 256;
+            let listed = watchers.inspect(|_| work += 1).filter(|(_, modes)| modes.any(Modes::DATA_TABLE));
+            counts.add(path, listed.filter_map(|(slot, _)| session(slot)));
+        }
+    }
+
+    /// Triggers the watches for one event. Returns whether there are any.
+    pub(crate) fn fire(&mut self, reader: &Reader, path: &str, kind: EventKind) -> bool {
+        self.watchers.clear();
+        self.table.fire(path, kind, &mut TreeInterests { reader, core: self.core }, &mut self.watchers);
+        !self.watchers.is_empty()
+    }
+
+    /// Whether that event has the watchers of the present run.
+    pub(crate) fn has_watchers_of_run(&self) -> bool {
+        self.run.watchers == self.watchers
+    }
+
+    /// Begins a run for that event's watchers. The last run has ended.
+    pub(crate) fn begin_run(&mut self) {
+        std::mem::swap(&mut self.run.watchers, &mut self.watchers);
+    }
+
+    /// Whether there is a run that takes more events.
+    pub(crate) fn has_open_run(&self) -> bool {
+        (1..RUN_BYTES).contains(&self.run.encoded.len())
+    }
+
+    /// Whether there is any watch on this very path.
+    pub(crate) fn is_watched(&self, path: &str) -> bool {
+        self.table.find_path(path).is_some()
+    }
+
+    pub(crate) fn add_to_run(&mut self, path: &str, kind: EventKind, zxid: Zxid) {
+        watch::put_notification(&mut self.run.encoded, zxid, kind, path);
+        self.run.counts[match kind {
+            EventKind::NodeCreated => 0,
+            EventKind::NodeDeleted => 1,
+            EventKind::NodeDataChanged => 2,
+            EventKind::NodeChildrenChanged => 3,
+        }] += 1;
+    }
+
+    /// Ends the run, if there is one, after `deliver` has seen it.
+    pub(crate) fn end_run(&mut self, deliver: impl FnOnce(&EventRun)) {
+        if !self.run.watchers.is_empty() {
+            deliver(&self.run);
+            self.run.watchers.clear();
+            self.run.encoded.clear();
+            self.run.counts = [0; 4];
+            self.publish_count();
+        }
+    }
+
+    fn publish_count(&mut self) {
+        self.bytes = self.table.bytes() + self.table.vacant_bytes();
+        self.counters.watches.set(self.table.total() as u64);
+    }
+}
+
+/// The tree's masks of which core watches what.
+struct TreeInterests<'a> {
+    reader: &'a Reader,
+    core: u16,
+}
+
+impl Interests for TreeInterests<'_> {
+    fn watch(&mut self, path: &str, recursive: bool) {
+        let core = u32::from(self.core);
+        if recursive {
+            self.reader.set_recursive_interest(path, core);
+        } else {
+            self.reader.set_interest(path, core);
+        }
+    }
+
+    fn unwatch(&mut self, path: &str, recursive: bool) {
+        let core = u32::from(self.core);
+        if recursive {
+            self.reader.clear_recursive_interest(path, core);
+        } else {
+            self.reader.clear_interest(path, core);
+        }
+    }
+}
