@@ -258,10 +258,8 @@ fn documented_words_and_metrics_match_the_server() {
     for word in Word::ALL {
         assert!(described.contains(word.text()), "the page lacks {}", word.text());
     }
-    let mut sources = String::new();
-    for entry in fs::read_dir(root().join("src/metrics")).expect("the room").flatten() {
-        sources += &fs::read_to_string(entry.path()).expect("a source");
-    }
+    let read = |path| fs::read_to_string(root().join(path)).expect("a source");
+    let sources = ["src/metrics/catalog/table.rs", "src/metrics/counts.rs"].map(read).concat();
     let guide = Page::read("docs/monitoring.md");
     for name in page
         .code_spans()
@@ -270,6 +268,6 @@ fn documented_words_and_metrics_match_the_server() {
         .filter(|name| !name.contains("..."))
     {
         let name = name.split(' ').next().expect("a word");
-        assert!(sources.contains(&format!("\"{name}\"")), "the server tells no zk_{name}");
+        assert!(sources.contains(&format!("\n    {name}: ")), "the server tells no zk_{name}");
     }
 }

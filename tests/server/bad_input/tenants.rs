@@ -16,7 +16,7 @@ use zkfast_wire::{Acl, Id, OpCode, Xid};
 
 const QUOTA_EXCEEDED: i32 = -125;
 const NO_NODE: i32 = -101;
-const TIMEOUT_MS: i32 = 120_000;
+const TIMEOUT_MS: i32 = 600_000;
 const DISCONNECTS: &str = "zk_ip:127.0.0.1_client_memory_disconnects";
 
 fn size(small: usize, full: usize) -> usize {
