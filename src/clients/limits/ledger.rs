@@ -192,9 +192,10 @@ impl MemoryAccount {
     }
 
     /// Charges `bytes` for the connection's next request or reply. If they do not fit, records that the connection waits.
+    /// A short message never waits.
     #[cold]
     pub(crate) fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
-        let fits = self.extend(connection, 0, bytes);
+        let fits = bytes < limits::LARGE_MESSAGE_BYTES || self.extend(connection, 0, bytes);
         if !fits {
             self.note_waiting(connection, bytes);
         }

@@ -105,8 +105,7 @@ impl LocalReads<'_> {
     }
 
     fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
-        bytes < limits::LARGE_MESSAGE_BYTES
-            || self.context.memory.reserve(connection, self.context.memory.reply_charge(bytes))
+        self.context.memory.reserve(connection, self.context.memory.reply_charge(bytes))
     }
 
     fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
