@@ -1,6 +1,9 @@
-//! The configuration, metrics and clock that all parts of a client core use.
+//! The configuration, metrics, clock and memory account that all parts of a client core use.
 
-use super::{EdgeConfig, EdgeShared, cached_clock::CachedClock, connection::Connection};
+use super::{
+    EdgeConfig, EdgeShared, cached_clock::CachedClock, limits::ledger::MemoryAccount,
+    session::connection::Connection,
+};
 use crate::{
     metrics::{CoreCounters, MetricsRegistry},
     runtime::lease::Lease,
@@ -9,11 +12,12 @@ use std::sync::Arc;
 use zkfast_wire::{OpCode, Xid, Zxid};
 
 /// Passed by shared reference. Only the core itself refreshes the clock.
-pub(super) struct CoreContext {
+pub(crate) struct CoreContext {
     pub(super) config: EdgeConfig,
     pub(super) shared: Arc<EdgeShared>,
     pub(super) counters: Arc<CoreCounters>,
     pub(super) clock: CachedClock,
+    pub(super) memory: MemoryAccount,
 }
 
 impl CoreContext {
