@@ -70,15 +70,36 @@ pub fn or_empty(
     Ok((empty, Some(damage)))
 }
 
+/// The damage, without the advice for a server that cannot start.
+fn describe(damage: &RecoveryError) -> String {
+    match damage {
+        RecoveryError::Log(ReplayError::Damaged { path, offset, ending, .. }) => {
+            format!("{} is damaged at byte {offset} ({ending})", path.display())
+        }
+        RecoveryError::Log(ReplayError::NotALog { path, .. }) | RecoveryError::SnapshotLost { path, .. } => {
+            format!("{} is damaged", path.display())
+        }
+        RecoveryError::Log(ReplayError::Missing { path, .. }) => {
+            format!("transactions before {} are missing", path.display())
+        }
+        RecoveryError::NoValidSnapshot { path, newest, reason, .. } => {
+            format!("no snapshot is valid; the newest is {} ({reason})", path.join(newest).display())
+        }
+        RecoveryError::NoSnapshot { path } => {
+            format!(
+                "the logs in {} have no snapshot (data from ZooKeeper 3.4 needs snapshot.trust.empty=true)",
+                path.display()
+            )
+        }
+        other => other.to_string(),
+    }
+}
+
 /// Logs a reason why this member is recovering. Returns true.
 fn report(finding: impl Display) -> bool {
-    // The advice in a storage error is for a server that cannot start.
-    let text = finding.to_string();
-    let cause = [". Restore", ": restore", ": write the"].iter().filter_map(|advice| text.find(advice)).min();
     log::error!(
-        "This server is recovering: {}. It serves no clients and does not lead until it has a leader's snapshot, which needs no \
-         action. Check this disk",
-        &text[..cause.unwrap_or(text.len())]
+        "This server is recovering: {finding}. It serves no clients until it has fetched a leader's snapshot, which needs no action. \
+         Check this disk"
     );
     true
 }
@@ -100,7 +121,7 @@ pub fn examine(
 
     let is_damaged = damage.is_some();
     let (mut has_forgotten, mut held) = match damage {
-        Some(damage) if repairs => (report(damage), member_state::last_trace(dirs)),
+        Some(damage) if repairs => (report(describe(&damage)), member_state::last_trace(dirs)),
         Some(damage) => return Err(refused(damage)),
         None => (false, last),
     };
@@ -126,7 +147,11 @@ pub fn examine(
         {
             Err(refused(error))
         }
-        outcome => Ok(outcome.inspect_err(|error| has_forgotten = report(error)).unwrap_or_default()),
+        Err(EpochError::Io { path, .. } | EpochError::NotANumber { path, .. }) => {
+            has_forgotten = report(format_args!("{} is damaged or unreadable", path.display()));
+            Ok(None)
+        }
+        Ok(epoch) => Ok(epoch),
     };
     let (accepted_epoch, mut current_epoch) = (read(EpochFile::Accepted)?, read(EpochFile::Current)?);
     if repairs && current_epoch > accepted_epoch.max(Some(Epoch(0))) {

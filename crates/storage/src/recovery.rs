@@ -212,7 +212,7 @@ pub fn recover(
     recover_from_newest(dirs, config, options).map(|(recovered, _)| recovered)
 }
 
-/// [`recover`] for a standalone server with `forceSync=no`, whose log ends at the first sector that a power cut has left unwritten.
+/// [`recover`] for a server with `forceSync=no`, whose log ends at the first sector that a power cut has left unwritten.
 #[doc(hidden)]
 pub fn recover_unsynced(
     dirs: &DataDirs,

@@ -75,7 +75,7 @@ fn explain(wait: &ElectionWait) -> String {
     };
     let (recovering, absent) = (list(&wait.recovering), list(&wait.absent));
     let remedy = match wait.absent.is_empty() {
-        true => "No intact server has all writes that may have been acknowledged. Restore the missing files"
+        true => "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup"
             .to_owned(),
         false => format!(
             "Waiting for {absent}, which may have acknowledged writes that the others lack. Start {absent}"

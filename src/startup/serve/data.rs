@@ -68,8 +68,7 @@ pub(super) fn open(
     }
     let recover_and_free = || -> Result<_, StartError> {
         let config = tree_config(options, &growth);
-        let is_unsynced = !cfg.force_sync && options.ensemble.is_none();
-        let recover = if is_unsynced { recovery::recover_unsynced } else { recovery::recover };
+        let recover = if cfg.force_sync { recovery::recover } else { recovery::recover_unsynced };
         let (mut recovered, damage) = match recover(dirs, &config, &recovery) {
             outcome if options.ensemble.is_some() => health::or_empty(outcome, &config).map_err(refused)?,
             outcome => (outcome.map_err(refused)?, None),

@@ -1,7 +1,7 @@
 //! Checks of what the data directories hold, against the configuration. They read the files that a start needs.
 //! `zkfast verify` reads the older files too, and builds the tree.
 
-use super::diagnosis::Diagnosis;
+use super::diagnosis::{Diagnosis, Severity};
 use crate::{installation::known_members, secure::shell_word, text::table::printable};
 use std::fs::File;
 use zkfast_config::ZooCfg;
@@ -78,7 +78,7 @@ pub(super) fn mixed_directories(cfg: &ZooCfg) -> Option<Diagnosis> {
     Some(Diagnosis::error("data", error.to_string(), "Check that dataDir and dataLogDir are not swapped."))
 }
 
-/// Misnamed files and a member's malformed epochs: the start refuses both.
+/// Misnamed files, which the start refuses, and a member's malformed epochs.
 pub(super) fn refused_files(cfg: &ZooCfg) -> Vec<Diagnosis> {
     let dirs = dirs(cfg);
     let misnamed = misnamed::find(&dirs).unwrap_or_default().into_iter().map(|finding| finding.to_string());
@@ -87,8 +87,8 @@ pub(super) fn refused_files(cfg: &ZooCfg) -> Vec<Diagnosis> {
         .filter_map(|file| epochs::read(&dirs.snapshots, file).err())
         .filter(|error| cfg.is_distributed() && matches!(error, EpochError::NotANumber { .. }));
     misnamed
-        .chain(epochs.map(|error| error.to_string()))
         .map(|what| Diagnosis::error("data", what, ""))
+        .chain(epochs.map(|error| unless_refilled(cfg, Diagnosis::error("data", error.to_string(), ""))))
         .collect()
 }
 
@@ -125,8 +125,8 @@ pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagn
     }
     Some(Diagnosis::error(
         "data",
-        format!("{} is damaged, and there is no valid older snapshot; the server cannot start", damaged?),
-        "Restore a backup. In an ensemble whose other members serve, stop this server and move its version-2 directories aside.",
+        format!("{} is damaged, and there is no valid older snapshot", damaged?),
+        "The server cannot start. Restore a backup. In an ensemble whose other members serve, stop this server and move its version-2 directories aside.",
     ))
 }
 
@@ -147,7 +147,7 @@ fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> 
     let is_unsynced = |offset| cut_off::is_unsynced_tail(&dirs, &finding.path, offset as usize);
     if !finding.is_damage {
         return Some(Diagnosis::warning("data", what, "The server can start. Check the disk."));
-    } else if !cfg.force_sync && !cfg.is_distributed() && finding.offset.is_some_and(is_unsynced) {
+    } else if !cfg.force_sync && finding.offset.is_some_and(is_unsynced) {
         let cure = "With forceSync=no, the next start keeps a copy of the log and cuts it there.";
         return Some(Diagnosis::warning("data", what, cure));
     }
@@ -158,6 +158,17 @@ fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> 
     } else {
         Diagnosis::error("data", what, cure)
     })
+}
+
+/// Damage prevents the start only of a server that cannot fetch the data from a peer.
+pub(super) fn unless_refilled(cfg: &ZooCfg, damage: Diagnosis) -> Diagnosis {
+    let has_peers =
+        cfg.is_distributed() && cfg.ensemble.voters().any(|voter| Some(voter.id) != cfg.server_id);
+    if damage.severity != Severity::Error || !has_peers || !cfg.auto_repair {
+        return damage;
+    }
+    let cure = "This member can start, and serves once it has fetched the data from an intact leader. Check the disk.";
+    Diagnosis::warning(damage.topic, damage.what, cure)
 }
 
 /// A diverged member starts, but does not serve.

@@ -98,7 +98,9 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(data::read_only_files(&cfg));
     findings.extend(data::mixed_directories(&cfg));
     findings.extend(data::refused_files(&cfg));
-    findings.extend(data::snapshots_and_logs(&cfg, running.is_some()));
+    findings.extend(
+        data::snapshots_and_logs(&cfg, running.is_some()).map(|found| data::unless_refilled(&cfg, found)),
+    );
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates::examine(&cfg));
     (with_options(effective::of(&cfg, &flags, data_dir), server), findings)
