@@ -13,36 +13,16 @@
 //! Only committed transactions are applied, and a follower acknowledges only what is durable or committed. A write to the log that
 //! finds no free space is retried. Any other error of the log ends the process, and nothing is acknowledged after it.
 
-mod admission;
-mod compaction;
 mod context;
-mod effects;
-mod fanout;
+mod disk;
 mod fatal;
-mod file_watch;
-mod handover;
-mod integrity;
-mod keeper;
-mod local_sessions;
-mod log_files;
-mod log_writer;
-mod memory_guard;
+mod memory;
 mod options;
 mod owners;
 mod peers;
-mod pending;
-mod readers;
-mod reaper;
-mod reclaim;
-mod reconfig;
 mod replication;
-mod requests;
 mod roles;
-mod served_clients;
 mod sessions;
-mod snapshots;
-mod standby;
-mod state;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -52,33 +32,24 @@ use crate::{
     metrics::{MetricsRegistry, PipelineCounters},
     runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell},
 };
-use admission::WriteAdmission;
-pub(crate) use compaction::compact_during_replays;
 use context::TurnContext;
-use fanout::Fanout;
-use file_watch::FileWatch;
-use handover::Handover;
-use local_sessions::LocalSessions;
-use log_writer::LogWriter;
-use memory_guard::MemoryGuard;
+pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy};
+pub use disk::standby::PipelineThread;
+use disk::{file_watch::FileWatch, log_writer::LogWriter};
+pub(crate) use memory::compaction::compact_during_replays;
+use memory::memory_guard::MemoryGuard;
 pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
 use owners::Owners;
 use peers::Peers;
 pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed};
-pub use reaper::ReapPolicy;
-use reaper::Reaper;
-pub use reconfig::MembersListener;
-use reconfig::Reconfiguration;
-use replication::Replication;
+pub use replication::reconfig::MembersListener;
+use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
 use roles::ServingRole;
-use served_clients::ServedClients;
-use sessions::SessionTable;
-pub use snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy};
-pub use standby::PipelineThread;
-use state::StateMachine;
+use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
 use std::{collections::VecDeque, sync::Arc};
-use store::ReplicatedStore;
+pub use store::reaper::ReapPolicy;
+use store::{ReplicatedStore, integrity::Integrity, reaper::Reaper, state::StateMachine};
 use turn::Schedule;
 pub use turn::{Bell, SLEEP_MAX, Work};
 use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};
@@ -94,7 +65,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     /// The other servers of the ensemble; `None` on a standalone server.
     peers: Option<Box<Peers<F::Links>>>,
     handover: Handover,
-    integrity: Option<Box<integrity::Integrity>>,
+    integrity: Option<Box<Integrity>>,
     reaper: Reaper,
     files: FileWatch,
     schedule: Schedule,
@@ -306,7 +277,7 @@ impl<F: LogDisk> Pipeline<F> {
         if is_enabled {
             self.owners.store.replication.enable_repairs();
         }
-        self.integrity = Some(Box::new(integrity::Integrity::new(is_enabled, tree, registry)));
+        self.integrity = Some(Box::new(Integrity::new(is_enabled, tree, registry)));
         self
     }
 }

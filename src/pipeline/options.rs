@@ -1,6 +1,6 @@
 //! The settings and parts from which a pipeline is built.
 
-use super::{reaper::ReapPolicy, snapshots::SnapshotPolicy};
+use super::{disk::snapshots::SnapshotPolicy, store::reaper::ReapPolicy};
 use crate::{
     metrics::MetricsRegistry,
     peers::{Links, PeerLinks},

@@ -3,8 +3,8 @@
 //! A function takes only the owners that it uses. [`Owners`] as a whole is for dispatchers, whose branches use all four parts.
 
 use super::{
-    context::TurnContext, log_writer::LogWriter, options::LogDisk, served_clients::ServedClients,
-    store::ReplicatedStore,
+    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk,
+    sessions::served_clients::ServedClients, store::ReplicatedStore,
 };
 
 pub(super) struct Owners<F: LogDisk> {

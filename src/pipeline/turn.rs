@@ -17,9 +17,9 @@
 
 use super::{
     Pipeline,
-    admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     options::{LogDisk, StopFlag},
     owners::Owners,
+    replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
     store::start_snapshot,
 };

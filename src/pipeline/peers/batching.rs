@@ -2,7 +2,7 @@
 //! writes, and frequent or large writes would delay other users of the disk.
 
 use crate::pipeline::{
-    context::TurnContext, log_writer::LogWriter, options::LogDisk, replication::Replication,
+    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::Replication,
 };
 use zkfast_zab::Role;
 

@@ -9,7 +9,7 @@
 
 use crate::{
     peers::PeerLinks,
-    pipeline::{log_writer::LogWriter, options::LogDisk, replication::Replication},
+    pipeline::{disk::log_writer::LogWriter, options::LogDisk, replication::Replication},
 };
 use std::collections::BTreeMap;
 use zkfast_config::limits;

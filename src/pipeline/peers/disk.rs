@@ -6,7 +6,7 @@
 //!   server would notice.
 
 use crate::pipeline::{
-    context::TurnContext, log_writer::LogWriter, options::LogDisk, replication::Replication,
+    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::Replication,
 };
 use zkfast_wire::Zxid;
 use zkfast_zab::Trouble;

@@ -3,7 +3,7 @@
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext, memory_guard::MemoryGuard, replication::Replication, roles::ServingRole,
+        context::TurnContext, memory::memory_guard::MemoryGuard, replication::Replication, roles::ServingRole,
     },
 };
 use bytes::BytesMut;

@@ -1,6 +1,6 @@
 //! Log messages for conflicts between the members' configurations.
 
-use crate::pipeline::{options::MemberOptions, reconfig::in_one_line};
+use crate::pipeline::{options::MemberOptions, replication::reconfig::in_one_line};
 use zkfast_wire::ServerId;
 use zkfast_zab::{MembersNotice, ReportedLines};
 

@@ -29,15 +29,14 @@ mod status;
 mod tests;
 
 use super::{
-    admission::WriteAdmission,
     context::TurnContext,
+    disk::log_writer::LogWriter,
     fatal::or_end,
-    log_writer::LogWriter,
-    memory_guard::MemoryGuard,
+    memory::memory_guard::MemoryGuard,
     options::{LogDisk, MemberOptions},
-    replication::Replication,
+    replication::{Replication, admission::WriteAdmission},
     roles::ServingRole,
-    state::StateMachine,
+    store::state::StateMachine,
 };
 use crate::{
     peers::{LinkError, PeerLinks},

@@ -7,9 +7,8 @@ use crate::{
         context::{TurnContext, note_since},
         options::LogDisk,
         owners::Owners,
-        served_clients::ServedClients,
-        state::StateMachine,
-        store::{ReplicatedStore, start_snapshot},
+        sessions::served_clients::ServedClients,
+        store::{ReplicatedStore, start_snapshot, state::StateMachine},
     },
     runtime::{messages::ReplyAddress, stage_times::Milestone},
 };

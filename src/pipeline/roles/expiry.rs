@@ -4,12 +4,13 @@ use super::{leader::LeaderRole, learners::Owner};
 use crate::{
     pipeline::{
         context::TurnContext,
-        fanout::Fanout,
-        log_writer::LogWriter,
+        disk::log_writer::LogWriter,
         options::LogDisk,
-        sessions::SessionTable,
-        state::{Proposal, StateMachine},
-        store::ReplicatedStore,
+        sessions::{SessionTable, fanout::Fanout},
+        store::{
+            ReplicatedStore,
+            state::{Proposal, StateMachine},
+        },
     },
     runtime::messages::{CloseReason, Touched},
 };

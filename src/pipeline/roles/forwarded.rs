@@ -2,8 +2,8 @@
 
 use crate::{
     pipeline::{
-        admission::ENTRY_BYTES,
-        requests::{LaterAnswer, PendingRequest, Queued},
+        replication::admission::ENTRY_BYTES,
+        sessions::requests::{LaterAnswer, PendingRequest, Queued},
     },
     runtime::messages::ConnectionId,
 };

@@ -9,20 +9,28 @@ use super::{
     learners::{LearnersClients, Owner, empty_request},
     moves,
 };
-use crate::pipeline::{
-    admission::{GROUPED_BODY_BYTES_MAX, work_of},
-    context::TurnContext,
-    local_sessions::LocalSessions,
-    log_writer::LogWriter,
-    options::LogDisk,
-    replication::Replication,
-    requests::{LaterAnswer, PendingRequest},
-    served_clients::{ServedClients, grantable_timeout_ms, may_be_of_later_epoch},
-    sessions::SessionTable,
-    state::{Proposal, StateMachine},
-    store::ReplicatedStore,
+use crate::{
+    pipeline::{
+        context::TurnContext,
+        disk::log_writer::LogWriter,
+        options::LogDisk,
+        replication::{
+            Replication,
+            admission::{GROUPED_BODY_BYTES_MAX, work_of},
+        },
+        sessions::{
+            SessionTable,
+            local_sessions::LocalSessions,
+            requests::{LaterAnswer, PendingRequest},
+            served_clients::{ServedClients, grantable_timeout_ms, may_be_of_later_epoch},
+        },
+        store::{
+            ReplicatedStore,
+            state::{Proposal, StateMachine},
+        },
+    },
+    runtime::messages::CloseReason,
 };
-use crate::runtime::messages::CloseReason;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{

@@ -5,14 +5,15 @@ use super::{forwarded::Forwarded, learners::Owner, moves, observers::ObserversCl
 use crate::{
     pipeline::{
         context::TurnContext,
-        fanout::Fanout,
-        memory_guard,
+        memory::memory_guard,
         replication::Replication,
-        requests::{LaterAnswer, PendingRequest},
-        served_clients::ServedClients,
-        sessions::SessionTable,
-        state::StateMachine,
-        store::ReplicatedStore,
+        sessions::{
+            SessionTable,
+            fanout::Fanout,
+            requests::{LaterAnswer, PendingRequest},
+            served_clients::ServedClients,
+        },
+        store::{ReplicatedStore, state::StateMachine},
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
 };

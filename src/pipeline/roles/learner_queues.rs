@@ -1,6 +1,6 @@
 //! A leader's queues of forwarded requests. Learners are served round-robin, with equal shares of work.
 
-use crate::pipeline::admission::{ENTRY_BYTES, work_of};
+use crate::pipeline::replication::admission::{ENTRY_BYTES, work_of};
 use std::collections::VecDeque;
 use zkfast_wire::{OpCode, ServerId, quorum::BatchedRequest};
 use zkfast_zab::LinkId;

@@ -1,7 +1,7 @@
 //! A leader's state for its learners' clients: their queued requests, and the server that owns each session (S12).
 
 use super::learner_queues::{LearnerQueues, LearnerRequest, ResumeRecord};
-use crate::pipeline::admission::ENTRY_BYTES;
+use crate::pipeline::replication::admission::ENTRY_BYTES;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use std::collections::VecDeque;

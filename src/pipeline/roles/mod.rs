@@ -29,10 +29,11 @@ mod tests;
 use super::{
     context::TurnContext,
     replication::Replication,
-    requests::LaterAnswer,
-    served_clients::{ServedClients, send_readers},
-    state::StateMachine,
-    store::ReplicatedStore,
+    sessions::{
+        requests::LaterAnswer,
+        served_clients::{ServedClients, send_readers},
+    },
+    store::{ReplicatedStore, state::StateMachine},
 };
 use crate::runtime::messages::Delivery;
 use leader::LeaderRole;

@@ -12,7 +12,7 @@
 //! the new server's id in place of the request number.
 
 use crate::pipeline::{
-    context::TurnContext, replication::Replication, sessions::SessionTable, state::Proposal,
+    context::TurnContext, replication::Replication, sessions::SessionTable, store::state::Proposal,
 };
 use zkfast_wire::{ErrorCode, ServerId, SessionId, TxnHeader, Xid};
 

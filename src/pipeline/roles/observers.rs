@@ -9,7 +9,7 @@
 //! the leader record these [`moves`], which makes it safe for observers to keep their connections over a leader change.
 
 use super::{forwarded::Forwarded, learners::Owner, moves};
-use crate::pipeline::{context::TurnContext, replication::Replication, state::StateMachine};
+use crate::pipeline::{context::TurnContext, replication::Replication, store::state::StateMachine};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
 use zkfast_wire::{

@@ -7,10 +7,11 @@ use crate::{
         options::LogDisk,
         owners::Owners,
         replication::Replication,
-        requests::LaterAnswer,
-        sessions::SessionTable,
-        state::{Proposal, StateMachine},
-        store::ReplicatedStore,
+        sessions::{SessionTable, requests::LaterAnswer},
+        store::{
+            ReplicatedStore,
+            state::{Proposal, StateMachine},
+        },
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
 };

@@ -4,19 +4,22 @@ use super::{ServingRole, learner::refusal_of, learners::Owner, moves};
 use crate::{
     metrics::{four_letter::Needs, snapshot::SessionsDump},
     pipeline::{
-        admission,
         context::TurnContext,
-        fanout::Fanout,
-        local_sessions::creates_ephemerals,
-        log_writer::{END_BYTES, LogWriter},
+        disk::log_writer::{END_BYTES, LogWriter},
         options::LogDisk,
         owners::Owners,
-        replication::Replication,
-        requests::{LaterAnswer, PendingRequest, request_of},
-        served_clients::{ServedClients, may_be_of_later_epoch},
-        sessions::SessionTable,
-        state::{Proposal, StateMachine},
-        store::ReplicatedStore,
+        replication::{Replication, admission},
+        sessions::{
+            SessionTable,
+            fanout::Fanout,
+            local_sessions::creates_ephemerals,
+            requests::{LaterAnswer, PendingRequest, request_of},
+            served_clients::{ServedClients, may_be_of_later_epoch},
+        },
+        store::{
+            ReplicatedStore,
+            state::{Proposal, StateMachine},
+        },
     },
     runtime::{
         gather::Gather,

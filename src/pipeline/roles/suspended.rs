@@ -16,8 +16,9 @@
 use super::{forwarded::Forwarded, learner::LearnerRole, learners::Owner, observers::ObserversClients};
 use crate::{
     pipeline::{
-        context::TurnContext, fanout::Fanout, requests::LaterAnswer, served_clients::ServedClients,
-        sessions::SessionTable, state::StateMachine, store::ReplicatedStore,
+        context::TurnContext,
+        sessions::{SessionTable, fanout::Fanout, requests::LaterAnswer, served_clients::ServedClients},
+        store::{ReplicatedStore, state::StateMachine},
     },
     runtime::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
 };

@@ -6,7 +6,7 @@ use crate::{
     peers::{LinkOptions, Links, PeerAddresses, PeerLinks},
     pipeline::{
         CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy,
-        context::TurnContext, log_writer::LogWriter, peers::Peers, replication::Replication,
+        context::TurnContext, disk::log_writer::LogWriter, peers::Peers, replication::Replication,
         roles::ServingRole,
     },
     runtime::{

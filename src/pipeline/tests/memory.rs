@@ -2,9 +2,11 @@
 
 use super::fixture::{Fixture, author, zxid};
 use crate::pipeline::{
-    memory_guard::{MemoryGuard, REFUSAL},
-    readers::PinWatch,
-    state::Proposal,
+    memory::{
+        memory_guard::{MemoryGuard, REFUSAL},
+        readers::PinWatch,
+    },
+    store::state::Proposal,
 };
 use bytes::BytesMut;
 use fastrand::Rng;

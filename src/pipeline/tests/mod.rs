@@ -5,7 +5,7 @@ pub(super) mod fixture;
 mod memory;
 mod nothing_left;
 
-use super::{StopFlag, fanout::KEPT_BYTES, log_writer::RESERVE_TIMEOUT_MS};
+use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, sessions::fanout::KEPT_BYTES};
 use crate::runtime::messages::{CloseReason, Delivery, Submission, Touched, Write};
 use bytes::Bytes;
 use fixture::{Fixture, reply_address, zxid};

@@ -2,7 +2,7 @@
 
 use super::fixture::{Fixture, reply_address};
 use crate::{
-    pipeline::{StopFlag, Work, admission::LARGE_SESSION_EPHEMERALS, state::Proposal},
+    pipeline::{StopFlag, Work, replication::admission::LARGE_SESSION_EPHEMERALS, store::state::Proposal},
     runtime::clock::ManualTime,
 };
 use std::time::Duration;

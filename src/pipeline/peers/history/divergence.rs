@@ -3,7 +3,7 @@
 //!
 //! `zab` applies the rule to zxids. Here it is applied to snapshots, and the record is kept.
 
-use crate::pipeline::{context::TurnContext, replication::Replication, state::StateMachine};
+use crate::pipeline::{context::TurnContext, replication::Replication, store::state::StateMachine};
 use zkfast_mutation::Mutation;
 use zkfast_storage::diverged;
 use zkfast_tree::{Contradiction, SnapshotIndex, Tree};

@@ -17,10 +17,10 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         context::TurnContext,
-        log_writer::LogWriter,
+        disk::log_writer::LogWriter,
         options::{LogDisk, MemberOptions},
         peers::name_of,
-        state::StateMachine,
+        store::state::StateMachine,
     },
 };
 use depth::LogDepth;

@@ -6,9 +6,11 @@ mod learning;
 use super::{ServingRole, forwarded::Forwarded, leader::LeaderRole, learner::LearnerRole};
 use crate::{
     pipeline::{
-        local_sessions::LocalSessions,
         replication::Replication,
-        requests::{LaterAnswer, PendingRequest},
+        sessions::{
+            local_sessions::LocalSessions,
+            requests::{LaterAnswer, PendingRequest},
+        },
         tests::fixture::{Fixture, reply_address, zxid},
     },
     runtime::messages::{ConnectionId, Delivery, ReplyAddress, Submission, Touched, Write},

@@ -15,7 +15,7 @@ use zkfast_wire::{
 };
 
 /// The error code of a refused write.
-pub(super) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
+pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 
 /// A follower's report is a touch of this session. No client has it, so Apache's leader ignores it.
 const REPORT_SESSION: SessionId = SessionId(i64::MIN);
@@ -25,7 +25,7 @@ const REPORT_SHIFT: u32 = 2;
 
 /// Owns the decision which writes are refused.
 #[derive(Debug)]
-pub(super) struct MemoryGuard {
+pub(in crate::pipeline) struct MemoryGuard {
     budget: MemoryBudget,
     is_voter: bool,
     /// On a leader: the other voters' limits for the tree, bytes. A limit holds while its voter is down, because the tree must fit
@@ -40,7 +40,7 @@ pub(super) struct MemoryGuard {
 }
 
 impl MemoryGuard {
-    pub(super) fn new(budget: MemoryBudget, counters: Arc<PipelineCounters>) -> Self {
+    pub(in crate::pipeline) fn new(budget: MemoryBudget, counters: Arc<PipelineCounters>) -> Self {
         counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
         let (reports, limit) = (BTreeMap::new(), (u64::MAX, None));
         let mut this = Self {
@@ -57,24 +57,24 @@ impl MemoryGuard {
     }
 
     /// Whether any write may be refused now.
-    pub(super) const fn is_refusing(&self) -> bool {
+    pub(in crate::pipeline) const fn is_refusing(&self) -> bool {
         self.is_full
     }
 
     /// Whether a learner, which cannot validate a write, answers it with [`REFUSAL`]; if so, it is counted.
     #[inline]
-    pub(super) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {
+    pub(in crate::pipeline) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {
         let is_refused = self.is_full && tree.would_grow(request);
         self.count_refusal(is_refused);
         is_refused
     }
 
-    pub(super) fn count_refusal(&self, is_refused: bool) {
+    pub(in crate::pipeline) fn count_refusal(&self, is_refused: bool) {
         self.counters.memory.refusals.add(is_refused.into());
     }
 
     /// Compares the tree's size with the limit. Called once a turn, before requests are taken.
-    pub(super) fn watch_tree(&mut self, tree_bytes: u64) {
+    pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) {
         let (limit_bytes, voter) = self.limit;
         self.counters.memory.tree_bytes.set(tree_bytes);
         self.is_full = tree_bytes >= limit_bytes;
@@ -96,7 +96,7 @@ impl MemoryGuard {
     }
 
     /// Brings the voters up to date: whether this server is one, and the others whose limits it obeys.
-    pub(super) fn note_voters(&mut self, is_voter: bool, is_obeyed: impl Fn(ServerId) -> bool) {
+    pub(in crate::pipeline) fn note_voters(&mut self, is_voter: bool, is_obeyed: impl Fn(ServerId) -> bool) {
         self.is_voter = is_voter;
         self.reports.retain(|server, _| is_obeyed(*server));
         self.find_limit();
@@ -113,7 +113,7 @@ impl MemoryGuard {
     }
 
     /// Begins the touches of a follower's PING with its report.
-    pub(super) fn put_report(&self, data: &mut BytesMut) {
+    pub(in crate::pipeline) fn put_report(&self, data: &mut BytesMut) {
         if self.is_voter && self.budget.limit_bytes().is_some() {
             let mib = (self.budget.tree_bytes() >> 20).min(i32::MAX as u64 >> REPORT_SHIFT) as i32;
             put_touch(REPORT_SESSION, mib << REPORT_SHIFT, data);
@@ -121,7 +121,7 @@ impl MemoryGuard {
     }
 
     /// Takes the report from the touches of a voter's PING. A voter that sends none has no limit that is known.
-    pub(super) fn note_report(&mut self, voter: ServerId, data: &[u8]) {
+    pub(in crate::pipeline) fn note_report(&mut self, voter: ServerId, data: &[u8]) {
         let first = touches(data).next().filter(|(session, _)| *session == REPORT_SESSION);
         match first.and_then(|(_, number)| u64::try_from(number >> REPORT_SHIFT).ok()) {
             Some(mib) => self.reports.insert(voter, mib << 20),

@@ -13,7 +13,7 @@ use zkfast_tree::{Answer, Applied, Change, Pin, Tree};
 use zkfast_wire::{OpCode, Zxid};
 
 /// The number of checks while transactions fill the readers' budget once.
-pub(super) const CHECKS_PER_BUDGET: u64 = 32;
+pub(in crate::pipeline) const CHECKS_PER_BUDGET: u64 = 32;
 
 /// A wait for a helper is logged when it lasts so long, milliseconds. On a busy CPU shorter ones are normal.
 const LOGGED_AFTER_MS: u64 = 1000;
@@ -21,7 +21,7 @@ const LOGGED_AFTER_MS: u64 = 1000;
 /// Memory that a transaction takes until every core has seen it, bytes: its record, which its step refers to, old versions with
 /// about as much data, and the step with its changes.
 #[inline]
-pub(super) fn kept_bytes(record_bytes: usize, applied: &Applied) -> u64 {
+pub(in crate::pipeline) fn kept_bytes(record_bytes: usize, applied: &Applied) -> u64 {
     let copied_bytes = match (applied.header.kind, &applied.answer) {
         (OpCode::SetAcl, Answer::Stat(stat)) => stat.data_length as usize,
         _ => 0,
@@ -31,13 +31,13 @@ pub(super) fn kept_bytes(record_bytes: usize, applied: &Applied) -> u64 {
 
 /// The retained bytes for a transaction that copies no data, by its number of changes.
 #[inline]
-pub(super) const fn kept_for_changes(record_bytes: usize, changes: usize) -> u64 {
+pub(in crate::pipeline) const fn kept_for_changes(record_bytes: usize, changes: usize) -> u64 {
     (2 * record_bytes + size_of::<Step>() + changes * (size_of::<Change>() + 100)) as u64
 }
 
 /// The result of the last check of the helpers. Byte counts are sums of [`kept_bytes`] since the start.
 #[derive(Debug, Default)]
-pub(super) struct HelperWatch {
+pub(in crate::pipeline) struct HelperWatch {
     checked_at_bytes: u64,
     /// The reclamation epoch of the slowest helper, and since when it has been there.
     slowest: Option<(u64, u64)>,
@@ -48,12 +48,12 @@ pub(super) struct HelperWatch {
 
 impl HelperWatch {
     /// Whether the pipeline must wait for a helper.
-    pub(super) const fn is_awaited(&self) -> bool {
+    pub(in crate::pipeline) const fn is_awaited(&self) -> bool {
         self.awaited_since_ms.is_some()
     }
 
     /// Checks for stalled helper threads. Called once a turn.
-    pub(super) fn watch(&mut self, tree: &Tree, bytes: u64, kept_bytes_max: u64, now_ms: u64) {
+    pub(in crate::pipeline) fn watch(&mut self, tree: &Tree, bytes: u64, kept_bytes_max: u64, now_ms: u64) {
         if !self.is_awaited() && bytes - self.checked_at_bytes < kept_bytes_max / CHECKS_PER_BUDGET {
             return;
         }
@@ -84,7 +84,7 @@ const SNAPSHOT_RATE: u64 = 40 << 20;
 
 /// Keeps the pinned readers within their budget.
 #[derive(Debug, Default)]
-pub(super) struct PinWatch {
+pub(in crate::pipeline) struct PinWatch {
     /// The next check is due when so many bytes have been applied.
     next_check_bytes: u64,
     /// While snapshots exceed the budget: what they retained at the last check.
@@ -96,18 +96,24 @@ pub(super) struct PinWatch {
 
 impl PinWatch {
     /// Whether writes are being slowed.
-    pub(super) const fn is_over_budget(&self) -> bool {
+    pub(in crate::pipeline) const fn is_over_budget(&self) -> bool {
         self.retained_bytes.is_some()
     }
 
     /// Whether writes must wait in this turn.
-    pub(super) const fn is_paused(&self) -> bool {
+    pub(in crate::pipeline) const fn is_paused(&self) -> bool {
         self.is_paused
     }
 
     /// Called once a turn.
     #[inline]
-    pub(super) fn watch(&mut self, tree: &mut Tree, budget: MemoryBudget, applied_bytes: u64, now_ms: u64) {
+    pub(in crate::pipeline) fn watch(
+        &mut self,
+        tree: &mut Tree,
+        budget: MemoryBudget,
+        applied_bytes: u64,
+        now_ms: u64,
+    ) {
         if applied_bytes >= self.next_check_bytes {
             self.check(tree, budget, now_ms * 1000);
             let interval = budget.old_version_bytes() as u64 / CHECKS_PER_BUDGET;

@@ -25,7 +25,7 @@ pub struct ReapPolicy {
 
 /// Where the round stands.
 #[derive(Debug)]
-pub(super) struct Reaper {
+pub(in crate::pipeline) struct Reaper {
     policy: ReapPolicy,
     /// Wall clock of the next round, milliseconds.
     next_round_ms: i64,
@@ -38,7 +38,7 @@ pub(super) struct Reaper {
 }
 
 impl Reaper {
-    pub(super) fn new(policy: ReapPolicy, wall_ms: i64) -> Self {
+    pub(in crate::pipeline) fn new(policy: ReapPolicy, wall_ms: i64) -> Self {
         Self {
             policy,
             next_round_ms: wall_ms.saturating_add(policy.interval_ms),
@@ -49,7 +49,7 @@ impl Reaper {
     }
 
     /// Whether this turn has anything to do; begins a round whose time has come.
-    pub(super) fn is_at_work(&mut self, wall_ms: i64) -> bool {
+    pub(in crate::pipeline) fn is_at_work(&mut self, wall_ms: i64) -> bool {
         // A wall clock that was set back must not put the next round off for that long.
         self.next_round_ms = self.next_round_ms.min(wall_ms.saturating_add(self.policy.interval_ms));
         self.next_delete_ms = self.next_delete_ms.min(wall_ms.saturating_add(self.spacing_ms()));
@@ -66,7 +66,7 @@ impl Reaper {
     }
 
     /// Whether the next deletion may be posted now; then the one after it has to wait.
-    pub(super) fn may_delete(&mut self, wall_ms: i64) -> bool {
+    pub(in crate::pipeline) fn may_delete(&mut self, wall_ms: i64) -> bool {
         if wall_ms < self.next_delete_ms {
             return false;
         }
@@ -76,7 +76,7 @@ impl Reaper {
     }
 
     /// Examines the next candidates of the round, unless some are still due.
-    pub(super) fn search(&mut self, tree: &Tree, wall_ms: i64) {
+    pub(in crate::pipeline) fn search(&mut self, tree: &Tree, wall_ms: i64) {
         if self.due.is_empty()
             && let Some(after) = self.after.take()
         {
@@ -86,17 +86,17 @@ impl Reaper {
         }
     }
 
-    pub(super) fn has_due(&self) -> bool {
+    pub(in crate::pipeline) fn has_due(&self) -> bool {
         !self.due.is_empty()
     }
 
     /// Whether the next turn can search on at once.
-    pub(super) fn is_searching(&self) -> bool {
+    pub(in crate::pipeline) fn is_searching(&self) -> bool {
         self.after.is_some() && self.due.is_empty()
     }
 
     /// Takes the next due path; `None` if its znode has changed since. `prepare` checks pending changes (T23).
-    pub(super) fn take_due(&mut self, tree: &Tree, wall_ms: i64) -> Option<String> {
+    pub(in crate::pipeline) fn take_due(&mut self, tree: &Tree, wall_ms: i64) -> Option<String> {
         self.due.pop_front().filter(|path| tree.is_reapable(path, wall_ms, self.policy.never_used_ms))
     }
 }

@@ -7,10 +7,14 @@ mod port;
 #[cfg(test)]
 mod tests;
 
-use super::{options::CoreLanes, readers::CHECKS_PER_BUDGET};
-use crate::runtime::{
-    gather::{Gather, Inquirer, Rows},
-    messages::{CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched},
+use crate::{
+    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::CoreLanes},
+    runtime::{
+        gather::{Gather, Inquirer, Rows},
+        messages::{
+            CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched,
+        },
+    },
 };
 use port::CorePort;
 use std::{
@@ -26,7 +30,7 @@ use zkfast_tree::{Answer, Changes, Tree};
 use zkfast_wire::Zxid;
 
 /// Memory that is kept for a core that lags or is stalled, without a memory limit; bytes.
-pub(super) const KEPT_BYTES: u64 = MemoryBudget::UNLIMITED.old_version_bytes() as u64;
+pub(in crate::pipeline) const KEPT_BYTES: u64 = MemoryBudget::UNLIMITED.old_version_bytes() as u64;
 
 /// Sent batches whose memory waits for being used again. A core that lags by more than this many batches costs some
 /// allocations.
@@ -40,7 +44,7 @@ const CHECK_MS: u64 = 100;
 const CHECK_MS_MAX: u64 = CHECK_MS + 50;
 
 /// Owns the pipeline's ends of all lanes.
-pub(super) struct Fanout {
+pub(in crate::pipeline) struct Fanout {
     cores: Vec<CorePort>,
     /// Steps of the batch that is being made.
     steps: Vec<Step>,
@@ -60,7 +64,7 @@ pub(super) struct Fanout {
 
 impl Fanout {
     /// For cores whose readers are at `view`.
-    pub(super) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
+    pub(in crate::pipeline) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
         Self {
             cores: lanes.into_iter().map(CorePort::new).collect(),
             steps: Vec::new(),
@@ -73,26 +77,30 @@ impl Fanout {
         }
     }
 
-    pub(super) const fn keep_at_most(&mut self, bytes: u64) {
+    pub(in crate::pipeline) const fn keep_at_most(&mut self, bytes: u64) {
         self.kept_bytes_max = bytes;
     }
 
-    pub(super) fn core_count(&self) -> usize {
+    pub(in crate::pipeline) fn core_count(&self) -> usize {
         self.cores.len()
     }
 
     // From the cores
 
-    pub(super) fn next_submission(&self, core: usize) -> Option<Submission> {
+    pub(in crate::pipeline) fn next_submission(&self, core: usize) -> Option<Submission> {
         self.cores[core].lanes.submissions.pop()
     }
 
-    pub(super) fn has_submissions(&self) -> bool {
+    pub(in crate::pipeline) fn has_submissions(&self) -> bool {
         self.cores.iter().any(|core| !core.lanes.submissions.is_empty())
     }
 
     /// The next session touches of a core. `now_ms` is only called if there are some.
-    pub(super) fn next_touches(&mut self, core: usize, now_ms: impl FnOnce() -> u64) -> Option<Vec<Touched>> {
+    pub(in crate::pipeline) fn next_touches(
+        &mut self,
+        core: usize,
+        now_ms: impl FnOnce() -> u64,
+    ) -> Option<Vec<Touched>> {
         let core = &mut self.cores[core];
         let touches = core.lanes.touches.pop()?;
         core.touched_ms = now_ms();
@@ -100,12 +108,12 @@ impl Fanout {
     }
 
     /// Whether a core's lane holds all of its touches. A core keeps those that do not fit.
-    pub(super) fn has_all_touches(&self, core: usize) -> bool {
+    pub(in crate::pipeline) fn has_all_touches(&self, core: usize) -> bool {
         self.cores[core].lanes.touches.is_whole()
     }
 
     /// Wakes a core that has kept touches back, unless it has sent none for `limit_ms`; whether it did.
-    pub(super) fn request_touches(&mut self, core: usize, now_ms: u64, limit_ms: u64) -> bool {
+    pub(in crate::pipeline) fn request_touches(&mut self, core: usize, now_ms: u64, limit_ms: u64) -> bool {
         let core = &mut self.cores[core];
         let is_in_time = now_ms < core.touched_ms + limit_ms;
         core.must_wake |= is_in_time;
@@ -113,41 +121,41 @@ impl Fanout {
     }
 
     /// Whether this core's requests are of a role that has ended.
-    pub(super) fn awaits_quiet(&self, core: usize) -> bool {
+    pub(in crate::pipeline) fn awaits_quiet(&self, core: usize) -> bool {
         self.cores[core].awaits_quiet
     }
 
     /// A core has closed its connections. If it was evicted since, that is no answer to the eviction.
-    pub(super) fn note_quiet(&mut self, core: usize) {
+    pub(in crate::pipeline) fn note_quiet(&mut self, core: usize) {
         self.cores[core].awaits_quiet = self.cores[core].is_evicted();
     }
 
     // To one core
 
     /// Sends a connection's core something that its client waits for.
-    pub(super) fn send(&mut self, connection: ConnectionId, delivery: Delivery) {
+    pub(in crate::pipeline) fn send(&mut self, connection: ConnectionId, delivery: Delivery) {
         self.send_to_core(connection.core.into(), delivery);
     }
 
-    pub(super) fn send_to_core(&mut self, core: usize, delivery: Delivery) {
+    pub(in crate::pipeline) fn send_to_core(&mut self, core: usize, delivery: Delivery) {
         self.cores[core].push_and_wake(delivery);
     }
 
-    pub(super) fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
+    pub(in crate::pipeline) fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         self.send(connection, Delivery::Close { connection, reason });
     }
 
     // To all cores
 
     /// Sends each core a delivery of its own.
-    pub(super) fn send_to_each(&mut self, mut delivery: impl FnMut(u16) -> Delivery) {
+    pub(in crate::pipeline) fn send_to_each(&mut self, mut delivery: impl FnMut(u16) -> Delivery) {
         for (core, index) in self.cores.iter_mut().zip(0..) {
             core.push_and_wake(delivery(index));
         }
     }
 
     /// Has all connections closed. Until a core has confirmed that, its requests are dropped.
-    pub(super) fn stop_serving(&mut self) {
+    pub(in crate::pipeline) fn stop_serving(&mut self) {
         for core in &mut self.cores {
             core.awaits_quiet = !Mutation::FormerRoleObeyed.is_on();
             core.push_and_wake(Delivery::StopServing);
@@ -155,12 +163,12 @@ impl Fanout {
     }
 
     /// The cores' readers are at `view`, or get new ones that are.
-    pub(super) const fn note_view(&mut self, view: Zxid) {
+    pub(in crate::pipeline) const fn note_view(&mut self, view: Zxid) {
         self.idle_view = view;
     }
 
     /// While no client is served, moves the cores' views along with the tree, so that old versions can be freed.
-    pub(super) fn advance_view(&mut self, view: Zxid) {
+    pub(in crate::pipeline) fn advance_view(&mut self, view: Zxid) {
         if self.idle_view >= view {
             return;
         }
@@ -172,7 +180,7 @@ impl Fanout {
     }
 
     /// Asks every core for its rows of a four-letter command.
-    pub(super) fn gather(&mut self, gather: Arc<Gather>) {
+    pub(in crate::pipeline) fn gather(&mut self, gather: Arc<Gather>) {
         for core in &mut self.cores {
             // An evicted core has nothing to add. The last rows to be added complete the answer.
             if !core.is_evicted() {
@@ -183,7 +191,7 @@ impl Fanout {
         }
     }
 
-    pub(super) fn return_gathered(&mut self, gather: Arc<Gather>) {
+    pub(in crate::pipeline) fn return_gathered(&mut self, gather: Arc<Gather>) {
         match gather.inquirer() {
             Inquirer::Connection(connection) => {
                 self.send_to_core(connection.core.into(), Delivery::Gathered(gather))
@@ -196,7 +204,7 @@ impl Fanout {
 
     /// Adds an applied transaction to the batch that is being made.
     #[inline]
-    pub(super) fn add_step(&mut self, step: Step) {
+    pub(in crate::pipeline) fn add_step(&mut self, step: Step) {
         if let Some((reply_to, _)) = &step.answer {
             self.cores[usize::from(reply_to.connection.core)].must_wake = true;
         }
@@ -209,7 +217,11 @@ impl Fanout {
 
     /// Adds the step of a transaction that opens and closes no session, to be filled in place.
     #[inline(always)]
-    pub(super) fn add_blank_step(&mut self, zxid: Zxid, reply_to: Option<ReplyAddress>) -> &mut Step {
+    pub(in crate::pipeline) fn add_blank_step(
+        &mut self,
+        zxid: Zxid,
+        reply_to: Option<ReplyAddress>,
+    ) -> &mut Step {
         if let Some(reply_to) = reply_to {
             self.cores[usize::from(reply_to.connection.core)].must_wake = true;
         }
@@ -224,12 +236,12 @@ impl Fanout {
         self.steps.last_mut().expect("just added")
     }
 
-    pub(super) fn step_count(&self) -> usize {
+    pub(in crate::pipeline) fn step_count(&self) -> usize {
         self.steps.len()
     }
 
     /// Pushes the steps made so far to every core as one batch, and notes which cores it concerns.
-    pub(super) fn push_batch(&mut self, tree: &Tree) {
+    pub(in crate::pipeline) fn push_batch(&mut self, tree: &Tree) {
         if self.steps.is_empty() {
             return;
         }
@@ -272,12 +284,12 @@ impl Fanout {
     }
 
     #[cfg(test)]
-    pub(super) fn sent_step_count(&self) -> usize {
+    pub(in crate::pipeline) fn sent_step_count(&self) -> usize {
         self.sent.iter().map(|batch| batch.steps.len()).sum()
     }
 
     /// Wakes the cores that this turn's deliveries concern.
-    pub(super) fn wake(&mut self) {
+    pub(in crate::pipeline) fn wake(&mut self) {
         for core in &mut self.cores {
             if std::mem::take(&mut core.must_wake) {
                 core.lanes.deliveries.ring();
@@ -286,33 +298,33 @@ impl Fanout {
     }
 
     /// Wakes all cores, so that they move to the latest view.
-    pub(super) fn wake_all(&mut self) {
+    pub(in crate::pipeline) fn wake_all(&mut self) {
         self.cores.iter_mut().for_each(|core| core.lanes.deliveries.ring());
     }
 
     // Cores that do not keep up
 
     /// Deliveries that wait because a lane is full.
-    pub(super) fn overflow_count(&self) -> usize {
+    pub(in crate::pipeline) fn overflow_count(&self) -> usize {
         self.cores.iter().map(CorePort::overflow_count).sum()
     }
 
-    pub(super) fn has_overflow(&self) -> bool {
+    pub(in crate::pipeline) fn has_overflow(&self) -> bool {
         self.cores.iter().any(|core| core.overflow_count() > 0)
     }
 
     /// Whether a core runs, but is so many bytes behind that no more transactions should be taken.
-    pub(super) const fn is_lagging(&self) -> bool {
+    pub(in crate::pipeline) const fn is_lagging(&self) -> bool {
         self.is_lagging
     }
 
     /// Whether some overflow would fit into its lane now.
-    pub(super) fn can_push_overflow(&self) -> bool {
+    pub(in crate::pipeline) fn can_push_overflow(&self) -> bool {
         self.cores.iter().any(|core| core.overflow_count() > 0 && core.lanes.deliveries.room() > 0)
     }
 
     /// Once a turn: moves overflow into the lanes, and evicts cores that do not run. Returns whether any delivery moved.
-    pub(super) fn watch_cores(&mut self, tree: &Tree, applied_bytes: u64, now_ms: u64) -> bool {
+    pub(in crate::pipeline) fn watch_cores(&mut self, tree: &Tree, applied_bytes: u64, now_ms: u64) -> bool {
         let (checked_ms, checked_bytes) = self.checked_at;
         let elapsed_ms = now_ms - checked_ms;
         let checks = elapsed_ms >= CHECK_MS
@@ -359,16 +371,16 @@ impl Fanout {
     }
 
     /// Whether the pipeline must wait for a core that may be reading old versions.
-    pub(super) const fn awaits_core(&self) -> bool {
+    pub(in crate::pipeline) const fn awaits_core(&self) -> bool {
         self.awaits_core
     }
 
-    pub(super) fn is_evicted(&self, core: usize) -> bool {
+    pub(in crate::pipeline) fn is_evicted(&self, core: usize) -> bool {
         self.cores[core].is_evicted()
     }
 
     /// An evicted core runs again, and has closed its connections. False if that is no news.
-    pub(super) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
+    pub(in crate::pipeline) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
         let was_evicted = self.cores[core].readmit(applied_bytes);
         if was_evicted {
             log::warn!(
@@ -380,7 +392,7 @@ impl Fanout {
     }
 
     /// Sends the cores a stop message. Returns whether it has reached every lane.
-    pub(super) fn stop_cores(&mut self) -> bool {
+    pub(in crate::pipeline) fn stop_cores(&mut self) -> bool {
         self.cores.retain_mut(|core| {
             let is_notified = core.lanes.deliveries.push(Delivery::Stop).is_ok();
             core.lanes.deliveries.ring();
@@ -390,7 +402,7 @@ impl Fanout {
     }
 
     /// Asserts the invariants that hold between turns.
-    pub(super) fn check(&self) {
+    pub(in crate::pipeline) fn check(&self) {
         self.cores.iter().for_each(CorePort::check);
         assert!(self.sent.len() <= BATCHES_KEPT + 1);
         assert!(!self.awaits_core || self.cores.iter().any(CorePort::is_evicted));

@@ -2,16 +2,18 @@
 //!
 //! This is the only place where a transaction is prepared or applied.
 
-use super::{
-    context::TurnContext,
-    fatal::end_process,
-    pending::PendingTransactions,
-    readers::{HelperWatch, PinWatch, kept_bytes, kept_for_changes},
-    reclaim::Reclaimer,
-    snapshots::Snapshots,
-};
+use super::pending::PendingTransactions;
 use crate::{
     metrics::{PipelineCounters, limited::Limited},
+    pipeline::{
+        context::TurnContext,
+        disk::snapshots::Snapshots,
+        fatal::end_process,
+        memory::{
+            readers::{HelperWatch, PinWatch, kept_bytes, kept_for_changes},
+            reclaim::Reclaimer,
+        },
+    },
     runtime::messages::ReplyAddress,
 };
 use bytes::{Bytes, BytesMut};
@@ -34,20 +36,20 @@ const ARENA_BYTES: usize = 64 * 1024;
 const RECORD_EXTRA_BYTES: usize = 128;
 
 /// The input for one transaction.
-pub(super) struct Proposal<'a> {
+pub(in crate::pipeline) struct Proposal<'a> {
     /// Where the answer goes, if a client of this server waits for it.
-    pub(super) reply_to: Option<ReplyAddress>,
-    pub(super) session: SessionId,
-    pub(super) cxid: Xid,
-    pub(super) op: OpCode,
+    pub(in crate::pipeline) reply_to: Option<ReplyAddress>,
+    pub(in crate::pipeline) session: SessionId,
+    pub(in crate::pipeline) cxid: Xid,
+    pub(in crate::pipeline) op: OpCode,
     /// An error becomes an error transaction.
-    pub(super) request: Result<&'a Request<'a>, ErrorCode>,
-    pub(super) identities: &'a [Id<'static>],
+    pub(in crate::pipeline) request: Result<&'a Request<'a>, ErrorCode>,
+    pub(in crate::pipeline) identities: &'a [Id<'static>],
 }
 
 impl<'a> Proposal<'a> {
     /// A request of the server's own, for which no client waits.
-    pub(super) fn internal(session: SessionId, request: &'a Request<'a>) -> Self {
+    pub(in crate::pipeline) fn internal(session: SessionId, request: &'a Request<'a>) -> Self {
         Self {
             reply_to: None,
             session,
@@ -59,7 +61,7 @@ impl<'a> Proposal<'a> {
     }
 
     /// An error transaction for which no client of this server waits.
-    pub(super) const fn refusal(session: SessionId, cxid: Xid, code: ErrorCode) -> Self {
+    pub(in crate::pipeline) const fn refusal(session: SessionId, cxid: Xid, code: ErrorCode) -> Self {
         Self { reply_to: None, session, cxid, op: OpCode::Error, request: Err(code), identities: &[] }
     }
 }
@@ -70,7 +72,7 @@ fn unappliable(zxid: Zxid, error: &ApplyError) -> ! {
 }
 
 /// Owns the tree.
-pub(super) struct StateMachine {
+pub(in crate::pipeline) struct StateMachine {
     tree: Tree,
     pending: PendingTransactions,
     /// Drafted writes that are prepared, and not pending yet. Empty between two groups of requests.
@@ -91,7 +93,7 @@ pub(super) struct StateMachine {
 }
 
 impl StateMachine {
-    pub(super) fn new(tree: Tree, context: &TurnContext) -> Self {
+    pub(in crate::pipeline) fn new(tree: Tree, context: &TurnContext) -> Self {
         let (options, counters) = (&context.options, &context.counters);
         let (policy, dirs) = (options.snapshots.clone(), options.dirs.clone());
         let this = Self {
@@ -114,36 +116,41 @@ impl StateMachine {
 
     // Reading
 
-    pub(super) const fn tree(&self) -> &Tree {
+    pub(in crate::pipeline) const fn tree(&self) -> &Tree {
         &self.tree
     }
 
-    pub(super) fn last_applied(&self) -> Zxid {
+    pub(in crate::pipeline) fn last_applied(&self) -> Zxid {
         self.tree.last_applied()
     }
 
     /// A reader for an operator's request. It is cancelled if it retains too much.
-    pub(super) fn reader(&mut self) -> Reader {
+    pub(in crate::pipeline) fn reader(&mut self) -> Reader {
         self.tree.pinned_reader()
     }
 
     #[cfg(test)]
-    pub(super) fn moving_reader(&mut self) -> Reader {
+    pub(in crate::pipeline) fn moving_reader(&mut self) -> Reader {
         self.tree.reader()
     }
 
-    pub(super) fn reader_of(&mut self, core: u16) -> Box<Reader> {
+    pub(in crate::pipeline) fn reader_of(&mut self, core: u16) -> Box<Reader> {
         Box::new(self.tree.reader_of(core))
     }
 
-    pub(super) fn snapshot(&mut self) -> SnapshotWriter {
+    pub(in crate::pipeline) fn snapshot(&mut self) -> SnapshotWriter {
         self.tree.snapshot()
     }
 
     // Proposals
 
     /// Validates a request against the state with all pending transactions on top; returns its record, which is pending now.
-    pub(super) fn prepare(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
+    pub(in crate::pipeline) fn prepare(
+        &mut self,
+        proposal: &Proposal<'_>,
+        zxid: Zxid,
+        time_ms: i64,
+    ) -> Bytes {
         let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
         self.reserve(0);
         match request {
@@ -162,21 +169,25 @@ impl StateMachine {
 
     /// Prepares a write that would grow a full tree: see [`Tree::refuse_if_valid`]. Also returns whether it was refused.
     #[cold]
-    pub(super) fn prepare_refused(
+    pub(in crate::pipeline) fn prepare_refused(
         &mut self,
         header: &TxnHeader,
         proposal: &Proposal<'_>,
         prepare: impl FnOnce(&mut Tree, &mut BytesMut),
     ) -> (Bytes, bool) {
         self.reserve(0);
-        let is_refused =
-            self.tree.refuse_if_valid(header, super::memory_guard::REFUSAL, &mut self.arena, prepare);
+        let is_refused = self.tree.refuse_if_valid(
+            header,
+            crate::pipeline::memory::memory_guard::REFUSAL,
+            &mut self.arena,
+            prepare,
+        );
         (self.propose(header.zxid, proposal), is_refused)
     }
 
     /// Prepares a reconfig: see [`Tree::prepare_reconfig`].
     #[cold]
-    pub(super) fn prepare_reconfig(
+    pub(in crate::pipeline) fn prepare_reconfig(
         &mut self,
         proposal: &Proposal<'_>,
         decided: Result<&str, ErrorCode>,
@@ -195,7 +206,7 @@ impl StateMachine {
 
     /// Prepares one of ClickHouse Keeper's writes. Also returns the number of steps: see [`Tree::prepare_keeper`].
     #[cold]
-    pub(super) fn prepare_keeper(
+    pub(in crate::pipeline) fn prepare_keeper(
         &mut self,
         header: &TxnHeader,
         operations: &[KeeperOperation<'_>],
@@ -208,7 +219,7 @@ impl StateMachine {
 
     /// Prepares a drafted write as the next transaction of the batch, and returns the length of its record.
     #[inline(always)]
-    pub(super) fn prepare_draft(
+    pub(in crate::pipeline) fn prepare_draft(
         &mut self,
         header: &TxnHeader,
         draft: Draft,
@@ -227,12 +238,12 @@ impl StateMachine {
         )
     }
 
-    pub(super) const fn batch(&self) -> &ProposalsBuilder {
+    pub(in crate::pipeline) const fn batch(&self) -> &ProposalsBuilder {
         &self.batch
     }
 
     /// Takes the batch, if one has begun. It is pending from now on.
-    pub(super) fn finish_batch(&mut self) -> Option<Proposals> {
+    pub(in crate::pipeline) fn finish_batch(&mut self) -> Option<Proposals> {
         let batch = self.batch.finish()?;
         self.counters.appended.add(batch.len() as u64);
         self.push_pending(batch.clone());
@@ -241,7 +252,7 @@ impl StateMachine {
 
     /// Makes space in the arena for the record of a request of so many bytes. A record that outgrows it is moved.
     #[inline]
-    pub(super) fn reserve(&mut self, request_bytes: usize) {
+    pub(in crate::pipeline) fn reserve(&mut self, request_bytes: usize) {
         let bytes = request_bytes + RECORD_EXTRA_BYTES;
         if self.arena.capacity() < bytes {
             self.arena.reserve(ARENA_BYTES.max(bytes));
@@ -263,14 +274,19 @@ impl StateMachine {
 
     /// Prepares the close of a session with many ephemerals: see [`Tree::prepare_large_close`].
     #[cold]
-    pub(super) fn prepare_large_close(&mut self, proposal: &Proposal<'_>, zxid: Zxid, time_ms: i64) -> Bytes {
+    pub(in crate::pipeline) fn prepare_large_close(
+        &mut self,
+        proposal: &Proposal<'_>,
+        zxid: Zxid,
+        time_ms: i64,
+    ) -> Bytes {
         let mut record = Vec::new();
         self.tree.prepare_large_close(proposal.session, proposal.cxid.0, zxid, time_ms, &mut record);
         self.propose_record(zxid, proposal, record.into())
     }
 
     /// Keeps records of the log until they are applied. False if this server prepared them, and has them already.
-    pub(super) fn receive(&mut self, batch: &Proposals) -> bool {
+    pub(in crate::pipeline) fn receive(&mut self, batch: &Proposals) -> bool {
         let is_new = self.pending.last().is_none_or(|last| last < batch.first());
         if is_new {
             self.counters.learner_proposals.add(batch.len() as u64);
@@ -285,53 +301,53 @@ impl StateMachine {
         self.pending.push(batch);
     }
 
-    pub(super) fn pending_count(&self) -> usize {
+    pub(in crate::pipeline) fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
     /// The last transaction that is pending or applied.
-    pub(super) fn last_ordered(&self) -> Zxid {
+    pub(in crate::pipeline) fn last_ordered(&self) -> Zxid {
         self.pending.last().unwrap_or_else(|| self.tree.last_applied())
     }
 
     /// Whether any transaction of this session is pending.
-    pub(super) fn has_pending_of(&self, session: SessionId) -> bool {
+    pub(in crate::pipeline) fn has_pending_of(&self, session: SessionId) -> bool {
         // A record begins with its session.
         let begin = session.0.to_be_bytes();
         self.pending.records().any(|(_, record)| record.starts_with(&begin))
     }
 
     /// A role begins or ends: pending transactions stay, but nothing is prepared on top of them any more.
-    pub(super) fn discard_prepared(&mut self) {
+    pub(in crate::pipeline) fn discard_prepared(&mut self) {
         self.tree.discard_pending();
     }
 
     /// The sessions and reply addresses of the pending transactions that were prepared for this server's clients.
-    pub(super) fn pending_replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
+    pub(in crate::pipeline) fn pending_replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
         self.pending.replies()
     }
 
     /// No client waits for a pending transaction any more.
-    pub(super) fn clear_reply_addresses(&mut self) {
+    pub(in crate::pipeline) fn clear_reply_addresses(&mut self) {
         self.pending.clear_replies();
     }
 
     // Applying
 
     /// The oldest pending transaction, if it is not after `through`.
-    pub(super) fn next_through(&self, through: Zxid) -> Option<Zxid> {
+    pub(in crate::pipeline) fn next_through(&self, through: Zxid) -> Option<Zxid> {
         self.pending.oldest().map(Proposals::first).filter(|zxid| *zxid <= through)
     }
 
     /// The header of the oldest pending transaction.
     #[inline]
-    pub(super) fn next_header(&self) -> Option<TxnHeader> {
+    pub(in crate::pipeline) fn next_header(&self) -> Option<TxnHeader> {
         TxnHeader::leading(self.pending.oldest()?.first_record())
     }
 
     /// Prefetches the znodes of the next [`limits::PREFETCHED`] pending transactions. The tree does this itself for
     /// transactions that it prepared.
-    pub(super) fn prefetch_pending(&self) {
+    pub(in crate::pipeline) fn prefetch_pending(&self) {
         if self.pending.oldest().is_some_and(|oldest| self.tree.has_plan(oldest.first())) {
             return;
         }
@@ -342,7 +358,7 @@ impl StateMachine {
 
     /// Applies the oldest pending transaction, which is committed.
     #[inline(always)]
-    pub(super) fn apply_next(&mut self) -> Applied {
+    pub(in crate::pipeline) fn apply_next(&mut self) -> Applied {
         let applied = self.apply_oldest();
         self.note_applied_time(applied.header.time_ms);
         applied
@@ -362,14 +378,14 @@ impl StateMachine {
 
     /// Takes the reply address of the oldest pending transaction, which is `zxid`, if it was prepared for a client of this server.
     #[inline]
-    pub(super) fn take_reply_address(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
+    pub(in crate::pipeline) fn take_reply_address(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
         self.pending.take_reply(zxid)
     }
 
     /// Applies the oldest pending transaction, which is committed, and creates, deletes or sets znodes. The outcome is written in
     /// place. A transaction that was prepared here is applied [by its plan](Tree::apply_plan).
     #[inline(always)]
-    pub(super) fn apply_next_write(
+    pub(in crate::pipeline) fn apply_next_write(
         &mut self,
         has_plan: bool,
         answer: Option<&mut Answer>,
@@ -399,115 +415,115 @@ impl StateMachine {
     }
 
     /// Applies the oldest pending transaction, if it is not after `through`, as recovery does.
-    pub(super) fn replay_next(&mut self, through: Zxid) -> Option<Applied> {
+    pub(in crate::pipeline) fn replay_next(&mut self, through: Zxid) -> Option<Applied> {
         self.next_through(through).map(|_| self.apply_oldest())
     }
 
     /// Takes the header times of the transactions applied since the last call, as (time, count).
-    pub(super) fn take_applied_times(&mut self) -> impl Iterator<Item = (i64, u64)> {
+    pub(in crate::pipeline) fn take_applied_times(&mut self) -> impl Iterator<Item = (i64, u64)> {
         self.applied_times.drain(..)
     }
 
     // Replacing
 
     /// The log was truncated after `zxid`.
-    pub(super) fn truncate_pending(&mut self, zxid: Zxid) {
+    pub(in crate::pipeline) fn truncate_pending(&mut self, zxid: Zxid) {
         self.pending.truncate(zxid);
     }
 
     /// From here on `tree` is the state. Pending transactions stay. Returns the tree that it replaces.
-    pub(super) fn replace(&mut self, tree: Tree) -> Tree {
+    pub(in crate::pipeline) fn replace(&mut self, tree: Tree) -> Tree {
         self.earlier_mismatches += self.tree.digest_mismatches().0;
         self.reclaimer.note_new_tree();
         std::mem::replace(&mut self.tree, tree)
     }
 
     /// A role begins. A leader sends UPTODATE after all transactions that its snapshot may contain in part.
-    pub(super) fn settle_digest(&mut self) {
+    pub(in crate::pipeline) fn settle_digest(&mut self) {
         self.tree.settle_digest();
     }
 
     /// See [`Tree::set_config`].
-    pub(super) fn show_members(&mut self, members: &Ensemble, wall_ms: i64) {
+    pub(in crate::pipeline) fn show_members(&mut self, members: &Ensemble, wall_ms: i64) {
         self.tree.set_config(&members.to_string(), Zxid(members.version), wall_ms);
     }
 
     // Snapshots
 
-    pub(super) const fn snapshots(&self) -> &Snapshots {
+    pub(in crate::pipeline) const fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
-    pub(super) const fn snapshots_mut(&mut self) -> &mut Snapshots {
+    pub(in crate::pipeline) const fn snapshots_mut(&mut self) -> &mut Snapshots {
         &mut self.snapshots
     }
 
     /// Starts a snapshot in the background.
-    pub(super) fn take_snapshot(&mut self) {
+    pub(in crate::pipeline) fn take_snapshot(&mut self) {
         self.snapshots.take(&mut self.tree);
     }
 
     /// Writes a snapshot now, if the last one lacks anything.
-    pub(super) fn take_last_snapshot(&mut self) {
+    pub(in crate::pipeline) fn take_last_snapshot(&mut self) {
         self.snapshots.take_last(&mut self.tree);
     }
 
     /// Waits for the snapshot that is being written, if there is one.
-    pub(super) fn await_snapshot(&mut self) {
+    pub(in crate::pipeline) fn await_snapshot(&mut self) {
         self.snapshots.await_space_check();
         self.snapshots.join();
     }
 
     /// The leader's snapshot of so many bytes is the state, and the newest snapshot on disk.
-    pub(super) fn note_installed(&mut self, zxid: Zxid, bytes: u64) {
+    pub(in crate::pipeline) fn note_installed(&mut self, zxid: Zxid, bytes: u64) {
         self.snapshots.adopted(zxid, bytes);
     }
 
     // Memory
 
     /// See [`kept_bytes`]; the sum over all applied transactions.
-    pub(super) const fn applied_bytes(&self) -> u64 {
+    pub(in crate::pipeline) const fn applied_bytes(&self) -> u64 {
         self.applied_bytes
     }
 
     /// In an idle turn; whether there is more to free at once.
-    pub(super) fn reclaim(&mut self, context: &TurnContext, now_ms: u64) -> bool {
+    pub(in crate::pipeline) fn reclaim(&mut self, context: &TurnContext, now_ms: u64) -> bool {
         self.reclaimer.work(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
             || self.reclaimer.compact(context, &mut self.tree, self.applied_bytes, true)
     }
 
     /// Once a turn: limits the memory around the tree. Returns true a few times a second.
-    pub(super) fn watch_memory(&mut self, context: &TurnContext) -> bool {
+    pub(in crate::pipeline) fn watch_memory(&mut self, context: &TurnContext) -> bool {
         self.pins.watch(&mut self.tree, context.budget, self.applied_bytes, context.now_ms);
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
 
     /// Whether writes must wait for a moment, for a snapshot or for compaction.
-    pub(super) fn pauses_writes(&self) -> bool {
+    pub(in crate::pipeline) fn pauses_writes(&self) -> bool {
         self.pins.is_paused() || self.reclaimer.is_behind()
     }
 
     /// Whether a snapshot retains so much that writes are slowed.
-    pub(super) const fn slows_writes(&self) -> bool {
+    pub(in crate::pipeline) const fn slows_writes(&self) -> bool {
         self.pins.is_over_budget()
     }
 
     /// Checks for stalled helper threads. Called once a turn.
-    pub(super) fn watch_helpers(&mut self, context: &TurnContext) {
+    pub(in crate::pipeline) fn watch_helpers(&mut self, context: &TurnContext) {
         let kept_bytes_max = context.budget.old_version_bytes() as u64;
         self.helpers.watch(&self.tree, self.applied_bytes, kept_bytes_max, context.now_ms);
         Reclaimer::work_off_backlog(&mut self.tree);
     }
 
     /// Whether a helper thread is stalled in the middle of a read, and no more old versions can be kept for it.
-    pub(super) const fn awaits_helper(&self) -> bool {
+    pub(in crate::pipeline) const fn awaits_helper(&self) -> bool {
         self.helpers.is_awaited()
     }
 
     // Metrics
 
     /// T42: logs the last limit that was exceeded. Once a tick.
-    pub(super) fn report_quota(&mut self) {
+    pub(in crate::pipeline) fn report_quota(&mut self) {
         for refused in self.tree.take_refused_ephemerals() {
             let client =
                 self.counters.limited.add(Limited::EphemeralRefused, &refused.identities, refused.count);
@@ -527,7 +543,7 @@ impl StateMachine {
     }
 
     /// Updates the metrics of the tree.
-    pub(super) fn publish_metrics(&self) {
+    pub(in crate::pipeline) fn publish_metrics(&self) {
         self.counters.last_applied.set(self.tree.last_applied().0.cast_unsigned());
         self.counters.znodes.set(self.tree.node_count() as u64);
         self.counters.ephemerals.set(self.tree.ephemerals_count() as u64);
@@ -555,7 +571,7 @@ impl StateMachine {
     }
 
     /// Asserts the invariants that hold between turns.
-    pub(super) fn check(&self) {
+    pub(in crate::pipeline) fn check(&self) {
         self.pending.check(self.tree.last_applied());
         assert!(self.batch.next_zxid().is_none(), "a batch is proposed in its turn");
     }
@@ -564,12 +580,12 @@ impl StateMachine {
 #[cfg(test)]
 impl StateMachine {
     /// Applies a record that did not pass the log.
-    pub(super) fn apply_unlogged(&mut self, record: &Bytes) -> Applied {
+    pub(in crate::pipeline) fn apply_unlogged(&mut self, record: &Bytes) -> Applied {
         self.tree.apply(record).expect("a good record")
     }
 
     /// As if so many bytes of transactions had been applied.
-    pub(super) const fn add_applied_bytes(&mut self, bytes: u64) {
+    pub(in crate::pipeline) const fn add_applied_bytes(&mut self, bytes: u64) {
         self.applied_bytes += bytes;
     }
 }

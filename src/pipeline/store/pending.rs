@@ -6,7 +6,7 @@ use zkfast_wire::{SessionId, Zxid, quorum::Proposals};
 
 /// Both queues are in zxid order.
 #[derive(Debug, Default)]
-pub(super) struct PendingTransactions {
+pub(in crate::pipeline) struct PendingTransactions {
     /// None is empty.
     batches: VecDeque<Proposals>,
     /// For the transactions that were prepared for this server's clients.
@@ -15,35 +15,35 @@ pub(super) struct PendingTransactions {
 }
 
 impl PendingTransactions {
-    pub(super) const fn len(&self) -> usize {
+    pub(in crate::pipeline) const fn len(&self) -> usize {
         self.count
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(in crate::pipeline) const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    pub(super) fn last(&self) -> Option<Zxid> {
+    pub(in crate::pipeline) fn last(&self) -> Option<Zxid> {
         self.batches.back().map(Proposals::last)
     }
 
-    pub(super) fn records(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
+    pub(in crate::pipeline) fn records(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
         self.batches.iter().flat_map(Proposals::records)
     }
 
-    pub(super) fn push(&mut self, batch: Proposals) {
+    pub(in crate::pipeline) fn push(&mut self, batch: Proposals) {
         self.count += batch.len();
         self.batches.push_back(batch);
     }
 
     /// The batch that begins with the oldest transaction.
     #[inline]
-    pub(super) fn oldest(&self) -> Option<&Proposals> {
+    pub(in crate::pipeline) fn oldest(&self) -> Option<&Proposals> {
         self.batches.front()
     }
 
     #[inline(always)]
-    pub(super) fn remove_oldest(&mut self) {
+    pub(in crate::pipeline) fn remove_oldest(&mut self) {
         let batch = self.batches.front_mut().expect("a transaction is pending");
         self.count -= 1;
         if batch.len() > 1 {
@@ -54,7 +54,7 @@ impl PendingTransactions {
     }
 
     /// Removes the transactions after `zxid`.
-    pub(super) fn truncate(&mut self, zxid: Zxid) {
+    pub(in crate::pipeline) fn truncate(&mut self, zxid: Zxid) {
         while self.batches.pop_back_if(|batch| batch.first() > zxid).is_some() {}
         if let Some(batch) = self.batches.back_mut() {
             batch.truncate(zxid);
@@ -64,7 +64,12 @@ impl PendingTransactions {
     }
 
     #[inline]
-    pub(super) fn await_reply(&mut self, zxid: Zxid, session: SessionId, reply_to: Option<ReplyAddress>) {
+    pub(in crate::pipeline) fn await_reply(
+        &mut self,
+        zxid: Zxid,
+        session: SessionId,
+        reply_to: Option<ReplyAddress>,
+    ) {
         if let Some(reply_to) = reply_to {
             self.replies.push_back((zxid, session, reply_to));
         }
@@ -72,20 +77,20 @@ impl PendingTransactions {
 
     /// Takes the reply address of the oldest transaction, which is `zxid`.
     #[inline]
-    pub(super) fn take_reply(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
+    pub(in crate::pipeline) fn take_reply(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
         self.replies.pop_front_if(|(oldest, ..)| *oldest == zxid).map(|(.., reply_to)| reply_to)
     }
 
-    pub(super) fn replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
+    pub(in crate::pipeline) fn replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
         self.replies.iter().map(|(_, session, reply_to)| (*session, *reply_to))
     }
 
-    pub(super) fn clear_replies(&mut self) {
+    pub(in crate::pipeline) fn clear_replies(&mut self) {
         self.replies.clear();
     }
 
     /// Asserts the invariants that hold between turns.
-    pub(super) fn check(&self, last_applied: Zxid) {
+    pub(in crate::pipeline) fn check(&self, last_applied: Zxid) {
         let ends = [last_applied].into_iter().chain(self.batches.iter().map(Proposals::last));
         assert!(ends.zip(&self.batches).all(|(end, next)| end < next.first()));
         assert!(self.replies.front().is_none_or(|(zxid, ..)| *zxid > last_applied));

@@ -13,7 +13,7 @@ const EXPIRED_AT_ONCE: usize = 1024;
 
 /// The sessions, and when they expire.
 #[derive(Debug)]
-pub(super) struct LocalSessions {
+pub(in crate::pipeline) struct LocalSessions {
     /// `localSessionsUpgradingEnabled`.
     upgrades: bool,
     tick_ms: u32,
@@ -25,32 +25,32 @@ pub(super) struct LocalSessions {
 }
 
 impl LocalSessions {
-    pub(super) fn new(upgrades: bool, tick_ms: u32) -> Self {
+    pub(in crate::pipeline) fn new(upgrades: bool, tick_ms: u32) -> Self {
         let expiry = ExpiryQueue::new(i64::from(tick_ms));
         Self { upgrades, tick_ms, sessions: HashMap::new(), expiry, looked_ms: 0 }
     }
 
     /// Whether a session may become one of the whole ensemble.
-    pub(super) const fn upgrades(&self) -> bool {
+    pub(in crate::pipeline) const fn upgrades(&self) -> bool {
         self.upgrades
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::pipeline) fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    pub(super) fn contains(&self, session: SessionId) -> bool {
+    pub(in crate::pipeline) fn contains(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }
 
     /// Adds the session, or renews it with a timeout of its own.
-    pub(super) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
+    pub(in crate::pipeline) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
         self.sessions.insert(session, timeout_ms);
         self.expiry.touch(session, timeout_ms, now_ms.cast_signed());
     }
 
     /// Moves the deadline; false if the session is none of these.
-    pub(super) fn touch(&mut self, touched: &Touched) -> bool {
+    pub(in crate::pipeline) fn touch(&mut self, touched: &Touched) -> bool {
         let is_here = self.contains(touched.session);
         if is_here {
             self.expiry.touch(touched.session, touched.timeout_ms, touched.at_ms.cast_signed());
@@ -59,14 +59,14 @@ impl LocalSessions {
     }
 
     /// Forgets the session; its timeout, if it was one of these.
-    pub(super) fn remove(&mut self, session: SessionId) -> Option<i32> {
+    pub(in crate::pipeline) fn remove(&mut self, session: SessionId) -> Option<i32> {
         self.expiry.remove(session);
         self.sessions.remove(&session)
     }
 
     /// Removes and returns the expired sessions. Returns none after a pause of the process, because pings may be
     /// unread in the sockets.
-    pub(super) fn expired(&mut self, now_ms: u64) -> Vec<SessionId> {
+    pub(in crate::pipeline) fn expired(&mut self, now_ms: u64) -> Vec<SessionId> {
         let since_ms = now_ms - std::mem::replace(&mut self.looked_ms, now_ms);
         if since_ms > 2 * u64::from(self.tick_ms) {
             return Vec::new();
@@ -79,13 +79,13 @@ impl LocalSessions {
     }
 
     /// The role of this server has ended, and with it its local sessions.
-    pub(super) fn clear(&mut self) {
+    pub(in crate::pipeline) fn clear(&mut self) {
         *self = Self::new(self.upgrades, self.tick_ms);
     }
 }
 
 /// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes are none.
-pub(super) fn creates_ephemerals(op: OpCode, body: &[u8]) -> bool {
+pub(in crate::pipeline) fn creates_ephemerals(op: OpCode, body: &[u8]) -> bool {
     if op == OpCode::KEEPER {
         return KeeperRequest::decode(body).is_ok_and(|request| {
             request.operations().iter().any(|operation| is_ephemeral(&operation.request))

@@ -34,21 +34,21 @@ const SLACK_BYTES: u64 = 32 << 20;
 
 /// A measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
-    pub(super) resident: u64,
+pub(in crate::pipeline) struct Usage {
+    pub(in crate::pipeline) resident: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
-    pub(super) tree: u64,
-    pub(super) is_pinned: bool,
+    pub(in crate::pipeline) tree: u64,
+    pub(in crate::pipeline) is_pinned: bool,
 }
 
 impl Usage {
-    pub(super) fn of(resident: &ResidentSize, tree: &Tree) -> Self {
+    pub(in crate::pipeline) fn of(resident: &ResidentSize, tree: &Tree) -> Self {
         let pinned = tree.pins().map(|pin| pin.retained_bytes()).max().unwrap_or(0);
         Self { resident: resident.bytes(), tree: tree.memory_bytes() + pinned, is_pinned: is_pinned(tree) }
     }
 
     /// Negative if the estimate of the tree is too high.
-    pub(super) const fn overhead(self) -> i64 {
+    pub(in crate::pipeline) const fn overhead(self) -> i64 {
         self.resident as i64 - self.tree as i64
     }
 
@@ -82,9 +82,9 @@ struct Run {
     is_behind: bool,
 }
 
-/// Byte counts of transactions are sums of [`kept_bytes`](super::readers::kept_bytes).
+/// Byte counts of transactions are sums of [`kept_bytes`](crate::pipeline::memory::readers::kept_bytes).
 #[derive(Debug)]
-pub(super) struct Compactor {
+pub(in crate::pipeline) struct Compactor {
     run: Option<Run>,
     window: usize,
     /// The least overhead since the tree was last compact. Compaction cannot reduce the part that watches and buffers take.
@@ -111,21 +111,26 @@ impl Default for Compactor {
 }
 
 impl Compactor {
-    pub(super) const fn is_running(&self) -> bool {
+    pub(in crate::pipeline) const fn is_running(&self) -> bool {
         self.run.is_some()
     }
 
-    pub(super) const fn note_new_tree(&mut self) {
+    pub(in crate::pipeline) const fn note_new_tree(&mut self) {
         self.is_new_tree = true;
     }
 
     /// Whether writes must wait for compaction.
-    pub(super) fn is_behind(&self) -> bool {
+    pub(in crate::pipeline) fn is_behind(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.is_behind)
     }
 
     /// Takes a measurement. Returns whether a run should begin.
-    pub(super) fn is_due(&mut self, usage: Usage, budget: MemoryBudget, applied_bytes: u64) -> bool {
+    pub(in crate::pipeline) fn is_due(
+        &mut self,
+        usage: Usage,
+        budget: MemoryBudget,
+        applied_bytes: u64,
+    ) -> bool {
         self.least_overhead = self.least_overhead.min(usage.overhead());
         let slack = usage.slack(budget);
         let is_tight =
@@ -136,7 +141,7 @@ impl Compactor {
         !self.is_running() && (is_tight || has_grown || is_foreign)
     }
 
-    pub(super) fn begin(&mut self, usage: Usage, budget: MemoryBudget, applied_bytes: u64) {
+    pub(in crate::pipeline) fn begin(&mut self, usage: Usage, budget: MemoryBudget, applied_bytes: u64) {
         log::debug!(
             "compacting the tree: it takes {} MiB, the process {} MiB",
             usage.tree >> 20,
@@ -147,7 +152,12 @@ impl Compactor {
     }
 
     /// Does a turn's share of the run, if there is one. Returns whether there was progress, and whether a pass has ended.
-    pub(super) fn step(&mut self, tree: &mut Tree, applied_bytes: u64, is_idle: bool) -> (bool, bool) {
+    pub(in crate::pipeline) fn step(
+        &mut self,
+        tree: &mut Tree,
+        applied_bytes: u64,
+        is_idle: bool,
+    ) -> (bool, bool) {
         let Some(run) = &mut self.run else { return (false, false) };
         // The path table has empty entries, and copying takes steps too.
         let pass_steps = 2 * tree.node_count() as u64 + (1 << 16) + tree.memory_bytes() / 1024;
@@ -174,7 +184,7 @@ impl Compactor {
     }
 
     /// Called after a pass, once its pages are given back: decides whether another follows.
-    pub(super) fn end_pass(&mut self, usage: Usage, budget: MemoryBudget) {
+    pub(in crate::pipeline) fn end_pass(&mut self, usage: Usage, budget: MemoryBudget) {
         let Some(Run { passes, has_seen_foreign, was_pinned, .. }) = self.run.take() else { return };
         log::debug!(
             "compacted the tree: it takes {} MiB, the process {} MiB",

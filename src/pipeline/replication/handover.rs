@@ -6,26 +6,26 @@ use zkfast_wire::ServerId;
 use zkfast_zab::{Node, Role};
 
 #[derive(Default)]
-pub(super) struct Handover {
+pub(in crate::pipeline) struct Handover {
     requests: Arc<HandoverRequests>,
     /// The requests that wait for the handover in progress. Later requests are taken when it ends.
     waiting: Vec<HandoverReply>,
 }
 
 impl Handover {
-    pub(super) const fn new(requests: Arc<HandoverRequests>) -> Self {
+    pub(in crate::pipeline) const fn new(requests: Arc<HandoverRequests>) -> Self {
         Self { requests, waiting: Vec::new() }
     }
 
     /// Answers the requests of the finished handover, and takes the new requests. Returns whether there are any.
-    pub(super) fn take_next(&mut self, leader: Option<ServerId>) -> bool {
+    pub(in crate::pipeline) fn take_next(&mut self, leader: Option<ServerId>) -> bool {
         self.waiting.drain(..).for_each(|reply| reply(leader.ok_or(HandoverError::Failed)));
         self.waiting = self.requests.take();
         !self.waiting.is_empty()
     }
 
     /// Fails the waiting requests, because no handover could start.
-    pub(super) fn refuse(&mut self, leader: Option<ServerId>, is_leader: bool) {
+    pub(in crate::pipeline) fn refuse(&mut self, leader: Option<ServerId>, is_leader: bool) {
         let error = match leader {
             Some(leader) => HandoverError::NotLeader(leader),
             None if is_leader => HandoverError::NoSuccessor,
@@ -36,7 +36,7 @@ impl Handover {
 }
 
 /// The other server under which this one serves.
-pub(super) fn followed_leader(node: &Node) -> Option<ServerId> {
+pub(in crate::pipeline) fn followed_leader(node: &Node) -> Option<ServerId> {
     match node.role() {
         Role::Following { leader, active: true } | Role::Observing { leader, active: true } => Some(leader),
         _ => None,

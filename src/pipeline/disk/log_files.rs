@@ -5,18 +5,18 @@ use zkfast_wire::Zxid;
 
 /// The log files that should exist.
 #[derive(Debug, Default)]
-pub(super) struct LogFiles {
+pub(in crate::pipeline) struct LogFiles {
     /// The first and the last transaction of each, oldest first. For an earlier run's file the last is an upper bound.
-    pub(super) spans: Vec<(Zxid, Zxid)>,
+    pub(in crate::pipeline) spans: Vec<(Zxid, Zxid)>,
     /// The newest file was deleted and is not in `spans`. Records may still go there.
-    pub(super) is_newest_deleted: bool,
+    pub(in crate::pipeline) is_newest_deleted: bool,
     /// The last transaction of the newest deleted file.
-    pub(super) deleted_through: Zxid,
+    pub(in crate::pipeline) deleted_through: Zxid,
 }
 
 impl LogFiles {
     /// Adds the files that were begun since the last call.
-    pub(super) fn extend(&mut self, begun: impl IntoIterator<Item = LogStart>, appended: Zxid) {
+    pub(in crate::pipeline) fn extend(&mut self, begun: impl IntoIterator<Item = LogStart>, appended: Zxid) {
         for LogStart { first, previous } in begun {
             self.end_newest(previous);
             self.spans.push((first, first));
@@ -34,25 +34,25 @@ impl LogFiles {
     }
 
     /// The server itself has removed everything after `last`.
-    pub(super) fn truncate(&mut self, last: Zxid) {
+    pub(in crate::pipeline) fn truncate(&mut self, last: Zxid) {
         self.spans.retain(|(first, _)| *first <= last);
         self.spans.iter_mut().for_each(|(_, end)| *end = last.min(*end));
         self.deleted_through = self.deleted_through.min(last);
     }
 
-    pub(super) fn remove(&mut self, missing: &[Zxid]) {
+    pub(in crate::pipeline) fn remove(&mut self, missing: &[Zxid]) {
         let is_gone = |(first, _): &(Zxid, Zxid)| missing.binary_search(first).is_ok();
         self.is_newest_deleted |= self.spans.last().is_some_and(is_gone);
         let removed = self.spans.extract_if(.., |span| is_gone(span));
         self.deleted_through = removed.map(|(_, last)| last).fold(self.deleted_through, Zxid::max);
     }
 
-    pub(super) fn count_after(&self, zxid: Zxid) -> usize {
+    pub(in crate::pipeline) fn count_after(&self, zxid: Zxid) -> usize {
         self.spans.iter().rev().take_while(|(_, last)| *last > zxid).count()
     }
 
     /// History through this transaction cannot be read from the files any more.
-    pub(super) const fn deleted_through(&self) -> Zxid {
+    pub(in crate::pipeline) const fn deleted_through(&self) -> Zxid {
         self.deleted_through
     }
 }

@@ -10,19 +10,19 @@ use zkfast_wire::{OpCode, Request, SessionId, Zxid};
 use zkfast_zab::LinkId;
 
 /// The overhead charged for a request, or a znode that it changes: roughly its entries in queues and tables.
-pub(super) const ENTRY_BYTES: usize = 256;
+pub(in crate::pipeline) const ENTRY_BYTES: usize = 256;
 
 /// A longer request ends the group of requests that are admitted together.
-pub(super) const GROUPED_BODY_BYTES_MAX: usize = 4096;
+pub(in crate::pipeline) const GROUPED_BODY_BYTES_MAX: usize = 4096;
 
 /// From so many ephemerals on, the end of a session is [prepared alone](Tree::prepare_large_close).
-pub(super) const LARGE_SESSION_EPHEMERALS: usize = 4096;
+pub(in crate::pipeline) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 
 /// For how long writes may wait for slow links in a row, milliseconds. Over time they wait for half of it at most.
 const LINK_WAIT_MS: u64 = 1000;
 
 /// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
-pub(super) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
+pub(in crate::pipeline) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
     /// A turn of large requests fills one flush.
     const BYTES: usize = limits::FLUSH_BYTES_MAX / limits::SUBMITS_PER_TURN;
     /// A usual part of a multi.
@@ -32,7 +32,7 @@ pub(super) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
 
 /// The bytes charged for a transaction in addition to its record.
 #[inline]
-pub(super) fn overhead_of(tree: &Tree, session: SessionId, request: &Request<'_>) -> usize {
+pub(in crate::pipeline) fn overhead_of(tree: &Tree, session: SessionId, request: &Request<'_>) -> usize {
     match request {
         Request::Multi(parts) => parts.len() * ENTRY_BYTES,
         Request::CloseSession => tree.ephemerals_count_of(session) * ENTRY_BYTES,
@@ -43,13 +43,13 @@ pub(super) fn overhead_of(tree: &Tree, session: SessionId, request: &Request<'_>
 }
 
 /// About the memory of a list of a session's ephemerals.
-pub(super) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
+pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
     tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
 }
 
 /// Decides whether a leader takes more requests.
 #[derive(Debug)]
-pub(super) struct WriteAdmission {
+pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
     /// `bytes_max`, or less while writes are slowed.
     bytes_allowed: u64,
@@ -64,7 +64,7 @@ pub(super) struct WriteAdmission {
 }
 
 impl WriteAdmission {
-    pub(super) fn new(budget: MemoryBudget) -> Self {
+    pub(in crate::pipeline) fn new(budget: MemoryBudget) -> Self {
         Self {
             bytes_max: budget.in_flight_bytes() as u64,
             bytes_allowed: budget.in_flight_bytes() as u64,
@@ -77,7 +77,7 @@ impl WriteAdmission {
     }
 
     /// Whether no more requests should be taken.
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::pipeline) fn is_full(&self) -> bool {
         self.admitted - self.applied >= self.bytes_allowed
             || self.is_draining
             || !self.links.awaited.is_empty()
@@ -85,7 +85,7 @@ impl WriteAdmission {
 
     /// A transaction was prepared, or a long answer waits for those that are.
     #[inline]
-    pub(super) fn admit(&mut self, bytes: usize) {
+    pub(in crate::pipeline) fn admit(&mut self, bytes: usize) {
         assert!(
             !self.is_draining,
             "nothing is prepared after the end of a large session until that is applied"
@@ -94,17 +94,17 @@ impl WriteAdmission {
     }
 
     /// While writes are slowed they are admitted in small portions, so that each pause is short.
-    pub(super) const fn set_slowed(&mut self, is_slowed: bool) {
+    pub(in crate::pipeline) const fn set_slowed(&mut self, is_slowed: bool) {
         self.bytes_allowed = if is_slowed { self.bytes_max / 16 } else { self.bytes_max };
     }
 
     /// Admits nothing more until everything is applied.
-    pub(super) const fn drain(&mut self) {
+    pub(in crate::pipeline) const fn drain(&mut self) {
         self.is_draining = true;
     }
 
     /// Releases the budget of applied transactions. Called once a turn, before requests are taken.
-    pub(super) fn release(&mut self, last_ordered: Zxid, last_applied: Zxid) {
+    pub(in crate::pipeline) fn release(&mut self, last_ordered: Zxid, last_applied: Zxid) {
         if last_ordered == last_applied {
             self.turns.clear();
             (self.applied, self.is_draining) = (self.admitted, false);
@@ -120,7 +120,11 @@ impl WriteAdmission {
 
     /// Once a turn, after [`release`](Self::release). `queues` has the links whose queues are above the mark for resuming, with
     /// their bytes. Returns the links that are not waited for any more.
-    pub(super) fn watch_links(&mut self, queues: &[(LinkId, usize)], now_ms: u64) -> Vec<LinkId> {
+    pub(in crate::pipeline) fn watch_links(
+        &mut self,
+        queues: &[(LinkId, usize)],
+        now_ms: u64,
+    ) -> Vec<LinkId> {
         self.links.watch(queues, self.admitted == self.applied, now_ms)
     }
 }

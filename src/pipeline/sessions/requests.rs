@@ -11,14 +11,14 @@ use zkfast_wire::{
 };
 
 /// A write as the leader receives it.
-pub(super) fn request_of(write: &Write) -> BorrowedRequest<'_> {
+pub(in crate::pipeline) fn request_of(write: &Write) -> BorrowedRequest<'_> {
     let Write { asker: reply_to, session, op, body, identities, .. } = write;
     BorrowedRequest { session: *session, cxid: reply_to.xid.0, op: op.to_i32(), body, identities }
 }
 
 /// An unanswered client request.
 #[derive(Clone, Debug)]
-pub(super) enum PendingRequest {
+pub(in crate::pipeline) enum PendingRequest {
     /// A write.
     Write(Write),
     /// A new session, by the id that this server gave it.
@@ -33,7 +33,7 @@ pub(super) enum PendingRequest {
 
 impl PendingRequest {
     /// The reply address, if a client waits for the request.
-    pub(super) fn reply_to(&self) -> Option<ReplyAddress> {
+    pub(in crate::pipeline) fn reply_to(&self) -> Option<ReplyAddress> {
         match self {
             Self::Write(write) => Some(write.asker),
             Self::Open { connection, .. } | Self::Resume { connection, .. } => {
@@ -54,7 +54,7 @@ impl PendingRequest {
     }
 
     /// Whether the transaction came of this.
-    pub(super) fn became(&self, header: &TxnHeader) -> bool {
+    pub(in crate::pipeline) fn became(&self, header: &TxnHeader) -> bool {
         let is_kind = match self {
             // Any server may close a session, and the cxid may match an unrelated request here.
             Self::Write(write) => header.kind != OpCode::CloseSession || write.op == OpCode::CloseSession,
@@ -65,12 +65,12 @@ impl PendingRequest {
     }
 
     /// Bytes of its body, more or less.
-    pub(super) fn body_bytes(&self) -> usize {
+    pub(in crate::pipeline) fn body_bytes(&self) -> usize {
         if let Self::Write(write) = self { write.body.len() } else { 4 }
     }
 
     /// As the leader gets it.
-    pub(super) fn to_request(&self) -> Box<ForwardedRequest> {
+    pub(in crate::pipeline) fn to_request(&self) -> Box<ForwardedRequest> {
         Box::new(match self {
             Self::Write(write) => request_of(write).into_owned(),
             Self::Open { session, timeout_ms, .. } | Self::Upgrade { session, timeout_ms } => {
@@ -94,7 +94,7 @@ impl PendingRequest {
 
 /// An answer that is sent after those to all earlier requests. It is built from the tree at that point.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum LaterAnswer {
+pub(in crate::pipeline) enum LaterAnswer {
     /// Answers a `sync`.
     Synced { reply_to: ReplyAddress, session: SessionId },
     /// The session is resumed on this connection. The client must see the results of all its earlier requests.
@@ -113,7 +113,7 @@ pub(super) enum LaterAnswer {
 
 impl LaterAnswer {
     /// The reply address. The xid is 0 if the answer belongs to no request.
-    pub(super) fn reply_to(&self) -> ReplyAddress {
+    pub(in crate::pipeline) fn reply_to(&self) -> ReplyAddress {
         match self {
             Self::Synced { reply_to, .. }
             | Self::Ephemerals { reply_to, .. }
@@ -127,7 +127,7 @@ impl LaterAnswer {
 
     /// The session for which a learner must first sync with the leader (S23). `None` if the answer only waits for this
     /// server's requests.
-    pub(super) fn syncs(&self) -> Option<SessionId> {
+    pub(in crate::pipeline) fn syncs(&self) -> Option<SessionId> {
         match self {
             Self::Synced { session, .. }
             | Self::Resumed { session, .. }
@@ -138,7 +138,7 @@ impl LaterAnswer {
     }
 
     /// Encodes the sync for the leader, which ignores the path.
-    pub(super) fn to_sync(&self) -> Box<ForwardedRequest> {
+    pub(in crate::pipeline) fn to_sync(&self) -> Box<ForwardedRequest> {
         let mut body = BytesMut::with_capacity(8);
         jute::put_text(&mut body, "/");
         let session = self.syncs().expect("looked at when it was asked");
@@ -149,7 +149,7 @@ impl LaterAnswer {
 
 /// A queued answer, and the number of forwarded requests that precede it.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) after: u64,
-    pub(super) answer: LaterAnswer,
+pub(in crate::pipeline) struct Queued {
+    pub(in crate::pipeline) after: u64,
+    pub(in crate::pipeline) answer: LaterAnswer,
 }

@@ -4,13 +4,13 @@
 //! This is the only use of the size of the process. It never refuses a write, but it slows a growing tree when
 //! the process is about to reach its limit.
 
-use super::{
-    compaction::{Compactor, Usage},
-    context::TurnContext,
-};
-use crate::runtime::{
-    clock::Clock,
-    memory::{self, ResidentSize},
+use super::compaction::{Compactor, Usage};
+use crate::{
+    pipeline::context::TurnContext,
+    runtime::{
+        clock::Clock,
+        memory::{self, ResidentSize},
+    },
 };
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
@@ -78,7 +78,7 @@ impl GrowthThrottle {
 
 /// Times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
-pub(super) struct Reclaimer {
+pub(in crate::pipeline) struct Reclaimer {
     next_round_ms: u64,
     applied_bytes: u64,
     active_ms: u64,
@@ -99,22 +99,22 @@ pub(super) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub(super) fn new() -> Self {
+    pub(in crate::pipeline) fn new() -> Self {
         Self { resident: ResidentSize::open(), ..Self::default() }
     }
 
     /// The tree was replaced by one that another thread may have built.
-    pub(super) const fn note_new_tree(&mut self) {
+    pub(in crate::pipeline) const fn note_new_tree(&mut self) {
         self.compactor.note_new_tree();
     }
 
     /// Whether writes must wait for compaction, or for memory to be released.
-    pub(super) fn is_behind(&self) -> bool {
+    pub(in crate::pipeline) fn is_behind(&self) -> bool {
         self.compactor.is_behind() || self.throttle.is_paused()
     }
 
     /// In every turn. Returns whether it has measured the process, which it does a few times a second.
-    pub(super) fn watch(
+    pub(in crate::pipeline) fn watch(
         &mut self,
         context: &TurnContext,
         tree: &mut Tree,
@@ -174,7 +174,7 @@ impl Reclaimer {
     }
 
     /// A turn's share of compaction; whether there was progress.
-    pub(super) fn compact(
+    pub(in crate::pipeline) fn compact(
         &mut self,
         context: &TurnContext,
         tree: &mut Tree,
@@ -193,7 +193,7 @@ impl Reclaimer {
 
     /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. `is_settled`: no
     /// transaction is pending. Returns whether there is more to free at once.
-    pub(super) fn work(
+    pub(in crate::pipeline) fn work(
         &mut self,
         tree: &mut Tree,
         applied_bytes: u64,
@@ -222,7 +222,7 @@ impl Reclaimer {
     }
 
     /// In every turn.
-    pub(super) fn work_off_backlog(tree: &mut Tree) {
+    pub(in crate::pipeline) fn work_off_backlog(tree: &mut Tree) {
         if tree.waiting_count() > BACKLOG_RECORDS {
             tree.reclaim(STEPS_PER_TURN / 4);
         }

@@ -63,7 +63,7 @@ const PAUSE_FACTOR: u64 = 9;
 
 /// Why a snapshot is wanted before the policy's thresholds are reached.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum SnapshotReason {
+pub(in crate::pipeline) enum SnapshotReason {
     /// A file that a recovery needs is gone.
     Missing,
     /// The newest snapshot is a day old.
@@ -82,7 +82,7 @@ enum Outcome {
 
 /// Counts transactions and runs one snapshot at a time.
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(in crate::pipeline) struct Snapshots {
     policy: SnapshotPolicy,
     dirs: DataDirs,
     transactions: u64,
@@ -112,7 +112,7 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(
+    pub(in crate::pipeline) fn new(
         policy: SnapshotPolicy,
         dirs: DataDirs,
         last: Zxid,
@@ -160,7 +160,7 @@ impl Snapshots {
     }
 
     /// Counts transactions that were appended to the log.
-    pub(super) fn count(&mut self, transactions: usize, bytes: usize) {
+    pub(in crate::pipeline) fn count(&mut self, transactions: usize, bytes: usize) {
         self.transactions += transactions as u64;
         self.log_bytes += bytes as u64;
     }
@@ -171,7 +171,7 @@ impl Snapshots {
     /// whole tree every few seconds; so where nobody has set them a snapshot also waits until the log has grown by the size of
     /// the last one (a tree that only grows is written once for each doubling), but for no more than [`SNAPSHOT_DELAY_FACTOR`]
     /// times as many transactions.
-    pub(super) fn is_due(&self) -> bool {
+    pub(in crate::pipeline) fn is_due(&self) -> bool {
         if self.transactions <= self.transactions_due && self.log_bytes <= self.log_bytes_due {
             return false;
         }
@@ -181,12 +181,12 @@ impl Snapshots {
     }
 
     /// Whether to make up for one that found no file descriptor.
-    pub(super) fn is_due_again(&self) -> bool {
+    pub(in crate::pipeline) fn is_due_again(&self) -> bool {
         self.outcome.get() == Some(&Outcome::NoDescriptor) && self.clock.now_ms() >= self.begun_ms + RETRY_MS
     }
 
     /// Whether a snapshot may start now for this reason.
-    pub(super) fn may_start(&self, reason: SnapshotReason) -> bool {
+    pub(in crate::pipeline) fn may_start(&self, reason: SnapshotReason) -> bool {
         let has_failed = matches!(self.outcome.get(), Some(Outcome::NoDescriptor | Outcome::Failed));
         let paced_ms = self.ended_ms.saturating_sub(self.begun_ms) * PAUSE_FACTOR;
         let long_ms = paced_ms.max(LONG_PAUSE_MS);
@@ -202,17 +202,17 @@ impl Snapshots {
     }
 
     /// The newest complete snapshot, as of the last [`collect`](Self::collect); `None` if it was deleted.
-    pub(super) const fn newest(&self) -> Option<Zxid> {
+    pub(in crate::pipeline) const fn newest(&self) -> Option<Zxid> {
         self.newest
     }
 
     /// A check of the directory has found this snapshot, or none, in the place of [`newest`](Self::newest).
-    pub(super) const fn note_on_disk(&mut self, found: Option<Zxid>) {
+    pub(in crate::pipeline) const fn note_on_disk(&mut self, found: Option<Zxid>) {
         self.newest = found;
     }
 
     /// Starts a snapshot of the tree as it is now, unless the previous one still runs.
-    pub(super) fn take(&mut self, tree: &mut Tree) {
+    pub(in crate::pipeline) fn take(&mut self, tree: &mut Tree) {
         self.start(tree, true);
     }
 
@@ -283,7 +283,7 @@ impl Snapshots {
     }
 
     /// A snapshot on an orderly stop, if there is anything that none holds yet: the next start then replays nothing.
-    pub(super) fn take_last(&mut self, tree: &mut Tree) {
+    pub(in crate::pipeline) fn take_last(&mut self, tree: &mut Tree) {
         self.join();
         if self.newest < Some(tree.last_applied()) {
             self.start(tree, false);
@@ -292,7 +292,7 @@ impl Snapshots {
     }
 
     /// Size of the last snapshot, bytes; 0 if there is none.
-    pub(super) fn last_bytes(&self) -> u64 {
+    pub(in crate::pipeline) fn last_bytes(&self) -> u64 {
         match self.outcome.get() {
             Some(Outcome::Written { bytes, .. }) => *bytes,
             Some(Outcome::NoDescriptor | Outcome::Failed) | None => self.last_bytes,
@@ -300,7 +300,7 @@ impl Snapshots {
     }
 
     /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
-    pub(super) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
+    pub(in crate::pipeline) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
         self.draw();
         self.outcome = Arc::default();
         self.note_written(zxid, bytes);
@@ -313,12 +313,12 @@ impl Snapshots {
 
     /// Has a test's thread take the place of one that writes a snapshot.
     #[cfg(test)]
-    pub(super) fn begin_with(&mut self, work: impl FnOnce() + Send + 'static) {
+    pub(in crate::pipeline) fn begin_with(&mut self, work: impl FnOnce() + Send + 'static) {
         self.running = Some(BackgroundTasks::new(Clock::start()).start("snapshot", work).expect("a thread"));
     }
 
     /// Waits for the snapshot that is being written, if there is one.
-    pub(super) fn join(&mut self) {
+    pub(in crate::pipeline) fn join(&mut self) {
         let Some(running) = self.running.take() else { return };
         if running.join().is_err() {
             log::error!("the snapshot thread panicked");
@@ -327,7 +327,7 @@ impl Snapshots {
     }
 
     /// With default purging, starts a thread that removes old history if the disk is nearly full.
-    pub(super) fn check_space(&mut self) {
+    pub(in crate::pipeline) fn check_space(&mut self) {
         if let Some(purger) = self.purger.clone()
             && self.making_room.as_ref().is_none_or(BackgroundTask::is_finished)
         {
@@ -337,14 +337,14 @@ impl Snapshots {
     }
 
     /// Waits for that thread. It could take a leader's snapshot for an old one while that replaces the files.
-    pub(super) fn await_space_check(&mut self) {
+    pub(in crate::pipeline) fn await_space_check(&mut self) {
         if self.making_room.take().is_some_and(|task| task.join().is_err()) {
             log::error!("the purge thread panicked");
         }
     }
 
     /// Takes note of a snapshot that has ended. Does not wait.
-    pub(super) fn collect(&mut self) {
+    pub(in crate::pipeline) fn collect(&mut self) {
         if self.running.as_ref().is_some_and(BackgroundTask::is_finished) {
             self.join();
         }

@@ -1,17 +1,25 @@
 //! The replicated store: the tree, the Zab node that orders its transactions, and the checks that a proposal must pass.
 
+pub(super) mod integrity;
+pub(super) mod keeper;
+mod pending;
+pub(super) mod reaper;
+pub(super) mod state;
+
 use super::{
-    admission::{self, WriteAdmission},
     context::TurnContext,
-    log_writer::LogWriter,
-    memory_guard::MemoryGuard,
+    disk::log_writer::LogWriter,
+    memory::memory_guard::MemoryGuard,
     options::LogDisk,
-    reconfig::Reconfiguration,
-    replication::Replication,
-    state::{Proposal, StateMachine},
+    replication::{
+        Replication,
+        admission::{self, WriteAdmission},
+        reconfig::Reconfiguration,
+    },
 };
 use crate::runtime::messages::ReplyAddress;
 use bytes::Bytes;
+use state::{Proposal, StateMachine};
 use zkfast_tree::{Ask, Draft};
 use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;

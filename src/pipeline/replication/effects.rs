@@ -3,19 +3,23 @@
 //! Events are delivered one at a time. The effects of an event are carried out in order before the next event. The
 //! documentation of [`Effect`] is the contract, and is asserted where possible.
 
-use super::{
-    Pipeline,
-    fatal::{end_process, or_end},
-    handover::followed_leader,
-    integrity::{Integrity, MemoryAction},
-    options::LogDisk,
-    owners::Owners,
-    peers::{Peers, ReceivedSnapshot, free_tree, publish_lease},
-    roles::ServingRole,
-    served_clients::send_readers,
-    store::start_snapshot,
+use super::handover::followed_leader;
+use crate::{
+    pipeline::{
+        Pipeline,
+        fatal::{end_process, or_end},
+        options::LogDisk,
+        owners::Owners,
+        peers::{Peers, ReceivedSnapshot, free_tree, publish_lease},
+        roles::ServingRole,
+        sessions::served_clients::send_readers,
+        store::{
+            integrity::{Integrity, MemoryAction},
+            start_snapshot,
+        },
+    },
+    runtime::messages::Delivery,
 };
-use crate::runtime::messages::Delivery;
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
 use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
@@ -26,21 +30,21 @@ const HEARTBEAT_RETRY_MS: u64 = 5;
 
 impl<F: LogDisk> Pipeline<F> {
     /// Delivers an event, carries out its effects, then delivers the events that the effects queued.
-    pub(super) fn step(&mut self, event: Event) {
+    pub(in crate::pipeline) fn step(&mut self, event: Event) {
         self.step_deferred(event);
         self.apply_committed();
     }
 
     /// Like [`step`](Self::step), but defers commits until [`apply_committed`](Self::apply_committed), which applies
     /// them as a batch.
-    pub(super) fn step_deferred(&mut self, event: Event) {
+    pub(in crate::pipeline) fn step_deferred(&mut self, event: Event) {
         self.deliver(event);
         self.deliver_queued();
     }
 
     /// Carries out the effects of the events that a role has delivered.
     #[inline]
-    pub(super) fn settle(&mut self) {
+    pub(in crate::pipeline) fn settle(&mut self) {
         if self.owners.store.replication.has_effects() {
             self.run_effects();
             self.deliver_queued();
@@ -48,14 +52,14 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    pub(super) fn deliver_queued(&mut self) {
+    pub(in crate::pipeline) fn deliver_queued(&mut self) {
         while let Some(event) = self.owners.store.replication.next_queued() {
             self.deliver(event);
         }
     }
 
     /// Applies the deferred commits.
-    pub(super) fn apply_committed(&mut self) {
+    pub(in crate::pipeline) fn apply_committed(&mut self) {
         if let Some(through) = self.owners.store.replication.take_commit() {
             self.role.commit(&mut self.owners, through);
         }
@@ -76,7 +80,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Carries out all effects that wait, and those of the events that a role delivers meanwhile.
-    pub(super) fn run_effects(&mut self) {
+    pub(in crate::pipeline) fn run_effects(&mut self) {
         while self.owners.store.replication.has_effects() {
             let mut effects = self.owners.store.replication.take_effects();
             effects.drain(..).for_each(|effect| self.carry_out(effect));
@@ -84,9 +88,9 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Proposes the writes that were [added to the batch](super::store::ReplicatedStore::add_to_batch), if there are any. Nothing
+    /// Proposes the writes that were [added to the batch](crate::pipeline::store::ReplicatedStore::add_to_batch), if there are any. Nothing
     /// else may be ordered or delivered between those two steps.
-    pub(super) fn propose_batch(&mut self) {
+    pub(in crate::pipeline) fn propose_batch(&mut self) {
         let Self { owners, peers, .. } = self;
         let Some(batch) = owners.store.state.finish_batch() else { return };
         owners.store.replication.propose(&owners.context, &batch, |link| {
@@ -118,7 +122,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.store.replication.queue(Event::Down { link });
     }
 
-    pub(super) fn carry_out(&mut self, effect: Effect) {
+    pub(in crate::pipeline) fn carry_out(&mut self, effect: Effect) {
         if !is_independent_of_tree(&effect) {
             self.apply_committed();
         }
@@ -281,7 +285,7 @@ impl<F: LogDisk> Pipeline<F> {
     // Events from the other servers and the clock. A standalone server has none.
 
     /// Does all that concerns the other servers; whether they had sent anything.
-    pub(super) fn serve_peers(&mut self) -> bool {
+    pub(in crate::pipeline) fn serve_peers(&mut self) -> bool {
         if self.peers.is_none() {
             return false;
         }
@@ -293,19 +297,19 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Hands the packets of this turn to the sockets.
-    pub(super) fn flush_links(&mut self) {
+    pub(in crate::pipeline) fn flush_links(&mut self) {
         self.with_peers(|peers, _, _| peers.flush());
     }
 
     /// Once a turn: a long queue for a learner pauses a leader's writes.
-    pub(super) fn watch_link_queues(&mut self) {
+    pub(in crate::pipeline) fn watch_link_queues(&mut self) {
         self.with_peers(|peers, owners, role| {
             peers.watch_queues(&owners.context, &mut owners.store.admission, role.is_leader())
         });
     }
 
     /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
-    pub(super) fn watch_capacity(&mut self) {
+    pub(in crate::pipeline) fn watch_capacity(&mut self) {
         if self.with_peers(|peers, owners, role| {
             peers.must_stop(&owners.context, &owners.store, role.is_established())
         }) {
@@ -316,7 +320,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Passes the purge position to `zab`. Called once a tick.
-    pub(super) fn note_purged(&mut self) {
+    pub(in crate::pipeline) fn note_purged(&mut self) {
         if let Some(floor) = self.peers.as_mut().and_then(|peers| peers.history.newly_purged()) {
             self.step(Event::Purged { floor });
         }
@@ -373,7 +377,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// A leader whose disk takes nothing steps down, if the others can do without it.
-    pub(super) fn watch_disk(&mut self) {
+    pub(in crate::pipeline) fn watch_disk(&mut self) {
         let reason = self.with_peers(|peers, owners, role| {
             peers.disk.reason_to_step_down(
                 &owners.context,
@@ -460,7 +464,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Installs or rejects a leader's snapshot that was read to its end; whether there was one.
-    pub(super) fn install_snapshot(&mut self) -> bool {
+    pub(in crate::pipeline) fn install_snapshot(&mut self) -> bool {
         let Some(received) = self.with_peers(|peers, owners, role| peers.finish_transfer(owners, role))
         else {
             return false;
@@ -493,7 +497,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// With each tick of `zab`: answers the requests whose handover is over, and begins one for new requests.
-    pub(super) fn serve_handover_requests(&mut self) {
+    pub(in crate::pipeline) fn serve_handover_requests(&mut self) {
         if self.owners.store.replication.node().is_handing_over() {
             return;
         }
@@ -507,7 +511,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Runs the integrity checks if they are due. Called once a turn, after the other servers' packets.
     #[inline]
-    pub(super) fn watch_integrity(&mut self) {
+    pub(in crate::pipeline) fn watch_integrity(&mut self) {
         let (now_ms, differs) = (self.owners.context.now_ms, self.state().digest_comparison().1.is_some());
         if let Some(mut integrity) = self.integrity.take_if(|integrity| integrity.is_due(now_ms, differs)) {
             self.check_history(&mut integrity);

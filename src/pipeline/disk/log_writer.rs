@@ -2,8 +2,11 @@
 //!
 //! A record that does not fit into the log's buffer waits here. Writes are refused before the disk is full.
 
-use super::{fatal::or_end, log_files::LogFiles, options::LogDisk};
-use crate::metrics::PipelineCounters;
+use super::log_files::LogFiles;
+use crate::{
+    metrics::PipelineCounters,
+    pipeline::{fatal::or_end, options::LogDisk},
+};
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
 use zkfast_storage::{
@@ -13,11 +16,11 @@ use zkfast_storage::{
 use zkfast_wire::{Zxid, quorum::Proposals};
 
 /// Bytes of a record that closes a session, besides the paths in it; more than its header and digest take.
-pub(super) const END_BYTES: usize = 512;
+pub(in crate::pipeline) const END_BYTES: usize = 512;
 
 /// How long requests wait at most until it is known whether the disk has space. After that the helper is taken to hang, and the
 /// segment in use grows.
-pub(super) const RESERVE_TIMEOUT_MS: u64 = 2000;
+pub(in crate::pipeline) const RESERVE_TIMEOUT_MS: u64 = 2000;
 
 /// Buffered records of this many bytes are flushed before what has just become durable is applied. With fewer the disk
 /// would be busy for nothing when the answers bring the next requests; and they would be written in place, which
@@ -47,7 +50,7 @@ impl ReserveWatch {
 }
 
 /// Owns the log and the records on their way into it.
-pub(super) struct LogWriter<F: LogDisk> {
+pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     log: TxnLog<F>,
     /// Records that did not fit into the log's buffer, oldest first.
     backlog: VecDeque<(Zxid, Bytes)>,
@@ -61,7 +64,7 @@ pub(super) struct LogWriter<F: LogDisk> {
 }
 
 impl<F: LogDisk> LogWriter<F> {
-    pub(super) fn new(
+    pub(in crate::pipeline) fn new(
         log: TxnLog<F>,
         dirs: DataDirs,
         flush_warning_ms: u32,
@@ -78,7 +81,7 @@ impl<F: LogDisk> LogWriter<F> {
     // Appending and flushing
 
     /// Puts records into the log's buffer, or keeps them until they fit.
-    pub(super) fn append(&mut self, batch: &Proposals) {
+    pub(in crate::pipeline) fn append(&mut self, batch: &Proposals) {
         for (zxid, record) in batch.records() {
             if self.backlog.is_empty() && self.log.room(record.len()) {
                 self.log.append(zxid, record);
@@ -90,7 +93,7 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// Appends as much of the backlog as fits now.
-    pub(super) fn append_backlog(&mut self) {
+    pub(in crate::pipeline) fn append_backlog(&mut self) {
         while let Some((zxid, record)) = self.backlog.front() {
             if !self.log.room(record.len()) {
                 return;
@@ -102,12 +105,12 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// Starts a flush of the buffered records, if the log may start one.
-    pub(super) fn flush(&mut self) -> Result<(), LogFailure> {
+    pub(in crate::pipeline) fn flush(&mut self) -> Result<(), LogFailure> {
         self.log.flush().map(drop)
     }
 
     /// The last record of a flush that has completed since the last call, if one has.
-    pub(super) fn poll(&mut self) -> Result<Option<Zxid>, LogFailure> {
+    pub(in crate::pipeline) fn poll(&mut self) -> Result<Option<Zxid>, LogFailure> {
         let Some(flushed) = self.log.poll()? else { return Ok(None) };
         let elapsed_ms = flushed.elapsed_ns / 1_000_000;
         self.counters.flush_latency.record(flushed.elapsed_ns);
@@ -129,12 +132,12 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// The next record begins a new file.
-    pub(super) fn roll(&mut self) {
+    pub(in crate::pipeline) fn roll(&mut self) {
         self.log.roll();
     }
 
     /// Before the pipeline sleeps: the end of a flush wakes it, and the next segment too if `wants_segment`.
-    pub(super) fn arm_wake(&mut self, wants_segment: bool) -> Result<(), LogFailure> {
+    pub(in crate::pipeline) fn arm_wake(&mut self, wants_segment: bool) -> Result<(), LogFailure> {
         self.log.arm_wake()?;
         if self.reserve.is_awaited && wants_segment {
             self.log.wake_with_segment();
@@ -145,48 +148,48 @@ impl<F: LogDisk> LogWriter<F> {
     // How far it is
 
     /// The log's files, up to the last appended record.
-    pub(super) fn files(&mut self) -> &mut LogFiles {
+    pub(in crate::pipeline) fn files(&mut self) -> &mut LogFiles {
         self.files.extend(self.log.take_begun(), self.log.appended());
         &mut self.files
     }
 
-    pub(super) fn has_size_limit(&self) -> bool {
+    pub(in crate::pipeline) fn has_size_limit(&self) -> bool {
         self.log.has_size_limit()
     }
 
     /// The last record in the log's buffer or on its disk.
-    pub(super) fn appended(&self) -> Zxid {
+    pub(in crate::pipeline) fn appended(&self) -> Zxid {
         self.log.appended()
     }
 
-    pub(super) fn durable(&self) -> Zxid {
+    pub(in crate::pipeline) fn durable(&self) -> Zxid {
         self.log.durable()
     }
 
-    pub(super) fn is_all_durable(&self) -> bool {
+    pub(in crate::pipeline) fn is_all_durable(&self) -> bool {
         !self.log.is_busy() && self.backlog.is_empty()
     }
 
     /// Whether the log waits for its disk or its helper.
-    pub(super) fn is_in_flight(&self) -> bool {
+    pub(in crate::pipeline) fn is_in_flight(&self) -> bool {
         self.log.is_in_flight()
     }
 
     /// Bytes in the buffer that no flush covers yet.
-    pub(super) fn buffered_bytes(&self) -> u64 {
+    pub(in crate::pipeline) fn buffered_bytes(&self) -> u64 {
         self.log.pending_bytes()
     }
 
-    pub(super) fn has_backlog(&self) -> bool {
+    pub(in crate::pipeline) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
 
-    pub(super) const fn backlog_bytes(&self) -> usize {
+    pub(in crate::pipeline) const fn backlog_bytes(&self) -> usize {
         self.backlog_bytes
     }
 
     /// Whether no request should be taken now.
-    pub(super) fn is_backed_up(&self) -> bool {
+    pub(in crate::pipeline) fn is_backed_up(&self) -> bool {
         self.has_backlog() || self.reserve.is_awaited
     }
 
@@ -196,7 +199,7 @@ impl<F: LogDisk> LogWriter<F> {
     /// refused. Where that is not known yet this one is taken, and the next ones stay in their lanes.
     #[must_use = "a second check may see something else"]
     #[inline]
-    pub(super) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
+    pub(in crate::pipeline) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
         let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
         let is_short = self.reserve.note(reserve, now_ms);
         self.report_space(is_short, false);
@@ -204,7 +207,7 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// Before a turn takes requests. Only a server that orders writes waits for space.
-    pub(super) fn check_space(&mut self, is_leader: bool, now_ms: u64) {
+    pub(in crate::pipeline) fn check_space(&mut self, is_leader: bool, now_ms: u64) {
         if !is_leader {
             self.reserve = ReserveWatch::default();
             return;
@@ -216,25 +219,28 @@ impl<F: LogDisk> LogWriter<F> {
 
     /// Whether a full disk still takes the end of a session that owns these ephemerals. The rest of the segment in use is kept for
     /// that, so that the locks of dead clients are released.
-    pub(super) fn has_space_to_close<'a>(&self, ephemerals: impl Iterator<Item = &'a str>) -> bool {
+    pub(in crate::pipeline) fn has_space_to_close<'a>(
+        &self,
+        ephemerals: impl Iterator<Item = &'a str>,
+    ) -> bool {
         let paths: usize = ephemerals.map(|path| 4 + path.len()).sum();
         self.backlog.is_empty() && self.log.has_reserve(END_BYTES + paths)
     }
 
     /// Whether the disk has no space for the next segment of the log.
-    pub(super) fn is_disk_full(&self) -> bool {
+    pub(in crate::pipeline) fn is_disk_full(&self) -> bool {
         self.log.space_is_low()
     }
 
     /// Returns whether the disk is full, and logs any change.
-    pub(super) fn watch_disk(&mut self, is_learner: bool) -> bool {
+    pub(in crate::pipeline) fn watch_disk(&mut self, is_learner: bool) -> bool {
         let is_full = self.is_disk_full();
         self.report_space(is_full, is_learner);
         is_full
     }
 
     /// Whether records wait for space on a full disk.
-    pub(super) fn is_starved(&self) -> bool {
+    pub(in crate::pipeline) fn is_starved(&self) -> bool {
         self.log.is_starved()
     }
 
@@ -260,7 +266,7 @@ impl<F: LogDisk> LogWriter<F> {
     // Closing
 
     /// Makes everything durable, drops the completion, and closes the files so that they can be truncated. Ends the process if it cannot.
-    pub(super) fn shut(&mut self) {
+    pub(in crate::pipeline) fn shut(&mut self) {
         loop {
             self.append_backlog();
             or_end("the transaction log failed", self.log.flush());
@@ -273,23 +279,23 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// After [`shut`](Self::shut): goes on after `last`. `wake` is the eventfd to which a finished write adds 1.
-    pub(super) fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) {
+    pub(in crate::pipeline) fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) {
         self.files().truncate(last);
         or_end("the transaction log cannot be reopened", F::reopen(&mut self.log, config, last, wake));
         assert!(self.log.appended() == last && self.log.durable() == last);
     }
 
     /// Waits for the flushes in flight.
-    pub(super) fn settle(&mut self) -> Result<(), LogFailure> {
+    pub(in crate::pipeline) fn settle(&mut self) -> Result<(), LogFailure> {
         self.log.settle().map(drop)
     }
 
-    pub(super) fn close(self) -> Result<(), LogFailure> {
+    pub(in crate::pipeline) fn close(self) -> Result<(), LogFailure> {
         self.log.close()
     }
 
     /// Asserts the invariants that hold between turns.
-    pub(super) fn check(&self) {
+    pub(in crate::pipeline) fn check(&self) {
         assert!(self.log.durable() <= self.log.appended());
         assert!(self.backlog.front().is_none_or(|(zxid, _)| *zxid > self.log.appended()));
         assert_eq!(self.backlog_bytes, self.backlog.iter().map(|(_, record)| record.len()).sum::<usize>());
@@ -298,7 +304,7 @@ impl<F: LogDisk> LogWriter<F> {
 
 impl LogWriter<LogDevice> {
     /// A write that the calling thread is to make now, outside the pipeline.
-    pub(super) fn take_due(&mut self) -> Option<DueWrite> {
+    pub(in crate::pipeline) fn take_due(&mut self) -> Option<DueWrite> {
         self.log.take_due()
     }
 }

@@ -10,12 +10,15 @@
 //! 3. The leader receives no touches and expires the sessions, so a second client gets a lock while the first is still
 //! connected.
 
-use super::{
-    Pipeline,
-    options::StopFlag,
-    turn::{Bell, Work},
+use crate::{
+    metrics::Doing,
+    pipeline::{
+        Pipeline,
+        options::StopFlag,
+        turn::{Bell, Work},
+    },
+    runtime::memory,
 };
-use crate::{metrics::Doing, runtime::memory};
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard},
     time::{Duration, Instant},

@@ -1,6 +1,6 @@
 //! Membership changes outside `zab`: the leader's validation of a reconfig (Q61-Q64), and the membership files.
 
-use super::fatal::end_process;
+use crate::pipeline::fatal::end_process;
 use std::path::Path;
 use zkfast_config::ensemble::reconfig::{ReconfigRefusal, ReconfigRules};
 use zkfast_storage::member_lines;
@@ -12,7 +12,7 @@ pub type MembersListener = Box<dyn FnMut(&StoredMembers) + Send>;
 
 /// Validates and stores membership changes.
 #[derive(Default)]
-pub(super) struct Reconfiguration {
+pub(in crate::pipeline) struct Reconfiguration {
     rules: ReconfigRules,
     listener: Option<MembersListener>,
     /// The version of the last committed configuration that was logged.
@@ -20,13 +20,13 @@ pub(super) struct Reconfiguration {
 }
 
 impl Reconfiguration {
-    pub(super) fn new(rules: ReconfigRules, listener: MembersListener) -> Self {
+    pub(in crate::pipeline) fn new(rules: ReconfigRules, listener: MembersListener) -> Self {
         Self { rules, listener: Some(listener), reported: None }
     }
 
     /// The text of the configuration that a request makes under `zxid`, or the code of its refusal. The checks are in Apache's order.
     #[cold]
-    pub(super) fn decide(
+    pub(in crate::pipeline) fn decide(
         &self,
         node: &Node,
         members: &Membership,
@@ -70,7 +70,7 @@ impl Reconfiguration {
     }
 
     /// Stores the members in the data directory, and calls the listener.
-    pub(super) fn store(&mut self, directory: &Path, stored: &StoredMembers, is_dynamic: bool) {
+    pub(in crate::pipeline) fn store(&mut self, directory: &Path, stored: &StoredMembers, is_dynamic: bool) {
         let announced = stored.pending.as_ref().filter(|_| !stored.is_logged);
         match member_lines::update(directory, &stored.committed, announced) {
             Ok(()) => {}
@@ -98,6 +98,6 @@ impl Reconfiguration {
 }
 
 /// For a log line.
-pub(super) fn in_one_line(ensemble: &Ensemble) -> String {
+pub(in crate::pipeline) fn in_one_line(ensemble: &Ensemble) -> String {
     ensemble.to_string().replace('\n', ", ")
 }

@@ -5,8 +5,8 @@
 //! | damaged memory | a snapshot writer, which recomputes the digest | rebuild the tree from this server's files |
 //! | a different history | the digest in each transaction | `zab` decides which member fetches a snapshot |
 
-use super::{context::TurnContext, state::StateMachine};
-use crate::metrics::MetricsRegistry;
+use super::state::StateMachine;
+use crate::{metrics::MetricsRegistry, pipeline::context::TurnContext};
 use std::{sync::Arc, time::Instant};
 use zkfast_tree::TreeConfig;
 use zkfast_zab::{Node, Repair, Role};
@@ -30,7 +30,7 @@ enum Memory {
 }
 
 /// The state of the checks.
-pub(super) struct Integrity {
+pub(in crate::pipeline) struct Integrity {
     /// `autoRepair`.
     is_enabled: bool,
     tree: TreeConfig,
@@ -45,7 +45,7 @@ pub(super) struct Integrity {
 }
 
 /// A step of the response to damaged memory.
-pub(super) enum MemoryAction {
+pub(in crate::pipeline) enum MemoryAction {
     /// Stop ordering writes.
     Drain,
     /// Load the tree from the files, then call [`Integrity::note_rebuild`].
@@ -55,7 +55,11 @@ pub(super) enum MemoryAction {
 }
 
 impl Integrity {
-    pub(super) fn new(is_enabled: bool, tree: TreeConfig, registry: Arc<MetricsRegistry>) -> Self {
+    pub(in crate::pipeline) fn new(
+        is_enabled: bool,
+        tree: TreeConfig,
+        registry: Arc<MetricsRegistry>,
+    ) -> Self {
         Self {
             is_enabled,
             tree,
@@ -69,25 +73,25 @@ impl Integrity {
         }
     }
 
-    pub(super) const fn tree_config(&self) -> &TreeConfig {
+    pub(in crate::pipeline) const fn tree_config(&self) -> &TreeConfig {
         &self.tree
     }
 
     /// Whether the interval has passed, or the result of the digest comparison has changed.
     #[inline]
-    pub(super) const fn is_due(&self, now_ms: u64, differs: bool) -> bool {
+    pub(in crate::pipeline) const fn is_due(&self, now_ms: u64, differs: bool) -> bool {
         now_ms >= self.next_check_ms || differs != self.differs
     }
 
     /// Schedules the next check. During a repair there is one in every turn.
-    pub(super) fn finish_check(&mut self, now_ms: u64, differs: bool) {
+    pub(in crate::pipeline) fn finish_check(&mut self, now_ms: u64, differs: bool) {
         self.differs = differs;
         // While digests differ, a repair can be ordered and completed within one interval.
         let is_busy = self.memory == Memory::Draining || self.pending.is_some() || self.differs;
         self.next_check_ms = if is_busy { now_ms } else { now_ms + CHECK_INTERVAL_MS };
     }
 
-    pub(super) const fn note_rebuild(&mut self, is_rebuilt: bool, now_ms: u64) {
+    pub(in crate::pipeline) const fn note_rebuild(&mut self, is_rebuilt: bool, now_ms: u64) {
         self.next_rebuild_ms = now_ms + REBUILD_INTERVAL_MS;
         self.memory = if is_rebuilt { Memory::Rebuilt } else { Memory::Damaged };
     }
@@ -99,7 +103,7 @@ impl Integrity {
     }
 
     /// Advances the response to damaged memory, and returns the step that the pipeline must take.
-    pub(super) fn next_action(
+    pub(in crate::pipeline) fn next_action(
         &mut self,
         context: &TurnContext,
         state: &StateMachine,
@@ -133,7 +137,7 @@ impl Integrity {
     }
 
     /// Updates the metrics, and reports a finished repair.
-    pub(super) fn publish(&mut self, context: &TurnContext, state: &StateMachine, node: &Node) {
+    pub(in crate::pipeline) fn publish(&mut self, context: &TurnContext, state: &StateMachine, node: &Node) {
         let (tree, counters) = (state.tree(), &context.counters);
         // No other server can clear a mismatch that a standalone server has found in its files.
         let differs = self.differs || node.role() == Role::Alone && tree.digest_mismatches().0 > 0;
@@ -146,7 +150,7 @@ impl Integrity {
     }
 
     /// Reports a repair that `zab` has newly requested.
-    pub(super) fn note_pending(&mut self, pending: Option<Repair>) {
+    pub(in crate::pipeline) fn note_pending(&mut self, pending: Option<Repair>) {
         let event = match (std::mem::replace(&mut self.pending, pending), pending) {
             (None, Some(Repair::Outvoted)) => "This server's data differs from the majority's",
             (None, Some(Repair::Suspected { .. })) => "This server's data differs from the leader's",

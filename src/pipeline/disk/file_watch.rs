@@ -4,11 +4,11 @@
 //! newest three logs. This module starts snapshots so that both hold. A helper thread also checks that the files still exist. If one
 //! that a recovery needs is gone, the log rolls and a snapshot is written from memory.
 
-use super::{
-    context::TurnContext, log_writer::LogWriter, options::LogDisk, snapshots::SnapshotReason,
-    state::StateMachine,
+use super::{log_writer::LogWriter, snapshots::SnapshotReason};
+use crate::{
+    pipeline::{context::TurnContext, options::LogDisk, store::state::StateMachine},
+    runtime::background::BackgroundTasks,
 };
-use crate::runtime::background::BackgroundTasks;
 use std::{
     io,
     sync::{
@@ -72,7 +72,7 @@ impl Check {
 }
 
 /// Runs the checks, and starts the snapshots that the files call for.
-pub(super) struct FileWatch {
+pub(in crate::pipeline) struct FileWatch {
     dirs: DataDirs,
     helpers: Arc<HelperFiles>,
     tasks: BackgroundTasks,
@@ -84,7 +84,7 @@ pub(super) struct FileWatch {
 }
 
 impl FileWatch {
-    pub(super) fn new(context: &TurnContext) -> Self {
+    pub(in crate::pipeline) fn new(context: &TurnContext) -> Self {
         Self {
             dirs: context.options.dirs.clone(),
             helpers: Arc::new(HelperFiles::watch(&context.options.dirs)),
@@ -96,12 +96,12 @@ impl FileWatch {
         }
     }
 
-    pub(super) const fn is_due(&self, now_ms: u64) -> bool {
+    pub(in crate::pipeline) const fn is_due(&self, now_ms: u64) -> bool {
         now_ms >= self.next_poll_ms
     }
 
     /// Collects a finished check and starts the next. A snapshot is started only if the tree `is_committed`.
-    pub(super) fn poll<F: LogDisk>(
+    pub(in crate::pipeline) fn poll<F: LogDisk>(
         &mut self,
         log: &mut LogWriter<F>,
         state: &mut StateMachine,
@@ -132,7 +132,11 @@ impl FileWatch {
     }
 
     /// Checks on this thread, for a server that stops.
-    pub(super) fn check_now<F: LogDisk>(&mut self, log: &mut LogWriter<F>, state: &mut StateMachine) {
+    pub(in crate::pipeline) fn check_now<F: LogDisk>(
+        &mut self,
+        log: &mut LogWriter<F>,
+        state: &mut StateMachine,
+    ) {
         state.await_snapshot();
         let findings = Check { may_create: true, ..self.check(log, state) }.run();
         self.note(findings, log, state);

@@ -1,18 +1,19 @@
 //! This server's clients: their lanes, sessions and held requests, and the replies that are sent to them.
 
 use super::{
-    context::TurnContext,
+    SessionTable,
     fanout::Fanout,
     local_sessions::LocalSessions,
     requests::{LaterAnswer, PendingRequest},
-    sessions::SessionTable,
-    state::StateMachine,
 };
-use crate::runtime::{
-    audit::{AuditEvent, AuditResult, Audited},
-    gather::Gather,
-    messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
-    session_scan::{OperatorTask, ScannedSession},
+use crate::{
+    pipeline::{context::TurnContext, store::state::StateMachine},
+    runtime::{
+        audit::{AuditEvent, AuditResult, Audited},
+        gather::Gather,
+        messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
+        session_scan::{OperatorTask, ScannedSession},
+    },
 };
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_mutation::Mutation;
@@ -20,18 +21,18 @@ use zkfast_tree::{Answer, Applied, Changes, Tree};
 use zkfast_wire::{OpCode, SessionId};
 
 /// The owners that are used together to answer or disconnect a client.
-pub(super) struct ServedClients {
-    pub(super) fanout: Fanout,
-    pub(super) sessions: SessionTable,
+pub(in crate::pipeline) struct ServedClients {
+    pub(in crate::pipeline) fanout: Fanout,
+    pub(in crate::pipeline) sessions: SessionTable,
     /// `None` unless `localSessionsEnabled`.
-    pub(super) local: Option<LocalSessions>,
+    pub(in crate::pipeline) local: Option<LocalSessions>,
     /// Requests taken from the lanes in an earlier epoch and not ordered. They precede all requests in the lanes.
-    pub(super) held: VecDeque<PendingRequest>,
+    pub(in crate::pipeline) held: VecDeque<PendingRequest>,
 }
 
 impl ServedClients {
     /// Puts requests that were under way in the last role ahead of those that it had not taken up yet.
-    pub(super) fn hold_first(&mut self, older: VecDeque<PendingRequest>) {
+    pub(in crate::pipeline) fn hold_first(&mut self, older: VecDeque<PendingRequest>) {
         let younger = std::mem::replace(&mut self.held, older);
         self.held.extend(younger);
     }
@@ -41,14 +42,14 @@ impl ServedClients {
     ///
     /// The worked failure: 1. A client writes without waiting on a connection of core 0, which breaks. 2. It comes back
     /// on core 1, writes again and is answered. 3. Core 0's lane is drained, and an older write lands on the newer one.
-    pub(super) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
+    pub(in crate::pipeline) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
         if let Some(earlier) = self.sessions.leave(session, for_connection) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
         }
     }
 
     /// Closes the connection of a session that has moved to another server.
-    pub(super) fn close_left_connection(&mut self, session: SessionId) {
+    pub(in crate::pipeline) fn close_left_connection(&mut self, session: SessionId) {
         if let Some(earlier) = self.sessions.leave_any(session) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
         }
@@ -60,13 +61,13 @@ impl ServedClients {
             || self.local.as_ref().is_some_and(|local| local.contains(session))
     }
 
-    pub(super) fn publish_local_count(&self, context: &TurnContext) {
+    pub(in crate::pipeline) fn publish_local_count(&self, context: &TurnContext) {
         context.counters.local_sessions.set(self.local.as_ref().map_or(0, LocalSessions::len) as u64);
     }
 
     /// Returns a collector that has the rows of all cores to its inquirer. A listing of sessions first gets the sessions without a
     /// connection to this server, and the ephemerals of all. A reservation takes effect.
-    pub(super) fn return_gathered(&mut self, tree: &Tree, gather: Arc<Gather>) {
+    pub(in crate::pipeline) fn return_gathered(&mut self, tree: &Tree, gather: Arc<Gather>) {
         if let Some(OperatorTask::Scan(piece)) = gather.task() {
             let range = piece.claim_range(tree.sessions().len());
             let global = tree.sessions().iter().skip(range.start).take(range.len());
@@ -86,7 +87,7 @@ impl ServedClients {
     }
 
     /// Has all connections closed, and forgets their sessions.
-    pub(super) fn disconnect_all(&mut self, context: &TurnContext) {
+    pub(in crate::pipeline) fn disconnect_all(&mut self, context: &TurnContext) {
         self.sessions.clear();
         if let Some(local) = &mut self.local {
             local.clear();
@@ -98,7 +99,7 @@ impl ServedClients {
     /// Converts an applied transaction into a step for the client cores. Removes the session if the transaction closed
     /// it.
     #[inline]
-    pub(super) fn step_of(
+    pub(in crate::pipeline) fn step_of(
         &mut self,
         context: &TurnContext,
         reply_to: Option<ReplyAddress>,
@@ -132,7 +133,12 @@ impl ServedClients {
     }
 
     /// Answers from the tree as it is now.
-    pub(super) fn answer_now(&mut self, context: &TurnContext, state: &StateMachine, answer: LaterAnswer) {
+    pub(in crate::pipeline) fn answer_now(
+        &mut self,
+        context: &TurnContext,
+        state: &StateMachine,
+        answer: LaterAnswer,
+    ) {
         let connection = answer.reply_to().connection;
         if let Some(delivery) = self.delivery(context, state, answer) {
             self.fanout.send(connection, delivery);
@@ -140,7 +146,7 @@ impl ServedClients {
     }
 
     /// Builds the message for the client core, if a client waits for this answer.
-    pub(super) fn delivery(
+    pub(in crate::pipeline) fn delivery(
         &self,
         context: &TurnContext,
         state: &StateMachine,
@@ -177,7 +183,7 @@ impl ServedClients {
 }
 
 /// Sends each client core a new reader at the last applied transaction.
-pub(super) fn send_readers(
+pub(in crate::pipeline) fn send_readers(
     state: &mut StateMachine,
     fanout: &mut Fanout,
     delivery: fn(Box<zkfast_tree::Reader>) -> Delivery,
@@ -188,7 +194,7 @@ pub(super) fn send_readers(
 
 /// Whether this member has neither the session nor seen it end. Its leader may have been deposed without knowing, and the new
 /// one have created it. So the leader orders a transaction that does nothing: if a quorum takes that, there was no other.
-pub(super) fn may_be_of_later_epoch(
+pub(in crate::pipeline) fn may_be_of_later_epoch(
     context: &TurnContext,
     state: &StateMachine,
     sessions: &SessionTable,
@@ -205,7 +211,7 @@ pub(super) fn may_be_of_later_epoch(
 ///
 /// 1. A session is created with 4 s, and resumed with 40 s on a server that is then cut off. Its lease lasts 20 s.
 /// 2. A new leader expires the session after 4 s, and a second client gets its lock.
-pub(super) fn grantable_timeout_ms(
+pub(in crate::pipeline) fn grantable_timeout_ms(
     context: &TurnContext,
     state: &StateMachine,
     session: SessionId,

@@ -2,6 +2,11 @@
 //!
 //! This table is not replicated. The sessions themselves are replicated state in the tree.
 
+pub(super) mod fanout;
+pub(super) mod local_sessions;
+pub(super) mod requests;
+pub(super) mod served_clients;
+
 use super::options::PipelineOptions;
 use crate::runtime::{
     messages::{ConnectionId, Touched},

@@ -1,8 +1,8 @@
 //! Proposes ClickHouse Keeper's writes. They arrive with the code [`OpCode::KEEPER`], and are logged as ordinary multis.
 
-use super::{
-    admission::ENTRY_BYTES, context::TurnContext, log_writer::LogWriter, options::LogDisk, state::Proposal,
-    store::ReplicatedStore,
+use super::{ReplicatedStore, state::Proposal};
+use crate::pipeline::{
+    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::admission::ENTRY_BYTES,
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{
@@ -14,7 +14,7 @@ use zkfast_zab::Event;
 impl ReplicatedStore {
     /// As [`propose`](Self::propose), with the request taken from `body`.
     #[cold]
-    pub(super) fn propose_keeper<F: LogDisk>(
+    pub(in crate::pipeline) fn propose_keeper<F: LogDisk>(
         &mut self,
         context: &TurnContext,
         log: &mut LogWriter<F>,
