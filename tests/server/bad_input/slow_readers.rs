@@ -1,7 +1,7 @@
 //! Clients that ask faster than they read: they are held back, cost a bounded amount of memory, and miss nothing.
 
 use super::{beside_a_good_client, progress};
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, peak_kib, small_pages};
+use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, small_pages};
 use std::{
     io::Read,
     thread,
@@ -183,27 +183,29 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
 /// Danger: clients that did not read have gone, and the server is as large as ever: the allocator keeps what they had.
 #[test]
 fn memory_of_slow_readers_goes_back_to_the_system() {
-    const CLIENTS: u64 = 20;
-    const READS: u64 = 120;
+    // The pipeline reacts only to 1/32 of the limit, so the client core must return these 18 MB by itself.
+    check_memory_is_returned(16, 11);
+    check_memory_is_returned(20, 120);
+}
+
+fn check_memory_is_returned(clients: u64, reads: u64) {
     /// Larger values would be shared.
     const BYTES: usize = 100_000;
     let home = support::directory();
-    // Neither the allocator's timer nor the pipeline's reaction to a limit may return the memory in place of the client core.
+    // The allocator's timer must not return the memory in place of the server.
     let launcher = ["env", "MIMALLOC_PURGE_DELAY=600000"].map(String::from).into();
-    let settings =
-        Settings { lines: vec!["memoryLimit=0".into()], launcher, cores: 2, ..Settings::default() };
-    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings { launcher, cores: 2, ..small_pages() });
     let mut good = server.client(LONG_SESSION_MS);
     good.create("/large", &vec![7; BYTES], 0).expect("a node");
     good.create("/small", b"", 0).expect("a node");
     let before = server.resident_kib();
     // Reads between two writes of one session, taken in together, are answered although nobody reads the answers.
-    let held = CLIENTS * READS * BYTES as u64 / 1024;
-    let deaf: Vec<_> = (0..CLIENTS)
+    let held = clients * reads * BYTES as u64 / 1024;
+    let deaf: Vec<_> = (0..clients)
         .map(|_| {
             let mut client = server.client(LONG_SESSION_MS);
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
-            for _ in 0..READS {
+            for _ in 0..reads {
                 client.submit(OpCode::GetData, &client::path_watch("/large", false));
             }
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
@@ -211,11 +213,11 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
             client
         })
         .collect();
-    await_that("the replies are buffered", || peak_kib(&server) > before + held / 2);
+    await_that("the replies are buffered", || server.resident_kib() > before + held * 3 / 4);
     drop(deaf);
     await_that("their memory is returned", || {
         good.ping();
-        server.resident_kib() < before + 48 * 1024
+        server.resident_kib() < before + (held / 3).min(48 * 1024)
     });
     good.close();
 }
