@@ -1,7 +1,7 @@
 //! Translates between ClickHouse Keeper's framings and the plain one, so that the rest of the server sees only plain frames.
 //!
-//! A client chooses 64-bit xids, compression and trace contexts in its handshake. This module has no I/O; `keeper_input` and
-//! `keeper_output` connect it to a client core.
+//! A client chooses 64-bit xids, compression and trace contexts in its handshake. This module has no I/O; `keeper/input` and
+//! `keeper/output` connect it to a client core.
 
 mod block;
 mod replies;
