@@ -75,6 +75,8 @@ pub struct Membership {
     contacts: FirstContacts,
     /// The voters of pending configurations that other servers have. They do not count here. With each, whether it may be elected.
     rumoured: BTreeMap<ServerId, (Member, bool)>,
+    /// Each such voter's line in its own pending configuration, which is where it listens.
+    own_lines: BTreeMap<ServerId, Member>,
     /// The voters whose last notification showed no pending configuration.
     unaware: BTreeSet<ServerId>,
     /// The voters that were reported as [`foreign`].
@@ -116,6 +118,7 @@ impl Membership {
             pending: announced.map(|configuration| Pending { configuration, is_logged: false }),
             fixed,
             rumoured: BTreeMap::new(),
+            own_lines: BTreeMap::new(),
             unaware: BTreeSet::new(),
             foreign: BTreeSet::new(),
             vote_text: Bytes::new(),
@@ -336,14 +339,17 @@ impl Membership {
             return;
         };
         self.unaware.remove(&from);
-        let known = self.rumoured.len();
+        let (known, before) = (self.rumoured.len(), self.connect());
         for voter in
             next.ensemble.voters().filter(|_| known < RUMOURED_MAX && !Mutation::RumoursIgnored.is_on())
         {
             self.rumoured.entry(voter.id).or_insert_with(|| (voter.clone(), false)).1 |=
                 next.quorum.electable(voter.id);
         }
-        if self.rumoured.len() > known {
+        // An abandoned reconfig that this server has logged may give the sender another port.
+        let own_line = next.ensemble.member(from).filter(|_| self.rumoured.contains_key(&from));
+        self.own_lines.extend(own_line.map(|line| (from, line.clone())));
+        if self.rumoured.len() > known || self.connect() != before {
             effects.push(self.connect());
         }
     }
@@ -449,6 +455,7 @@ impl Membership {
             .take_if(|pending| pending.configuration.ensemble.version <= configuration.ensemble.version);
         self.edits = HandEdits::default();
         self.rumoured.clear();
+        self.own_lines.clear();
         self.unaware.clear();
         std::mem::replace(&mut self.committed, configuration).ensemble
     }
@@ -500,7 +507,12 @@ impl Membership {
     fn connect(&self) -> Effect {
         // A server keeps its address from the committed configuration until the reconfig is committed.
         let pending = self.pending().into_iter().flat_map(|pending| &pending.members);
-        let all = self.outsiders().map(|(member, _)| member).chain(pending).chain(&self.committed().members);
+        let all = self
+            .outsiders()
+            .map(|(member, _)| member)
+            .chain(pending)
+            .chain(self.own_lines.values())
+            .chain(&self.committed().members);
         let by_id: BTreeMap<_, _> = all.map(|member| (member.id, member.clone())).collect();
         Effect::Connect { members: by_id.into_values().collect() }
     }

@@ -91,6 +91,12 @@ fn no_schedule_with_observer_masters_breaks_an_invariant() {
     assert_eq!(caught.map(|violation| violation.invariant), Some("SyncIsLinearizable"));
 }
 
+/// Danger: two pending reconfigs give the only possible leader different ports, and a voter keeps dialling the wrong one.
+#[test]
+fn leader_is_dialled_at_its_own_pending_address() {
+    schedule::run(&Plan::from_seed(11_963)).expect("one ensemble");
+}
+
 /// Danger: a damaged, wiped or wrong member costs a write, spreads its tree, or never returns.
 #[test]
 fn damage_breaks_no_invariant() {

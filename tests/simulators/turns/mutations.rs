@@ -25,14 +25,14 @@ const KNOWN: &[(&str, u64)] = &[
     ("EventsLast", 0),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 1),
-    ("OutstandingForgotten", 1),
+    ("OutstandingForgotten", 2),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 2),
+    ("ZxidNotCompared", 464),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
-    ("LaneOvertaken", 749),
+    ("LaneOvertaken", 1049),
 ];
 
 /// Turns an ordinary plan into one about something that ordinary plans seldom come to.
@@ -40,25 +40,25 @@ type Focus = fn(Plan) -> Plan;
 
 /// The same for those that need such plans.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 82),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 128),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 133),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 207),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 43),
+    ("PulseUnheard", |plan| plan.with_resets(5), 44),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
     ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 110),
-    ("EndToldEarly", Plan::with_lasting_resets, 370),
-    ("UnknownToldEnded", Plan::with_lasting_resets, 419),
-    ("OwnerAloneHeard", Plan::with_stalls, 2367),
+    ("EndToldEarly", Plan::with_lasting_resets, 371),
+    ("UnknownToldEnded", Plan::with_lasting_resets, 474),
+    ("OwnerAloneHeard", Plan::with_stalls, 2434),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 339),
-    ("SyncUnconfirmed", Plan::with_deposed_leaders, 49),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 347),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 78),
     ("TouchesUnawaited", Plan::with_stalls, 972),
 ];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 13), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+    &[("ForeignImageTaken", 15), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
 /// The same for those that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =
