@@ -176,6 +176,9 @@ pub fn examine(
         .map(|text| Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, last)))
         .filter(|earlier| rules.has_peers && (!is_new(earlier) || member_state::is_loss_accepted(directory)))
         .unwrap_or(Health::INTACT);
+    if earlier.condition.is_recovering() && !has_forgotten {
+        report(format_args!("{} records an earlier fault", directory.join(member_state::NAME).display()));
+    }
     let last_time_ms = logged_time(dirs, last);
     let is_compared = repairs && rules.has_digests && !Mutation::WrongTreeTrusted.is_on();
     let tree = match earlier.condition {

@@ -57,13 +57,15 @@ pub struct Health {
     pub last: Zxid,
     /// A suspect's digest minus its leader's; 0 if it is not known.
     pub(crate) delta: i64,
+    /// In an incomplete member's notification: the last transaction that it still has.
+    pub(crate) usable: Zxid,
 }
 
 impl Health {
     pub const INTACT: Self = Self::new(Condition::Intact, Zxid::ZERO);
 
     pub const fn new(condition: Condition, last: Zxid) -> Self {
-        Self { condition, epoch: last.epoch(), last, delta: 0 }
+        Self { condition, epoch: last.epoch(), last, delta: 0, usable: Zxid::ZERO }
     }
 
     pub(crate) const fn at(self, held: StateSummary) -> Self {
@@ -83,6 +85,7 @@ impl Health {
             epoch: Epoch(words.next()?.parse().ok()?),
             last: Zxid(i64::from_str_radix(words.next()?, 16).ok()?),
             delta: words.next().map_or(Some(0), |word| word.parse().ok())?,
+            usable: Zxid(words.next().and_then(|word| i64::from_str_radix(word, 16).ok()).unwrap_or(0)),
         })
     }
 
@@ -110,6 +113,6 @@ impl Health {
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, name) = NAMES.iter().find(|(known, _)| *known == self.condition).expect("each has a name");
-        write!(f, "{name} {} {:x} {}", self.epoch.0, self.last.0, self.delta)
+        write!(f, "{name} {} {:x} {} {:x}", self.epoch.0, self.last.0, self.delta, self.usable.0)
     }
 }

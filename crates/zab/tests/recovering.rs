@@ -25,6 +25,38 @@ fn start(id: i64, count: i64, records: u32, condition: Condition) -> Story {
     Story { node, effects, now_ms: 0 }
 }
 
+fn exchange_votes(servers: &mut [Story; 3]) {
+    for from in (0..3).cycle().take(30) {
+        for effect in std::mem::take(&mut servers[from].effects) {
+            let Effect::Notify { to, notification } = effect else { continue };
+            let Story { node, effects, .. } = &mut servers[to.0 as usize - 1];
+            node.step(0, Event::Notification { from: ServerId(from as i64 + 1), notification }, effects);
+        }
+    }
+}
+
+/// Danger: the operator happens to begin with the shorter log, and loses more writes than necessary.
+#[test]
+fn accepted_loss_elects_the_longest_remaining_log() {
+    let mut servers = [
+        start(1, 3, 1, Condition::Intact),
+        start(2, 3, 5, Condition::Intact),
+        start(3, 3, 3, Condition::Intact),
+    ];
+    for Story { node, effects, .. } in &mut servers[1..] {
+        node.set_health(Health::new(Condition::Incomplete, z(1, 9)), None, 0, effects);
+    }
+    for index in [2, 1] {
+        exchange_votes(&mut servers);
+        let Story { node, effects, .. } = &mut servers[index];
+        assert!(node.accept_loss(0, effects));
+        let is_for_shorter = |effect: &Effect| matches!(effect, Effect::Notify { notification, .. } if notification.zxid == z(1, 3));
+        assert!(!effects.iter().any(is_for_shorter), "{effects:?}");
+    }
+    exchange_votes(&mut servers);
+    assert_eq!(servers[1].node.role(), Role::Leading { established: false, synced_followers: 0 });
+}
+
 /// Danger: the candidate takes its own vote, repeated by server 1, for server 1's history, and withdraws in every round.
 #[test]
 fn incomplete_member_with_the_longest_log_is_elected() {
@@ -33,13 +65,7 @@ fn incomplete_member_with_the_longest_log_is_elected() {
         start(2, 3, 0, Condition::Lost),
         start(3, 3, 2, Condition::Incomplete),
     ];
-    for from in (0..3).cycle().take(30) {
-        for effect in std::mem::take(&mut servers[from].effects) {
-            let Effect::Notify { to, notification } = effect else { continue };
-            let Story { node, effects, .. } = &mut servers[to.0 as usize - 1];
-            node.step(0, Event::Notification { from: ServerId(from as i64 + 1), notification }, effects);
-        }
-    }
+    exchange_votes(&mut servers);
     assert_eq!(servers[2].node.role(), Role::Leading { established: false, synced_followers: 0 });
 }
 
@@ -108,7 +134,7 @@ fn interrupted_refill_reports_its_snapshot() {
     let Some(Effect::Notify { notification, .. }) = story.on(Event::Down { link: LINK }).last() else {
         panic!("it votes");
     };
-    assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009 0"));
+    assert!(notification.config.as_ref().unwrap().ends_with(b"#health 2 lost 1 100000009 0 0"));
 }
 
 /// Danger: a leader that was replaced refills a member that has forgotten its promise to the successor.

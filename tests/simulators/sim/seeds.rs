@@ -157,3 +157,9 @@ fn every_mutation_of_a_reconfig_is_caught() {
         println!("{mutation:?}: seed {seed}: {}", violation.invariant);
     }
 }
+
+/// Danger: a wiped server votes for a peer whose first synchronisation was interrupted before it stored currentEpoch.
+#[test]
+fn log_without_a_current_epoch_shows_that_the_ensemble_has_run() {
+    assert!(schedule::run(&Plan::from_seed(20_991)).is_ok());
+}

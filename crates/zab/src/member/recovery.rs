@@ -106,7 +106,9 @@ impl Recovery {
     pub(crate) fn report(&self, own: StateSummary) -> Health {
         if self.condition().has_forgotten() {
             // A refill may have been interrupted after its snapshot.
-            Health::new(self.condition(), self.health.last.max(own.last))
+            let mut health = Health::new(self.condition(), self.health.last.max(own.last));
+            health.usable = if self.condition() == Condition::Incomplete { own.last } else { Zxid::ZERO };
+            health
         } else {
             self.health.at(own)
         }
@@ -123,6 +125,8 @@ impl Recovery {
         let best_intact = present().filter(|health| health.condition.is_intact()).map(Health::held).max();
         // currentEpoch says nothing about a log that has lost its end.
         let remaining = Health::new(Incomplete, own.last).held();
+        let usable = present().map(|health| health.usable).max().unwrap_or_default();
+        let best_remaining = Health::new(Incomplete, usable).held();
         let differs_alike =
             |voter| of(voter).is_some_and(|health| health.delta != 0 && health.delta == self.health.delta);
         match self.condition() {
@@ -133,6 +137,12 @@ impl Recovery {
             }
             Wrong if Mutation::WrongMemberStands.is_on() => Stance::Free,
             // With the operator's consent the best remaining data wins.
+            _ if self.is_loss_accepted
+                && usable > self.report(own).usable
+                && Some(best_remaining) > best_intact =>
+            {
+                Stance::Supports(best_remaining)
+            }
             Incomplete if self.is_loss_accepted && Some(remaining) > best_intact => Stance::Needed,
             Wrong if self.is_loss_accepted && best_intact.is_none() => Stance::Needed,
             _ if self.is_loss_accepted => Stance::Supports(Health::INTACT.held()),

@@ -17,7 +17,7 @@ use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 pub struct ElectionWait {
     /// The voters that are not intact.
     pub recovering: Vec<ServerId>,
-    /// The voters from which no vote has arrived.
+    /// The voters from which no vote has arrived, or which are intact and abstain.
     pub absent: Vec<ServerId>,
 }
 
@@ -115,15 +115,19 @@ pub(super) fn receive(
     }
     // An adopted vote overstates its sender's history, and may be this member's own.
     let is_known = notification.leader != from
+        && health.condition.is_intact()
         && member.recovery.reports().get(&from).is_some_and(|known| known.condition == health.condition);
-    if notification.state == ServerState::Looking && !is_known {
+    if notification.leader == from && notification.zxid < Zxid::ZERO && health.condition.is_intact() {
+        // It abstains, for example because it has diverged.
+        member.recovery.forget_report(from);
+    } else if notification.state == ServerState::Looking && !is_known {
         member.recovery.note_report(from, health);
     }
     let is_empty = member.epochs.accepted() == Epoch(0) && member.history.appended() == Zxid::ZERO;
     if is_empty
         && !member.recovery.is_new
         && member.recovery.condition().is_intact()
-        && health.held().current_epoch > Epoch(0)
+        && health.held().current_epoch.max(health.last.epoch()) > Epoch(0)
         && member.members.has_voted_in(notification.config.as_deref())
         && !Mutation::EmptyMemberVotes.is_on()
     {
