@@ -197,7 +197,6 @@ impl ClientCore {
     /// Measures the connections for the ledger, and resets those that the core evicts.
     #[cold]
     fn review_memory(&mut self, is_sweep: bool) {
-        let is_low = self.core.context.memory.is_low();
         let measure = |id| {
             socket(&mut self.sockets, id)
                 .map_or((0, false), |socket| (socket.measure(), socket.stream.is_full()))
@@ -208,7 +207,7 @@ impl ClientCore {
             self.core.context.memory.request_review();
             self.has_work_left = true;
         }
-        if (is_sweep || is_low) && self.core.has_freed_much() {
+        if self.core.has_freed_much() {
             memory::give_back();
         }
     }

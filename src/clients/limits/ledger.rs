@@ -174,7 +174,8 @@ impl MemoryAccount {
     pub(crate) fn report(&self) {
         let charged = self.charged.get();
         self.entry().charged.store(charged, SeqCst);
-        self.note_traffic(charged.saturating_sub(self.reported.replace(charged)));
+        // Other cores can reuse freed memory only after a review has returned it to the kernel.
+        self.note_traffic(charged.abs_diff(self.reported.replace(charged)));
         self.free.set(self.ledger.free_bytes(self.budget));
         self.overdue
             .set(self.ledger.entries.iter().map(|entry| entry.overdue.load(SeqCst)).max().unwrap_or(0));

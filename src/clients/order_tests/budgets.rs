@@ -101,17 +101,30 @@ fn a_read_that_waits_for_memory_does_not_show_a_later_write() {
 #[test]
 fn reads_between_writes_use_bounded_memory() {
     let mut story = small_core();
-    writer_of(&mut story, "/a", 100_000);
+    // Larger values would be shared.
+    writer_of(&mut story, "/a", 10_000);
     let ids = [(); 20].map(|()| story.client());
     for id in ids {
-        let requests = [vec![set("/", b"")], vec![get("/a", false); 10], vec![set("/", b"")]].concat();
+        let requests = [vec![set("/", b"")], vec![get("/a", false); 100], vec![set("/", b"")]].concat();
         story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
     }
     story.commit();
     let most = (2 << 20) + 2 * story.core.context.memory.margin_bytes();
     assert!(story.core.replies.blocks().used_bytes() < most);
-    assert_eq!(story.got(ids[0]).len(), 12);
-    assert_eq!((story.got(ids[19]).len(), story.phase(ids[19])), (1, Phase::Finishing));
+    assert_eq!(story.got(ids[0]).len(), 102);
+    assert_eq!(story.phase(ids[19]), Phase::Finishing);
+}
+
+/// Danger: each of these reads takes a copy of one value, and the client is disconnected.
+#[test]
+fn reads_between_writes_share_a_value() {
+    let mut story = small_core();
+    let id = writer_of(&mut story, "/a", 100_000);
+    let requests = [vec![set("/", b"")], vec![get("/a", false); 100], vec![set("/", b"")]].concat();
+    story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
+    story.commit();
+    assert!(story.core.replies.blocks().used_bytes() < 3 << 20);
+    assert_eq!((story.got(id).len(), story.phase(id)), (102, Phase::Serving));
 }
 
 /// S5. Danger: a session expires while its client reads a long reply, because its pings are not read meanwhile.

@@ -135,7 +135,7 @@ impl ReplyWriter {
             self.write_segment(connection, header, value, Some(stat));
         } else if !memory.reserve(connection, charge) {
             return false;
-        } else if bytes < GATHER_BYTES {
+        } else if bytes < GATHER_BYTES && connection.output.len() < memory.pause_bytes() {
             self.write(connection, header, |out, _| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);

@@ -22,6 +22,7 @@ use crate::{
             kerberos::VerifiedToken,
         },
     },
+    metrics::limited::Limited,
     runtime::messages::{ReplyAddress, Submission, Write},
 };
 use bytes::Bytes;
@@ -543,13 +544,11 @@ impl Core {
     /// A read can neither be answered nor wait. Its client sees a lost connection, which is better than a wrong order.
     #[cold]
     fn refuse_read(&mut self, connection: &mut Connection) {
-        self.request_log.warn_refused(
-            self.context.clock.now_ms(),
-            format_args!(
-                "Closing {}: it sent large reads between two writes, and the memory for replies is used up. It can reconnect \
-                 with its session. Look for clients that read slowly, or give the server more memory.",
-                connection.name()
-            ),
+        let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
+        log::warn!(
+            "Closing {}, client {client}: the server is short of memory, and its large reads between two writes cannot wait. It can \
+             reconnect with its session. Look for clients that read slowly, or raise memoryLimit.",
+            connection.name()
         );
         throttle::close_after_flush(&self.context, &mut self.backpressure, connection);
     }

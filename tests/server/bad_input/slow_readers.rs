@@ -196,7 +196,9 @@ fn check_memory_is_returned(clients: u64, reads: u64) {
     let launcher = ["env", "MIMALLOC_PURGE_DELAY=600000"].map(String::from).into();
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { launcher, cores: 2, ..small_pages() });
     let mut good = server.client(LONG_SESSION_MS);
-    good.create("/large", &vec![7; BYTES], 0).expect("a node");
+    for read in 0..reads {
+        good.create(&format!("/large{read}"), &vec![7; BYTES], 0).expect("a node");
+    }
     good.create("/small", b"", 0).expect("a node");
     let before = server.resident_kib();
     // Reads between two writes of one session, taken in together, are answered although nobody reads the answers.
@@ -205,8 +207,8 @@ fn check_memory_is_returned(clients: u64, reads: u64) {
         .map(|_| {
             let mut client = server.client(LONG_SESSION_MS);
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
-            for _ in 0..reads {
-                client.submit(OpCode::GetData, &client::path_watch("/large", false));
+            for read in 0..reads {
+                client.submit(OpCode::GetData, &client::path_watch(&format!("/large{read}"), false));
             }
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
             client.flush().expect("small requests fit into the sockets");
