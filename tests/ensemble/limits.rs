@@ -72,8 +72,8 @@ impl Stage {
         let mut second = Voter::call(2, cluster.election_port(0));
         let mut third = Voter::call(3, cluster.election_port(0));
         let voted = Instant::now();
-        second.settled(ServerState::Following, 3, 1);
-        third.settled(ServerState::Leading, 3, 1);
+        second.settled(ServerState::Following, 3, 0);
+        third.settled(ServerState::Leading, 3, 0);
         (Self { cluster, _second: second, third, quorum_port, voted }, deaf)
     }
 

@@ -107,9 +107,11 @@ fn a_name_that_does_not_resolve_is_no_reason_to_stop() {
 fn a_server_without_its_quorum_port_is_not_elected() {
     let lines = vec!["electionPortBindRetry=0".to_owned()];
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape { lines, ..Shape::default() });
-    cluster.launch(0);
-    cluster.launch(1);
+    (0..2).for_each(|index| cluster.launch(index));
     cluster.await_all();
+    cluster.launch(2);
+    cluster.await_all();
+    cluster.kill(2);
     let mut client = cluster.server(0).client(LONG_SESSION_MS);
     client.create("/history", b"", 0).expect("a quorum is there");
     client.close();
