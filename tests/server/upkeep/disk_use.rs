@@ -141,10 +141,12 @@ fn old_snapshots_are_removed_before_a_write_is_refused() {
     }
     for _ in 0..64 {
         write(&mut client, 8 * MEBIBYTE);
-        // On a busy machine this client could fill any disk while one snapshot is written at low priority.
-        support::await_that("the snapshot is complete", || {
+        // On a busy machine this client could fill any disk while the snapshot thread runs at low priority.
+        support::await_that("the snapshot and its purge are complete", || {
             client.ping();
-            !taken(&disk.file("version-2")).1.iter().any(|name| name.starts_with("writing-"))
+            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("a running server");
+            let mut names = threads.flatten().filter_map(|thread| fs::read(thread.path().join("comm")).ok());
+            !names.any(|name| name == b"snapshot\n")
         });
     }
     server.await_log(&["WARN", "nearly full", "snapshot."]);
