@@ -53,15 +53,7 @@ pub struct BufferLimits {
     pub output_bytes: usize,
     /// The whole server's budget.
     pub(super) budget: MemoryBudget,
-    /// The fixed charge for a connection.
-    pub(super) connection_bytes: usize,
 }
-
-/// The memory of an idle connection, in this process and in the kernel.
-const CONNECTION_BYTES: usize = 4 << 10;
-
-/// The same on a server that speaks TLS.
-const TLS_CONNECTION_BYTES: usize = 12 << 10;
 
 impl BufferLimits {
     /// One core's share. However many cores there are, each can work on two messages of the default `jute.maxbuffer`.
@@ -71,7 +63,6 @@ impl BufferLimits {
             request_bytes: share(budget.request_bytes()).min(limits::OUTSTANDING_BYTES_PER_CORE),
             output_bytes: share(budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES)),
             budget,
-            connection_bytes: CONNECTION_BYTES,
         }
     }
 }
@@ -142,10 +133,7 @@ impl EdgeConfig {
             tick_ms: cfg.tick_ms,
             frame_bytes_limit: cfg.frame_bytes_limit as usize,
             outstanding_limit: outstanding_limit(cfg, client_cores),
-            buffers: BufferLimits {
-                connection_bytes: if cfg.tls.is_on() { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
-                ..BufferLimits::new(cfg.memory_limit.budget(), client_cores)
-            },
+            buffers: BufferLimits::new(cfg.memory_limit.budget(), client_cores),
             timeouts: ClientTimeouts {
                 session_ms_min: ms(cfg.session_timeout_ms_min),
                 session_ms_max: ms(cfg.session_timeout_ms_max),

@@ -237,6 +237,9 @@ impl ClientCore {
             match received {
                 Received::Bytes(count) => {
                     socket.buffered_bytes += count;
+                    if count >= limits::LARGE_MESSAGE_BYTES && self.core.context.memory.narrows_sockets() {
+                        socket.limit_input();
+                    }
                     self.core.received(id, &self.buffer[..count]);
                 }
                 // With TLS, a record may contain no application data.
@@ -368,7 +371,7 @@ impl ClientCore {
         if self.core.context.memory.is_review_due() {
             self.review_memory(false);
         }
-        let is_low = self.core.context.memory.is_low();
+        let narrows = self.core.context.memory.narrows_sockets();
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         self.lingering.forget(id);
         // Epoll reports when it is writable, and the connection is flushed again.
@@ -386,7 +389,7 @@ impl ClientCore {
             return;
         } else {
             let wanted = unsent.len();
-            match socket.send(unsent, is_low) {
+            match socket.send(unsent, narrows) {
                 Sent::Bytes(count) => {
                     let is_all_sent = count == wanted && !socket.stream.holds_back();
                     if count > 0 {

@@ -1,7 +1,15 @@
 //! Measures a client core's connections for the ledger, and closes the largest holders when memory is exhausted (row R9).
 
 use super::throttle;
-use crate::{clients::core::Core, metrics::limited::Limited, runtime::messages::ConnectionId};
+use crate::{
+    clients::{core::Core, output::out_buffer::GATHER_BYTES, session::connection::Phase},
+    metrics::limited::Limited,
+    runtime::messages::ConnectionId,
+};
+
+/// The memory of an idle connection, in this process and in the kernel.
+pub(crate) const CONNECTION_BYTES: usize = 4 << 10;
+const TLS_CONNECTION_BYTES: usize = 12 << 10;
 
 /// Among equal holders the newest connection is closed first, unless it is younger than this: enough for a probe or a command.
 const NEW_CONNECTION_MS: u64 = 2000;
@@ -45,6 +53,8 @@ impl Core {
         let (mut holders, mut evicted) = (self.measure(measure_socket), Vec::new());
         self.update_charge(0);
         self.context.memory.report();
+        let socket_bytes = self.context.counters.socket_memory_bytes.get() as usize;
+        self.context.memory.note_in_transit(socket_bytes + self.backpressure.bytes());
         // The watches of a closed connection are removed over several turns, which may free enough.
         if self.context.memory.must_evict(is_sweep) && !self.watches.has_closing() {
             holders
@@ -67,11 +77,13 @@ impl Core {
     }
 
     fn measure(&mut self, mut measure_socket: impl FnMut(ConnectionId) -> (usize, bool)) -> Vec<Holder> {
-        let (memory, base_bytes) = (&self.context.memory, self.context.config.buffers.connection_bytes);
+        let (memory, mut buffered_bytes) = (&self.context.memory, 0);
         let now_ms = self.context.config.clock.now_ms();
         let holders = Vec::from_iter(self.connections.iter().map(|connection| {
             let (socket_bytes, is_full) = measure_socket(connection.id);
+            let base_bytes = if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
             let measured_bytes = base_bytes + socket_bytes + connection.buffered_bytes();
+            buffered_bytes += measured_bytes - base_bytes;
             let bytes = measured_bytes
                 + connection.request_bytes()
                 + connection.output.held_bytes(self.replies.blocks())
@@ -83,12 +95,14 @@ impl Core {
                 || connection.hold.large_frame_bytes().is_some() && connection.wants_input();
             let stalled_ms =
                 if awaits_client { now_ms.saturating_sub(connection.activity.last_io_ms()) } else { 0 };
-            let weight = bytes * (stalled_ms as usize / 1000).max(1);
+            // The reply to `mntr`, for example, is about to leave.
+            let is_leaving = connection.phase == Phase::Finishing && !is_full && bytes < GATHER_BYTES;
+            let weight = if is_leaving { 0 } else { bytes * (stalled_ms as usize / 1000).max(1) };
             Holder { id: connection.id, bytes, weight, measured_bytes, age_ms }
         }));
         self.measured_bytes = holders.iter().map(|holder| holder.measured_bytes).sum();
         let counters = &self.context.counters;
-        counters.socket_memory_bytes.set((self.measured_bytes - holders.len() * base_bytes) as u64);
+        counters.socket_memory_bytes.set(buffered_bytes as u64);
         let watch_bytes = self.watches.bytes();
         self.replies.note_freed((counters.watch_memory_bytes.get() as usize).saturating_sub(watch_bytes));
         counters.watch_memory_bytes.set(watch_bytes as u64);

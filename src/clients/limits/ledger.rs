@@ -97,6 +97,7 @@ pub(crate) struct MemoryAccount {
     /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
     credit: Cell<isize>,
     pause: Cell<usize>,
+    narrows_sockets: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
 
@@ -114,6 +115,7 @@ impl MemoryAccount {
             shortfall: Cell::default(),
             credit: 0.into(),
             next_warning_ms: 0.into(),
+            narrows_sockets: false.into(),
             pause: limits::OUT_BUFFER_BYTES_PAUSE.into(),
         }
     }
@@ -129,6 +131,16 @@ impl MemoryAccount {
 
     pub(crate) fn is_low(&self) -> bool {
         self.free.get() < 0
+    }
+
+    /// Whether the kernel's buffers must stay small. They grow by themselves, so this begins before memory is low.
+    pub(crate) fn narrows_sockets(&self) -> bool {
+        self.narrows_sockets.get()
+    }
+
+    /// Records this core's bytes in sockets and requests. Sockets are narrowed if twice as many more would not fit.
+    pub(crate) fn note_in_transit(&self, bytes: usize) {
+        self.narrows_sockets.set((2 * bytes * self.ledger.entries.len()) as isize > self.free.get());
     }
 
     /// The unsent output at which a connection's requests wait.
@@ -201,6 +213,16 @@ impl MemoryAccount {
             self.note_waiting(connection, bytes);
         }
         fits
+    }
+
+    /// As [`Self::reserve`], for a request. The kernel buffers the requests that wait, so many large ones leave room for that.
+    pub(crate) fn reserve_request(&self, connection: &mut Connection, bytes: usize, accepted: usize) -> bool {
+        let spare = accepted.min(2 * self.margin_bytes());
+        if self.free.get() < spare as isize && self.overdue_bytes(connection) == 0 {
+            self.note_waiting(connection, bytes);
+            return false;
+        }
+        self.reserve(connection, bytes)
     }
 
     /// Raises the charge for one message from `held` to `bytes`, if that fits. The charge lasts until [`Self::set_charge`].

@@ -3,7 +3,7 @@
 pub mod admission;
 pub(super) mod backpressure;
 pub(super) mod demand;
-mod eviction;
+pub(super) mod eviction;
 pub(super) mod fair_share;
 pub(super) mod ledger;
 pub(super) mod rate_limit;

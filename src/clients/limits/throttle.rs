@@ -30,7 +30,9 @@ pub(crate) fn await_rest(
     if bytes.len() < limits::LARGE_MESSAGE_BYTES || connection.hold.is_held() {
         return;
     }
-    if backpressure.is_nearly_empty() || context.memory.reserve(connection, frame_bytes(bytes)) {
+    if backpressure.is_nearly_empty()
+        || context.memory.reserve_request(connection, frame_bytes(bytes), backpressure.bytes())
+    {
         // The client is not stalled: it may have waited for this server.
         connection.activity.note_io(context.clock.now_ms());
         backpressure.begin_large_frame(&mut connection.hold, frame_bytes(bytes));

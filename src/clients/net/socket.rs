@@ -7,7 +7,7 @@ use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Sent, Stream};
 
-/// Bytes of one write to a socket while memory is low. Smaller buffers are part of a connection's fixed cost.
+/// Bytes of one write to a socket while it is narrowed. Smaller buffers are part of a connection's fixed cost.
 pub(crate) const PIECE_BYTES: usize = 4 << 10;
 
 /// A client's stream with its place among the others of its core.
@@ -47,18 +47,18 @@ impl Socket {
         self.buffered_bytes
     }
 
-    /// As [`Stream::send`]. While memory is low, the socket gets a piece only when it has sent the last one. Otherwise the kernel would
+    /// As [`Stream::send`]. If `narrows`, the socket gets a piece only when it has sent the last one. Otherwise the kernel would
     /// copy 256 KiB of a shared value for each slow client, and those clients would be disconnected.
     #[inline]
-    pub(crate) fn send(&mut self, bytes: &[u8], is_low: bool) -> Sent {
+    pub(crate) fn send(&mut self, bytes: &[u8], narrows: bool) -> Sent {
         self.buffered_bytes += bytes.len();
-        if is_low | self.is_narrowed { self.send_in_pieces(bytes, is_low) } else { self.stream.send(bytes) }
+        if narrows | self.is_narrowed { self.send_in_pieces(bytes, narrows) } else { self.stream.send(bytes) }
     }
 
     #[cold]
-    fn send_in_pieces(&mut self, bytes: &[u8], is_low: bool) -> Sent {
-        if std::mem::replace(&mut self.is_narrowed, is_low) != is_low {
-            let mark = if is_low { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
+    fn send_in_pieces(&mut self, bytes: &[u8], narrows: bool) -> Sent {
+        if std::mem::replace(&mut self.is_narrowed, narrows) != narrows {
+            let mark = if narrows { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
             // In-process connections are not TCP.
             let _ = SockRef::from(&self.stream).set_tcp_notsent_lowat(mark as u32);
         }
@@ -74,6 +74,15 @@ impl Socket {
             }
         }
         Sent::Bytes(taken)
+    }
+
+    /// Keeps the receive buffer at its size, which is at least the default. The kernel would grow it to several MiB for a fast sender,
+    /// and fill it while the next request waits.
+    #[cold]
+    pub(crate) fn limit_input(&self) {
+        let socket = SockRef::from(&self.stream);
+        // The kernel doubles the value.
+        let _ = socket.recv_buffer_size().and_then(|bytes| socket.set_recv_buffer_size(bytes / 2));
     }
 
     /// Makes the close a reset. After an ordinary close the kernel would keep the unsent output for minutes.

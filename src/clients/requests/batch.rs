@@ -10,7 +10,7 @@ const REPLY_BYTES_MAX: usize = 1 << 30;
 /// The children that one multiRead may list. Each costs a cache miss, so 1 GiB of names would stop the core for many seconds.
 pub(crate) const NAMES_MAX: usize = 4 << 20;
 
-/// The error of a read whose reply would not fit even if no other client held memory.
+/// The error of a read whose reply would not fit even if no other client held memory, or did not fit in time.
 pub(crate) const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
 /// The memory of one reply, in bytes.
@@ -52,7 +52,17 @@ impl<'a> ReplyBudget<'a> {
             return Err(TOO_LARGE);
         }
         if !self.memory.extend(self.connection, self.charged, bytes) {
-            self.wanted = Some(bytes);
+            // One request can name any amount of data, so a large batch must not displace other clients.
+            if self.memory.overdue_bytes(self.connection) <= self.memory.margin_bytes() {
+                self.wanted = Some(bytes);
+            } else {
+                log::warn!(
+                    "Failing a read of {} KiB by {} with MarshallingError: the server is short of memory. Read fewer znodes at \
+                     once, or raise memoryLimit.",
+                    bytes >> 10,
+                    self.connection.name()
+                );
+            }
             return Err(TOO_LARGE);
         }
         self.charged = bytes;
