@@ -344,6 +344,14 @@ impl MemoryAccount {
         false
     }
 
+    /// Whether a connection counts as more than all can hold, which only a stalled or closing one can.
+    pub(crate) fn has_stalled_holder(&self) -> bool {
+        self.ledger
+            .entries
+            .iter()
+            .any(|entry| entry.largest.load(SeqCst) > self.capacity_bytes() + self.margin_bytes())
+    }
+
     /// Ends a review, after which the core's largest connection holds `largest_bytes`.
     pub(crate) fn end_review(&self, largest_bytes: usize) {
         self.entry().largest.store(largest_bytes, SeqCst);

@@ -52,8 +52,10 @@ impl<'a> ReplyBudget<'a> {
             return Err(TOO_LARGE);
         }
         if !self.memory.extend(self.connection, self.charged, bytes) {
-            // One request can name any amount of data, so a large batch must not displace other clients.
-            if self.memory.overdue_bytes(self.connection) <= self.memory.margin_bytes() {
+            // One request can name any amount of data, so a large batch must not displace healthy clients.
+            if self.memory.overdue_bytes(self.connection) <= self.memory.margin_bytes()
+                || self.memory.has_stalled_holder()
+            {
                 self.wanted = Some(bytes);
             } else {
                 log::warn!(

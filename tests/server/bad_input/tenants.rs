@@ -334,7 +334,6 @@ fn excess_connections_give_way_to_new_clients() {
     await_that("enough connections are closed", || {
         (1..=5750).contains(&metric(&server, "zk_num_alive_connections"))
     });
-    // While memory is still exhausted, `mntr` itself may go unanswered.
     await_that("they are counted", || (150..1000).contains(&metric(&server, DISCONNECTS)));
     server.client(TIMEOUT_MS).delete("/fill0000000001", -1).expect("a new client can free memory");
     oldest.ping();

@@ -7,7 +7,7 @@ mod random_clients;
 #[allow(dead_code, reason = "the TLS tests use the rest")]
 mod tunnel;
 
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
 use support::{Client, Kind, Server, Settings, client};
 use tempfile::TempDir;
@@ -188,4 +188,35 @@ fn thousand_clients_share_one_copy_of_a_value() {
         println!("{limit}: the connections and their replies took {grown_kib} KiB");
         assert!(grown_kib < 8 << 10, "{limit}: {grown_kib} KiB");
     }
+}
+
+/// Danger: the kernel's receive buffers grow after the first requests have reserved all free memory.
+#[test]
+fn burst_of_large_writes_beyond_the_limit_disconnects_nobody() {
+    let (server, _, _home) = start("64m");
+    let set = |_| client::set("/", Some(&vec![7; 900_000]), -1);
+    thread::scope(|scope| {
+        for mut writer in [(); 100].map(|()| server.client(LONG_SESSION_MS)) {
+            scope.spawn(move || pipeline(&mut writer, (OpCode::SetData, ErrorCode::OK), 3, set));
+        }
+    });
+    assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
+}
+
+/// Danger: a batch displaces a healthy client; or freed watches stay in the process, and the batch comes on top of them.
+#[test]
+fn huge_batch_gets_the_memory_of_a_watcher_only_after_that_has_left() {
+    let (server, mut watcher, _home) = start("64m");
+    watcher.create("/value", &[7; 100_000], 0).expect("a znode");
+    let watch = |number| client::path_watch(&format!("/{number:01000}"), true);
+    pipeline(&mut watcher, (OpCode::Exists, ErrorCode::NO_NODE), 28_000, watch);
+    let batch = client::multi(&vec![(OpCode::GetData, client::path_watch("/value", false)); 340]);
+    assert_eq!(
+        server.client(9000).call(OpCode::MultiRead, &batch).err(),
+        Some(ErrorCode::MARSHALLING_ERROR.0)
+    );
+    watcher.ping();
+    watcher.close();
+    server.client(LONG_SESSION_MS).call(OpCode::MultiRead, &batch).expect("a batch");
+    assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
 }
