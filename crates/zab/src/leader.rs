@@ -394,6 +394,22 @@ impl Leading {
         self.heartbeats.note_receiving(link);
     }
 
+    /// A voter has shown on the election link that it follows this leader.
+    pub(crate) fn note_following(&mut self, voter: ServerId, now_ms: u64) {
+        if let Some(link) = self.links.link_of(voter) {
+            self.heartbeats.note_notification(link, now_ms);
+        }
+    }
+
+    pub(crate) fn is_slow(&self, member: &Replica) -> bool {
+        self.heartbeats.is_slow(member, &self.links)
+    }
+
+    /// Whether all learners are zkfast servers with `leaderTimeout`.
+    pub(crate) fn has_fast_failover(&self) -> bool {
+        self.heartbeats.is_on(&self.links)
+    }
+
     pub(crate) fn announce_long_work(
         &mut self,
         member: &Replica,
@@ -406,6 +422,9 @@ impl Leading {
 
     pub(crate) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
         self.heartbeats.tick(member, &self.links, now_ms, effects);
+        if self.heartbeats.is_cut_off(member, &self.links, now_ms) && member.can_others_serve() {
+            return Err(Trouble::QuorumLost);
+        }
         if !overdue(now_ms, self.checked_ms, member.deadlines.half_tick) {
             return Ok(());
         }

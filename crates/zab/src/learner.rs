@@ -25,6 +25,7 @@ use zkfast_wire::{
 
 mod handshake;
 mod observers;
+mod probes;
 mod relay;
 mod watch;
 
@@ -83,7 +84,7 @@ pub(crate) struct Learner {
     /// `None` without observer masters.
     relay: Option<Box<Relay>>,
     digests: DigestReports,
-    /// `None` before the first heartbeat, and on an observer.
+    /// `None` before the first heartbeat.
     watch: Option<LeaderWatch>,
 }
 
@@ -413,9 +414,15 @@ impl Learner {
             Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
             Packet::Ping { zxid: HEARTBEAT_ZXID, touched } => {
                 if let Some(heartbeat) = Heartbeat::decode(touched.as_ref()) {
-                    let first = LeaderWatch::new(self.leadership(), heartbeat, now_ms);
-                    self.watch.get_or_insert(first).note_heartbeat(heartbeat);
-                    self.send(HeartbeatReply::Echo(heartbeat.sent_ms).packet(), effects);
+                    let first = LeaderWatch::new(self.leadership(), observer, heartbeat, now_ms);
+                    let watch = self.watch.get_or_insert(first);
+                    watch.note_heartbeat(heartbeat);
+                    let is_slow =
+                        !observer && watch.probes.note_heartbeat(member, heartbeat, now_ms, effects);
+                    if is_slow {
+                        member.voting.note_slow_leader(now_ms);
+                    }
+                    self.send(HeartbeatReply::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(), effects);
                 }
                 Ok(())
             }
@@ -676,8 +683,8 @@ impl Learner {
         }
         self.skip_silent_master(member, now_ms, effects);
         self.tick_observers(member, now_ms, effects);
-        // A reconfig may have demoted this server.
-        self.watch.take_if(|_| self.observes);
+        // An older leader sends no heartbeats to a follower that a reconfig has demoted.
+        self.watch.take_if(|watch| watch.observes != self.observes);
         if let Some(watch) = &mut self.watch {
             watch.tick(member, self.received_ms, now_ms, effects)?;
         }

@@ -151,6 +151,11 @@ impl Replica {
         self.members.decides(|voter| voter != self.config.server && self.voting.peers_up().contains(&voter))
     }
 
+    /// Whether the other voters, connected or not, are a quorum without this server.
+    pub(crate) fn can_others_serve(&self) -> bool {
+        self.members.decides(|voter| voter != self.config.server)
+    }
+
     /// When the next role may begin.
     pub(crate) fn pauses(&self) -> Pauses {
         self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended())

@@ -1,20 +1,27 @@
 //! Replacing a silent leader within `leaderTimeout`: the messages, and the clock that both ends of a link use.
 //!
 //! 1. The leader sends each follower ten [`Heartbeat`]s in a timeout (`leader/heartbeats.rs`).
-//! 2. A follower *misses* its leader when one direction of their link has been silent for the timeout (`learner/watch.rs`). It
-//!    keeps following, and reports that to the other voters.
-//! 3. A follower that finds a quorum without the leader *deposes* it. All servers leave the epoch, and elect (`node/deposition.rs`).
+//! 2. A follower *misses* its leader while one direction of their link is silent (`learner/watch.rs`). It keeps following, and
+//!    reports that to the other voters.
+//! 3. After the timeout, a follower that finds a quorum without the leader *deposes* it. All servers leave the epoch, and elect
+//!    (`node/deposition.rs`).
+//! 4. A server that is still cut off [`OUTAGE_MS`] later ends its role, so that its clients move to other servers.
 //!
 //! Safety does not depend on any of this. A deposition is an ordinary election, which any broken link may cause at any time.
 
+use crate::{effect::Effect, member::Replica};
 use bytes::Bytes;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid};
+use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
 
 /// The zxid of the PINGs that carry a [`Heartbeat`] or a [`HeartbeatReply`]. It is above every real zxid.
 pub(crate) const HEARTBEAT_ZXID: Zxid = Zxid(i64::MAX - 2);
 
 /// Heartbeats, and reports of a follower that misses them, in one timeout.
 pub(crate) const MESSAGES_PER_TIMEOUT: u64 = 10;
+
+/// How long after the timeout a server waits for the network. With the default timeout, an outage of 3.5 s disconnects nobody, and
+/// the clients of an isolated server are elsewhere within 5 s.
+pub(crate) const OUTAGE_MS: u64 = 3000;
 
 /// The most time that counts between two ticks: twice their longest interval.
 const TICK_GAP_MS_MAX: u64 = 100;
@@ -54,16 +61,23 @@ pub(crate) struct Heartbeat {
     pub(crate) timeout_ms: u64,
     /// For how long the leader has received nothing from this follower.
     pub(crate) unheard_ms: u64,
+    /// The link's smoothed round trip; 0 if it is unknown.
+    pub(crate) round_trip_ms: u64,
 }
 
 impl Heartbeat {
     pub(crate) fn packet(self) -> Packet {
-        ping(&[self.sent_ms, self.timeout_ms, self.unheard_ms])
+        ping(&[self.sent_ms, self.timeout_ms, self.unheard_ms, self.round_trip_ms])
     }
 
     /// Data after the known fields is ignored.
     pub(crate) fn decode(data: Option<&Bytes>) -> Option<Self> {
-        Some(Self { sent_ms: long(data, 0)?, timeout_ms: long(data, 1)?, unheard_ms: long(data, 2)? })
+        Some(Self {
+            sent_ms: long(data, 0)?,
+            timeout_ms: long(data, 1)?,
+            unheard_ms: long(data, 2)?,
+            round_trip_ms: long(data, 3).unwrap_or(0),
+        })
     }
 }
 
@@ -72,20 +86,22 @@ impl Heartbeat {
 pub(crate) enum HeartbeatReply {
     /// Once, after UPTODATE: this learner takes part.
     Subscribe,
-    /// The answer to the heartbeat that was sent at this time.
-    Echo(u64),
+    /// The answer to the heartbeat of `sent_ms`. `is_slow`: a quorum without the leader responds much faster (`learner/probes.rs`).
+    Echo { sent_ms: u64, is_slow: bool },
 }
 
 impl HeartbeatReply {
     pub(crate) fn packet(self) -> Packet {
         match self {
             Self::Subscribe => ping(&[]),
-            Self::Echo(sent_ms) => ping(&[sent_ms]),
+            Self::Echo { sent_ms, is_slow: false } => ping(&[sent_ms]),
+            Self::Echo { sent_ms, is_slow: true } => ping(&[sent_ms, 1]),
         }
     }
 
     pub(crate) fn decode(data: Option<&Bytes>) -> Self {
-        long(data, 0).map_or(Self::Subscribe, Self::Echo)
+        long(data, 0)
+            .map_or(Self::Subscribe, |sent_ms| Self::Echo { sent_ms, is_slow: long(data, 1) == Some(1) })
     }
 }
 
@@ -114,16 +130,38 @@ pub(crate) enum Remark {
     Missed(Leadership),
     /// A quorum has missed this leader.
     Deposed(Leadership),
+    /// A follower measures the round trip to another one. The value is its clock.
+    Probe(u64),
+    /// The reply, with the probe's value.
+    Echo(u64),
 }
 
 impl Remark {
     /// `config` with this remark.
     pub(crate) fn append_to(self, config: &Bytes) -> Bytes {
-        let (word, Leadership { leader, epoch }) = match self {
-            Self::Missed(leadership) => ("missed", leadership),
-            Self::Deposed(leadership) => ("deposed", leadership),
+        let line = match self {
+            Self::Missed(Leadership { leader, epoch }) => format!("\n#missed {} {}", leader.0, epoch.0),
+            Self::Deposed(Leadership { leader, epoch }) => format!("\n#deposed {} {}", leader.0, epoch.0),
+            Self::Probe(sent_ms) => format!("\n#probe {sent_ms}"),
+            Self::Echo(sent_ms) => format!("\n#echo {sent_ms}"),
         };
-        [config, format!("\n#{word} {} {}", leader.0, epoch.0).as_bytes()].concat().into()
+        [config, line.as_bytes()].concat().into()
+    }
+
+    /// Sends this remark from a learner.
+    pub(crate) fn send(self, member: &Replica, to: ServerId, effects: &mut Vec<Effect>) {
+        let config = Some(self.append_to(member.members.vote_text()));
+        let notification = Notification { config, ..member.settled_notification(ServerState::Following) };
+        effects.push(Effect::Notify { to, notification });
+    }
+
+    /// Sends this remark from a follower to the other followers.
+    pub(crate) fn broadcast(self, member: &Replica, effects: &mut Vec<Effect>) {
+        for to in member.members.voters() {
+            if to != member.config.server && to != member.voting.vote().leader {
+                self.send(member, to, effects);
+            }
+        }
     }
 
     /// Removes the remark from a notification, if it has one.
@@ -131,13 +169,21 @@ impl Remark {
         let config = notification.config.as_mut()?;
         let end = config.iter().rposition(|byte| *byte == b'\n')?;
         let mut words = str::from_utf8(&config[end + 1..]).ok()?.split(' ');
-        let kind = match words.next()? {
-            "#missed" => Self::Missed,
-            "#deposed" => Self::Deposed,
+        let (kind, first) = (words.next()?, words.next()?);
+        let mut leadership = || {
+            Some(Leadership {
+                leader: ServerId(first.parse().ok()?),
+                epoch: Epoch(words.next()?.parse().ok()?),
+            })
+        };
+        let remark = match kind {
+            "#missed" => Self::Missed(leadership()?),
+            "#deposed" => Self::Deposed(leadership()?),
+            "#probe" => Self::Probe(first.parse().ok()?),
+            "#echo" => Self::Echo(first.parse().ok()?),
             _ => return None,
         };
-        let (leader, epoch) = (ServerId(words.next()?.parse().ok()?), Epoch(words.next()?.parse().ok()?));
         config.truncate(end);
-        Some(kind(Leadership { leader, epoch }))
+        Some(remark)
     }
 }

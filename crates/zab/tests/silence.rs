@@ -82,9 +82,9 @@ fn following() -> Story {
 #[test]
 fn a_follower_that_misses_its_leader_alone_reports_and_stays() {
     let mut story = following();
-    assert_eq!(pass(&mut story, 950, &[]), []);
+    assert_eq!(pass(&mut story, 200, &[]), []);
     assert!(is_sent(&pass(&mut story, 50, &[]), FIRST, "\n#missed 3 2"));
-    pass(&mut story, 5000, &[vote(ServerState::Following, OTHER, "")]);
+    pass(&mut story, 3500, &[vote(ServerState::Following, OTHER, "")]);
     assert_eq!(story.node.role(), Role::Following { leader: OTHER, active: true });
 }
 
@@ -112,6 +112,73 @@ fn a_report_expires() {
     assert!(!pass(&mut story, 2000, &[]).contains(&DEPOSED));
 }
 
+/// Danger: after an outage of the whole network, the followers reach each other before TCP has revived their links to the leader.
+#[test]
+fn reports_after_an_outage_count_only_after_tcp_has_had_time() {
+    for outage_ms in [700, 1500, 3000] {
+        let (mut story, answers) = (following(), [report(), leaders_answer()]);
+        pass(&mut story, outage_ms, &[]);
+        pass(&mut story, outage_ms * 3 / 2, &answers);
+        assert!(!story.looks(), "{outage_ms} ms");
+        assert!(
+            pass(&mut story, outage_ms * 3 / 5, &answers).contains(&DEPOSED),
+            "{outage_ms} ms: the link stays silent"
+        );
+    }
+}
+
+fn leaders_answer() -> Event {
+    let Event::Notification { notification, .. } = vote(ServerState::Leading, OTHER, "") else {
+        unreachable!()
+    };
+    Event::Notification { from: OTHER, notification }
+}
+
+#[test]
+fn isolated_server_stops_serving_after_4_s_unless_an_election_link_works() {
+    let followers_report = vote(ServerState::Following, ME, "\n#missed 2 2");
+    let starts: [(fn() -> Story, _); 3] = [
+        (following, leaders_answer()),
+        (|| learning_as("observer", 1000), leaders_answer()),
+        (|| leading(1), followers_report),
+    ];
+    for (start, sign) in starts {
+        for signs in [&[][..], &[sign]] {
+            let mut story = start();
+            pass(&mut story, 3900, &[]);
+            assert!(!story.looks());
+            assert_eq!(pass(&mut story, 250, signs).contains(&Effect::StopServing), signs.is_empty());
+        }
+    }
+    assert!(is_sent(&pass(&mut following(), 2000, &[]), OTHER, "\n#missed 3 2"), "the follower asks");
+    assert!(
+        is_sent(leading(1).on(vote(ServerState::Following, ME, "\n#missed 2 2")), FIRST, ""),
+        "the leader answers"
+    );
+}
+
+#[test]
+fn follower_reports_a_leader_that_is_much_slower_than_its_peer() {
+    for (leader_ms, peer_ms, is_slow) in [(200, 2, true), (200, 90, false), (15, 2, false)] {
+        let mut story = following();
+        for _ in 0..25 {
+            story.packet(ping(HEARTBEAT, &[7, 1000, 0, leader_ms]));
+            let sent_ms = story.now_ms;
+            if is_sent(&story.effects, FIRST, &format!("\n#probe {sent_ms}")) {
+                story.now_ms += peer_ms;
+                story.on(vote(ServerState::Following, OTHER, &format!("\n#echo {sent_ms}")));
+            }
+            story.now_ms = sent_ms + 100;
+        }
+        story.packet(ping(HEARTBEAT, &[7, 1000, 0, leader_ms]));
+        assert_eq!(
+            story.asks(&Effect::Send { link: LINK, packet: ping(HEARTBEAT, &[7, 1]) }),
+            is_slow,
+            "{leader_ms}, {peer_ms}"
+        );
+    }
+}
+
 #[test]
 fn only_the_leaders_own_silence_counts() {
     let unheard = |unheard_ms| Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, unheard_ms]) };
@@ -125,9 +192,26 @@ fn only_the_leaders_own_silence_counts() {
         let effects = pass(&mut following(), 1500, &[report(), event.clone()]);
         assert_eq!(effects.contains(&DEPOSED), is_deposed, "{event:?}");
     }
-    let mut story = following();
-    story.now_ms += 5000;
-    assert!(!pass(&mut story, 500, &[report(), unheard(5000)]).contains(&DEPOSED), "its own stall");
+}
+
+#[test]
+fn followers_own_stall_is_no_silence() {
+    let leaves = || {
+        let mut story = following();
+        story.now_ms += 5000;
+        pass(
+            &mut story,
+            500,
+            &[report(), Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, 5000]) }],
+        );
+        story.looks()
+    };
+    assert!(!leaves());
+    #[cfg(feature = "mutations")]
+    {
+        zkfast_mutation::Mutation::choose(Some(zkfast_mutation::Mutation::OwnStallCounted));
+        assert!(leaves());
+    }
 }
 
 #[test]

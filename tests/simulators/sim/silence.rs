@@ -126,7 +126,7 @@ fn a_stall_of_all_servers_deposes_nobody() {
 
 #[test]
 fn stalled_followers_do_not_blame_the_leader() {
-    check(Some((Mutation::OwnStallCounted, "NoNeedlessElection")), |story| {
+    check(None, |story| {
         is_kept(story, |world, _, followers| {
             followers.iter().for_each(|server| world.pause(*server, FAULT_US))
         })

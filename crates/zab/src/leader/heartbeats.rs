@@ -1,4 +1,4 @@
-//! The leader's heartbeats, which give each follower its timeout ([`crate::silence`]).
+//! The leader's heartbeats, which give each learner its timeout ([`crate::silence`]).
 
 use crate::{
     deadlines::overdue,
@@ -7,10 +7,10 @@ use crate::{
     learner_links::LearnerLinks,
     member::Replica,
     progress::Stage,
-    silence::{Heartbeat, HeartbeatReply, MESSAGES_PER_TIMEOUT, RunningClock},
+    silence::{Heartbeat, HeartbeatReply, MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
 };
 use std::collections::BTreeMap;
-use zkfast_wire::Zxid;
+use zkfast_wire::{ServerId, Zxid};
 
 /// A link's timeout is `leaderTimeout` plus so many round trips: enough for TCP to send a lost segment again twice.
 const ROUND_TRIPS: u64 = 4;
@@ -26,6 +26,20 @@ struct Subscriber {
     /// When the last sample was taken.
     sampled_ms: u64,
     unheard_ms: u64,
+    /// When it last showed on the election link that it follows this leader.
+    notified_ms: Option<u64>,
+    /// Its last echo reported this leader as slow.
+    reports_slow: bool,
+}
+
+impl Subscriber {
+    fn round_trip_ms(&self) -> u64 {
+        self.scaled_round_trip.unwrap_or(0) / SMOOTHING
+    }
+
+    fn timeout_ms(&self, member: &Replica) -> u64 {
+        member.extensions.leader_timeout_ms + ROUND_TRIPS * self.round_trip_ms()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -56,14 +70,14 @@ impl LeaderHeartbeats {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let Subscriber { scaled_round_trip: scaled, sampled_ms, .. } =
+        let Subscriber { scaled_round_trip: scaled, sampled_ms, reports_slow, .. } =
             self.subscribers.entry(link).or_default();
         let is_new = scaled.is_none();
         // A follower that was stalled echoes all queued heartbeats late. So there is one sample in a round trip, of bounded effect.
-        if let HeartbeatReply::Echo(sent_ms) = reply
+        if let HeartbeatReply::Echo { sent_ms, is_slow } = reply
             && sent_ms >= *sampled_ms
         {
-            *sampled_ms = now_ms;
+            (*sampled_ms, *reports_slow) = (now_ms, is_slow);
             let limit_ms = scaled.unwrap_or(0) / SMOOTHING + member.extensions.leader_timeout_ms;
             let sample_ms = now_ms.saturating_sub(sent_ms).min(limit_ms).min(member.deadlines.sync);
             *scaled = Some(scaled.map_or(sample_ms * SMOOTHING, |last| last - last / SMOOTHING + sample_ms));
@@ -78,6 +92,32 @@ impl LeaderHeartbeats {
         if let Some(subscriber) = self.subscribers.get_mut(&link) {
             subscriber.unheard_ms = 0;
         }
+    }
+
+    pub(super) fn note_notification(&mut self, link: LinkId, now_ms: u64) {
+        self.subscribers.entry(link).and_modify(|subscriber| subscriber.notified_ms = Some(now_ms));
+    }
+
+    fn subscriber(&self, links: &LearnerLinks, voter: ServerId) -> Option<&Subscriber> {
+        self.subscribers.get(&links.link_of(voter)?)
+    }
+
+    /// Whether a quorum reports that it would be much faster without this leader.
+    pub(super) fn is_slow(&self, member: &Replica, links: &LearnerLinks) -> bool {
+        member.members.decides(|voter| self.subscriber(links, voter).is_some_and(|it| it.reports_slow))
+    }
+
+    /// Whether this leader has had no quorum for longer than a tolerated outage, on either kind of link.
+    pub(super) fn is_cut_off(&self, member: &Replica, links: &LearnerLinks, now_ms: u64) -> bool {
+        let is_lost = |it: &Subscriber| {
+            it.unheard_ms >= it.timeout_ms(member) + OUTAGE_MS
+                && it.notified_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, it.timeout_ms(member)))
+        };
+        let is_present = |voter| {
+            voter == member.config.server
+                || links.follower(voter).is_some() && !self.subscriber(links, voter).is_some_and(is_lost)
+        };
+        self.subscribers.values().any(is_lost) && self.is_on(links) && !member.members.decides(is_present)
     }
 
     /// See [`Event::LongWork`](crate::Event::LongWork). The heartbeat precedes the proposal, and so the work.
@@ -118,6 +158,11 @@ impl LeaderHeartbeats {
 
     /// A learner that has not subscribed turns the timeout off for all. It would stay with a deposed leader for syncLimit, and an
     /// Apache server would answer its clients while the next leader expires their sessions.
+    pub(super) fn is_on(&self, links: &LearnerLinks) -> bool {
+        let mut serving = links.iter().filter(|(_, progress)| progress.stage == Stage::Active);
+        self.long_work.is_none() && serving.all(|(link, _)| self.subscribers.contains_key(link))
+    }
+
     fn send(
         &self,
         member: &Replica,
@@ -126,14 +171,16 @@ impl LeaderHeartbeats {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let mut serving = links.iter().filter(|(_, progress)| progress.stage == Stage::Active);
-        let is_on = self.long_work.is_none() && serving.all(|(link, _)| self.subscribers.contains_key(link));
+        let is_on = self.is_on(links);
         for (&link, subscriber) in &self.subscribers {
-            if is_due(link) && links.get(link).is_some_and(|progress| progress.is_follower()) {
-                let timeout_ms = subscriber.scaled_round_trip.filter(|_| is_on).map_or(0, |scaled| {
-                    member.extensions.leader_timeout_ms + ROUND_TRIPS * (scaled / SMOOTHING)
-                });
-                let heartbeat = Heartbeat { sent_ms: now_ms, timeout_ms, unheard_ms: subscriber.unheard_ms };
+            if is_due(link) && links.get(link).is_some() {
+                let has_timeout = is_on && subscriber.scaled_round_trip.is_some();
+                let heartbeat = Heartbeat {
+                    sent_ms: now_ms,
+                    timeout_ms: if has_timeout { subscriber.timeout_ms(member) } else { 0 },
+                    unheard_ms: subscriber.unheard_ms,
+                    round_trip_ms: subscriber.round_trip_ms(),
+                };
                 effects.push(Effect::Send { link, packet: heartbeat.packet() });
             }
         }

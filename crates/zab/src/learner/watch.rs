@@ -1,19 +1,41 @@
-//! A follower's watch over its leader: whether it misses the leader, and whether a quorum does ([`crate::silence`]).
+//! A learner's watch over its leader: whether it misses the leader, and whether a quorum does ([`crate::silence`]).
 
+use super::probes::PeerProbes;
 use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
-    silence::{Heartbeat, Leadership, MESSAGES_PER_TIMEOUT, Remark, RunningClock},
+    silence::{Heartbeat, Leadership, MESSAGES_PER_TIMEOUT, OUTAGE_MS, Remark, RunningClock},
 };
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 
+/// A voter's reports count only once the silence is this many times as long as it was at the first one. Otherwise:
+///
+/// 1. The whole network is down for 2 s. All followers miss the leader, and their reports are queued.
+/// 2. The network returns, and the reports arrive.
+/// 3. TCP has doubled its retransmission timer each time, so the healthy leader stays silent for up to 2 s more, and is deposed.
+const BACKOFF_FACTOR: u64 = 3;
+
+/// A learner sends reports to the leader too from this long after the timeout. Until then that link stays free for a deposition.
+const LEADER_REPORT_DELAY_MS: u64 = 500;
+
+/// An unbroken run of notifications by which a voter shows that it misses this leader, or does not follow it.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    /// The length of this server's own silence at the first one, and at the last.
+    first_silent_ms: u64,
+    last_silent_ms: u64,
+    at_ms: u64,
+}
+
 /// It exists from the first heartbeat on.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderWatch {
     leadership: Leadership,
+    /// The role in which the learner got its first heartbeat.
+    pub(super) observes: bool,
     last: Heartbeat,
     clock: RunningClock,
     /// Part of a packet has arrived since the last tick.
@@ -21,20 +43,25 @@ pub(crate) struct LeaderWatch {
     /// The running time for which either direction of the link has been silent.
     silent_ms: u64,
     reported_ms: Option<u64>,
-    /// The voters that do not follow this leader or miss it, and when each last showed that.
-    absent: BTreeMap<ServerId, u64>,
+    /// When the leader last answered on the election link.
+    answered_ms: Option<u64>,
+    absent: BTreeMap<ServerId, Absence>,
+    pub(crate) probes: PeerProbes,
 }
 
 impl LeaderWatch {
-    pub(super) const fn new(leadership: Leadership, first: Heartbeat, now_ms: u64) -> Self {
+    pub(super) fn new(leadership: Leadership, observes: bool, first: Heartbeat, now_ms: u64) -> Self {
         Self {
             leadership,
+            observes,
             last: first,
             clock: RunningClock::new(now_ms),
             is_receiving: false,
             silent_ms: 0,
             reported_ms: None,
+            answered_ms: None,
             absent: BTreeMap::new(),
+            probes: PeerProbes::default(),
         }
     }
 
@@ -66,32 +93,28 @@ impl LeaderWatch {
             let unheard_ms = if Mutation::UnheardIgnored.is_on() { 0 } else { self.last.unheard_ms };
             self.silent_ms = self.silent_ms.min(unheard_ms);
         }
-        if !self.misses_leader() {
+        let (silent_ms, timeout_ms) = (self.silent_ms, self.last.timeout_ms);
+        for absence in self.absent.values_mut() {
+            absence.first_silent_ms = absence.first_silent_ms.min(silent_ms);
+            absence.last_silent_ms = absence.last_silent_ms.min(silent_ms);
+        }
+        // Reports begin so early that they count at the timeout, if only the leader has failed.
+        if timeout_ms == 0 || silent_ms < timeout_ms / (BACKOFF_FACTOR + 1) {
             return Ok(());
         }
         self.judge(member, now_ms)?;
-        if self
-            .reported_ms
-            .is_none_or(|at_ms| overdue(now_ms, at_ms, self.last.timeout_ms / MESSAGES_PER_TIMEOUT))
-        {
+        if self.reported_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, timeout_ms / MESSAGES_PER_TIMEOUT)) {
             self.reported_ms = Some(now_ms);
-            self.report(member, effects);
-        }
-        Ok(())
-    }
-
-    const fn misses_leader(&self) -> bool {
-        self.last.timeout_ms != 0 && self.silent_ms >= self.last.timeout_ms
-    }
-
-    fn report(&self, member: &Replica, effects: &mut Vec<Effect>) {
-        let config = Some(Remark::Missed(self.leadership).append_to(member.members.vote_text()));
-        let notification = Notification { config, ..member.settled_notification(ServerState::Following) };
-        for to in member.members.voters() {
-            if to != member.config.server && to != self.leadership.leader {
-                effects.push(Effect::Notify { to, notification: notification.clone() });
+            if member.members.votes(member.config.server) {
+                Remark::Missed(self.leadership).broadcast(member, effects);
+            }
+            if overdue(silent_ms, timeout_ms, LEADER_REPORT_DELAY_MS) {
+                Remark::Missed(self.leadership).send(member, self.leadership.leader, effects);
             }
         }
+        let is_cut_off = overdue(silent_ms, timeout_ms, OUTAGE_MS)
+            && self.answered_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, timeout_ms));
+        if is_cut_off && member.can_others_serve() { Err(Trouble::Unreachable) } else { Ok(()) }
     }
 
     /// Counts a voter's notification. `misses` is whether it reports that it misses this leader.
@@ -105,25 +128,34 @@ impl LeaderWatch {
         let is_elsewhere = notification.state == ServerState::Looking
             || notification.leader != self.leadership.leader
             || notification.peer_epoch > self.leadership.epoch;
+        if from == self.leadership.leader && !is_elsewhere {
+            self.answered_ms = Some(now_ms);
+        }
+        let first_silent_ms = self.absence(from, now_ms).map_or(self.silent_ms, |run| run.first_silent_ms);
         // A voter that abstains would not help to elect another leader.
         if misses || is_elsewhere && notification.zxid != Zxid(-1) {
-            self.absent.insert(from, now_ms);
+            self.absent
+                .insert(from, Absence { first_silent_ms, last_silent_ms: self.silent_ms, at_ms: now_ms });
         } else {
             self.absent.remove(&from);
         }
-        if self.misses_leader() { self.judge(member, now_ms) } else { Ok(()) }
+        self.judge(member, now_ms)
     }
 
-    /// Deposes the leader if this server and the absent voters can elect another one. A report is repeated for as long as it holds,
-    /// and counts for half a timeout.
+    /// A report is repeated for as long as it holds, and counts for half a timeout.
+    fn absence(&self, voter: ServerId, now_ms: u64) -> Option<&Absence> {
+        self.absent.get(&voter).filter(|run| !overdue(now_ms, run.at_ms, self.last.timeout_ms / 2))
+    }
+
+    /// After the timeout, deposes the leader if this server and the absent voters can elect another one.
     fn judge(&self, member: &mut Replica, now_ms: u64) -> Outcome {
-        let is_absent = |voter| {
-            voter == member.config.server
-                || self
-                    .absent
-                    .get(&voter)
-                    .is_some_and(|at_ms| !overdue(now_ms, *at_ms, self.last.timeout_ms / 2))
-        };
+        let (me, timeout_ms) = (member.config.server, self.last.timeout_ms);
+        if timeout_ms == 0 || self.silent_ms < timeout_ms || !member.members.votes(me) {
+            return Ok(());
+        }
+        let has_lasted =
+            |run: &Absence| run.last_silent_ms >= BACKOFF_FACTOR * run.first_silent_ms.max(timeout_ms / 4);
+        let is_absent = |voter| voter == me || self.absence(voter, now_ms).is_some_and(has_lasted);
         if !member.members.decides(is_absent) && !Mutation::LeaderMissedAlone.is_on() {
             return Ok(());
         }

@@ -15,6 +15,9 @@ pub(crate) const ROLE_PAUSE_MS_MAX: u64 = 1000;
 /// How long a leader that has stepped down stays out of elections: several times the duration of one.
 const SILENCE_MS: u64 = 2000;
 
+/// A leader that is slow this soon after the last one probably has the same cause, such as the load.
+const SLOW_AGAIN_MS: u64 = 10_000;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Voting {
     vote: Vote,
@@ -26,6 +29,8 @@ pub(crate) struct Voting {
     has_handed_over: bool,
     deposed: Option<Leadership>,
     stands_back: bool,
+    /// When a leader was last found to be slow.
+    slow_leader_ms: Option<u64>,
     silent_until_ms: u64,
     next_observer_reply_ms: u64,
 }
@@ -42,6 +47,7 @@ impl Voting {
             has_handed_over: false,
             deposed: None,
             stands_back: false,
+            slow_leader_ms: None,
             silent_until_ms: 0,
             next_observer_reply_ms: 0,
         }
@@ -148,6 +154,11 @@ impl Voting {
     /// Lets the others elect a leader among themselves. This server has the longest history, and would be elected again.
     pub(crate) const fn keep_silent(&mut self, now_ms: u64) {
         self.silent_until_ms = now_ms + SILENCE_MS;
+    }
+
+    /// Records that the current leader is slow. Returns whether that is new, so that another leader may do better.
+    pub(crate) fn note_slow_leader(&mut self, now_ms: u64) -> bool {
+        self.slow_leader_ms.replace(now_ms).is_none_or(|last_ms| now_ms >= last_ms + SLOW_AGAIN_MS)
     }
 
     // Backoff

@@ -7,13 +7,30 @@
 //! 2. The leader wakes up before B has received A's report, and B stays with it.
 //! 3. A joins the same epoch again, and has to disconnect its clients.
 
-use super::{MemberState, current_vote, leave};
+use super::{MemberState, Node, State, current_vote, leave};
 use crate::{
+    deadlines::overdue,
     effect::{Effect, Trouble},
     member::Replica,
     silence::{Leadership, Remark},
 };
-use zkfast_wire::{Notification, ServerId};
+use zkfast_wire::{Notification, ServerId, vote::ServerState};
+
+impl Node {
+    /// Whether this server can hand over without disconnecting any client, and no operator has turned `leaderTimeout` off.
+    #[doc(hidden)]
+    pub fn can_hand_over_unnoticed(&self) -> bool {
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading))
+            if member.extensions.keeps_connections && leading.has_fast_failover() && leading.is_dispensable(member))
+    }
+
+    /// Returns true once when a quorum begins to report this leader's links as slow, unless the last leader's were slow too.
+    #[doc(hidden)]
+    pub fn take_slow_report(&mut self, now_ms: u64) -> bool {
+        let State::Member(member, MemberState::Leading(leading)) = &mut self.state else { return false };
+        leading.is_slow(member) && member.voting.note_slow_leader(now_ms)
+    }
+}
 
 /// Handles a notification before the election does, and removes its remark. Returns whether the election must count it.
 pub(super) fn receive(
@@ -25,30 +42,49 @@ pub(super) fn receive(
 ) -> bool {
     let remark = Remark::take_from(notification);
     let is_report = matches!(remark, Some(Remark::Missed(_)));
-    if member.extensions.leader_timeout_ms == 0 || !member.members.votes(from) {
+    let (own, timeout_ms) = (leadership(member, state), member.extensions.leader_timeout_ms);
+    if timeout_ms == 0 {
         return !is_report;
     }
-    let own = leadership(member, state);
-    let mut is_deposed = false;
-    match remark {
+    let misses = is_report && remark == own.map(Remark::Missed);
+    // The sender counts this server's vote for another leader, or for none; or it learns that its leader is reachable.
+    if is_report && (!misses || matches!(state, MemberState::Leading(_))) {
+        let vote = current_vote(member, state, now_ms);
+        effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
+    }
+    if !member.members.votes(from) {
+        return !is_report;
+    }
+    let theirs = Some(Leadership { leader: notification.leader, epoch: notification.peer_epoch })
+        .filter(|_| notification.state != ServerState::Looking);
+    let has_lost_contact = member.clients.lease_ms().is_some_and(|at_ms| overdue(now_ms, at_ms, timeout_ms));
+    let deposed = match remark {
         Some(Remark::Deposed(deposed))
             if own == Some(deposed) || deposed.epoch == member.epochs.current() =>
         {
-            member.voting.note_deposed(deposed);
-            is_deposed = own == Some(deposed);
+            Some(deposed)
         }
-        // The sender counts this server's vote for another leader, or for none.
-        Some(Remark::Missed(missed)) if own != Some(missed) => {
-            let vote = current_vote(member, state, now_ms);
-            effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
-        }
-        Some(Remark::Deposed(_) | Remark::Missed(_)) | None => {}
-    }
-    if let MemberState::Learning(learner) = state
-        && let Some(watch) = learner.watch_mut().filter(|_| !is_deposed)
-    {
-        let misses = remark == own.map(Remark::Missed);
-        is_deposed = watch.note_vote(member, (from, notification), misses, now_ms).is_err();
+        // The remark was lost with its connection, and the next epoch has begun.
+        _ => own.filter(|own| {
+            own.epoch == member.epochs.current()
+                && member.voting.vote().peer_epoch == own.epoch
+                && has_lost_contact
+                && theirs.is_some_and(|theirs| theirs.epoch > own.epoch && theirs.leader != own.leader)
+        }),
+    };
+    deposed.into_iter().for_each(|deposed| member.voting.note_deposed(deposed));
+    let mut is_deposed = deposed.is_some() && deposed == own;
+    match state {
+        MemberState::Leading(leading) if theirs == own => leading.note_following(from, now_ms),
+        MemberState::Learning(learner) if !is_deposed => match (learner.watch_mut(), remark) {
+            (Some(_), Some(Remark::Probe(sent_ms))) => Remark::Echo(sent_ms).send(member, from, effects),
+            (Some(watch), Some(Remark::Echo(sent_ms))) => watch.probes.note_echo(from, sent_ms, now_ms),
+            (Some(watch), _) => {
+                is_deposed = watch.note_vote(member, (from, notification), misses, now_ms).is_err()
+            }
+            (None, _) => {}
+        },
+        MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => {}
     }
     if is_deposed {
         leave(member, state, Trouble::Deposed, now_ms, effects);
@@ -67,7 +103,7 @@ fn leadership(member: &Replica, state: &MemberState) -> Option<Leadership> {
     }
 }
 
-/// Passes a deposition on to the observers, which do not watch the leader. The election notifies only the voters.
+/// Passes a deposition on to the observers, which cannot depose a leader. The election notifies only the voters.
 pub(super) fn notify_observers(
     member: &Replica,
     state: &MemberState,
