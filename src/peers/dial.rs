@@ -2,7 +2,8 @@
 //! deadline.
 //!
 //! Addresses are tried one after the other, but the next one does not wait for a silent one to time out (RFC 8305): a
-//! packet that is dropped by a firewall costs a quarter of a second, not `cnxTimeout`.
+//! packet that is dropped by a firewall costs 200 ms, not `cnxTimeout`. When no address is left, the silent ones are tried again
+//! at that interval, because the kernel repeats a SYN only after 1 s or more.
 
 use super::{
     authentication::{HandshakeId, Opened},
@@ -22,7 +23,10 @@ use zkfast_config::{ensemble::HostPort, limits};
 use zkfast_tls::quorum::security::Errand;
 
 /// How long a silent address keeps the next one waiting (RFC 8305, "Connection Attempt Delay").
-const STAGGER: Duration = Duration::from_millis(250);
+const STAGGER: Duration = Duration::from_millis(200);
+
+/// How long a dial waits for the resolver before it tries the last good addresses.
+const LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Why a server could not be reached, for one log line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,6 +61,8 @@ struct Attempt {
     socket: Socket,
     token: Token,
     address: SocketAddr,
+    /// An earlier attempt has the same address.
+    is_repeat: bool,
 }
 
 pub(super) struct Dial {
@@ -64,6 +70,9 @@ pub(super) struct Dial {
     limit: Duration,
     deadline: Instant,
     unresolved: Vec<HostPort>,
+    /// The last good addresses of the hosts that have not resolved, until they are used.
+    fallbacks: Vec<(HostPort, Vec<IpAddr>)>,
+    fallback_at: Instant,
     candidates: VecDeque<SocketAddr>,
     attempts: Vec<Attempt>,
     next_at: Option<Instant>,
@@ -87,6 +96,8 @@ impl Dial {
             limit,
             deadline: context.now + limit,
             unresolved: Vec::new(),
+            fallbacks: Vec::new(),
+            fallback_at: context.now + LOOKUP_WAIT,
             candidates: VecDeque::new(),
             attempts: Vec::new(),
             next_at: None,
@@ -95,6 +106,7 @@ impl Dial {
             proof: None,
         };
         for host in hosts {
+            dial.fallbacks.extend(context.lookups.last_good(&host.host).map(|last| (host.clone(), last)));
             match context.look_up(&host.host) {
                 Some(found) => dial.take_addresses(&host, found),
                 None => dial.unresolved.push(host),
@@ -106,6 +118,7 @@ impl Dial {
     fn take_addresses(&mut self, host: &HostPort, found: Found) {
         match found {
             Ok(addresses) => {
+                self.fallbacks.retain(|(other, _)| other != host);
                 for address in addresses.into_iter().map(|ip| in_zone(host, ip)) {
                     if self.candidates.len() < limits::DIAL_ADDRESSES_MAX
                         && !self.candidates.contains(&address)
@@ -130,14 +143,15 @@ impl Dial {
 
     /// The next time to check this dial, even without a socket event.
     pub(super) fn look_at(&self) -> Instant {
-        let stagger = self.next_at.filter(|_| !self.candidates.is_empty() && self.proof.is_none());
-        stagger.map_or(self.deadline, |at| at.min(self.deadline))
+        let stagger = self.next_at.filter(|_| !self.attempts.is_empty() || !self.candidates.is_empty());
+        let fallback = (!self.fallbacks.is_empty()).then_some(self.fallback_at);
+        stagger.into_iter().chain(fallback).filter(|_| self.proof.is_none()).fold(self.deadline, Instant::min)
     }
 
     /// Handles an event on one of this dial's sockets. Returns the connection if it is established and needs no authentication.
     pub(super) fn ready(&mut self, token: Token, context: &mut LinkContext) -> Option<Opened> {
         let index = self.attempts.iter().position(|attempt| attempt.token == token)?;
-        let Attempt { socket, token, address } = self.attempts.swap_remove(index);
+        let Attempt { socket, token, address, .. } = self.attempts.swap_remove(index);
         let outcome = match socket.take_error() {
             Ok(None) => socket.peer_addr().map(|_| ()),
             Ok(Some(error)) | Err(error) => Err(error),
@@ -161,7 +175,9 @@ impl Dial {
         // A greeting on a second connection would make the peer close the first.
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
-            self.candidates.push_back(attempt.address);
+            self.candidates.extend(
+                Some(attempt.address).filter(|address| !attempt.is_repeat && *address != opened.address),
+            );
         }
         let address = opened.address;
         match context.authenticator.call(self.owner, opened, self.errand.clone(), self.deadline) {
@@ -191,14 +207,29 @@ impl Dial {
         if self.proof.is_some() {
             return Ok(());
         }
-        while self.attempts.is_empty() || self.next_at.is_some_and(|at| context.now >= at) {
+        if self.unresolved.is_empty() || context.now >= self.fallback_at {
+            for (host, addresses) in std::mem::take(&mut self.fallbacks) {
+                self.take_addresses(&host, Ok(addresses));
+            }
+        }
+        if self.candidates.is_empty() && self.next_at.take_if(|at| context.now >= *at).is_some() {
+            for repeat in self.attempts.extract_if(.., |attempt| attempt.is_repeat) {
+                context.unwatch(&repeat.socket, repeat.token);
+            }
+            self.candidates.extend(self.attempts.iter().map(|attempt| attempt.address));
+        }
+        while self.attempts.is_empty() || self.next_at.is_none_or(|at| context.now >= at) {
             let Some(address) = self.candidates.pop_front() else { break };
             match self.connect(address, context) {
                 Ok(()) => self.next_at = Some(context.now + STAGGER),
                 Err(error) => self.fail(address, &error),
             }
         }
-        if self.attempts.is_empty() && self.candidates.is_empty() && self.unresolved.is_empty() {
+        self.next_at.get_or_insert(context.now + STAGGER);
+        // The next dial can try a known address again sooner than a hung lookup ends.
+        let awaits_name = !self.fallbacks.is_empty()
+            || self.unresolved.iter().any(|host| context.lookups.last_good(&host.host).is_none());
+        if self.attempts.is_empty() && self.candidates.is_empty() && !awaits_name {
             return Err(self.failure.take().unwrap_or(DialFailure::NoAddress));
         }
         Ok(())
@@ -215,7 +246,8 @@ impl Dial {
         }
         // Whether it is connected already or not, the kernel reports it as writable.
         let token = context.watch(&socket, SocketOwner::Dial(self.owner), false, true)?;
-        self.attempts.push(Attempt { socket, token, address });
+        let is_repeat = self.attempts.iter().any(|attempt| attempt.address == address);
+        self.attempts.push(Attempt { socket, token, address, is_repeat });
         Ok(())
     }
 

@@ -235,6 +235,8 @@ impl ElectionPort {
                 return self.rest(id, context);
             }
         };
+        // The peer may have a new address, which a later dial needs even if the resolver fails by then.
+        peer.configured.iter().for_each(|address| _ = context.look_up(&address.host));
         peer.connect(stream, token, address, first, context);
         events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);

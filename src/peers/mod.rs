@@ -215,7 +215,7 @@ impl Links {
     /// Goes on with lookups, dials and listeners.
     fn tend(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
         self.tended = self.context.now;
-        for (host, found) in self.context.lookups.take_finished() {
+        for (host, found) in self.context.lookups.take_finished(&self.context.options.addresses) {
             self.election.name_found(&host, &found);
             self.quorum.name_found(&host, &found);
             for listener in &mut self.listeners {

@@ -1,11 +1,12 @@
 //! Looks up host names, again for each dial (row Q18), on threads of their own: a resolver may hang for half a minute.
 //!
 //! One lookup per name runs at a time; a caller that asks meanwhile waits for the same answer. A name that does not resolve is
-//! an ordinary failure of a dial: in a cluster that is being started it is the rule.
+//! an ordinary failure of a dial: in a cluster that is being started it is the rule. While the resolver fails or hangs, dials use
+//! the last addresses that it returned.
 
-use super::{poller::Waker, threads::Threads};
+use super::{options::PeerAddresses, poller::Waker, threads::Threads};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs},
     sync::{Arc, Mutex, PoisonError, mpsc},
@@ -43,12 +44,13 @@ pub(super) type Found = Result<Vec<IpAddr>, String>;
 pub(super) struct Lookups {
     names: Arc<dyn Names>,
     running: BTreeSet<String>,
+    last_good: BTreeMap<String, Vec<IpAddr>>,
     finished: Arc<Mutex<Vec<(String, Found)>>>,
 }
 
 impl Lookups {
     pub(super) fn new(names: Arc<dyn Names>) -> Self {
-        Self { names, running: BTreeSet::new(), finished: Arc::default() }
+        Self { names, running: BTreeSet::new(), last_good: BTreeMap::new(), finished: Arc::default() }
     }
 
     /// Starts a lookup. Returns `Some` if the result is immediate: the host is an IP address, or the lookup cannot be started.
@@ -93,14 +95,21 @@ impl Lookups {
         receiver.recv_timeout(limit).unwrap_or_else(|_| Err(format!("'{host}' is still being looked up")))
     }
 
+    /// The result of the last successful lookup of a member's host.
+    pub(super) fn last_good(&self, host: &str) -> Option<Vec<IpAddr>> {
+        self.last_good.get(host).cloned()
+    }
+
     /// The lookups that have ended since the last call.
-    pub(super) fn take_finished(&mut self) -> Vec<(String, Found)> {
+    pub(super) fn take_finished(&mut self, members: &PeerAddresses) -> Vec<(String, Found)> {
         if self.running.is_empty() {
             return Vec::new();
         }
         let finished = std::mem::take(&mut *self.finished.lock().unwrap_or_else(PoisonError::into_inner));
-        for (host, _) in &finished {
+        for (host, found) in &finished {
             self.running.remove(host);
+            self.last_good.extend(found.iter().map(|addresses| (host.clone(), addresses.clone())));
+            self.last_good.retain(|host, _| members.values().flatten().any(|address| address.host == *host));
         }
         finished
     }

@@ -35,7 +35,7 @@ pub struct LinkOptions {
     pub image_silence_limit: Duration,
     /// `tcpKeepAlive`: SO_KEEPALIVE on election connections. Learner connections always have it.
     pub keep_alive: bool,
-    /// How long sent bytes may stay unacknowledged before TCP gives the connection up: initLimit, at least 10 s. Without
+    /// How long sent bytes may stay unacknowledged before TCP closes a learner connection: initLimit, at least 10 s. Without
     /// it a peer that lost its power is "connected" for a quarter of an hour.
     pub unacknowledged_limit: Duration,
     /// `electionPortBindRetry`: tries to bind a port, a second apart; 0 tries for ever (Q17). While this server's own name

@@ -22,6 +22,13 @@ const DIAL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a knock may take to be answered with a connection before it is repeated.
 const ANSWER_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long after the first retransmission a connection is replaced. A firewall may have dropped it, and after an outage a new
+/// connection works at once, while an old one waits for its retransmission timer. Votes are sent again on each new connection.
+const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_millis(500);
+
+/// The interval of keepalive probes. Firewalls and NAT gateways drop connections after 1 min of idleness or more.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+
 /// The state of a peer as reported to operators. Each change is one log line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum PeerState {
@@ -297,6 +304,10 @@ impl Peer {
 fn tune(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
-    socket.set_keepalive(context.options.keep_alive)?;
-    socket.set_tcp_user_timeout(Some(context.options.unacknowledged_limit))
+    if context.options.keep_alive {
+        socket.set_tcp_keepalive(
+            &socket2::TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),
+        )?;
+    }
+    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_LIMIT))
 }

@@ -704,7 +704,9 @@ fn tune(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     socket.set_keepalive(true)?;
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-    socket.set_tcp_user_timeout(Some(context.options.unacknowledged_limit))
+    socket.set_tcp_user_timeout(Some(context.options.unacknowledged_limit))?;
+    // With few packets in flight, the first 6 retransmissions do not back off.
+    socket.set_tcp_thin_linear_timeouts(true)
 }
 
 /// Whether a read error is transient, so that the socket is still usable.

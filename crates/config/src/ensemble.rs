@@ -146,7 +146,7 @@ impl MemberKeys {
             listens_on_all: set.or_warn("quorumListenOnAllIPs", false, Settings::switch),
             bind_tries: set.property_number("electionPortBindRetry", 3, 0, most) as u32,
             election_dial_timeout_ms: set.property_number("cnxTimeout", 5000, 1, most) as u32,
-            election_keep_alive: set.property_switch("tcpKeepAlive", false),
+            election_keep_alive: set.property_switch("tcpKeepAlive", true),
             election_handshake_timeout_ms: match set.property_number("quorumCnxnTimeoutMs", -1, -1, most) {
                 -1 | 0 => tick_ms.saturating_mul(protocol.sync_limit_ticks as u32),
                 set => set as u32,

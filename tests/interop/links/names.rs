@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::{Arc, Condvar, Mutex},
 };
-use zkfast::peers::{Names, PeerAddresses};
+use zkfast::peers::{LinkOptions, Names, PeerAddresses};
 use zkfast_wire::ServerId;
 use zkfast_zab::Event;
 
@@ -155,4 +155,26 @@ fn each_dial_looks_the_name_up_anew() {
         hosts[1].votes().any(|(_, vote)| vote.election_epoch == 2) && hosts[0].link().is_some()
     });
     assert_eq!(first.links.figures().links[0].address.ip(), elsewhere);
+}
+
+/// Danger: no leader can be elected while the name service is down. Server 1 has never dialled server 2 before.
+#[test]
+fn last_good_address_is_used_while_the_resolver_fails_or_hangs() {
+    for fault in [Entry::Unknown, Entry::Hangs] {
+        let (own, named) = named();
+        let book = Book::new(Entry::Is(Ipv4Addr::LOCALHOST.into()));
+        let mut first = Host::open(LinkOptions { names: Arc::new(book.clone()), ..options(&named, 1) });
+        let mut second = Host::open(options(&own, 2));
+        second.links.notify(ServerId(1), vote(2, 1));
+        run(&mut [&mut first, &mut second], "a lookup", |_| book.lookups() > 0);
+        book.write(fault);
+        // The first dial may still use the result of that lookup.
+        for count in 1..=2 {
+            first.links.dial(ServerId(2));
+            run(&mut [&mut first, &mut second], "a link", |hosts| {
+                hosts[0].events.iter().filter(|event| matches!(event, Event::Up { .. })).count() == count
+            });
+        }
+        book.write(Entry::Unknown);
+    }
 }
