@@ -43,7 +43,8 @@ fn check_memlock(bytes: u64) -> Result<(), StartError> {
 
 /// Opens a small ring and asks it for the operations that the log needs.
 fn io_uring_works() -> Result<(), StartError> {
-    let ring = IoUring::new(8)
+    let ring = zkfast_storage::ring::check_seccomp()
+        .and_then(|()| IoUring::new(8))
         .map_err(|error| explain_io_uring(&error, &kernel("io_uring_disabled"), &release()))?;
     let mut probe = Probe::new();
     let known = ring.submitter().register_probe(&mut probe).is_ok()

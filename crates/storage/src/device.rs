@@ -3,10 +3,10 @@
 //! | device | pipeline | who writes |
 //! |---|---|---|
 //! | writes through, or has FUA | any | the ring, with O_DSYNC |
-//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself |
+//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
 //! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync |
 //!
-//! Threads perform the writes if io_uring is unavailable; under a seccomp filter io_uring is not tried. Configuration keys can
+//! Threads perform the writes if io_uring is unavailable, or if a seccomp filter forbids it. Configuration keys can
 //! force either method. The measurements are in docs/internals/design-decisions.md, "Log writes".
 
 use crate::{
@@ -63,15 +63,10 @@ impl DueWrite {
     }
 }
 
-/// Whether a seccomp filter is in force. It may kill a process that asks for a ring, as systemd's `SystemCallFilter=` does.
-fn is_filtered() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"))
-}
-
 /// The table above.
-fn choose(config: &LogConfig, writes_through: bool, is_filtered: bool) -> LogWay {
+fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
     let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
-    config.writes.way.unwrap_or(if suits_ring && !is_filtered { LogWay::Ring } else { LogWay::Threads })
+    config.writes.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
 }
 
 impl LogDevice {
@@ -82,7 +77,7 @@ impl LogDevice {
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         let wake = duplicate(wake)?;
         let writes_through = writes_through(&config.log_dir);
-        let way = choose(config, writes_through, is_filtered());
+        let way = choose(config, writes_through);
         let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
             Some(Ok(ring)) => (Engine::Ring(ring), None),
             Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
@@ -142,7 +137,7 @@ impl Flusher for LogDevice {
         let is_in_place = self.is_in_place && write.is_alone && write.length <= IN_PLACE_BYTES_MAX;
         match &mut self.engine {
             Engine::Ring(ring) => ring.queue(write)?,
-            Engine::Threads(writer) if is_in_place => writer.leave(write),
+            Engine::Threads(writer) if is_in_place && writer.is_fast() => writer.leave(write),
             Engine::Threads(writer) => writer.ask(write),
         }
         self.call();
@@ -178,17 +173,15 @@ impl Flusher for LogDevice {
 mod tests {
     use super::*;
 
-    /// Danger: the chosen write method is slow on this disk, or a sandbox kills a server that does not need io_uring.
+    /// Danger: the chosen write method is slow on this disk.
     #[test]
-    fn write_method_suits_the_disk_and_the_sandbox() {
-        let check = |writes_through, writes_in_place, is_filtered, expected| {
+    fn write_method_suits_the_disk() {
+        let check = |writes_through, writes_in_place, expected| {
             let config = LogConfig { writes_in_place, ..LogConfig::new("") };
-            assert_eq!(choose(&config, writes_through, is_filtered), expected);
+            assert_eq!(choose(&config, writes_through), expected);
         };
-        check(true, true, false, LogWay::Ring);
-        check(true, true, true, LogWay::Threads);
-        check(false, true, false, LogWay::Threads);
-        check(false, false, false, LogWay::Ring);
-        check(false, false, true, LogWay::Threads);
+        check(true, true, LogWay::Ring);
+        check(false, true, LogWay::Threads);
+        check(false, false, LogWay::Ring);
     }
 }

@@ -107,6 +107,7 @@ impl Ring {
     ///
     /// Where the memory cannot be registered (RLIMIT_MEMLOCK), plain writes are used: a little slower, as right.
     pub(crate) fn new(wake: Arc<OwnedFd>, halves: &mut [Half; 2]) -> io::Result<Self> {
+        check_seccomp()?;
         let ring = IoUring::new(ENTRIES)?;
         // This feature was added together with plain writes, in Linux 5.6.
         if !ring.params().is_feature_rw_cur_pos() {
@@ -214,6 +215,35 @@ impl Drop for Ring {
             // The kernel may still be reading: leak the memory rather than let something else be written from it.
             std::mem::forget(std::mem::take(&mut self.in_flight_writes));
         }
+    }
+}
+
+/// Checks that this process survives io_uring's system calls. A seccomp filter may kill the caller, so a child process tries them.
+///
+/// # Errors
+/// EPERM if it would not, or if that cannot be determined.
+#[doc(hidden)]
+pub fn check_seccomp() -> io::Result<()> {
+    static IS_SAFE: OnceLock<bool> = OnceLock::new();
+    let is_filtered =
+        || std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"));
+    let is_safe = *IS_SAFE.get_or_init(|| !is_filtered() || child_survives_calls());
+    if is_safe { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EPERM)) }
+}
+
+fn child_survives_calls() -> bool {
+    let mut status = -1;
+    // SAFETY: the child only makes system calls, so it needs no lock of another thread. The kernel rejects their arguments.
+    unsafe {
+        let child = libc::fork();
+        if child == 0 {
+            libc::prctl(libc::PR_SET_DUMPABLE, 0usize);
+            for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
+                libc::syscall(call, -1isize, 0usize, 0usize, 0usize, 0usize, 0usize);
+            }
+            libc::_exit(0);
+        }
+        child > 0 && libc::waitpid(child, &mut status, 0) == child && status == 0
     }
 }
 

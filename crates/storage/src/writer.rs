@@ -3,7 +3,7 @@
 //! Why not the ring: on a disk with a write-back cache a synchronous write cannot be made without blocking, so the ring hands
 //! it to a worker of the kernel's all the same, which may be bound to a busy CPU (see [`crate::disk::Durability`]). This thread
 //! runs wherever there is room. Why not always: to wake a thread and be woken by it costs some 10 us of CPU, so short
-//! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]).
+//! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]) while the disk is fast.
 //!
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
 //! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
@@ -18,10 +18,14 @@ use std::{
     os::{fd::OwnedFd, unix::fs::FileExt},
     sync::{
         Arc, Condvar, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering, fence},
+        atomic::{AtomicBool, AtomicU16, Ordering, fence},
     },
     thread::JoinHandle,
+    time::{Duration, Instant},
 };
+
+/// The pipeline must not wait longer for a write: its followers may commit without this disk.
+const FAST_WRITE: Duration = Duration::from_millis(2);
 
 /// A write for the thread that asked for it.
 #[derive(Debug)]
@@ -51,6 +55,8 @@ struct Shared {
     ended: Condvar,
     /// The queue has a write that is over.
     finished: AtomicBool,
+    /// One bit for each of the last 16 writes, set if it was slow.
+    slow_writes: AtomicU16,
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
 }
@@ -68,7 +74,10 @@ impl Shared {
 
     /// Makes a write and lays it on the queue.
     fn make(&self, write: LogWrite) {
+        let begun = Instant::now();
         let outcome = write_from(&write, 0);
+        let earlier = self.slow_writes.load(Ordering::Relaxed) << 1;
+        self.slow_writes.store(earlier | u16::from(begun.elapsed() > FAST_WRITE), Ordering::Relaxed);
         {
             let mut queue = self.queue();
             queue.ended.push_back((write, outcome));
@@ -108,6 +117,7 @@ impl Writer {
             asked: Condvar::new(),
             ended: Condvar::new(),
             finished: AtomicBool::new(false),
+            slow_writes: AtomicU16::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
         });
@@ -119,6 +129,11 @@ impl Writer {
         };
         let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
         Ok(Self { shared, thread: Some(thread), due: None, in_flight: 0 })
+    }
+
+    /// Whether the last writes were fast enough for the caller to wait for the next one.
+    pub(crate) fn is_fast(&self) -> bool {
+        self.shared.slow_writes.load(Ordering::Relaxed) == 0
     }
 
     /// Hands a write to a thread.

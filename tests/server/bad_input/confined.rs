@@ -54,6 +54,28 @@ fn without_io_uring_it_works() {
     }
 }
 
+/// Danger: any seccomp filter turns io_uring off, or `txnLogWriter=io_uring` lets a filter kill the server.
+#[test]
+fn io_uring_is_used_under_a_filter_that_allows_it() {
+    let uses_ring = |action: Option<&str>, way: &str| {
+        let forbid = script::test_file("server/bad_input/forbid_io_uring.py").display().to_string();
+        let launcher =
+            action.map(|action| vec![script::python().display().to_string(), forbid, action.to_owned()]);
+        let (home, lines) = (support::directory(), vec![format!("txnLogWriter={way}")]);
+        let settings =
+            Settings { cores: 1, lines, launcher: launcher.unwrap_or_default(), ..Settings::default() };
+        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        server.client(10_000).close();
+        server.await_log(&["write in flight"]);
+        server.log_text().contains("io_uring with 1 write in flight")
+    };
+    if !uses_ring(None, "auto") {
+        return support::skip::because("this machine has no io_uring");
+    }
+    assert!(uses_ring(Some("ALLOW"), "auto"));
+    assert!(!uses_ring(Some("KILL"), "io_uring"));
+}
+
 /// Danger: the limit on locked memory of a plain container (64 KiB, or nothing) shows up as "Cannot allocate memory".
 #[test]
 fn with_little_lockable_memory_it_works() {
