@@ -2,7 +2,7 @@
 
 use super::{
     Offer, Service, backup, close_session,
-    commands::{Command, NOT_SERVING, refusal},
+    commands::{Command, refusal},
     console,
     content::{Answer, json, text},
     edit, export, feed,
@@ -280,12 +280,11 @@ async fn answer(
     }
     match path {
         "/livez" => return text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
-        "/readyz" if service.sources.board.is_serving() => {
-            return text(StatusCode::OK, "text/plain", "ok\n".to_owned());
-        }
         "/readyz" => {
-            let reason = NOT_SERVING.to_owned() + "\n";
-            return text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", reason);
+            return match service.sources.board.session_obstacle() {
+                None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
+                Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
+            };
         }
         "/console/tree" if is_edit => return edit::answer(service, request, caller, &query).await,
         "/console/tree" => return tree::answer(service, request.headers(), caller, &query).await,

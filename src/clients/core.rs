@@ -386,6 +386,8 @@ impl Core {
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         self.replies.trim_caches();
+        let CoreContext { shared, config, memory, counters, .. } = &self.context;
+        counters.readiness.report(shared.obstacle(config.connection_limits, memory.is_low()));
         if let Some(audit) = self.request_log.audit() {
             audit.sweep(now_ms);
         }

@@ -117,6 +117,16 @@ impl EdgeShared {
             || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
     }
 
+    /// Why new connections are refused, apart from the limit for each address.
+    pub(super) fn obstacle(&self, limits: ConnectionLimits, is_low: bool) -> Option<&'static str> {
+        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
+            return Some("This server has reached maxCnxns or its limit on open files");
+        }
+        (is_low && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
+            .then_some("This server is short of memory")
+    }
+
     /// Counts a connection from `host` in, unless a limit is reached.
     pub(crate) fn add_connection(&self, host: IpAddr, limits: ConnectionLimits) -> Result<(), Refused> {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);

@@ -97,7 +97,7 @@ metrics! {
     log_space_refused_count: Server(|pipeline, _| pipeline.refused_for_space.get()),
     /// writes refused because of the memory limit
     memory_refused_count: Server(|pipeline, _| pipeline.memory.refusals.get()),
-    /// times that this server handed over because its disk was full or hung
+    /// times that this server handed over because it was slow, or its disk was full or hung
     leadership_given_up_count: Server(|pipeline, _| pipeline.leaderships_given_up.get()),
     /// transactions that a leader proposed to this server
     learner_proposal_received_count: Server(|pipeline, _| pipeline.learner_proposals.get()),

@@ -148,7 +148,7 @@ pub fn refusal(word: Word, whitelist: &Whitelist) -> Option<String> {
 }
 
 /// The reply to most words from a server without a role.
-const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// The whole answer, the refusal included.
 pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {

@@ -19,6 +19,7 @@ mod memory;
 pub(crate) mod namespaces;
 pub mod operations;
 pub mod prometheus;
+pub(crate) mod readiness;
 pub mod registry;
 pub mod sampling;
 pub mod snapshot;

@@ -20,6 +20,7 @@ mod memory;
 mod options;
 mod owners;
 mod peers;
+mod readiness;
 mod replication;
 mod roles;
 mod sessions;
@@ -68,6 +69,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     integrity: Option<Box<Integrity>>,
     reaper: Reaper,
     files: FileWatch,
+    readiness: readiness::ReadinessWatch,
     schedule: Schedule,
 }
 
@@ -179,6 +181,7 @@ impl<F: LogDisk> Pipeline<F> {
             role: ServingRole::Idle,
             peers: None,
             handover: Handover::default(),
+            readiness: Default::default(),
             integrity: None,
             reaper: Reaper::new(options.reaping, context.wall_ms),
             files: FileWatch::new(&context),

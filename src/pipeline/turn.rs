@@ -159,6 +159,7 @@ impl<F: LogDisk> Pipeline<F> {
             self.begin_stop(now_ms);
         }
         let is_busy = self.turn(!stops)?;
+        self.readiness.publish(&self.owners, &self.role, stops);
         if stops && self.is_over(now_ms) {
             return Ok(Work::Over);
         }
@@ -194,7 +195,9 @@ impl<F: LogDisk> Pipeline<F> {
         }
         is_busy |= self.serve_peers();
         self.watch_integrity();
-        self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms);
+        self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms, || {
+            self.owners.store.replication.node().can_hand_over()
+        });
         self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader());
         self.watch_capacity();
         self.watch_link_queues();
@@ -265,7 +268,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Turns a completed flush into commits, if one has completed.
     fn finish_flush(&mut self) -> Result<bool, LogFailure> {
-        let Some(zxid) = self.owners.log.poll()? else { return Ok(false) };
+        let Some(zxid) = self.owners.log.poll(self.owners.context.now_ms)? else { return Ok(false) };
         if let Some(peers) = &mut self.peers {
             peers.latency.note_durable(
                 &self.owners.context,
@@ -289,6 +292,12 @@ impl<F: LogDisk> Pipeline<F> {
         if peers.batching.is_flush_due(&owners.context, &owners.log, &owners.store.replication) {
             owners.log.flush()?;
         }
+        if role.is_leader() {
+            let node = owners.store.replication.node();
+            peers
+                .slow
+                .time_disk([node.appended(), node.committed(), owners.log.durable()], owners.context.now_ms);
+        }
         peers.history.trim(
             owners.log.durable().min(owners.store.state.last_applied()),
             owners.context.budget.history_bytes(),
@@ -300,7 +309,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Whether taking more work would only lengthen queues.
     pub(super) fn is_backed_up(&self) -> bool {
-        self.owners.log.is_backed_up()
+        self.owners.log.is_backed_up(&self.owners.context)
             || self.awaits_reader()
             || self.owners.store.state.pauses_writes()
             || self.owners.clients.fanout.is_lagging()

@@ -69,6 +69,11 @@ impl Lease {
             || now_ms.saturating_sub(start_ms) >= (u64::from(timeout_ms.unsigned_abs()) / 2).max(1)
     }
 
+    /// Whether the lease is `age_ms` old, and too old for the shortest session.
+    pub(crate) fn is_stale(&self, now_ms: u64, tick_ms: u32, age_ms: u64) -> bool {
+        self.is_over(now_ms, self.shortest_timeout_ms(tick_ms).max(2 * age_ms).try_into().unwrap_or(i32::MAX))
+    }
+
     /// Milliseconds between two heartbeats of a member.
     pub fn heartbeat_interval_ms(&self, tick_ms: u32) -> u64 {
         (self.shortest_timeout_ms(tick_ms) / HEARTBEATS_PER_TIMEOUT).max(HEARTBEAT_MS_MIN)

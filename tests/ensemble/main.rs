@@ -18,6 +18,7 @@ mod deleted_files;
 mod disks;
 mod diverged;
 mod failover;
+mod gray_failures;
 mod guide;
 mod history;
 mod keeper;

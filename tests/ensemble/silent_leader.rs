@@ -28,7 +28,7 @@ fn shape(has_default_timeout: bool) -> Shape {
 }
 
 /// Runs a scene on an ensemble in namespaces. The calling thread moves to their bridge for good.
-fn in_network(shape: Shape, scene: impl FnOnce(&Network, &Cluster)) {
+pub fn in_network(shape: Shape, scene: impl FnOnce(&Network, &Cluster)) {
     match Network::new() {
         Ok(network) => {
             network.hub.enter();
@@ -42,12 +42,12 @@ fn in_network(shape: Shape, scene: impl FnOnce(&Network, &Cluster)) {
     }
 }
 
-fn others(index: usize) -> [usize; 2] {
+pub fn others(index: usize) -> [usize; 2] {
     [(index + 1) % 3, (index + 2) % 3]
 }
 
 /// Writes 20 times a second until `is_over`, and panics if it is disconnected. Returns the longest time that a write took.
-fn write_until(mut client: Client, is_over: impl Fn() -> bool) -> Duration {
+pub fn write_until(mut client: Client, is_over: impl Fn() -> bool) -> Duration {
     let mut longest = Duration::ZERO;
     while !is_over() {
         let begun = Instant::now();
@@ -211,7 +211,7 @@ fn strain_seconds() -> Option<u64> {
 }
 
 /// No server but `excused` may look for a leader during the scene, which is given the leader.
-fn assert_leader_stays(cluster: &Cluster, excused: Option<usize>, scene: impl FnOnce(usize)) {
+pub fn assert_leader_stays(cluster: &Cluster, excused: Option<usize>, scene: impl FnOnce(usize)) {
     let servers = (0..cluster.size()).filter(|index| Some(*index) != excused);
     let count = |index| cluster.server(index).monitor("zk_looking_count").expect("it serves");
     let before: Vec<_> = servers.clone().map(count).collect();

@@ -143,6 +143,27 @@ impl Network {
         let rule = percent.checked_sub(1).map_or_else(String::new, |last| {
             format!("ip saddr {{ {senders} }} numgen random mod 100 <= {last} drop;")
         });
+        self.filter(to, &rule);
+    }
+
+    /// Silently drops the open connections to a host's port, as a firewall that has forgotten them. Returns their number.
+    pub fn drop_connections(&self, index: usize, port: u16) -> usize {
+        let tables = ["tcp", "tcp6"]
+            .map(|name| std::fs::read_to_string(format!("/proc/{}/net/{name}", self.hosts[index].0.id())));
+        let port_of = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
+        let rules =
+            Vec::from_iter(tables.iter().flatten().flat_map(|table| table.lines()).filter_map(|line| {
+                let [_, local, remote, "01", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+                    return None;
+                };
+                (port_of(local)? == port)
+                    .then_some(format!("tcp sport {} tcp dport {port} drop;", port_of(remote)?))
+            }));
+        self.filter(index, &rules.concat());
+        rules.len()
+    }
+
+    fn filter(&self, to: usize, rule: &str) {
         let table =
             format!("table ip loss {{ chain input {{ type filter hook input priority 0; {rule} }}; }}");
         self.hosts[to].run("nft", &format!("flush ruleset; {table}")).expect("nftables");

@@ -1,11 +1,12 @@
 //! The transaction log as the pipeline uses it: appends that never fail, flushes, and free space on its disk (row R15).
 //!
-//! A record that does not fit into the log's buffer waits here. Writes are refused before the disk is full.
+//! A record that does not fit into the log's buffer waits here. A member continues meanwhile, because a quorum can commit without its
+//! disk. Writes are refused before the disk is full.
 
 use super::log_files::LogFiles;
 use crate::{
     metrics::PipelineCounters,
-    pipeline::{fatal::or_end, options::LogDisk},
+    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk},
 };
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
@@ -22,6 +23,12 @@ pub(in crate::pipeline) const END_BYTES: usize = 512;
 /// segment in use grows.
 pub(in crate::pipeline) const RESERVE_TIMEOUT_MS: u64 = 2000;
 
+/// The same on a leader whose followers can commit without it.
+const DISPENSABLE_RESERVE_TIMEOUT_MS: u64 = 100;
+
+/// Turns follow each other within 100 ms, even while the disk hangs. After a longer gap than this, the pipeline was not running.
+pub(in crate::pipeline) const PAUSE_MS_MIN: u64 = 500;
+
 /// Buffered records of this many bytes are flushed before what has just become durable is applied. With fewer the disk
 /// would be busy for nothing when the answers bring the next requests; and they would be written in place, which
 /// would delay the answers.
@@ -35,13 +42,16 @@ struct ReserveWatch {
     unknown_since_ms: Option<u64>,
     /// Earlier in this turn: then nothing may be left of the segment in use.
     was_short: bool,
+    is_dispensable: bool,
 }
 
 impl ReserveWatch {
     /// Returns whether the current request must be refused.
     fn note(&mut self, reserve: Reserve, now_ms: u64) -> bool {
         if reserve == Reserve::Unknown {
-            self.is_awaited = now_ms < *self.unknown_since_ms.get_or_insert(now_ms) + RESERVE_TIMEOUT_MS;
+            let timeout_ms =
+                if self.is_dispensable { DISPENSABLE_RESERVE_TIMEOUT_MS } else { RESERVE_TIMEOUT_MS };
+            self.is_awaited = now_ms < *self.unknown_since_ms.get_or_insert(now_ms) + timeout_ms;
         } else {
             *self = Self { was_short: reserve == Reserve::Short, ..Self::default() };
         }
@@ -60,6 +70,9 @@ pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     dirs: DataDirs,
     /// `fsync.warningthresholdms`.
     flush_warning_ms: u32,
+    polled_ms: u64,
+    /// For how long the pipeline was not running during the flush in flight.
+    paused_ms: u64,
     counters: Arc<PipelineCounters>,
 }
 
@@ -75,7 +88,18 @@ impl<F: LogDisk> LogWriter<F> {
         let (mut files, older) = (LogFiles::default(), F::list_logs(&dirs).unwrap_or_default());
         let start = |first: Zxid| LogStart { first, previous: Zxid(first.0.saturating_sub(1)) };
         files.extend(older.into_iter().map(start), log.appended());
-        Self { log, backlog, backlog_bytes: 0, reserve, files, dirs, flush_warning_ms, counters }
+        Self {
+            log,
+            backlog,
+            backlog_bytes: 0,
+            reserve,
+            files,
+            dirs,
+            flush_warning_ms,
+            polled_ms: 0,
+            paused_ms: 0,
+            counters,
+        }
     }
 
     // Appending and flushing
@@ -110,10 +134,15 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// The last record of a flush that has completed since the last call, if one has.
-    pub(in crate::pipeline) fn poll(&mut self) -> Result<Option<Zxid>, LogFailure> {
+    pub(in crate::pipeline) fn poll(&mut self, now_ms: u64) -> Result<Option<Zxid>, LogFailure> {
+        let gap_ms = now_ms - std::mem::replace(&mut self.polled_ms, now_ms);
+        if gap_ms >= PAUSE_MS_MIN && self.log.is_in_flight() {
+            self.paused_ms += gap_ms;
+        }
         let Some(flushed) = self.log.poll()? else { return Ok(None) };
-        let elapsed_ms = flushed.elapsed_ns / 1_000_000;
-        self.counters.flush_latency.record(flushed.elapsed_ns);
+        let elapsed_ns = flushed.elapsed_ns.saturating_sub(std::mem::take(&mut self.paused_ms) * 1_000_000);
+        let elapsed_ms = elapsed_ns / 1_000_000;
+        self.counters.flush_latency.record(elapsed_ns);
         self.counters.flush_records.record(flushed.records);
         if elapsed_ms >= u64::from(self.flush_warning_ms) {
             self.counters.flushes_slow.increment();
@@ -189,8 +218,9 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// Whether no request should be taken now.
-    pub(in crate::pipeline) fn is_backed_up(&self) -> bool {
-        self.has_backlog() || self.reserve.is_awaited
+    pub(in crate::pipeline) fn is_backed_up(&self, context: &TurnContext) -> bool {
+        self.has_backlog() && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
+            || self.reserve.is_awaited
     }
 
     // Free space
@@ -207,13 +237,19 @@ impl<F: LogDisk> LogWriter<F> {
     }
 
     /// Before a turn takes requests. Only a server that orders writes waits for space.
-    pub(in crate::pipeline) fn check_space(&mut self, is_leader: bool, now_ms: u64) {
+    pub(in crate::pipeline) fn check_space(
+        &mut self,
+        is_leader: bool,
+        now_ms: u64,
+        is_dispensable: impl FnOnce() -> bool,
+    ) {
         if !is_leader {
             self.reserve = ReserveWatch::default();
             return;
         }
         let reserve = self.log.reserve(self.backlog_bytes + END_BYTES);
         self.reserve.was_short = false;
+        self.reserve.is_dispensable = reserve == Reserve::Unknown && is_dispensable();
         self.reserve.note(reserve, now_ms);
     }
 

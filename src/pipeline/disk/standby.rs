@@ -1,6 +1,6 @@
 //! The pipeline's two threads: one runs the turns, and the other takes over if the disk hangs.
 //!
-//! The active thread performs short log writes itself, because passing them to another thread costs more than most
+//! The active thread performs short log writes itself while the disk is fast, because passing them to another thread costs more than most
 //! writes (docs/internals/design-decisions.md, "Log writes"). But a disk can hang for seconds, so the thread parks the pipeline
 //! in the [`Handoff`] before each write or io_uring submission. Usually it takes the pipeline back afterwards. If the
 //! standby thread has taken over, it returns the pipeline at one of its own writes: only the thread that allocated the tree's
@@ -10,6 +10,7 @@
 //! 3. The leader receives no touches and expires the sessions, so a second client gets a lock while the first is still
 //! connected.
 
+use super::log_writer::PAUSE_MS_MIN;
 use crate::{
     metrics::Doing,
     pipeline::{
@@ -78,12 +79,19 @@ impl<T> Handoff<T> {
 
     /// Waits until it was left there for longer than `timeout`, and takes it; `None` when there are no more turns.
     fn stand_by(&self, timeout: Duration) -> Option<T> {
+        let mut checked = Instant::now();
         loop {
             // The tree may have been built on this thread.
             memory::give_back_if_asked();
             let mut place = self.place();
+            let last = std::mem::replace(&mut checked, Instant::now());
+            let gap_ms = (checked - last).as_millis() as u64;
             match &*place {
                 Place::Ended => return None,
+                // The other thread has not run either, so its write may be over.
+                _ if gap_ms >= PAUSE_MS_MIN => log::warn!(
+                    "this process did not run for {gap_ms} ms. No data is affected. Check for a paused VM, a CPU limit or swapping"
+                ),
                 Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }
@@ -137,8 +145,8 @@ impl PipelineThread {
                     Some(shift) if !is_standby => shift,
                     Some(shift) => {
                         log::warn!(
-                            "a write to the transaction log has taken more than {} ms. Writes wait for it, and none is acknowledged \
-                             early; the standby thread keeps sessions and reads going. If this repeats, check the disk of dataLogDir",
+                            "a write to the transaction log has taken more than {} ms. The standby thread keeps serving, and no write \
+                             is acknowledged before it is durable on a quorum. If this repeats, check the disk of dataLogDir and CPU limits",
                             TAKEOVER_TIMEOUT.as_millis()
                         );
                         shift

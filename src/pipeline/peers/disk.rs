@@ -2,14 +2,20 @@
 //! quorum. Apache's leader exits on a full disk, and keeps leading on a hanging disk.
 //!
 //! - *Full*: once for each shortage. If all disks are full, the next leader stays, refuses writes and serves reads.
-//! - *Hanging*: no flush has completed for syncLimit. The standby thread keeps the pipeline running, so no other
-//!   server would notice.
+//! - *Hanging*: no flush has completed for syncLimit, or the unwritten records have reached their memory limit. Until then the
+//!   followers commit without this disk. Stepping down disconnects this server's clients, because it cannot store the next epoch.
 
 use crate::pipeline::{
-    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::Replication,
+    context::TurnContext,
+    disk::log_writer::{LogWriter, PAUSE_MS_MIN},
+    options::LogDisk,
+    replication::Replication,
 };
 use zkfast_wire::Zxid;
 use zkfast_zab::Trouble;
+
+/// How long writes wait for one flush when no more unwritten records fit.
+const BLOCKED_MS_MAX: u64 = 1000;
 
 /// Detects a full or hanging log disk.
 #[derive(Debug, Default)]
@@ -20,6 +26,7 @@ pub(in crate::pipeline) struct DiskWatch {
     stepped_down_for_space: bool,
     /// Durable so far, with more to come, and since when nothing was added; milliseconds of the server's clock.
     stuck: Option<(Zxid, u64)>,
+    checked_ms: u64,
 }
 
 impl DiskWatch {
@@ -49,7 +56,10 @@ impl DiskWatch {
         let is_full = log.watch_disk(is_learner);
 
         let (appended, now_ms) = (replication.node().appended(), context.clock.now_ms());
-        let hangs = self.stuck_ms(appended, log.durable(), now_ms) >= self.timeout_ms;
+        let was_paused = now_ms - std::mem::replace(&mut self.checked_ms, now_ms) >= PAUSE_MS_MIN;
+        let is_blocked = log.backlog_bytes() > context.budget.unwritten_bytes();
+        let limit_ms = if is_blocked { BLOCKED_MS_MAX } else { self.timeout_ms };
+        let hangs = self.stuck_ms(appended, log.durable(), now_ms) >= limit_ms && !was_paused;
         self.stepped_down_for_space &= is_full;
         if hangs {
             return Some(Trouble::DiskHangs);

@@ -10,6 +10,7 @@
 //! | [`candidacy`] | withholds votes until the log is durable |
 //! | [`capacity`] | stops an observer that cannot hold the tree |
 //! | [`disk`] | detects a full or hanging disk |
+//! | [`slow_leader`] | detects a leader that is much slower than its followers |
 //! | [`batching`] | batches log writes during catch-up |
 //! | [`members`] | logs configuration conflicts |
 //! | [`status`], [`latency`] | metrics |
@@ -23,7 +24,7 @@ mod heartbeats;
 mod history;
 mod latency;
 mod members;
-
+mod slow_leader;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ use history::{
 };
 pub(crate) use history::{joint::logged_time, proof::store_committed};
 use latency::{Latency, SyncKind};
+use slow_leader::SlowLeaderWatch;
 use status::RoleMetrics;
 use std::{io, time::Duration};
 use zkfast_mutation::Mutation;
@@ -116,6 +118,7 @@ pub(super) struct Peers<L> {
     capacity: Capacity,
     pub(super) heartbeats: Heartbeats,
     pub(super) disk: DiskWatch,
+    pub(super) slow: SlowLeaderWatch,
     metrics: RoleMetrics,
     pub(super) latency: Latency,
 }
@@ -162,6 +165,7 @@ impl<L: PeerLinks> Peers<L> {
             capacity: Capacity::default(),
             heartbeats: Heartbeats::default(),
             disk: DiskWatch::new(options.config.keys.tick_ms * options.config.keys.sync_limit_ticks),
+            slow: SlowLeaderWatch::default(),
             metrics: RoleMetrics::new(clock.now_ms()),
             latency: Latency::new(options.config.server),
             options,

@@ -76,11 +76,13 @@ impl WriteAdmission {
         }
     }
 
+    pub(in crate::pipeline) const fn in_flight_bytes(&self) -> u64 {
+        self.admitted - self.applied
+    }
+
     /// Whether no more requests should be taken.
     pub(in crate::pipeline) fn is_full(&self) -> bool {
-        self.admitted - self.applied >= self.bytes_allowed
-            || self.is_draining
-            || !self.links.awaited.is_empty()
+        self.in_flight_bytes() >= self.bytes_allowed || self.is_draining || !self.links.awaited.is_empty()
     }
 
     /// A transaction was prepared, or a long answer waits for those that are.

@@ -349,8 +349,13 @@ impl<F: LogDisk> Pipeline<F> {
         self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
         self.deliver_queued();
         self.step(Event::Tick);
-        self.role.watch_suspension(&self.owners.context, &mut self.owners.clients);
+        self.role.watch_suspension(
+            &self.owners.context,
+            &self.owners.store.replication,
+            &mut self.owners.clients,
+        );
         self.watch_disk();
+        self.hand_over_if_slow();
         self.serve_handover_requests();
         self.with_peers(|peers, owners, _| {
             peers.watch_health(&owners.context, &mut owners.store.replication)
@@ -494,6 +499,20 @@ impl<F: LogDisk> Pipeline<F> {
             self.step(Event::HandOver);
         }
         is_possible
+    }
+
+    fn hand_over_if_slow(&mut self) {
+        let reason = self.with_peers(|peers, owners, _| {
+            peers.slow.reason_to_hand_over(&owners.context, &mut owners.store)
+        });
+        if let Some(part) = reason {
+            log::warn!(
+                target: "zkfast::pipeline::member",
+                "this leader's {part} is much slower than its followers', so another server takes over. No data is affected. Check this host"
+            );
+            self.owners.context.counters.leaderships_given_up.increment();
+            self.hand_over();
+        }
     }
 
     /// With each tick of `zab`: answers the requests whose handover is over, and begins one for new requests.

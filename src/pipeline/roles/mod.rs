@@ -287,9 +287,14 @@ impl ServingRole {
     }
 
     /// Ends a suspension that has lasted too long. Called at each tick of `zab`.
-    pub(super) fn watch_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients) {
+    pub(super) fn watch_suspension(
+        &mut self,
+        context: &TurnContext,
+        replication: &Replication,
+        clients: &mut ServedClients,
+    ) {
         if let Self::Suspended(suspension) = self
-            && suspension.is_overdue(context.clock.now_ms())
+            && suspension.is_overdue(context.clock.now_ms(), replication.node().role() != Role::Looking)
         {
             self.end_suspension(context, clients, "no leader was elected in time");
         }

@@ -53,8 +53,9 @@ impl Suspension {
         Self { since_ms, since_bytes, learner, undelivered: Vec::new() }
     }
 
-    pub(super) const fn is_overdue(&self, now_ms: u64) -> bool {
-        now_ms - self.since_ms >= SUSPENSION_MS_MAX
+    /// Once a leader is elected, clients wait twice as long: over a slow link, joining it takes several long round trips.
+    pub(super) const fn is_overdue(&self, now_ms: u64, is_elected: bool) -> bool {
+        now_ms - self.since_ms >= if is_elected { 2 * SUSPENSION_MS_MAX } else { SUSPENSION_MS_MAX }
     }
 
     /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.

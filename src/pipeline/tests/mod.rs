@@ -75,7 +75,7 @@ fn missing_segment_blocks_requests_but_not_turns() {
     let mut fixture = Fixture::new(1);
     fixture.use_up_the_log();
     for (now_ms, is_backed_up) in [(0, true), (RESERVE_TIMEOUT_MS - 1, true), (RESERVE_TIMEOUT_MS, false)] {
-        fixture.pipeline.owners.log.check_space(true, now_ms);
+        fixture.pipeline.owners.log.check_space(true, now_ms, || false);
         assert_eq!(fixture.pipeline.is_backed_up(), is_backed_up, "at {now_ms} ms");
     }
 }

@@ -37,7 +37,7 @@ fn timeout_ms() -> i32 {
 }
 
 /// Three servers with the timings of the field; the disk is that of the leader, or of a follower.
-fn ensemble(leads: bool, tick_ms: u32, sync_limit_ticks: u32) -> Option<(Cluster, usize, SmallDisk)> {
+pub fn ensemble(leads: bool, tick_ms: u32, sync_limit_ticks: u32) -> Option<(Cluster, usize, SmallDisk)> {
     let shape = Shape {
         // The last line of a name counts.
         lines: vec![format!("tickTime={tick_ms}"), "initLimit=10".to_owned()],

@@ -1,0 +1,39 @@
+//! Whether a new client could open a session, as each event loop reports it. `/readyz` shows the result.
+
+use super::{MetricsRegistry, four_letter::NOT_SERVING};
+use std::{
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// A server that makes no progress for this long is not ready. A leader change takes less.
+pub(crate) const STALL_MS: u64 = 2000;
+
+/// The last report of one event loop, and its time.
+#[derive(Debug, Default)]
+pub(crate) struct Readiness(Mutex<Option<(Instant, Option<&'static str>)>>);
+
+impl Readiness {
+    /// `obstacle` is why no session can be opened. Call it several times in [`STALL_MS`].
+    pub(crate) fn report(&self, obstacle: Option<&'static str>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), obstacle));
+    }
+
+    fn obstacle(&self, unreported: Option<&'static str>) -> Option<&'static str> {
+        match *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some((at, None)) if at.elapsed() >= Duration::from_millis(STALL_MS) => {
+                Some("A thread of this server is stalled")
+            }
+            Some((_, obstacle)) => obstacle,
+            None => unreported,
+        }
+    }
+}
+
+impl MetricsRegistry {
+    /// Why a new client could not open a session now.
+    pub(crate) fn session_obstacle(&self) -> Option<&'static str> {
+        let of_pipeline = self.pipeline().readiness.obstacle((!self.is_serving()).then_some(NOT_SERVING));
+        of_pipeline.or_else(|| self.cores().iter().find_map(|core| core.readiness.obstacle(None)))
+    }
+}

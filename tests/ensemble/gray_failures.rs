@@ -1,0 +1,249 @@
+//! Machines that half work: slow and hung disks, short outages, firewalls and pauses. `benches/faults` measures the times.
+//!
+//! syncLimit and initLimit are 120 s or more, so a test fails at its deadline if the servers wait for them.
+
+use crate::{
+    LONG_SESSION_MS,
+    machine::{hang, hung_disks},
+    silent_leader::{assert_leader_stays, in_network, others, write_until},
+};
+use std::{
+    io::{Read, Write},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    DEADLINE, Kind, Server, Settings, await_that, client,
+    cluster::{Cluster, SHORT_LEADER_TIMEOUT_MS, Shape},
+    proxy::Way,
+    server::free_port,
+};
+use zkfast_wire::OpCode;
+
+const HANDS_OVER: &str = "much slower than its followers";
+
+fn shape(lines: &[String]) -> Shape {
+    let lines = [&["tickTime=2000".to_owned(), "initLimit=60".to_owned()], lines].concat();
+    Shape {
+        lines,
+        sync_limit_ticks: Some(60),
+        leader_timeout_ms: Some(SHORT_LEADER_TIMEOUT_MS),
+        ..Shape::default()
+    }
+}
+
+fn admin_lines(port: u16) -> Vec<String> {
+    ["enableServer=true", "serverAddress=127.0.0.1", &format!("serverPort={port}")]
+        .map(|line| format!("admin.{line}"))
+        .into()
+}
+
+fn await_readiness(port: u16, status: u16, body: &str) {
+    await_that(&format!("/readyz returns {status} {body}"), || {
+        let (mut stream, mut reply) = (client::dial(([127, 0, 0, 1], port).into()), String::new());
+        stream
+            .write_all(b"GET /readyz HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")
+            .expect("a request");
+        stream.read_to_string(&mut reply).expect("a reply");
+        reply.starts_with(&format!("HTTP/1.1 {status}")) && reply.contains(body)
+    });
+}
+
+/// A client of each of these servers writes during the scene, and must keep its connection.
+fn while_writing(cluster: &Cluster, servers: &[usize], scene: impl FnOnce()) {
+    let (is_over, begun) = (AtomicBool::new(false), Instant::now());
+    thread::scope(|scope| {
+        for client in servers.iter().map(|index| cluster.server(*index).client(LONG_SESSION_MS)) {
+            scope.spawn(|| write_until(client, || is_over.load(Relaxed) || begun.elapsed() > DEADLINE));
+        }
+        scene();
+        is_over.store(true, Relaxed);
+    });
+}
+
+/// Server 3 leads, and each of its log writes takes `delay_ms` longer.
+fn with_slow_disk(delay_ms: u32, leader_timeout_ms: u32) -> Cluster {
+    let strace = format!(
+        "strace -D -f --seccomp-bpf -o /dev/null -e trace=pwrite64 -e inject=pwrite64:delay_enter={delay_ms}ms"
+    );
+    let launchers = vec![vec![], vec![], strace.split(' ').map(String::from).collect()];
+    let shape = shape(&["txnLogWriter=threads".to_owned()]);
+    Cluster::start_led_by_last(
+        &[Kind::Zkfast; 3],
+        Shape { launchers, leader_timeout_ms: Some(leader_timeout_ms), ..shape },
+    )
+}
+
+// Disks
+
+/// Danger: writes stop when the write buffer or the current log file of one server is full.
+#[test]
+fn writes_continue_while_one_disk_hangs() {
+    for leads in [true, false] {
+        let Some((cluster, _, disk)) = hung_disks::ensemble(leads, 2000, 60) else { return };
+        let mut clients = [0, 1, 2].map(|index| cluster.server(index).client(LONG_SESSION_MS));
+        assert_leader_stays(&cluster, None, |_| {
+            let _hang = hang::hang_disk(&disk);
+            (0..150).for_each(|number| _ = clients[number % 3].set("/", &[7; 100_000], -1).expect("a write"));
+        });
+    }
+}
+
+#[test]
+fn leader_with_hung_disk_steps_down_at_its_memory_bound() {
+    let Some((cluster, own, disk)) = hung_disks::ensemble(true, 2000, 60) else { return };
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
+    let hang = hang::hang_disk(&disk);
+    (0..80).for_each(|_| _ = client.set("/", &vec![7; 1_000_000], -1).expect("a write"));
+    cluster.server(own).await_log(&["stepped down", "disk hangs"]);
+    drop(hang);
+    cluster.await_all();
+    assert_eq!(cluster.server(own).client(LONG_SESSION_MS).exists("/", false).expect("the root").version, 80);
+}
+
+/// A leader that waits for its disk flushes once for each write of a single client.
+#[test]
+fn writes_do_not_wait_for_the_leaders_slow_disk() {
+    let cluster = with_slow_disk(30, 0);
+    let mut client = cluster.server(2).client(LONG_SESSION_MS);
+    let flushes = || {
+        cluster
+            .server(2)
+            .monitor("zk_cnt_fsynctime")
+            .and_then(|text| text.parse::<u32>().ok())
+            .expect("a count")
+    };
+    await_that("20 writes share at most 10 flushes", || {
+        let before = flushes();
+        (0..20).for_each(|_| _ = client.set("/", b"", -1).expect("a write"));
+        flushes() - before <= 10
+    });
+}
+
+#[test]
+fn leader_with_slow_disk_hands_over() {
+    let cluster = with_slow_disk(150, SHORT_LEADER_TIMEOUT_MS);
+    while_writing(&cluster, &[0, 1], || {
+        cluster.server(2).await_log(&["log disk", HANDS_OVER]);
+        await_that("another server leads", || cluster.leader() != 2);
+    });
+}
+
+#[test]
+fn pause_during_a_flush_is_not_blamed_on_the_disk() {
+    let home = support::directory();
+    let Some(disk) = hang::disk(home.path(), 200) else { return };
+    let lines = vec!["fsync.warningthresholdms=4000".to_owned()];
+    let settings =
+        Settings { cores: 2, tick_ms: 6000, lines, launcher: disk.launcher(), ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let mut client = server.client(LONG_SESSION_MS);
+    // The hang keeps a long write in flight until the process is stopped.
+    let hang = hang::hang_disk(&disk);
+    let write = client.submit(OpCode::SetData, &client::set("/", Some(&[7; 20_000]), -1));
+    client.flush().expect("an open connection");
+    assert!(client.is_silent_for(Duration::from_millis(200)));
+    server.signal("STOP");
+    drop(hang);
+    // Sleeps for the length of the pause.
+    thread::sleep(Duration::from_secs(4));
+    server.signal("CONT");
+    client.reply(write).expect("a write");
+    server.await_log(&["this process did not run for"]);
+    assert!(!server.log_text().contains("fsync-ing"), "{}", server.log_text());
+}
+
+// Links
+
+#[test]
+fn leader_hands_over_only_if_its_own_links_are_the_slow_ones() {
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape { proxied: true, ..shape(&[]) });
+    let (leader, slow) = (cluster.leader(), Way::Delay(Duration::from_millis(400)));
+    let [first, second] = others(leader);
+    while_writing(&cluster, &[first, second], || {
+        assert_leader_stays(&cluster, None, |_| {
+            for (from, to) in [(first, second), (leader, first), (leader, second)] {
+                cluster.set_way(from, to, slow);
+            }
+            // Sleeps for twice the time after which a slow leader is reported.
+            thread::sleep(Duration::from_millis(4 * u64::from(SHORT_LEADER_TIMEOUT_MS)));
+        });
+        cluster.set_way(first, second, Way::Pass);
+        cluster.server(leader).await_log(&["network or CPU", HANDS_OVER]);
+        await_that("another server leads", || cluster.leader() != leader);
+    });
+}
+
+#[test]
+fn short_outage_causes_no_election_and_no_disconnect() {
+    in_network(shape(&[]), |network, cluster| {
+        let lose = |percent| (0..3).for_each(|to| network.lose(&others(to), to, percent));
+        assert_leader_stays(cluster, None, |_| {
+            while_writing(cluster, &[0, 1, 2], || {
+                let begun = Instant::now();
+                lose(100);
+                // Sleeps for the length of the outage, which exceeds leaderTimeout.
+                thread::sleep(Duration::from_millis(3500).saturating_sub(begun.elapsed()));
+                lose(0);
+            });
+        });
+    });
+}
+
+#[test]
+fn election_succeeds_after_a_firewall_has_dropped_its_connections() {
+    in_network(shape(&[]), |network, cluster| {
+        let leader = cluster.leader();
+        let dropped =
+            others(leader).map(|index| network.drop_connections(index, cluster.election_port(index)));
+        assert!(dropped[0] + dropped[1] > 0);
+        cluster.server(leader).signal("KILL");
+        await_that("a new leader", || cluster.leader() != leader);
+    });
+}
+
+#[test]
+fn isolated_server_fails_readiness_and_releases_its_clients() {
+    in_network(shape(&admin_lines(8080)), |network, cluster| {
+        for choose in [Cluster::leader, Cluster::follower] {
+            let index = choose(cluster);
+            network.hosts[index].enter();
+            let mut client = cluster.server(index).client(LONG_SESSION_MS);
+            await_readiness(8080, 200, "ok");
+            network.link(index, false);
+            await_readiness(8080, 503, "no contact with a quorum");
+            assert!(client.next().is_none(), "it is disconnected long before its lease ends");
+            network.link(index, true);
+            network.hub.enter();
+            cluster.await_all();
+        }
+    });
+}
+
+// Readiness
+
+#[test]
+fn readiness_names_what_prevents_a_new_session() {
+    let (home, port) = (support::directory(), free_port());
+    let Some(disk) = hang::disk(home.path(), 200) else { return };
+    let lines = [admin_lines(port), vec!["maxCnxns=3".to_owned()]].concat();
+    let settings =
+        Settings { cores: 2, tick_ms: 6000, lines, launcher: disk.launcher(), ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    server.await_log(&["AdminServer: http"]);
+    let check = |fault: Box<dyn Send>, reason| {
+        await_readiness(port, 503, reason);
+        drop(fault);
+        await_readiness(port, 200, "ok");
+    };
+    let mut client = server.client(LONG_SESSION_MS);
+    check(Box::new([(); 2].map(|()| server.client(LONG_SESSION_MS))), "maxCnxns");
+    for thread in ["client-0", "pipeline"] {
+        hang::hang_thread(server.pid(), thread).into_iter().for_each(|hang| check(Box::new(hang), "stalled"));
+    }
+    let hang = hang::hang_disk(&disk);
+    client.submit(OpCode::SetData, &client::set("/", None, -1));
+    client.flush().expect("an open connection");
+    check(Box::new(hang), "not being committed");
+}
