@@ -64,22 +64,13 @@ pub fn write(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 /// Cuts and decodes every complete frame of `bytes`, for tests and load generators; stops at the first incomplete one.
 pub fn decoders(bytes: &[u8], limit: usize) -> impl Iterator<Item = Result<Decoder<'_>, FrameTooLong>> {
     let mut rest = bytes;
-    let mut failed = false;
     std::iter::from_fn(move || {
-        if failed {
-            return None;
-        }
-        match cut(rest, limit) {
-            Ok(Some(payload)) => {
-                rest = &rest[LENGTH_BYTES + payload.len()..];
-                Some(Ok(Decoder::new(payload)))
-            }
-            Ok(None) => None,
-            Err(error) => {
-                failed = true;
-                Some(Err(error))
-            }
-        }
+        let frame = cut(rest, limit).transpose()?;
+        rest = match frame {
+            Ok(payload) => &rest[LENGTH_BYTES + payload.len()..],
+            Err(_) => &[],
+        };
+        Some(frame.map(Decoder::new))
     })
 }
 
