@@ -2,7 +2,7 @@
 
 use crate::{
     ConfigError, ZooCfg,
-    sasl::{JAAS_KEY, SASL_PROVIDER},
+    sasl::{JAAS_KEY, SASL_PROVIDER, lacks_section},
 };
 use zkfast_sasl::{Acceptor, Audience, Naming};
 
@@ -38,13 +38,7 @@ pub fn logins(cfg: &ZooCfg) -> Result<Option<Logins>, ConfigError> {
             None
         }
         None => None,
-        Some((_, Ok(jaas)))
-            if jaas.section(section).is_none()
-                && jaas.unusable(section).is_none()
-                && !cfg.sasl.has_scheme =>
-        {
-            None
-        }
+        Some((_, Ok(jaas))) if lacks_section(jaas, section) && !cfg.sasl.has_scheme => None,
         Some(_) => {
             prepare(cfg).inspect_err(|error| log::error!("No client can log in by SASL: {error}")).ok()
         }

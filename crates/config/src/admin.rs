@@ -86,7 +86,6 @@ pub struct AdminKeys {
 
 impl AdminKeys {
     pub(crate) fn read(set: &mut Settings) -> Self {
-        let most = i64::from(i32::MAX);
         let host = set.text("admin.serverAddress").map(str::to_owned);
         let port = set.property_number("admin.serverPort", PORT.into(), 0, u16::MAX.into()) as u16;
         let is_asked_for = host.is_some() || port != PORT;
@@ -106,8 +105,8 @@ impl AdminKeys {
             };
         let needs_certificate = set.property_switch("admin.needClientAuth", false);
         if needs_certificate && https != Https::Forced && !is_off {
-            set.warnings.push(
-                "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.".to_owned(),
+            set.warn(
+                "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.",
             );
         }
         let (metrics, secure_metrics) = metrics(set);
@@ -121,11 +120,10 @@ impl AdminKeys {
             is_writable: set.property_switch("admin.console.writable", false),
             server: (!is_off).then_some(HttpAddress { host, port, is_asked_for }),
             commands,
-            idle_timeout_ms: set.property_number("admin.idleTimeout", 30_000, 1, most) as u32,
+            idle_timeout_ms: set.property_u32("admin.idleTimeout", 30_000, 1),
             may_snapshot: set.property_switch("admin.snapshot.enabled", true),
             may_restore: set.property_switch("admin.restore.enabled", true),
-            restore_interval_ms: set.property_number("admin.rateLimiterIntervalInMS", 300_000, 0, most)
-                as u32,
+            restore_interval_ms: set.property_u32("admin.rateLimiterIntervalInMS", 300_000, 0),
             metrics,
             secure_metrics,
         }
@@ -139,11 +137,11 @@ fn metrics(set: &mut Settings) -> MetricsPorts {
     let key = "metricsProvider.className";
     match set.text(key) {
         Some(PROMETHEUS) => prometheus_ports(set).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            set.warnings.push(format!("{what}; the ports of metricsProvider stay closed. {cure}"));
+            set.warn(format!("{what}; the ports of metricsProvider stay closed. {cure}"));
             (None, None)
         }),
         Some(name) if !SILENT.contains(&name) => {
-            set.warnings.push(format!(
+            set.warn(format!(
                 "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
             ));
             (None, None)
@@ -159,23 +157,22 @@ fn prometheus_ports(set: &mut Settings) -> Result<MetricsPorts, ConfigError> {
     let port = |key| if set.text(key) == Some("-1") { Ok(None) } else { set.port(key) };
     let Some(secure) = port("metricsProvider.httpsPort")? else {
         if set.text("metricsProvider.ssl.keyStore.location").is_some() {
-            set.warnings.push(
-                "metricsProvider.ssl.keyStore.location has no effect without metricsProvider.httpsPort: metrics are not encrypted.".to_owned(),
+            set.warn(
+                "metricsProvider.ssl.keyStore.location has no effect without metricsProvider.httpsPort: metrics are not encrypted.",
             );
         }
         return Ok((Some(address(set.port("metricsProvider.httpPort")?.unwrap_or(7000))), None));
     };
     let mut plain = port("metricsProvider.httpPort")?;
     if plain.is_some() {
-        set.warnings.push(
-            "Metrics are also served in plain text, to any caller. Remove metricsProvider.httpPort to serve only HTTPS.".to_owned(),
+        set.warn(
+            "Metrics are also served in plain text, to any caller. Remove metricsProvider.httpPort to serve only HTTPS.",
         );
     }
     let is_shared = plain.take_if(|port| *port == secure && secure != 0).is_some();
     let https = if is_shared { Https::Offered } else { Https::Forced };
     let keys = TlsKeys::read_for_metrics(set).inspect_err(|error| {
-        set.warnings
-            .push(format!("metricsProvider.httpsPort stays closed; clients are served without it: {error}"));
+        set.warn(format!("metricsProvider.httpsPort stays closed; clients are served without it: {error}"));
     });
     Ok((plain.map(address), keys.ok().map(|keys| SecureMetrics { address: address(secure), https, keys })))
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     ConfigError, JavaFlags, properties,
-    sasl::SaslKeys,
+    sasl::{SaslKeys, lacks_section},
     settings::Settings,
     tls::{Password, StoreKeys, TlsKeys},
 };
@@ -51,17 +51,15 @@ impl ClientKeys {
     /// Reads the client's properties among `flags`.
     pub fn read(flags: &JavaFlags) -> Result<Self, ConfigError> {
         let mut set = Settings::new(None, &[], flags);
-        let text =
-            |set: &Settings, key: &str| set.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
-        let user = text(&set, "sasl.client.username").unwrap_or_else(|| "zookeeper".to_owned());
-        let realm = text(&set, "server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
+        let user = set.non_empty("sasl.client.username").unwrap_or("zookeeper").to_owned();
+        let realm = set.non_empty("server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
         let principal = flags.get("zookeeper.server.principal").map(|principal| principal.trim().to_owned());
         Ok(Self {
             tls: set.property_switch("client.secure", false).then(|| tls(&mut set)).transpose()?,
             verifies_host: set.property_switch("ssl.hostnameVerification", true),
             sasl: SaslKeys::read(&mut set, flags),
             logs_in: set.property_switch("sasl.client", true),
-            section: text(&set, "sasl.clientconfig"),
+            section: set.non_empty("sasl.clientconfig").map(str::to_owned),
             service_principal: principal.unwrap_or_else(|| format!("{user}/_HOST{realm}")),
             canonicalizes_host: set.property_switch("sasl.client.canonicalize.hostname", true),
         })
@@ -73,11 +71,7 @@ impl ClientKeys {
             _ if !self.logs_in => Ok(None),
             (Some(name), _) => self.sasl.section(name).map(Some),
             (None, None) => Ok(None),
-            (None, Some((_, Ok(jaas))))
-                if jaas.section("Client").is_none() && jaas.unusable("Client").is_none() =>
-            {
-                Ok(None)
-            }
+            (None, Some((_, Ok(jaas)))) if lacks_section(jaas, "Client") => Ok(None),
             (None, Some(_)) => self.sasl.section("Client").map(Some),
         }
     }

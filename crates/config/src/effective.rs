@@ -64,21 +64,16 @@ pub fn of(cfg: &ZooCfg, flags: &JavaFlags, data_dir: Option<&Path>) -> Vec<Effec
             (Origin::Line(line), Some(name)) => format!("{}:{line}", name.display()),
             _ => origin.to_string(),
         };
-        match used.get(&key) {
+        let (name, shown, source) = match used.get(&key) {
             _ if !is_read || treatment != Some(Treatment::Obeyed) => {
-                add(format!("{key} (idle)"), &key, &value, format!("{place}; has no effect"), false);
+                (format!("{key} (idle)"), &value, format!("{place}; has no effect"))
             }
             Some(taken) if !taken.eq_ignore_ascii_case(&value) => {
-                add(
-                    key.clone(),
-                    &key,
-                    taken,
-                    format!("{place}, which says {}", without_secret(&key, &value)),
-                    false,
-                );
+                (key.clone(), taken, format!("{place}, which says {}", without_secret(&key, &value)))
             }
-            _ => add(key.clone(), &key, &value, place, false),
-        }
+            _ => (key.clone(), &value, place),
+        };
+        add(name, &key, shown, source, false);
     }
     if let Some(dynamic) = values.get("dynamicConfigFile").map(|file| file.value.clone()) {
         for member in &cfg.ensemble.members {

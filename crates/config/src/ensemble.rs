@@ -131,10 +131,9 @@ impl MemberKeys {
         let local_sessions = set.or_warn("localSessionsEnabled", false, Settings::switch);
         let read_only_mode = set.property_switch("readonlymode.enabled", false);
         if read_only_mode && is_distributed && !local_sessions {
-            set.warnings.push(
+            set.warn(
                 "readonlymode.enabled=true serves no new client without local sessions, because only a leader can create other \
-                 sessions. Set localSessionsEnabled=true and localSessionsUpgradingEnabled=true on all members."
-                    .to_owned(),
+                 sessions. Set localSessionsEnabled=true and localSessionsUpgradingEnabled=true on all members.",
             );
         }
         Ok(Self {
@@ -144,8 +143,8 @@ impl MemberKeys {
             reconfig_enabled: set.switch("reconfigEnabled", false)?,
             multi_address: set.or_warn("multiAddress.enabled", false, Settings::switch),
             listens_on_all: set.or_warn("quorumListenOnAllIPs", false, Settings::switch),
-            bind_tries: set.property_number("electionPortBindRetry", 3, 0, most) as u32,
-            election_dial_timeout_ms: set.property_number("cnxTimeout", 5000, 1, most) as u32,
+            bind_tries: set.property_u32("electionPortBindRetry", 3, 0),
+            election_dial_timeout_ms: set.property_u32("cnxTimeout", 5000, 1),
             election_keep_alive: set.property_switch("tcpKeepAlive", false),
             election_handshake_timeout_ms: match set.property_number("quorumCnxnTimeoutMs", -1, -1, most) {
                 -1 | 0 => tick_ms.saturating_mul(protocol.sync_limit_ticks as u32),
@@ -208,14 +207,12 @@ fn protocol(set: &mut Settings, tick_ms: u32, is_distributed: bool) -> ProtocolK
 fn limit_ticks(set: &mut Settings, key: &str, usual: Option<i32>) -> u64 {
     let ticks = set.or_warn(key, usual.unwrap_or(0), |set, key, default| {
         let cure = format!("Write {key}={default}, or another number of ticks above 0.");
-        match set.text(key) {
-            None if usual.is_some() => Err(set.missing(key, &cure)),
-            _ => match set.number(key, default)? {
-                few @ ..=0 if usual.is_some() => {
-                    Err(ConfigError::new(format!("{key}={few} is below 1"), cure))
-                }
-                ticks => Ok(ticks),
-            },
+        if usual.is_some() && set.text(key).is_none() {
+            return Err(set.missing(key, &cure));
+        }
+        match set.number(key, default)? {
+            few @ ..=0 if usual.is_some() => Err(ConfigError::new(format!("{key}={few} is below 1"), cure)),
+            ticks => Ok(ticks),
         }
     });
     u64::try_from(ticks).unwrap_or(0)
@@ -227,7 +224,7 @@ fn leader_timeout_ms(set: &mut Settings) -> u64 {
     if !(1..LEADER_TIMEOUT_MS_MIN).contains(&timeout_ms) {
         return timeout_ms;
     }
-    set.warnings.push(format!(
+    set.warn(format!(
         "leaderTimeout={timeout_ms} is too short; the minimum of {LEADER_TIMEOUT_MS_MIN} ms is used instead. The unit is milliseconds, and 0 turns it off."
     ));
     LEADER_TIMEOUT_MS_MIN
@@ -239,7 +236,7 @@ fn snapshot_size_factor(set: &mut Settings) -> f64 {
         None => DEFAULT,
         Some(Ok(factor)) if factor.is_finite() => factor,
         Some(_) => {
-            set.warnings.push(format!("snapshotSizeFactor is not a number; {DEFAULT} is used instead."));
+            set.warn(format!("snapshotSizeFactor is not a number; {DEFAULT} is used instead."));
             DEFAULT
         }
     }

@@ -13,7 +13,7 @@ pub struct KeeperKeys {
 
 impl KeeperKeys {
     pub(crate) fn read(set: &Settings) -> Result<Self, ConfigError> {
-        let zone = set.text("keeperAvailabilityZone").filter(|zone| !zone.is_empty());
+        let zone = set.non_empty("keeperAvailabilityZone");
         Ok(Self {
             is_enabled: set.switch("keeperExtensions", true)?,
             availability_zone: zone.map(str::to_owned),

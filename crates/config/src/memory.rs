@@ -42,7 +42,7 @@ impl MemoryLimit {
     }
 
     fn choose(set: &mut Settings, system: Self) -> Result<Self, ConfigError> {
-        let Some(text) = set.text(KEY).filter(|text| !text.is_empty()) else { return Ok(system) };
+        let Some(text) = set.non_empty(KEY) else { return Ok(system) };
         let cure =
             "Write a size such as 512m or 2g, 0 for no limit, or remove the line to use the cgroup's limit.";
         match parse_size(text) {
@@ -52,8 +52,7 @@ impl MemoryLimit {
                 Err(set.error(KEY, format!("{KEY}={text} is less than the 64 MiB that a server needs"), cure))
             }
             Some(bytes) if system.bytes().is_some_and(|allowed| allowed < bytes) => {
-                set.warnings
-                    .push(format!("{KEY}={text} is more than this process can get; the limit is {system}."));
+                set.warn(format!("{KEY}={text} is more than this process can get; the limit is {system}."));
                 Ok(system)
             }
             Some(bytes) => Ok(Self::Configured(bytes)),

@@ -105,17 +105,12 @@ fn natural_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(bytes);
     std::iter::from_fn(move || {
         let bytes = rest?;
-        match bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r')) {
-            None => {
-                rest = None;
-                Some(bytes)
-            }
-            Some(end) => {
-                let skip = if bytes[end..].starts_with(b"\r\n") { 2 } else { 1 };
-                rest = Some(&bytes[end + skip..]);
-                Some(&bytes[..end])
-            }
-        }
+        let Some(end) = bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r')) else {
+            return rest.take();
+        };
+        let skip = if bytes[end..].starts_with(b"\r\n") { 2 } else { 1 };
+        rest = Some(&bytes[end + skip..]);
+        Some(&bytes[..end])
     })
 }
 

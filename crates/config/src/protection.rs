@@ -263,12 +263,7 @@ fn enforced_schemes(set: &mut Settings, digest_enabled: bool) -> Result<Vec<Stri
         if usable.is_empty() {
             return Err(error);
         }
-        set.warnings.push(format!(
-            "{}; clients must prove {}. {}",
-            error.what,
-            usable.join(" or "),
-            error.cure
-        ));
+        set.warn(format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.cure));
     }
     Ok(usable)
 }
@@ -297,7 +292,7 @@ fn connection_throttle(set: &mut Settings) -> ConnectionThrottle {
             None => default,
             Some(Ok(share)) if (0.0..=1.0).contains(&share) => share,
             Some(_) => {
-                set.warnings.push(format!("{key} is not a number from 0 to 1; {default} is used instead."));
+                set.warn(format!("{key} is not a number from 0 to 1; {default} is used instead."));
                 default
             }
         }

@@ -16,12 +16,12 @@ pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
     let read = set.number("autopurge.snapRetainCount", 3).and_then(|count| Ok((count, interval_ms(set)?)));
     match read {
         Ok((few @ ..3, interval_ms)) => {
-            set.warnings.push(format!("autopurge.snapRetainCount={few} is below 3; 3 snapshots are kept."));
+            set.warn(format!("autopurge.snapRetainCount={few} is below 3; 3 snapshots are kept."));
             (RETAINED_MIN, interval_ms)
         }
         Ok((count, interval_ms)) => (count.unsigned_abs(), interval_ms),
         Err(ConfigError { what, cure, .. }) => {
-            set.warnings.push(format!("{what}; nothing is purged, so the disk may fill up. {cure}"));
+            set.warn(format!("{what}; nothing is purged, so the disk may fill up. {cure}"));
             (RETAINED_MIN, 0)
         }
     }

@@ -18,11 +18,10 @@ pub struct ReportKeys {
 impl ReportKeys {
     pub(crate) fn read(set: &mut Settings) -> Self {
         let is_audited = set.property_switch("audit.enable", false);
-        let file = set.text("auditlog.file").filter(|text| !text.is_empty()).unwrap_or(AUDIT_FILE);
+        let file = set.non_empty("auditlog.file").unwrap_or(AUDIT_FILE);
         Self {
             audit: is_audited.then(|| file.into()),
-            slow_request_ms: set.property_number("request.warningthresholdms", 1000, 0, i32::MAX.into())
-                as u32,
+            slow_request_ms: set.property_u32("request.warningthresholdms", 1000, 0),
         }
     }
 }

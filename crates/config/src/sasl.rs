@@ -48,7 +48,7 @@ pub struct SaslKeys {
 
 impl SaslKeys {
     pub(crate) fn read(set: &mut Settings, flags: &JavaFlags) -> Self {
-        let text = |key: &str| set.text(key).filter(|text| !text.is_empty());
+        let text = |key: &str| set.non_empty(key);
         // Java takes a URL too, and a second `=` for "this file alone".
         let jaas =
             text(JAAS_KEY).map(|name| Path::new(name.trim_start_matches('=').trim_start_matches("file:")));
@@ -70,7 +70,7 @@ impl SaslKeys {
         if let Some(password) = text(SUPER_PASSWORD) {
             let jaas = keys.jaas.as_mut().and_then(|(_, jaas)| jaas.as_mut().ok());
             if !jaas.is_some_and(|jaas| jaas.replace_password(&keys.server_section, "super", password)) {
-                set.warnings.push(format!(
+                set.warn(format!(
                     "{SUPER_PASSWORD} has no effect, as with Apache, without user_super in the JAAS file."
                 ));
             }
@@ -111,6 +111,11 @@ pub(crate) fn require_jaas(set: &Settings, key: &str) -> Result<(), ConfigError>
 
 fn jaas_cure() -> String {
     format!("Add -D{JAAS_KEY}=FILE to JVMFLAGS.")
+}
+
+/// Whether the file has no such section, not even an unusable one.
+pub(crate) fn lacks_section(jaas: &Jaas, name: &str) -> bool {
+    jaas.section(name).is_none() && jaas.unusable(name).is_none()
 }
 
 fn read_jaas(path: &Path, set: &Settings, flags: &JavaFlags) -> Result<Jaas, ConfigError> {

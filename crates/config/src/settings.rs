@@ -62,7 +62,7 @@ impl fmt::Display for Setting {
 }
 
 /// The configured values, and the warnings found so far.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Settings {
     file: Option<PathBuf>,
     by_key: BTreeMap<String, Setting>,
@@ -77,9 +77,7 @@ impl Settings {
     /// Merges the file and the flags. A line overrides a flag, except for `-Djute.maxbuffer`, the only form of that key that
     /// Apache reads.
     pub(crate) fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
-        let file = file.map(Path::to_path_buf);
-        let (by_key, idle, warnings) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut set = Self { file, by_key, idle, warnings, used: Rc::default() };
+        let mut set = Self { file: file.map(Path::to_path_buf), ..Self::default() };
         let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
             key: key.to_owned(),
             value: value.trim().to_owned(),
@@ -131,7 +129,7 @@ impl Settings {
             Origin::Line(line) => format!("on line {line}"),
             Origin::Flag { .. } => format!("by {origin}"),
         };
-        self.warnings.push(format!(
+        self.warn(format!(
             "{key} is set {} to '{}' and {} to '{}'; the last one counts.",
             place(&old.origin),
             without_secret(&key, &old.value),
@@ -154,6 +152,15 @@ impl Settings {
     /// The value of a key, whichever way it is set.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.by_key.get(key).map(|setting| setting.value.as_str())
+    }
+
+    /// The value of a key, unless it is empty.
+    pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
+        self.text(key).filter(|text| !text.is_empty())
+    }
+
+    pub(crate) fn warn(&mut self, warning: impl Into<String>) {
+        self.warnings.push(warning.into());
     }
 
     /// Where a key is set.
@@ -190,15 +197,13 @@ impl Settings {
 
     /// `key` is needed and not there. An unknown key that was probably meant to be it is named.
     pub(crate) fn missing(&self, key: &str, cure: &str) -> ConfigError {
-        let place = self.file.as_deref();
-        match self.misspelt(key) {
+        self.place(match self.misspelt(key) {
             Some(setting) => ConfigError::new(
                 format!("{key} is not set, but there is {setting}"),
                 format!("Write it as {key}: capital letters count."),
-            )
-            .at(place, None),
-            None => ConfigError::new(format!("{key} is not set"), cure).at(place, None),
-        }
+            ),
+            None => ConfigError::new(format!("{key} is not set"), cure),
+        })
     }
 
     /// A whole number that must be well-formed.
@@ -259,7 +264,7 @@ impl Settings {
         read: impl FnOnce(&Self, &str, T) -> Result<T, ConfigError>,
     ) -> T {
         read(self, key, default).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            self.warnings.push(format!("{what}; {default} is used instead. {cure}"));
+            self.warn(format!("{what}; {default} is used instead. {cure}"));
             self.using(key, default)
         })
     }
@@ -267,7 +272,7 @@ impl Settings {
     /// A port that the server can do without. If it is invalid: `None`, and a warning.
     pub(crate) fn optional_port(&mut self, key: &str) -> Option<u16> {
         self.port(key).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            self.warnings.push(format!("{what}; the line has no effect. {cure}"));
+            self.warn(format!("{what}; the line has no effect. {cure}"));
             None
         })
     }
@@ -276,15 +281,19 @@ impl Settings {
     pub(crate) fn property_number(&mut self, key: &str, default: i64, least: i64, most: i64) -> i64 {
         let Some(text) = self.text(key) else { return self.using(key, default) };
         let Some(number) = java_long(text) else {
-            self.warnings.push(format!("{key}={text} is not a whole number; {default} is used instead."));
+            self.warn(format!("{key}={text} is not a whole number; {default} is used instead."));
             return self.using(key, default);
         };
         let kept = number.clamp(least, most);
         if kept != number {
-            self.warnings
-                .push(format!("{key}={number} is outside {least} to {most}; {kept} is used instead."));
+            self.warn(format!("{key}={number} is outside {least} to {most}; {kept} is used instead."));
         }
         self.using(key, kept)
+    }
+
+    /// `property_number`, up to the largest value of a Java `int`.
+    pub(crate) fn property_u32(&mut self, key: &str, default: i64, least: u32) -> u32 {
+        self.property_number(key, default, least.into(), i32::MAX.into()) as u32
     }
 
     /// `Boolean.getBoolean`: anything but `true` is false (row O4).

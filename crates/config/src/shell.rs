@@ -135,13 +135,16 @@ impl<'a> Reader<'a> {
         taken
     }
 
+    fn advance_while(&mut self, is_taken: impl Fn(char) -> bool) -> &'a str {
+        self.advance(self.rest.len() - self.rest.trim_start_matches(is_taken).len())
+    }
+
     /// White space, ends of statements and comments.
     fn skip_blank(&mut self) {
         loop {
-            let blank = self.rest.len() - self.rest.trim_start_matches([' ', '\t', '\r', '\n', ';']).len();
-            self.advance(blank);
+            self.advance_while(|char| [' ', '\t', '\r', '\n', ';'].contains(&char));
             if self.rest.starts_with('#') {
-                self.advance(self.rest.find('\n').unwrap_or(self.rest.len()));
+                self.advance_while(|char| char != '\n');
             } else if self.rest.starts_with("\\\n") {
                 self.advance(2);
             } else {
@@ -155,12 +158,11 @@ impl<'a> Reader<'a> {
         let mut statement = Statement::default();
         let mut is_first = true;
         loop {
-            let blank = self.rest.len() - self.rest.trim_start_matches([' ', '\t', '\r']).len();
-            self.advance(blank);
+            self.advance_while(|char| [' ', '\t', '\r'].contains(&char));
             match self.rest.as_bytes() {
                 [] | [b'\n' | b';', ..] => return statement,
                 [b'#', ..] => {
-                    self.advance(self.rest.find('\n').unwrap_or(self.rest.len()));
+                    self.advance_while(|char| char != '\n');
                 }
                 [b'\\', b'\n', ..] => {
                     self.advance(2);
@@ -194,8 +196,7 @@ impl<'a> Reader<'a> {
         self.advance(2);
         let dash = usize::from(self.rest.starts_with('-'));
         self.advance(dash);
-        let blank = self.rest.len() - self.rest.trim_start_matches([' ', '\t']).len();
-        self.advance(blank);
+        self.advance_while(|char| [' ', '\t'].contains(&char));
         let end = self.word(variables).text;
         let mut is_over = false;
         let mut is_inside = false;
@@ -263,12 +264,7 @@ impl<'a> Reader<'a> {
             return String::new();
         }
         if !self.rest.starts_with('{') {
-            let name = self.rest.len()
-                - self
-                    .rest
-                    .trim_start_matches(|char: char| char == '_' || char.is_ascii_alphanumeric())
-                    .len();
-            let name = self.advance(name);
+            let name = self.advance_while(|char| char == '_' || char.is_ascii_alphanumeric());
             return match name.bytes().next() {
                 // `$?` and the like.
                 None if self.rest.starts_with(['?', '@', '*', '#', '$', '!', '-']) => {

@@ -73,12 +73,11 @@ impl HostChecks {
         let of_callers = of_called && switch("clientHostnameVerification", is_quorum);
         let looks_up = switch("allowReverseDnsLookup", is_quorum);
         if !of_callers && switch("clientHostnameVerification", false) {
-            set.warnings.push(format!(
+            set.warn(format!(
                 "{prefix}clientHostnameVerification=true has no effect without fips-mode=false and {prefix}hostnameVerification=true."
             ));
         } else if is_quorum && !of_called && switch("hostnameVerification", false) {
-            set.warnings
-                .push(format!("{prefix}hostnameVerification=true has no effect without fips-mode=false."));
+            set.warn(format!("{prefix}hostnameVerification=true has no effect without fips-mode=false."));
         }
         Self { of_called, of_callers, looks_up }
     }
@@ -135,10 +134,10 @@ impl ClientTls {
     pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
         // As with Apache, where 0 is no port.
         let port = set.port("secureClientPort")?.filter(|port| *port != 0);
-        let host = set.text("secureClientPortAddress").filter(|host| !host.is_empty()).map(str::to_owned);
+        let host = set.non_empty("secureClientPortAddress").map(str::to_owned);
         if host.is_some() && port.is_none() {
-            set.warnings.push(
-                "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.".to_owned(),
+            set.warn(
+                "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.",
             );
         }
         let is_unified = set.property_switch("client.portUnification", false);
@@ -147,18 +146,14 @@ impl ClientTls {
         if is_on {
             keys.check_for_clients(set)?;
         } else if keys.key_store.is_some() {
-            set.warnings.push(
+            set.warn(
                 "ssl.keyStore.location has no effect on this server without secureClientPort=2281 or \
-                 client.portUnification=true: no port speaks TLS."
-                    .to_owned(),
+                 client.portUnification=true: no port speaks TLS.",
             );
         }
         let has_x509 = has_x509(set);
         // An empty value must not match the certificates that have an empty subject.
-        let super_user = set
-            .text("X509AuthenticationProvider.superUser")
-            .filter(|name| !name.is_empty())
-            .map(str::to_owned);
+        let super_user = set.non_empty("X509AuthenticationProvider.superUser").map(str::to_owned);
         Ok(Self { port, host, is_unified, keys, super_user, has_x509 })
     }
 }
@@ -181,7 +176,7 @@ impl TlsKeys {
             Some("none") => ClientAuth::None,
             Some(other) => {
                 let key = key("clientAuth");
-                set.warnings.push(format!(
+                set.warn(format!(
                     "{key}={other} is unknown; need is used instead. Write need, want or none."
                 ));
                 ClientAuth::Need
@@ -189,12 +184,10 @@ impl TlsKeys {
         };
         let (speaks_1_2, speaks_1_3) = versions(set, prefix);
         let cipher_suites = cipher_suites(set, prefix);
-        let detection_timeout_ms =
-            set.property_number(&key("handshakeDetectionTimeoutMillis"), 5000, 1, i32::MAX.into()) as u32;
-        let mut revocations =
-            set.text(&key("crl.location")).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let detection_timeout_ms = set.property_u32(&key("handshakeDetectionTimeoutMillis"), 5000, 1);
+        let mut revocations = set.non_empty(&key("crl.location")).map(PathBuf::from);
         if !set.property_switch(&key("crl"), false) && revocations.take().is_some() {
-            set.warnings.push(format!("{prefix}crl.location has no effect without {prefix}crl=true."));
+            set.warn(format!("{prefix}crl.location has no effect without {prefix}crl=true."));
         }
         Self {
             prefix,
@@ -298,7 +291,7 @@ impl TlsKeys {
             if self.client_auth == ClientAuth::Need {
                 return Err(set.error(asker, what, cure));
             }
-            set.warnings.push(format!("{what}; no certificate counts. {cure}"));
+            set.warn(format!("{what}; no certificate counts. {cure}"));
         }
         self.check_wishes(set)?;
         let provider = set.text(&key("authProvider")).unwrap_or("x509");
@@ -316,7 +309,7 @@ impl TlsKeys {
 }
 
 fn cipher_suites(set: &Settings, prefix: &str) -> Option<Vec<String>> {
-    let names = set.text(&format!("{prefix}ciphersuites")).filter(|names| !names.is_empty())?;
+    let names = set.non_empty(&format!("{prefix}ciphersuites"))?;
     Some(names.split(',').map(|name| name.trim().to_owned()).collect())
 }
 
@@ -325,7 +318,7 @@ fn cipher_suites(set: &Settings, prefix: &str) -> Option<Vec<String>> {
 fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
     let named = ["enabledProtocols", "protocol"].map(|name| format!("{prefix}{name}"));
     let named = named.into_iter().find_map(|key| {
-        let names = set.text(&key).filter(|names| !names.is_empty())?.to_owned();
+        let names = set.non_empty(&key)?.to_owned();
         Some((key, names))
     });
     let is_quorum = prefix == QUORUM_PREFIX;
@@ -339,12 +332,11 @@ fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
             // Java's name for all supported versions.
             "TLS" => versions = (true, true),
             _ => set
-                .warnings
-                .push(format!("{key} names {name}, which is not spoken: only TLSv1.2 and TLSv1.3 are safe.")),
+                .warn(format!("{key} names {name}, which is not spoken: only TLSv1.2 and TLSv1.3 are safe.")),
         }
     }
     if versions == (false, false) {
-        set.warnings.push(format!(
+        set.warn(format!(
             "{key}={names} leaves no version of TLS; TLSv1.2 and TLSv1.3 are used. Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3."
         ));
         return (true, true);
@@ -354,7 +346,7 @@ fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
 
 /// The store whose keys begin with `name`, if there is one.
 fn store(set: &mut Settings, name: &str) -> Option<StoreKeys> {
-    let text = |part: &str| set.text(&format!("{name}.{part}")).filter(|text| !text.is_empty());
+    let text = |part: &str| set.non_empty(&format!("{name}.{part}"));
     let keys = StoreKeys {
         name: name.to_owned(),
         location: text("location")?.into(),
@@ -364,7 +356,7 @@ fn store(set: &mut Settings, name: &str) -> Option<StoreKeys> {
     if let Some(kind) =
         text("type").filter(|kind| !["JKS", "PEM", "PKCS12"].contains(&kind.to_ascii_uppercase().as_str()))
     {
-        set.warnings.push(format!(
+        set.warn(format!(
             "{name}.type={kind} has no effect: the file is read as JKS, PEM or PKCS12. keytool -importkeystore converts other stores."
         ));
     }

@@ -24,24 +24,11 @@ impl Default for Whitelist {
 impl Whitelist {
     /// From the value of the key. `srvr` is always in (`zkServer.sh status` needs it), `isro` with read-only mode.
     pub fn parse(value: Option<&str>, read_only_mode: bool) -> Self {
-        let mut whitelist = Self { every_word: false, words: BTreeSet::from(["srvr".to_owned()]) };
-        if read_only_mode {
-            whitelist.words.insert("isro".to_owned());
-        }
-        for word in value.unwrap_or_default().split(',').map(str::trim) {
-            match word {
-                // As in Java, what follows a star is not looked at.
-                "*" => {
-                    whitelist.every_word = true;
-                    break;
-                }
-                "" => {}
-                word => {
-                    whitelist.words.insert(word.to_owned());
-                }
-            }
-        }
-        whitelist
+        let listed = || value.unwrap_or_default().split(',').map(str::trim).filter(|word| !word.is_empty());
+        // As in Java, what follows a star is not looked at.
+        let words =
+            listed().take_while(|word| *word != "*").chain(["srvr"]).chain(read_only_mode.then_some("isro"));
+        Self { every_word: listed().any(|word| word == "*"), words: words.map(str::to_owned).collect() }
     }
 
     /// Listed words that are not commands, as written: brackets, quotes and inner spaces count as part of a word.

@@ -197,7 +197,7 @@ impl ZooCfg {
     /// A standalone server without a file. As with Apache's `<port> <datadir>` arguments, connections per client
     /// address are not limited then.
     pub fn standalone(data_dir: &Path, client_port: u16, flags: &JavaFlags) -> Result<Self, ConfigError> {
-        let mut cfg = Self::build(None, &[], flags, Some(data_dir))?;
+        let mut cfg = Self::from_settings(None, Settings::new(None, &[], flags), flags, Some(data_dir))?;
         cfg.client_port = Some(client_port);
         cfg.connections_per_host_limit = 0;
         Ok(cfg)
@@ -217,7 +217,7 @@ impl ZooCfg {
             )
             .at(file, Some(malformed.line))
         })?;
-        Self::build(file, &properties, flags, data_dir)
+        Self::from_settings(file, Settings::new(file, &properties, flags), flags, data_dir)
     }
 
     /// Is this one server of several? Else it runs alone (row Q3).
@@ -242,15 +242,6 @@ impl ZooCfg {
             addresses: addresses.collect(),
             keys: self.member.clone(),
         })
-    }
-
-    fn build(
-        file: Option<&Path>,
-        properties: &[properties::Property],
-        flags: &JavaFlags,
-        data_dir: Option<&Path>,
-    ) -> Result<Self, ConfigError> {
-        Self::from_settings(file, Settings::new(file, properties, flags), flags, data_dir)
     }
 
     pub(crate) fn from_settings(
@@ -281,7 +272,6 @@ impl ZooCfg {
         let container = |set: &mut Settings, name: &str, default: i64, least: i64| {
             set.property_number(name, default, least, i64::from(u32::MAX))
         };
-        let most = i64::from(i32::MAX);
         let mut cfg = Self {
             file: file.map(Path::to_path_buf),
             data_dir,
@@ -299,7 +289,7 @@ impl ZooCfg {
                 .or_warn("maxClientCnxns", 60, Settings::number)
                 .max(0)
                 .unsigned_abs(),
-            connections_limit: set.property_number("maxCnxns", 0, 0, most) as u32,
+            connections_limit: set.property_u32("maxCnxns", 0, 0),
             ensemble,
             server_id: None,
             peer_type,
@@ -316,13 +306,13 @@ impl ZooCfg {
             purge_retain_count,
             purge_interval_hours: u32::try_from(purge_interval_ms.div_ceil(HOUR_MS)).unwrap_or(u32::MAX),
             purge_interval_ms: Some(purge_interval_ms).filter(|ms| !ms.is_multiple_of(HOUR_MS)),
-            snap_count: set.property_number("snapCount", 100_000, 2, most) as u32,
+            snap_count: set.property_u32("snapCount", 100_000, 2),
             snap_log_kib: set.property_number("snapSizeLimitInKb", 4_194_304, i64::MIN, i64::MAX / 1024),
             prealloc_kib: set.property_number("preAllocSize", 65_536, 0, limits::PREALLOC_KIB_MAX) as u32,
             log_file_kib_max: set.property_number("txnLogSizeLimitInKb", -1, -1, i64::MAX / 1024),
             force_sync: set.text("forceSync") != Some("no"),
             log_writes: LogWriteKeys::read(&mut set),
-            flush_warning_ms: set.property_number("fsync.warningthresholdms", 1000, 0, most) as u32,
+            flush_warning_ms: set.property_u32("fsync.warningthresholdms", 1000, 0),
             trust_empty_snapshot: set.property_switch("snapshot.trust.empty", false),
             snapshot_method: SnapshotMethod::read(&mut set),
             digest_enabled: set.property_switch("digest.enabled", true),
@@ -343,7 +333,7 @@ impl ZooCfg {
             extended_types: set.property_switch("extendedTypesEnabled", false),
             skip_acl: set.text("skipACL") == Some("yes"),
             super_digest: set.text("DigestAuthenticationProvider.superDigest").map(str::to_owned),
-            sessionless_timeout_ms: set.property_number("nio.sessionlessCnxnTimeout", 10_000, 1, most) as u32,
+            sessionless_timeout_ms: set.property_u32("nio.sessionlessCnxnTimeout", 10_000, 1),
             container_check_interval_ms: container(&mut set, "znode.container.checkIntervalMs", 60_000, 1)
                 as u32,
             container_deletes_per_minute_max: container(&mut set, "znode.container.maxPerMinute", 10_000, 1)
@@ -449,18 +439,13 @@ fn is_distributed(ensemble: &Ensemble, standalone_enabled: bool) -> bool {
 
 /// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
 fn directories(set: &mut Settings, data_dir: Option<&Path>) -> Result<(PathBuf, PathBuf), ConfigError> {
-    let data_dir = match (data_dir, set.text("dataDir")) {
-        (Some(given), _) => given.to_path_buf(),
-        (None, Some(text)) if !text.is_empty() => PathBuf::from(text),
-        (None, _) => {
-            return Err(set.missing("dataDir", "Add a line such as dataDir=/var/lib/zookeeper."));
-        }
-    };
-    let data_log_dir =
-        set.text("dataLogDir").filter(|text| !text.is_empty()).map_or(data_dir.clone(), PathBuf::from);
+    let data_dir = data_dir.or(set.non_empty("dataDir").map(Path::new)).map(Path::to_path_buf);
+    let data_dir =
+        data_dir.ok_or_else(|| set.missing("dataDir", "Add a line such as dataDir=/var/lib/zookeeper."))?;
+    let data_log_dir = set.non_empty("dataLogDir").map_or(data_dir.clone(), PathBuf::from);
     for (key, dir) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
         if dir.is_relative() && set.text(key).is_some() {
-            set.warnings.push(format!("{key}={} is relative to the working directory.", dir.display()));
+            set.warn(format!("{key}={} is relative to the working directory.", dir.display()));
         }
     }
     Ok((data_dir, data_log_dir))
@@ -469,12 +454,9 @@ fn directories(set: &mut Settings, data_dir: Option<&Path>) -> Result<(PathBuf, 
 /// `clientPort` and `clientPortAddress`.
 fn client_address(set: &mut Settings) -> Result<(Option<u16>, Option<String>), ConfigError> {
     let client_port = set.port("clientPort")?;
-    let client_host = set.text("clientPortAddress").filter(|text| !text.is_empty()).map(str::to_owned);
+    let client_host = set.non_empty("clientPortAddress").map(str::to_owned);
     if client_host.is_some() && client_port.is_none() {
-        set.warnings.push(
-            "clientPortAddress is set but clientPort is not. Add clientPort=2181, or remove the line."
-                .to_owned(),
-        );
+        set.warn("clientPortAddress is set but clientPort is not. Add clientPort=2181, or remove the line.");
     }
     Ok((client_port, client_host))
 }
@@ -535,10 +517,9 @@ fn frame_bytes_limit(set: &mut Settings) -> u32 {
         limits::FRAME_BYTES_MAX.into(),
     ) as u32;
     if set.origin(keys::FRAME_LIMIT).is_some_and(|origin| !origin.is_flag(keys::FRAME_LIMIT)) {
-        set.warnings.push(
+        set.warn(
             "jute.maxbuffer: obeyed here, but Apache ignores it in zoo.cfg and takes it only as \
-                 -Djute.maxbuffer in JVMFLAGS; clients have a limit of their own."
-                .to_owned(),
+                 -Djute.maxbuffer in JVMFLAGS; clients have a limit of their own.",
         );
     }
     frame_bytes_limit
@@ -548,7 +529,7 @@ fn whitelist(set: &mut Settings, member: &MemberKeys) -> Whitelist {
     let whitelist = Whitelist::parse(set.text("4lw.commands.whitelist"), member.read_only_mode);
     let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
     if !unknown.is_empty() {
-        set.warnings.push(format!(
+        set.warn(format!(
                 "4lw.commands.whitelist allows {}, which is not a four-letter command. Write the commands with commas between them and \
                  nothing around them, such as srvr,ruok,mntr.",
                 unknown.join(" and ")
@@ -562,7 +543,7 @@ fn warn_of_ignored_values(set: &mut Settings) {
     for (key, word) in [("forceSync", "no"), ("leaderServes", "no"), ("skipACL", "yes")] {
         if let Some(text) = set.text(key).filter(|text| !["yes", "no"].contains(text)) {
             let notice = format!("{key}={text} has no effect: only {key}={word} changes anything.");
-            set.warnings.push(notice);
+            set.warn(notice);
         }
     }
 }
@@ -572,7 +553,7 @@ fn warn_of_ignored_values(set: &mut Settings) {
 fn outstanding_limit(set: &mut Settings) -> u32 {
     const APACHE_DEFAULT: u32 = 1000;
     let default = limits::OUTSTANDING_PER_CORE;
-    match set.property_number("globalOutstandingLimit", default.into(), 1, i32::MAX.into()) as u32 {
+    match set.property_u32("globalOutstandingLimit", default.into(), 1) {
         APACHE_DEFAULT => default,
         chosen => chosen,
     }

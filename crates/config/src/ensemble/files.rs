@@ -43,15 +43,9 @@ impl MemberFiles {
         Self { zoo_cfg: std::path::absolute(zoo_cfg).unwrap_or_else(|_| zoo_cfg.to_owned()), me }
     }
 
-    fn path(&self, suffix: &str) -> PathBuf {
-        let mut name = self.zoo_cfg.clone().into_os_string();
-        name.push(suffix);
-        name.into()
-    }
-
     /// The configuration in `.next`, if there is a good one.
     pub fn read_pending(&self) -> Option<Ensemble> {
-        Ensemble::parse(&fs::read_to_string(self.path(".dynamic.next")).ok()?).ok()
+        Ensemble::parse(&fs::read_to_string(self.zoo_cfg.with_added_extension("dynamic.next")).ok()?).ok()
     }
 
     /// This server's line in the newest file that has one: `.next`, an earlier dynamic file, or the first `zoo.cfg`.
@@ -62,13 +56,16 @@ impl MemberFiles {
         let beside = fs::read_dir(self.zoo_cfg.parent()?).ok()?.flatten().map(|entry| entry.path());
         let mut dynamic: Vec<_> = beside.filter_map(|path| Some((version(&path)?, path))).collect();
         dynamic.sort_unstable();
-        let newest_first =
-            [self.path(".dynamic.next")].into_iter().chain(dynamic.into_iter().rev().map(|(_, path)| path));
+        let newest_first = [self.zoo_cfg.with_added_extension("dynamic.next")]
+            .into_iter()
+            .chain(dynamic.into_iter().rev().map(|(_, path)| path));
         let key = format!("server.{}", self.me);
-        newest_first.chain([self.path(".dynamic"), self.path(".bak")]).find_map(|path| {
-            let lines = properties::parse(&fs::read(path).ok()?).ok()?;
-            Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
-        })
+        newest_first
+            .chain([self.zoo_cfg.with_added_extension("dynamic"), self.zoo_cfg.with_added_extension("bak")])
+            .find_map(|path| {
+                let lines = properties::parse(&fs::read(path).ok()?).ok()?;
+                Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
+            })
     }
 
     /// Writes `.next`, or removes it.
@@ -76,7 +73,7 @@ impl MemberFiles {
     /// # Errors
     /// The I/O error, with the file name.
     pub fn write_pending(&self, pending: Option<&Ensemble>) -> io::Result<()> {
-        let path = self.path(".dynamic.next");
+        let path = self.zoo_cfg.with_added_extension("dynamic.next");
         match pending {
             Some(pending) => self.replace(&path, sorted_lines(pending, true).as_bytes()),
             None if path.exists() => fs::remove_file(&path).map_err(named(&path)),
@@ -91,7 +88,7 @@ impl MemberFiles {
     /// The I/O error, with the file name. The files then still describe an older version.
     pub fn write_committed(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
         let original = fs::read(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
-        let dynamic = self.path(&format!(".dynamic.{:x}", committed.version));
+        let dynamic = self.zoo_cfg.with_added_extension(format!("dynamic.{:x}", committed.version));
         self.replace(&dynamic, sorted_lines(committed, false).as_bytes())?;
 
         let own = committed.member(self.me);
@@ -109,7 +106,7 @@ impl MemberFiles {
             rest.extend(format!("clientPort={port}\nclientPortAddress={host}\n").bytes());
         }
         if is_first {
-            self.replace(&self.path(".bak"), &original)?;
+            self.replace(&self.zoo_cfg.with_added_extension("bak"), &original)?;
         }
         let not_text = || named(&dynamic)(io::Error::other("its name is not UTF-8"));
         let pointer =
@@ -126,8 +123,7 @@ impl MemberFiles {
 
     /// Durable on return. The file gets the owner and the permissions of `zoo.cfg`, which may hold passwords.
     pub fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let mut temporary = path.to_owned().into_os_string();
-        temporary.push(".tmp");
+        let temporary = path.with_added_extension("tmp");
         let write = || {
             let like = fs::metadata(&self.zoo_cfg)?;
             let _ = fs::remove_file(&temporary);

@@ -36,7 +36,7 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
                     "Move the server, group and weight lines into the dynamic file.",
                 ));
             }
-            set.warnings.push(format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
+            set.warn(format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
         }
         lines = dynamic_lines(set, dynamic)?;
     }
@@ -46,21 +46,21 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
             None => set.blame(key, error),
         })?;
         if let (_, Some(port)) = split_secure_port(value) {
-            set.warnings.push(format!(
+            set.warn(format!(
                 "{key}: the part ';{port}' has no effect. Name the port for TLS with secureClientPort in zoo.cfg."
             ));
         }
     }
     settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
     if let Some(clash) = shared_address(&members) {
-        set.warnings.push(format!(
+        set.warn(format!(
             "{clash}, so one of them cannot be reached. Give each server a host or a port of its own."
         ));
     }
     // They count for nothing here, but Apache's members could not read the lines that this server sends them.
     for id in weightless_outsiders(&members) {
         members.groups.remove(&id);
-        set.warnings.push(format!(
+        set.warn(format!(
             "server {id} is in a group but does not vote; it is left out. Remove it from the group line."
         ));
     }
@@ -89,7 +89,7 @@ fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, Con
     for property in properties {
         let Property { key, value, line } = property.clone();
         if key == "version" {
-            set.warnings.push(format!(
+            set.warn(format!(
                 "{dynamic}:{line}: version has no effect: the version is the end of the file's name. Remove the line."
             ));
         } else if !is_member_key(&key) {
@@ -98,7 +98,7 @@ fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, Con
             let cure = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
             return Err(ConfigError::new(what, cure).at(Some(path), Some(line)));
         } else if let Some(old) = by_key.insert(key.clone(), property).filter(|old| old.value != value) {
-            set.warnings.push(format!(
+            set.warn(format!(
                 "{dynamic}: {key} is set on line {} to '{}' and on line {line} to '{value}'; the last one counts.",
                 old.line, old.value
             ));

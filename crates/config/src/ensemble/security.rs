@@ -131,7 +131,7 @@ impl QuorumSasl {
 /// Off unless it is `true`; a value that is neither is warned of.
 fn switch(set: &mut Settings, key: &str) -> bool {
     set.switch(key, false).unwrap_or_else(|error| {
-        set.warnings.push(format!("{}, so it is off. {}", error.what, error.cure));
+        set.warn(format!("{}, so it is off. {}", error.what, error.cure));
         false
     })
 }
