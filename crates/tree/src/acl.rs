@@ -8,8 +8,8 @@ use hashbrown::HashTable;
 use std::{
     borrow::Cow,
     collections::BTreeSet,
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    net::IpAddr,
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
@@ -210,17 +210,12 @@ impl IpRange {
     }
 
     fn contains(&self, address: IpAddr) -> bool {
-        match (self.base, address) {
-            (IpAddr::V4(base), IpAddr::V4(address)) => {
-                let differing = Ipv4Addr::to_bits(base) ^ Ipv4Addr::to_bits(address);
-                self.bits == 0 || differing >> (32 - self.bits) == 0
-            }
-            (IpAddr::V6(base), IpAddr::V6(address)) => {
-                let differing = Ipv6Addr::to_bits(base) ^ Ipv6Addr::to_bits(address);
-                self.bits == 0 || differing >> (128 - self.bits) == 0
-            }
-            _ => false,
-        }
+        let common_bits = match (self.base, address) {
+            (IpAddr::V4(base), IpAddr::V4(address)) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
+            (IpAddr::V6(base), IpAddr::V6(address)) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        common_bits >= self.bits
     }
 }
 
@@ -335,7 +330,7 @@ impl AclTable {
         let entries = list.iter().map(|entry| entry.clone().into_owned()).collect();
         let list = Arc::new(AclList::new(id, entries, allowed(list, Perms::READ, &[]), acl_bytes(list)));
         let hasher = &self.hasher;
-        self.lists.insert_unique(hash, list.clone(), |held| hash_of(hasher, &held.entries));
+        self.lists.insert_unique(hash, list.clone(), |held| hasher.hash_one(&*held.entries));
         self.sweep.push(list.clone());
         list
     }
@@ -360,15 +355,9 @@ impl AclTable {
     }
 
     fn hash(&self, list: &[Acl<'_>]) -> u64 {
-        hash_of(&self.hasher, list)
+        // The derived Hash of Cow hashes the text, so owned and borrowed lists agree.
+        self.hasher.hash_one(list)
     }
-}
-
-fn hash_of(hasher: &foldhash::fast::FixedState, list: &[Acl<'_>]) -> u64 {
-    // The derived Hash of Cow hashes the text, so owned and borrowed lists agree.
-    let mut state = hasher.build_hasher();
-    list.hash(&mut state);
-    std::hash::Hasher::finish(&state)
 }
 
 /// The user name in a digest id, with the secret part masked: `user:x` (OP10).

@@ -280,14 +280,13 @@ impl Tree {
                 Err(error) => Answer::Error(error),
             },
             Txn::Delete { path } | Txn::DeleteContainer { path } => {
-                match self.apply_delete(context, path, changes) {
-                    Ok(()) => Answer::Empty,
-                    Err(error) => Answer::Error(error),
-                }
+                self.apply_delete(context, path, changes).map_or_else(Answer::Error, |()| Answer::Empty)
             }
-            Txn::SetData(set) | Txn::Reconfig(set) => answer_stat(self.apply_set_data(context, set, changes)),
+            Txn::SetData(set) | Txn::Reconfig(set) => {
+                self.apply_set_data(context, set, changes).map_or_else(Answer::Error, Answer::Stat)
+            }
             Txn::SetAcl { path, acl, version } => {
-                answer_stat(self.apply_set_acl(context, path, acl, *version))
+                self.apply_set_acl(context, path, acl, *version).map_or_else(Answer::Error, Answer::Stat)
             }
             // Only a multi may hold one; alone it changes nothing (C25).
             Txn::Check { .. } => Answer::Empty,
@@ -518,22 +517,12 @@ impl Tree {
     /// takes them in. 4. The log is replayed from before 1. What comes later in the log creates them again, with the
     /// same stat. (Apache leaves /a/b in its map without being its parent's child.)
     pub(crate) fn delete_descendants(&mut self, zxid: Zxid, path: &str) {
-        loop {
+        while let Some(top) = self.znodes.node(self.znodes.key(path)) {
             // The first leaf below, if any.
-            let leaf = {
-                let Some(top) = self.znodes.node(self.znodes.key(path)) else { return };
-                let mut leaf = None;
-                let mut at = top.child_nodes().next();
-                while let Some(node) = at {
-                    at = node.child_nodes().next();
-                    leaf = Some(node.path().to_owned());
-                }
-                leaf
-            };
-            match leaf {
-                Some(leaf) => self.delete_node(zxid, &leaf).expect("just found"),
-                None => return,
-            };
+            let first_children =
+                std::iter::successors(top.child_nodes().next(), |node| node.child_nodes().next());
+            let Some(leaf) = first_children.last().map(|node| node.path().to_owned()) else { return };
+            self.delete_node(zxid, &leaf).expect("just found");
         }
     }
 
@@ -628,14 +617,6 @@ pub(crate) fn discard(answer: Answer) {
     }
 }
 
-#[inline(always)]
-fn answer_stat(outcome: Result<Stat, ErrorCode>) -> Answer {
-    match outcome {
-        Ok(stat) => Answer::Stat(stat),
-        Err(error) => Answer::Error(error),
-    }
-}
-
 type SharedList = Option<Arc<[Acl<'static>]>>;
 
 /// The list that W10's filter has to check, unless everybody may read.
@@ -645,9 +626,5 @@ fn list_to_check(node: &NodeRef<'_>) -> SharedList {
 }
 
 fn same_list(node: &NodeRef<'_>, list: &NodeAcl) -> bool {
-    match (node.acl_list(), list) {
-        (None, None) => true,
-        (Some(held), Some(list)) => std::ptr::eq(held, &raw const **list),
-        (None, Some(_)) | (Some(_), None) => false,
-    }
+    node.acl_list().map(std::ptr::from_ref) == list.as_ref().map(Arc::as_ptr)
 }

@@ -19,6 +19,14 @@ impl Tree {
         self.owned.count_of(session)
     }
 
+    /// The applied ephemerals of a session that no pending transaction deletes or gives another owner.
+    pub(crate) fn still_owned(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        self.owned.of(session).filter(move |path| {
+            let pending = self.overlay.get(self.znodes.key(path));
+            pending.is_none_or(|pending| pending.exists && pending.owner == Owner::Session(session))
+        })
+    }
+
     /// Appends the record of a closeSession to `out`, in a time that does not grow with the session's ephemerals.
     ///
     /// Its changes are not tracked, and the record has no digest. So **nothing may be prepared after it** until every prepared
@@ -38,10 +46,6 @@ impl Tree {
         self.last_prepared = zxid;
         TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::CloseSession }.encode(out);
         // A prepared transaction may have given the path to another session.
-        let is_still_owned = |path: &&str| {
-            let pending = self.overlay.get(self.znodes.key(path));
-            pending.is_none_or(|pending| pending.exists && pending.owner == Owner::Session(session))
-        };
         let bytes_max = match self.config.record_bytes_max {
             0 => LISTED_BYTES_MAX,
             bytes => LISTED_BYTES_MAX.min(bytes / 2),
@@ -51,7 +55,7 @@ impl Tree {
             bytes += 4 + path.len();
             bytes <= bytes_max
         };
-        let listed: Vec<&str> = self.owned.of(session).filter(is_still_owned).take_while(fits).collect();
+        let listed: Vec<&str> = self.still_owned(session).take_while(fits).collect();
         jute::put_count(out, listed.len());
         listed.iter().for_each(|path| jute::put_text(out, path));
         self.overlay.put_session(session, zxid, false);

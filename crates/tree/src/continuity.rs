@@ -6,7 +6,7 @@
 //!
 //! Ephemeral znodes and the subtree `/zookeeper` are left out: they are not data that an operator would want back.
 
-use crate::{NodeRef, Tree, owned::Owner, path};
+use crate::{NodeRef, Tree, owned::Owner, path, znodes::subtree};
 use std::borrow::Cow;
 use zkfast_wire::{StatPersisted, Zxid};
 
@@ -116,8 +116,7 @@ pub(crate) fn contradiction(own: &Tree, later: impl LaterState, through: Zxid) -
 
 pub(crate) fn shows_newest_write(own: &Tree, later: impl LaterState) -> bool {
     let root = own.root();
-    let nodes = std::iter::successors(Some(root), |node| node.next_in_walk(root));
-    let lasting = nodes.filter(|node| is_lasting(node.path(), node.owner()));
+    let lasting = subtree(Some(root)).filter(|node| is_lasting(node.path(), node.owner()));
     let own = lasting.max_by_key(|node| node.persisted().mzxid).unwrap_or(root);
     later.find(own.path()).is_some_and(|theirs| {
         let (own, theirs) = (own.persisted(), theirs.stored_stat());

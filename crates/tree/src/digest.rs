@@ -13,7 +13,7 @@
 
 use crate::{
     Tree, path,
-    znodes::{Children, NodeRef, Znodes},
+    znodes::{Children, NodeRef, Znodes, subtree},
 };
 use crc32fast::Hasher;
 use std::{
@@ -159,7 +159,7 @@ fn ascii_offset_of(node: &NodeRef<'_>) -> i64 {
 
 fn all_nodes(znodes: &Znodes) -> impl Iterator<Item = NodeRef<'_>> {
     let root = znodes.node(znodes.key(path::ROOT)).expect("there is always a root");
-    std::iter::successors(Some(root), move |node| node.next_in_walk(root))
+    subtree(Some(root))
 }
 
 /// A digest and the transaction behind which the tree had it.

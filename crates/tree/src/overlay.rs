@@ -94,6 +94,18 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// An entry for a znode whose CRC the transaction has not changed yet.
+    #[inline(always)]
+    pub(crate) fn new(
+        zxid: Zxid,
+        path: ByteString,
+        hash: u64,
+        action: PlannedAction,
+        pending: PendingZnode,
+    ) -> Self {
+        Self { zxid, path, hash, action, crc_before: pending.crc, pending }
+    }
+
     pub(crate) fn key(&self) -> Key<'_> {
         Key { path: &self.path, hash: self.hash }
     }
@@ -283,10 +295,8 @@ impl Overlay {
         while self.oldest().is_some_and(|oldest| oldest.zxid <= zxid) {
             self.pop();
         }
-        while let Some(&(touched, session)) = self.session_order.front()
-            && touched <= zxid
+        while let Some((touched, session)) = self.session_order.pop_front_if(|(touched, _)| *touched <= zxid)
         {
-            self.session_order.pop_front();
             if self.sessions.get(&session).is_some_and(|&(last, _)| last == touched) {
                 self.sessions.remove(&session);
             }

@@ -84,12 +84,10 @@ pub fn push_sequence(path: &mut String, parent_cversion: i32) {
 
 /// Every proper ancestor of `path`, nearest first, ending with the root; none for the root itself.
 pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    let mut current = if path == ROOT { None } else { parent(path) };
-    std::iter::from_fn(move || {
-        let this = current?;
-        // Not `parent`, which would search all of the path for a NUL again at each level.
-        current = last_slash(this).filter(|_| this != ROOT).map(|slash| &this[..slash.max(1)]);
-        Some(this)
+    let first = if path == ROOT { None } else { parent(path) };
+    // Not `parent`, which would search all of the path for a NUL again at each level.
+    std::iter::successors(first, |&this| {
+        last_slash(this).filter(|_| this != ROOT).map(|slash| &this[..slash.max(1)])
     })
 }
 

@@ -9,7 +9,7 @@ mod parts;
 
 use crate::{
     Tree,
-    acl::{self, NodeAcl},
+    acl::{self},
     digest::DIGEST_VERSION,
     draft::{self, Draft, Drafter, PartData, Parts},
     overlay::{Overlay, PendingZnode},
@@ -21,7 +21,7 @@ use crate::{
 use bytes::{BufMut, Bytes, BytesMut};
 use parts::Preparation;
 use zkfast_wire::{
-    Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, StatPersisted, TxnHeader, Zxid, jute,
+    Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, StatPersisted, TxnHeader, Zxid, jute, not_a_write,
     request::SetAclRequest, txn::TxnDigest,
 };
 
@@ -76,20 +76,6 @@ fn look<'t>(znodes: &'t Znodes, overlay: &'t Overlay, key: Key<'_>) -> Option<Se
 }
 
 impl Seen<'_> {
-    fn aversion(&self) -> i32 {
-        match self {
-            Self::Applied(node, _) => node.aversion(),
-            Self::Pending(pending, _) => pending.stat.aversion,
-        }
-    }
-
-    fn owner(&self) -> Owner {
-        match self {
-            Self::Applied(node, _) => node.owner(),
-            Self::Pending(pending, _) => pending.owner,
-        }
-    }
-
     fn children(&self) -> i32 {
         match self {
             Self::Applied(node, _) => node.num_children(),
@@ -253,7 +239,7 @@ impl Tree {
             }
             Err(error) => {
                 out.truncate(start);
-                write_error(header.session, header.cxid, header.zxid, header.time_ms, error, out);
+                write_error(header, error, out);
                 Prepared { error }
             }
         }
@@ -275,7 +261,7 @@ impl Tree {
     ) -> Prepared {
         assert!(zxid > self.last_prepared, "each transaction has a zxid of its own");
         self.last_prepared = zxid;
-        write_error(session, cxid, zxid, time_ms, error, out);
+        write_error(&TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::Error }, error, out);
         Prepared { error }
     }
 
@@ -296,7 +282,7 @@ impl Tree {
         if is_valid {
             self.roll_back(header.zxid, digest);
             out.truncate(start);
-            write_error(header.session, header.cxid, header.zxid, header.time_ms, error, out);
+            write_error(header, error, out);
         }
         is_valid
     }
@@ -358,24 +344,7 @@ impl Tree {
             Request::Reconfig(_) if !self.config.reconfig_enabled => Err(ErrorCode::RECONFIG_DISABLED),
             Request::Reconfig(_) => Err(ErrorCode::UNIMPLEMENTED),
             // A check outside a multi is refused (C25): ZOOKEEPER-2623.
-            Request::Check(_)
-            | Request::Exists(_)
-            | Request::GetData(_)
-            | Request::GetAcl(_)
-            | Request::GetChildren(_)
-            | Request::GetChildren2(_)
-            | Request::Sync(_)
-            | Request::Ping
-            | Request::MultiRead(_)
-            | Request::CheckWatches(..)
-            | Request::RemoveWatches(..)
-            | Request::Auth(_)
-            | Request::SetWatches(_)
-            | Request::Sasl(_)
-            | Request::GetEphemerals(_)
-            | Request::GetAllChildrenNumber(_)
-            | Request::AddWatch(..)
-            | Request::WhoAmI => Err(ErrorCode::UNIMPLEMENTED),
+            Request::Check(_) | not_a_write!() => Err(ErrorCode::UNIMPLEMENTED),
         }
     }
 
@@ -387,12 +356,13 @@ impl Tree {
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
         let path = std::str::from_utf8(path).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
-        let parent_path = deletable_parent(path)?;
+        let parent_path = path::parent(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+        require(!path::is_protected(path), ErrorCode::BAD_ARGUMENTS)?;
         let Self { znodes, overlay, .. } = &*self;
         let key = znodes.key(path);
         let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
         require(node.children() == 0, ErrorCode::NOT_EMPTY)?;
-        require(!matches!(node.owner(), Owner::Session(_)), ErrorCode::BAD_VERSION)?;
+        require(!matches!(node.pending().owner, Owner::Session(_)), ErrorCode::BAD_VERSION)?;
         let parent_key = znodes.key(parent_path);
         let parent = look(znodes, overlay, parent_key).ok_or(ErrorCode::NO_NODE)?;
         let (parent, node) = (parent.pending(), node.pending());
@@ -425,12 +395,6 @@ impl Tree {
         (node.exists, node.acl) = (false, None);
     }
 
-    /// Records a change of a node's stat alone.
-    fn put_stat(&mut self, key: Key<'_>, zxid: Zxid, before: StatPersisted, mut node: PendingZnode) {
-        self.count_stat(key.path, &before, &mut node);
-        self.overlay.put(key, zxid, node);
-    }
-
     /// Brings the digest up to date with a change of a node's stat.
     #[inline(always)]
     fn count_stat(&mut self, path: &str, before: &StatPersisted, node: &mut PendingZnode) {
@@ -453,12 +417,13 @@ impl Tree {
         let key = znodes.key(&set.path);
         let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
         self.require_permission(node.acl(), Perms::ADMIN, ask.identities)?;
-        let aversion = next_version(node.aversion(), set.version)?;
         let mut pending = node.pending();
         let before = pending.stat;
+        let aversion = next_version(before.aversion, set.version)?;
         pending.stat.aversion = aversion;
-        let list: NodeAcl = self.acls.intern(&fixed);
-        self.put_stat(key, ask.zxid, before, PendingZnode { acl: Some(list), ..pending });
+        pending.acl = Some(self.acls.intern(&fixed));
+        self.count_stat(key.path, &before, &mut pending);
+        self.overlay.put(key, ask.zxid, pending);
         jute::put_text(out, &set.path);
         Acl::encode_list(&fixed, out);
         out.put_i32(aversion);
@@ -467,17 +432,7 @@ impl Tree {
 
     /// S7: the leader decides which ephemerals go, those of prepared transactions included.
     fn prepare_close_session(&mut self, ask: &Ask<'_>, out: &mut BytesMut) {
-        let owner = Owner::Session(ask.session);
-        let mut paths: Vec<String> = self
-            .owned
-            .of(ask.session)
-            .filter(|path| {
-                // Deleted, or deleted and created by somebody else, in what is prepared?
-                let pending = self.overlay.get(self.znodes.key(path));
-                pending.is_none_or(|pending| pending.exists && pending.owner == owner)
-            })
-            .map(str::to_owned)
-            .collect();
+        let mut paths: Vec<String> = self.still_owned(ask.session).map(str::to_owned).collect();
         paths.extend(self.overlay.ephemerals_of(ask.session).into_iter().map(str::to_owned));
         paths.sort_unstable();
         paths.dedup();
@@ -537,25 +492,11 @@ impl Tree {
     }
 }
 
-/// The parent of a node that may be deleted.
-fn deletable_parent(path: &str) -> Result<&str, ErrorCode> {
-    let parent = path::parent(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-    require(!path::is_protected(path), ErrorCode::BAD_ARGUMENTS)?;
-    Ok(parent)
-}
-
 fn header(ask: &Ask<'_>, kind: OpCode) -> TxnHeader {
     TxnHeader { session: ask.session, cxid: ask.cxid, zxid: ask.zxid, time_ms: ask.time_ms, kind }
 }
 
-fn write_error(
-    session: SessionId,
-    cxid: i32,
-    zxid: Zxid,
-    time_ms: i64,
-    error: ErrorCode,
-    out: &mut impl BufMut,
-) {
-    TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::Error }.encode(out);
+fn write_error(header: &TxnHeader, error: ErrorCode, out: &mut impl BufMut) {
+    TxnHeader { kind: OpCode::Error, ..*header }.encode(out);
     out.put_i32(error.0);
 }

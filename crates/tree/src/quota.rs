@@ -9,7 +9,10 @@
 //! is reported. Apache checks against the applied state, so that pipelined requests and the parts of a multi overshoot a
 //! hard limit; here prepared changes count too.
 
-use crate::{Reader, Tree, path, znodes::NodeRef};
+use crate::{
+    Reader, Tree, path,
+    znodes::{NodeRef, subtree},
+};
 use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_wire::{ErrorCode, Zxid};
@@ -120,10 +123,7 @@ impl Reader {
     /// All quotas, added up by namespace: a walk over the nodes that make them.
     pub fn quotas(&self) -> BTreeMap<String, NamespaceQuota> {
         let mut quotas: BTreeMap<String, NamespaceQuota> = BTreeMap::new();
-        let top = self.node(path::QUOTA);
-        let mut at = top;
-        while let (Some(node), Some(top)) = (at, top) {
-            at = node.next_in_walk(top);
+        for node in subtree(self.node(path::QUOTA)) {
             let is_limits = node.name() == LIMITS;
             let Some(text) = node.data().filter(|_| is_limits || node.name() == STATS) else { continue };
             if node.num_children() > 0 {
@@ -218,16 +218,14 @@ impl Quotas {
     /// The usage that transaction `zxid` prepared is in the stats node now.
     #[inline]
     pub(crate) fn applied(&mut self, zxid: Zxid) {
-        while self.order.front().is_some_and(|(prepared, ..)| *prepared <= zxid) {
-            let (_, path, difference) = self.order.pop_front().expect("looked at above");
+        while let Some((_, path, difference)) = self.order.pop_front_if(|(prepared, ..)| *prepared <= zxid) {
             self.take_back(&path, difference);
         }
     }
 
     /// The multi `zxid` failed.
     pub(crate) fn roll_back(&mut self, zxid: Zxid) {
-        while self.order.back().is_some_and(|(prepared, ..)| *prepared == zxid) {
-            let (_, path, difference) = self.order.pop_back().expect("looked at above");
+        while let Some((_, path, difference)) = self.order.pop_back_if(|(prepared, ..)| *prepared == zxid) {
             self.take_back(&path, difference);
         }
     }
@@ -301,12 +299,9 @@ impl Tree {
     /// T39: counts a subtree anew, a walk over all its nodes.
     fn recount_quota(&mut self, zxid: Zxid, quota: &str) {
         let (mut count, mut bytes) = (0, 0);
-        let top = self.node(quota);
-        let mut at = top;
-        while let (Some(node), Some(top)) = (at, top) {
+        for node in subtree(self.node(quota)) {
             count += 1;
             bytes += node.data_bytes() as i64;
-            at = node.next_in_walk(top);
         }
         self.write_stats(zxid, &stats_path(quota), &Track { count, bytes, ..Track::default() });
     }
@@ -314,9 +309,7 @@ impl Tree {
     /// P32: switches on the quotas of a loaded snapshot and counts their subtrees.
     pub(crate) fn load_quotas(&mut self) {
         let mut quotas = Vec::new();
-        let top = self.node(path::QUOTA);
-        let mut at = top;
-        while let (Some(node), Some(top)) = (at, top) {
+        for node in subtree(self.node(path::QUOTA)) {
             // As in Java, a limits node with children is none.
             if node.name() == LIMITS
                 && node.num_children() == 0
@@ -324,7 +317,6 @@ impl Tree {
             {
                 quotas.push(quota.to_owned());
             }
-            at = node.next_in_walk(top);
         }
         for quota in quotas {
             self.recount_quota(self.last_applied, &quota);

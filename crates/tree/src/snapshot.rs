@@ -322,6 +322,10 @@ pub enum SnapshotDecodeError {
     },
 }
 
+pub(crate) fn misplaced(path: &str, offset: usize) -> SnapshotDecodeError {
+    SnapshotDecodeError::Misplaced { path: path.to_owned(), offset }
+}
+
 /// The list of a node whose list is missing from the map (P30, ZOOKEEPER-4846): nobody but a super user may do anything
 /// until the log, replayed, brings the list.
 const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
@@ -410,10 +414,7 @@ pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), SnapshotD
             // The root comes first, once.
             let is_first = tree.data_bytes == 0;
             if is_first != (*path == path::ROOT) || !tree.load_node(path, stat, list, *data) {
-                return Err(SnapshotDecodeError::Misplaced {
-                    path: path.clone().into_owned(),
-                    offset: *offset,
-                });
+                return Err(misplaced(path, *offset));
             }
         }
         if group.len() < GROUP {
@@ -421,7 +422,7 @@ pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), SnapshotD
         }
     }
     if tree.data_bytes == 0 {
-        return Err(SnapshotDecodeError::Misplaced { path: path::ROOT.to_owned(), offset: decoder.offset() });
+        return Err(misplaced(path::ROOT, decoder.offset()));
     }
     tree.add_system_nodes();
     tree.load_quotas();

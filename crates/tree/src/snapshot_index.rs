@@ -5,7 +5,7 @@ use crate::{
     continuity::{self, LaterNode, LaterState},
     owned::Owner,
     path,
-    snapshot::{SnapshotDecodeError, SnapshotNode, skip_to_nodes},
+    snapshot::{SnapshotDecodeError, SnapshotNode, misplaced, skip_to_nodes},
 };
 use hashbrown::HashTable;
 use std::{borrow::Cow, hash::BuildHasher};
@@ -52,16 +52,11 @@ impl<'a> SnapshotIndex<'a> {
         let mut decoder = skip_to_nodes(bytes)?;
         while let Some(node) = SnapshotNode::decode(&mut decoder)? {
             if index.add(&node).is_none() {
-                return Err(SnapshotDecodeError::Misplaced {
-                    path: node.path.into_owned(),
-                    offset: node.offset,
-                });
+                return Err(misplaced(&node.path, node.offset));
             }
         }
         match count {
-            0 => {
-                Err(SnapshotDecodeError::Misplaced { path: path::ROOT.to_owned(), offset: decoder.offset() })
-            }
+            0 => Err(misplaced(path::ROOT, decoder.offset())),
             _ => Ok(index),
         }
     }

@@ -1,3 +1,8 @@
 //! The version store, which is the crate `zkfast-mvcc`.
 
 pub(crate) use zkfast_mvcc::{Bookmark, Children, Key, NewNode, NodeRef, PathHasher, ZnodeReader, Znodes};
+
+/// `top`, if it exists, and all znodes below it.
+pub(crate) fn subtree(top: Option<NodeRef<'_>>) -> impl Iterator<Item = NodeRef<'_>> {
+    std::iter::successors(top, move |node| node.next_in_walk(top?))
+}

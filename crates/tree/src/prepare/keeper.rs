@@ -200,14 +200,7 @@ impl Tree {
     fn plan_check(&mut self, zxid: Zxid) {
         let pending = self.pending_node(path::ROOT).expect("the root exists");
         let (path, hash) = (path::ROOT.into(), self.znodes.key(path::ROOT).hash);
-        self.overlay.push(Entry {
-            zxid,
-            path,
-            hash,
-            action: PlannedAction::Check,
-            crc_before: pending.crc,
-            pending,
-        });
+        self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Check, pending));
     }
 
     fn pending_node(&self, path: &str) -> Option<PendingZnode> {

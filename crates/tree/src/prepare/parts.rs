@@ -216,14 +216,7 @@ impl Tree {
         let node = node.ok_or(ErrorCode::NO_NODE)?;
         self.require_permission_once(preparation, &node, perms)?;
         let (zxid, path, pending) = (preparation.header.zxid, child.slice_ref(key.path), node.pending());
-        Ok(Entry {
-            zxid,
-            path,
-            hash: key.hash,
-            action: PlannedAction::Parent,
-            crc_before: pending.crc,
-            pending,
-        })
+        Ok(Entry::new(zxid, path, key.hash, PlannedAction::Parent, pending))
     }
 
     /// T29.
@@ -249,14 +242,7 @@ impl Tree {
         self.count_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
         jute::put_text(out, &path);
         self.overlay.push(parent);
-        self.overlay.push(Entry {
-            zxid,
-            path,
-            hash,
-            action: PlannedAction::Delete,
-            crc_before: pending.crc,
-            pending,
-        });
+        self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Delete, pending));
         Ok(())
     }
 
@@ -320,14 +306,7 @@ impl Tree {
         let version = next_version(pending.stat.version, version)?;
         jute::put_text(out, &path);
         out.put_i32(version);
-        self.overlay.push(Entry {
-            zxid,
-            path,
-            hash,
-            action: PlannedAction::Check,
-            crc_before: pending.crc,
-            pending,
-        });
+        self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Check, pending));
         Ok(())
     }
 
