@@ -76,6 +76,12 @@ pub enum BackupFault {
     Write(io::Error),
 }
 
+impl BackupFault {
+    fn of(self, path: &Path) -> BackupError {
+        BackupError { path: path.to_owned(), fault: self }
+    }
+}
+
 /// The state that a span begins with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BackupBase {
@@ -153,10 +159,10 @@ pub struct BackupReader {
 
 impl BackupReader {
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let failed = |fault| BackupError { path: path.to_owned(), fault };
-        let file = File::open(path).map_err(|error| failed(BackupFault::Read(error)))?;
+        let file = File::open(path).map_err(|error| BackupFault::Read(error).of(path))?;
         // A read may meet the writer in the middle of the header.
-        let (length, time_ms) = read_header(&file).or_else(|_| read_header(&file)).map_err(failed)?;
+        let (length, time_ms) =
+            read_header(&file).or_else(|_| read_header(&file)).map_err(|fault| fault.of(path))?;
         let (path, offset) = (path.to_owned(), HEADER_BYTES as u64);
         Ok(Self { path, file, length, time_ms, offset, kind: 0, payload: Vec::new(), at: 0 })
     }
@@ -177,7 +183,7 @@ impl BackupReader {
     }
 
     fn damaged(&self, what: &'static str) -> BackupError {
-        BackupError { path: self.path.clone(), fault: BackupFault::Damaged { offset: self.offset, what } }
+        BackupFault::Damaged { offset: self.offset, what }.of(&self.path)
     }
 
     pub fn next_item(&mut self) -> Result<Option<BackupItem<'_>>, BackupError> {
@@ -220,10 +226,7 @@ impl BackupReader {
         }
         // Checksums do not prove a length: it is checked against the file before anything is allocated for it.
         if let Some(found) = self.file.metadata().ok().map(|facts| facts.len()).filter(|found| *found < end) {
-            return Err(BackupError {
-                path: self.path.clone(),
-                fault: BackupFault::Truncated { found, expected: self.length },
-            });
+            return Err(BackupFault::Truncated { found, expected: self.length }.of(&self.path));
         }
         let mut packed = vec![0; bytes as usize];
         self.read_at(&mut packed, self.offset + FRAME_HEADER_BYTES as u64)?;
@@ -248,20 +251,16 @@ impl BackupReader {
                 }
                 _ => BackupFault::Read(error),
             };
-            BackupError { path: self.path.clone(), fault }
+            fault.of(&self.path)
         })
     }
 
     /// Reads and verifies all of a backup that was just opened. `on_offset` is told how far it is.
     pub fn index(&mut self, on_offset: impl Fn(u64)) -> BackupIndex {
         let mut index = BackupIndex::default();
-        match self.fill(&mut index, on_offset) {
-            Ok(()) => index
-                .spans
-                .last_mut()
-                .into_iter()
-                .for_each(|span| span.end_ms = span.end_ms.max(self.time_ms)),
-            Err(error) => index.damage = Some(error),
+        index.damage = self.fill(&mut index, on_offset).err();
+        if let (None, Some(span)) = (&index.damage, index.spans.last_mut()) {
+            span.end_ms = span.end_ms.max(self.time_ms);
         }
         index
     }
@@ -352,8 +351,7 @@ impl BackupWriter {
         if let Ok(leftover) = fs::symlink_metadata(path) {
             // Fails if another backup is still writing the file.
             let _lock = leftover.is_file().then(|| Self::lock(path, false)).transpose()?;
-            fs::remove_file(path)
-                .map_err(|error| BackupError { path: path.to_owned(), fault: BackupFault::Write(error) })?;
+            fs::remove_file(path).map_err(|error| BackupFault::Write(error).of(path))?;
         }
         Self::lock(path, true)?.start(description)
     }
@@ -399,12 +397,11 @@ impl BackupWriter {
     }
 
     fn lock(path: &Path, is_new: bool) -> Result<Self, BackupError> {
-        let failed = |fault| BackupError { path: path.to_owned(), fault };
         let opened = File::options().read(true).write(true).create_new(is_new).mode(0o600).open(path);
-        let file = opened.map_err(|error| failed(BackupFault::Write(error)))?;
+        let file = opened.map_err(|error| BackupFault::Write(error).of(path))?;
         // If the file system does not support locks, continue without one.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
-            return Err(failed(BackupFault::Busy));
+            return Err(BackupFault::Busy.of(path));
         }
         Ok(Self::of(file, path))
     }
@@ -414,7 +411,7 @@ impl BackupWriter {
     pub fn exclude_writers(path: &Path) -> Result<Option<File>, BackupError> {
         match File::open(path) {
             Ok(file) if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) => {
-                Err(BackupError { path: path.to_owned(), fault: BackupFault::Busy })
+                Err(BackupFault::Busy.of(path))
             }
             opened => Ok(opened.ok()),
         }
@@ -434,7 +431,7 @@ impl BackupWriter {
     }
 
     fn failed(&self, error: io::Error) -> BackupError {
-        BackupError { path: self.path.clone(), fault: BackupFault::Write(error) }
+        BackupFault::Write(error).of(&self.path)
     }
 
     /// The number of committed bytes.
@@ -501,7 +498,7 @@ impl BackupWriter {
     /// time.
     pub fn commit(&mut self, current_ms: Option<i64>) -> Result<(), BackupError> {
         if self.is_lost().map_err(|error| self.failed(error))? {
-            return Err(BackupError { path: self.path.clone(), fault: BackupFault::Lost });
+            return Err(BackupFault::Lost.of(&self.path));
         }
         let time_ms = current_ms.unwrap_or(self.committed.1);
         let mut commit = || {

@@ -105,16 +105,13 @@ impl DataDirs {
             }
         }
         if !self.is_one() {
-            let reading = |path: &Path| {
-                let path = path.to_owned();
-                move |source| DirsError::Io { action: "read", path, source }
+            let refuse = |path: &PathBuf, what, found: io::Result<Vec<NamedFile>>| match found {
+                Ok(files) if files.is_empty() => Ok(()),
+                Ok(_) => Err(DirsError::Mixed { path: path.clone(), what }),
+                Err(source) => Err(DirsError::Io { action: "read", path: path.clone(), source }),
             };
-            if !list(&self.snapshots, log_zxid).map_err(reading(&self.snapshots))?.is_empty() {
-                return Err(DirsError::Mixed { path: self.snapshots.clone(), what: "logs" });
-            }
-            if !list(&self.logs, snapshot_zxid).map_err(reading(&self.logs))?.is_empty() {
-                return Err(DirsError::Mixed { path: self.logs.clone(), what: "snapshots" });
-            }
+            refuse(&self.snapshots, "logs", list(&self.snapshots, log_zxid))?;
+            refuse(&self.logs, "snapshots", list(&self.logs, snapshot_zxid))?;
         }
         Ok(())
     }
@@ -124,6 +121,11 @@ impl DataDirs {
         let identity = |path: &Path| fs::metadata(path).map(|facts| (facts.dev(), facts.ino()));
         self.snapshots == self.logs
             || matches!((identity(&self.snapshots), identity(&self.logs)), (Ok(one), Ok(other)) if one == other)
+    }
+
+    /// The snapshot directory, then the log directory if it is another one.
+    pub fn distinct(&self) -> impl Iterator<Item = &Path> {
+        [&*self.snapshots, &self.logs].into_iter().take(if self.is_one() { 1 } else { 2 })
     }
 
     /// The file `initialize` beside the logs' `version-2`: the operator vouches that the disk may be empty (P4).
@@ -182,6 +184,11 @@ pub(crate) fn create_if_missing(directory: &Path) -> io::Result<()> {
 /// not above it, or else the oldest.
 pub fn first_log_for(logs: &[NamedFile], wanted: Zxid) -> usize {
     logs.partition_point(|log| log.zxid <= wanted).saturating_sub(1)
+}
+
+/// The index of the log that holds the transaction after `zxid`.
+pub fn first_log_after(logs: &[NamedFile], zxid: Zxid) -> usize {
+    first_log_for(logs, Zxid(zxid.0.saturating_add(1)))
 }
 
 pub(crate) fn hex(text: &str) -> Option<Zxid> {

@@ -319,11 +319,8 @@ impl Directory for LogDirectory {
             Ok(()) => Ok(()),
             // NFS, FUSE and others have no fallocate: the zeros themselves reserve the space.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
-                let mut offset = 0;
-                while offset < bytes {
-                    let chunk = ZERO_CHUNK_BYTES.min(bytes - offset);
-                    self.write_zeros(file, offset, chunk)?;
-                    offset += chunk;
+                for offset in (0..bytes).step_by(ZERO_CHUNK_BYTES as usize) {
+                    self.write_zeros(file, offset, ZERO_CHUNK_BYTES.min(bytes - offset))?;
                 }
                 Ok(())
             }

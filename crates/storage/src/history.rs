@@ -6,7 +6,7 @@
 //! flight. Called on helpers; it blocks.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, first_log_for, naming},
+    data_dirs::{DataDirs, NamedFile, first_log_after, naming},
     log_cursor::{LogCursor, previous_log},
     records::Ending,
     segment::{checksum, is_own},
@@ -55,7 +55,7 @@ impl LogReader {
     /// The directory cannot be read.
     pub fn new(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Self> {
         let mut logs = dirs.logs()?;
-        let first = first_log_for(&logs, Zxid(after.0.saturating_add(1)));
+        let first = first_log_after(&logs, after);
         logs.drain(..first.min(logs.len()));
         Ok(Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through })
     }
@@ -183,7 +183,7 @@ pub fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
 pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Option<(Zxid, Vec<Run>)>> {
     let logs = dirs.logs()?;
     let bytes_from = |zxid: Zxid| -> u64 {
-        let from = &logs[first_log_for(&logs, Zxid(zxid.0.saturating_add(1))).min(logs.len())..];
+        let from = &logs[first_log_after(&logs, zxid).min(logs.len())..];
         let used = from.iter().take_while(|log| log.zxid <= newest);
         used.filter_map(|log| fs::metadata(&log.path).ok()).map(|metadata| metadata.len()).sum()
     };

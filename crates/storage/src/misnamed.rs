@@ -65,7 +65,7 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
     }
     let (snapshots, logs) = (dirs.snapshots()?, dirs.logs()?);
     let is_empty = logs.is_empty() && snapshots.iter().all(|snapshot| snapshot.zxid == Zxid::ZERO);
-    for directory in [&dirs.snapshots, &dirs.logs].into_iter().take(if dirs.is_one() { 1 } else { 2 }) {
+    for directory in dirs.distinct() {
         let mut paths =
             fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.sort();

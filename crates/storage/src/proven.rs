@@ -31,13 +31,11 @@ pub fn read(directory: &Path) -> Zxid {
         }
     };
     let digits = text.trim().trim_start_matches("0x");
-    i64::from_str_radix(digits, 16).map_or_else(
-        |_| {
-            log::warn!("{} does not hold a zxid and is ignored", path.display());
-            Zxid::ZERO
-        },
-        |zxid| Zxid(zxid.max(0)),
-    )
+    let Ok(zxid) = i64::from_str_radix(digits, 16) else {
+        log::warn!("{} does not hold a zxid and is ignored", path.display());
+        return Zxid::ZERO;
+    };
+    Zxid(zxid.max(0))
 }
 
 /// Writes the number; durable on return. All numbers are of one length and in one sector, which is on the medium as a whole

@@ -7,17 +7,18 @@
 
 use crate::{
     cut_off,
-    data_dirs::{DataDirs, NamedFile, first_log_for, hex, list, sync_names},
+    data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
     rebuild::COPY_PREFIX,
     snapshot::SUPERSEDED_PREFIX,
     snapshot_scan::is_whole,
+    watched::locked,
 };
 use std::{
     collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicI64, Ordering},
     },
 };
@@ -57,14 +58,14 @@ impl PurgeMark {
 
     /// Keeps the records after `after`, as far as a purge has not chosen them yet.
     pub fn hold(&self, after: Zxid) -> LogHold {
-        let (after, mut holds) = (Arc::new(after), self.holds.lock().unwrap_or_else(PoisonError::into_inner));
+        let (after, mut holds) = (Arc::new(after), locked(&self.holds));
         holds.retain(|hold| hold.strong_count() > 0);
         holds.push(Arc::downgrade(&after));
         LogHold { _after: after }
     }
 
     fn oldest_hold(&self) -> Option<Zxid> {
-        let holds = self.holds.lock().unwrap_or_else(PoisonError::into_inner);
+        let holds = locked(&self.holds);
         holds.iter().filter_map(Weak::upgrade).map(|after| *after).min()
     }
 
@@ -231,10 +232,6 @@ fn purge_by(
         sync_names(directory).map_err(failed("sync", directory))?;
     }
     Ok(outcome)
-}
-
-fn first_log_after(logs: &[NamedFile], zxid: Zxid) -> usize {
-    first_log_for(logs, Zxid(zxid.0.saturating_add(1)))
 }
 
 /// The zxid after which the logs are kept. A learner that never catches up must not fill the disk: the logs that are kept only for

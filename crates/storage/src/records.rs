@@ -4,7 +4,6 @@
 //! depends on the bytes after it and is decided in `tail`.
 
 use crate::segment::{LOG_HEADER, RECORD_END, RECORD_OVERHEAD_BYTES, checksum};
-use std::fmt;
 use zkfast_wire::{TxnHeader, Zxid};
 
 /// One whole record with a matching checksum.
@@ -21,30 +20,23 @@ pub struct Record<'a> {
 }
 
 /// Why reading stopped.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Ending {
     /// Length 0, as in the zeros after the last record.
+    #[error("zeros where a record should begin")]
     ZeroLength,
     /// The file ends inside a record, or where one would begin.
+    #[error("the file ends inside a record")]
     EndOfFile,
     /// A whole record, but the byte after it is not 'B'.
+    #[error("a record lacks its end byte")]
     NoEndByte,
     /// A whole record whose checksum does not match.
+    #[error("a record has a wrong checksum")]
     Checksum,
     /// A length that no transaction has: negative, shorter than its header, or beyond 2 GiB.
+    #[error("a record has the impossible length {0}")]
     Length(i32),
-}
-
-impl fmt::Display for Ending {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ZeroLength => f.write_str("zeros where a record should begin"),
-            Self::EndOfFile => f.write_str("the file ends inside a record"),
-            Self::NoEndByte => f.write_str("a record lacks its end byte"),
-            Self::Checksum => f.write_str("a record has a wrong checksum"),
-            Self::Length(length) => write!(f, "a record has the impossible length {length}"),
-        }
-    }
 }
 
 /// Iterates over the records of a log file.

@@ -7,7 +7,7 @@
 
 use crate::{
     cut_off,
-    data_dirs::{DataDirs, naming},
+    data_dirs::{DataDirs, NamedFile, naming},
     history::{self, Run},
     log_cursor::LogCursor,
     log_scan, rebuild,
@@ -255,8 +255,7 @@ fn recover_from_newest(
         move |source| RecoveryError::Io { path, source }
     };
     snapshot::remove_unfinished(dirs).map_err(reading(&dirs.snapshots))?;
-    let (loaded, skipped) = newest_valid(dirs, config).map_err(reading(&dirs.snapshots))?;
-    let mut skipped = skipped;
+    let (loaded, mut skipped) = newest_valid(dirs, config).map_err(reading(&dirs.snapshots))?;
     let (mut tree, snapshot) = match loaded {
         Some((tree, used)) => (tree, Some(used)),
         None if !skipped.is_empty() => {
@@ -293,15 +292,12 @@ fn recover_from_newest(
         // Copied: the tree may keep parts of a record, and must not keep the whole log mapped by them.
         let record = Bytes::copy_from_slice(place.transaction);
         upkeep.note(&mut tree, record.len());
-        match tree.apply(&record) {
-            Ok(_) => Ok(()),
-            Err(source) => Err(RecoveryError::Transaction {
-                path: place.path.to_owned(),
-                offset: place.offset,
-                zxid: place.zxid,
-                source,
-            }),
-        }
+        tree.apply(&record).map(drop).map_err(|source| RecoveryError::Transaction {
+            path: place.path.to_owned(),
+            offset: place.offset,
+            zxid: place.zxid,
+            source,
+        })
     })?;
     if let Some((index, before)) = first_lost(&skipped, &replayed) {
         let SkippedSnapshot { path, zxid, reason } = skipped.swap_remove(index);
@@ -344,26 +340,21 @@ type Loaded = Option<(Tree, UsedSnapshot)>;
 /// The newest snapshot that parses with a good checksum, and those passed over before it.
 fn newest_valid(dirs: &DataDirs, config: &TreeConfig) -> io::Result<(Loaded, Vec<SkippedSnapshot>)> {
     let mut skipped = Vec::new();
-    for candidate in dirs.snapshots()?.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
+    for NamedFile { zxid, path } in dirs.snapshots()?.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
         let started = Instant::now();
-        let loaded = SnapshotFile::open(&candidate.path)
-            .and_then(|file| Ok((file.load(config.clone(), candidate.zxid)?, file.len() as u64)));
+        let loaded = SnapshotFile::open(&path)
+            .and_then(|file| Ok((file.load(config.clone(), zxid)?, file.len() as u64)));
         match loaded {
             Ok((tree, bytes)) => {
-                let used = UsedSnapshot {
-                    zxid: candidate.zxid,
-                    path: candidate.path,
-                    bytes,
-                    elapsed: started.elapsed(),
-                };
+                let used = UsedSnapshot { zxid, path, bytes, elapsed: started.elapsed() };
                 return Ok((Some((tree, used)), skipped));
             }
             // Falling back to an older snapshot would not fix this error.
             Err(InvalidSnapshot::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(naming(&candidate.path)(error));
+                return Err(naming(&path)(error));
             }
             Err(reason) => {
-                skipped.push(SkippedSnapshot { path: candidate.path, zxid: candidate.zxid, reason });
+                skipped.push(SkippedSnapshot { path, zxid, reason });
             }
         }
     }

@@ -16,7 +16,7 @@
 //! other servers.
 
 use crate::{
-    data_dirs::{DataDirs, first_log_for, sync_names, with_fix},
+    data_dirs::{DataDirs, NamedFile, first_log_after, first_log_for, sync_names, with_fix},
     log_cursor::{LogCursor, are_unused, previous_log},
     records::Ending,
     segment::{FlushMark, LOG_HEADER},
@@ -218,8 +218,7 @@ pub fn replay<E: From<ReplayError>>(
     mut apply: impl FnMut(Place<'_>) -> Result<(), E>,
 ) -> Result<Replayed, E> {
     let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
-    let wanted = Zxid(after.0.saturating_add(1));
-    let needed = &logs[first_log_for(&logs, wanted)..];
+    let needed = &logs[first_log_after(&logs, after)..];
     let mut outcome = Replayed { last: after, ..Replayed::default() };
     // The newest zxid of any record seen, those below the snapshot included.
     let mut newest = None;
@@ -387,11 +386,7 @@ pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError
     let Some(first) = logs.first() else { return Ok(None) };
     if first.zxid > keep {
         // Everything in the logs is above: all of them go.
-        for log in logs.iter().rev() {
-            fs::remove_file(&log.path).map_err(io_error("remove", &log.path))?;
-        }
-        sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))?;
-        return Ok(None);
+        return remove_logs(dirs, &logs).map(|()| None);
     }
     let index = first_log_for(&logs, keep);
     let (log, later) = (&logs[index], &logs[index + 1..]);
@@ -409,10 +404,14 @@ pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError
             },
         }
     }
-    for log in later.iter().rev() {
-        fs::remove_file(&log.path).map_err(io_error("remove", &log.path))?;
-    }
-    sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))?;
+    remove_logs(dirs, later)?;
     repair(dirs, &Replayed { repairs: vec![Repair::ending_at(&log.path, end)], ..Replayed::default() })?;
     Ok(last)
+}
+
+fn remove_logs(dirs: &DataDirs, logs: &[NamedFile]) -> Result<(), ReplayError> {
+    for log in logs.iter().rev() {
+        fs::remove_file(&log.path).map_err(io_error("remove", &log.path))?;
+    }
+    sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))
 }

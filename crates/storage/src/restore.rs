@@ -77,19 +77,15 @@ impl RestoreTarget {
         }
         let mut this = Self { dirs, owner, _locks: Vec::new() };
         let locks =
-            this.directories().map(|directory| DirectoryLock::take(directory).map_err(io::Error::other));
+            this.dirs.distinct().map(|directory| DirectoryLock::take(directory).map_err(io::Error::other));
         this._locks = locks.collect::<io::Result<_>>()?;
         Ok(this)
-    }
-
-    fn directories(&self) -> impl Iterator<Item = &Path> {
-        [&*self.dirs.snapshots, &self.dirs.logs].into_iter().take(if self.dirs.is_one() { 1 } else { 2 })
     }
 
     /// All that a restore would move aside.
     pub fn contents(&self) -> io::Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
-        for directory in self.directories() {
+        for directory in self.dirs.distinct() {
             paths.extend(contents(directory)?);
         }
         paths.sort();
@@ -99,7 +95,7 @@ impl RestoreTarget {
     /// The highest epoch that clients of these directories may have seen, also before earlier restores.
     pub fn highest_epoch(&self) -> io::Result<Epoch> {
         let mut highest = Epoch(0);
-        for directory in self.directories() {
+        for directory in self.dirs.distinct() {
             let aside = fs::read_dir(directory)?
                 .flatten()
                 .filter(|entry| entry.file_name().to_string_lossy().starts_with(REPLACED));
@@ -160,7 +156,7 @@ impl RestoreTarget {
     /// With `keeps_members` the files of the [members](Self::members) stay in place, so that an interrupted restore cannot lose them.
     pub fn commit(&self, id: Option<ServerId>, keeps_members: bool) -> io::Result<Vec<PathBuf>> {
         let mut folders = Vec::new();
-        for directory in self.directories() {
+        for directory in self.dirs.distinct() {
             let old = contents(directory)?;
             if !old.is_empty() {
                 let folder = create_aside(directory, REPLACED)?;

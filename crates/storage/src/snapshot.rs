@@ -112,14 +112,7 @@ pub fn write(
 }
 
 fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: SnapshotOptions) -> io::Result<u64> {
-    let mut out = Output {
-        packer: Packer::new(options.compression, create_anew(path)?)?,
-        sum: Adler32::new(),
-        bytes: 0,
-        unsynced_bytes: 0,
-        is_paced: options.is_paced,
-    };
-    out.put(&SNAPSHOT_HEADER)?;
+    let mut out = Output::create(path, options)?;
     let mut chunk = Vec::new();
     loop {
         let has_more = snapshot.next_chunk(&mut chunk);
@@ -166,6 +159,15 @@ struct Output {
 }
 
 impl Output {
+    /// Creates the file and writes the header.
+    fn create(path: &Path, options: SnapshotOptions) -> io::Result<Self> {
+        let packer = Packer::new(options.compression, create_anew(path)?)?;
+        let mut out =
+            Self { packer, sum: Adler32::new(), bytes: 0, unsynced_bytes: 0, is_paced: options.is_paced };
+        out.put(&SNAPSHOT_HEADER)?;
+        Ok(out)
+    }
+
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sum.write(bytes);
         self.packer.write_all(bytes)?;
@@ -244,14 +246,7 @@ impl IncomingSnapshot {
     /// What the system says.
     pub fn begin(dirs: &DataDirs, zxid: Zxid, attempt: u64) -> io::Result<Self> {
         let path = dirs.snapshots.join(format!("{WRITING_PREFIX}snapshot.{:x}.{attempt}", zxid.0));
-        let mut output = Output {
-            packer: Packer::new(Compression::Plain, create_anew(&path)?)?,
-            sum: Adler32::new(),
-            bytes: 0,
-            unsynced_bytes: 0,
-            is_paced: false,
-        };
-        output.put(&SNAPSHOT_HEADER)?;
+        let output = Output::create(&path, SnapshotOptions::default())?;
         Ok(Self { output, writing: Writing { path, zxid } })
     }
 
@@ -671,11 +666,16 @@ fn leads_to_last_seal(bytes: &[u8]) -> bool {
 
 fn check_seal(bytes: &[u8], at: usize) -> Result<(), InvalidSnapshot> {
     let seal = bytes.get(at..at + SEAL_BYTES).ok_or(InvalidSnapshot::Seal)?;
+    compare_seal(seal, crate::segment::checksum(&bytes[..at]))
+}
+
+/// Checks the end mark of a seal, and that it holds the checksum `computed`.
+pub(crate) fn compare_seal(seal: &[u8], computed: u32) -> Result<(), InvalidSnapshot> {
     if seal[8..] != *b"\x00\x00\x00\x01/" {
         return Err(InvalidSnapshot::Seal);
     }
     let found = u64::from_be_bytes(*seal.first_chunk().expect("13 bytes"));
-    let computed = u64::from(crate::segment::checksum(&bytes[..at]));
+    let computed = u64::from(computed);
     if found != computed {
         return Err(InvalidSnapshot::Checksum { found, computed });
     }

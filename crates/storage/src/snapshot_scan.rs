@@ -6,8 +6,8 @@
 use crate::{
     compression::{Compression, Unpacker},
     snapshot::{
-        InvalidSnapshot, SEAL_BYTES, SNAPSHOT_HEADER, SnapshotFile, digest_trailer, last_zxid_trailer,
-        seal_of,
+        InvalidSnapshot, SEAL_BYTES, SNAPSHOT_HEADER, SnapshotFile, compare_seal, digest_trailer,
+        last_zxid_trailer,
     },
 };
 use simd_adler32::Adler32;
@@ -207,28 +207,17 @@ impl<R: Read> Input<R> {
 
     /// Checks the seal after the nodes and the last one, and returns all that follows the first.
     fn finish(&mut self) -> Result<Vec<u8>, InvalidSnapshot> {
-        let (seal, computed) = (seal_of(&self.sum), self.sum.finish());
-        check_seal(&self.array::<SEAL_BYTES>()?, &seal, computed)?;
+        let computed = self.sum.finish();
+        compare_seal(&self.array::<SEAL_BYTES>()?, computed)?;
         let mut trailers = Vec::new();
         self.bytes.by_ref().take(TRAILER_BYTES_MAX).read_to_end(&mut trailers).map_err(unreadable)?;
         if !trailers.is_empty() {
-            let (sealed, last) = trailers.split_last_chunk().ok_or(InvalidSnapshot::Unfinished)?;
+            let (sealed, last) =
+                trailers.split_last_chunk::<SEAL_BYTES>().ok_or(InvalidSnapshot::Unfinished)?;
             self.count(sealed);
-            check_seal(last, &seal_of(&self.sum), self.sum.finish())?;
+            compare_seal(last, self.sum.finish())?;
             self.count(last);
         }
         Ok(trailers)
     }
-}
-
-fn check_seal(
-    found: &[u8; SEAL_BYTES],
-    seal: &[u8; SEAL_BYTES],
-    computed: u32,
-) -> Result<(), InvalidSnapshot> {
-    if found[8..] != seal[8..] {
-        return Err(InvalidSnapshot::Seal);
-    }
-    let (found, computed) = (u64::from_be_bytes(*found.first_chunk().expect("13 bytes")), computed.into());
-    if found == computed { Ok(()) } else { Err(InvalidSnapshot::Checksum { found, computed }) }
 }
