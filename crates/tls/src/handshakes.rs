@@ -26,7 +26,7 @@ use rustix::{
 use rustls::Error;
 use std::{
     collections::{HashMap, VecDeque},
-    fmt, io,
+    io,
     mem::MaybeUninit,
     net::SocketAddr,
     os::fd::{AsFd, OwnedFd},
@@ -83,36 +83,27 @@ pub struct Greeted {
 }
 
 /// Why a handshake failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
     /// It does not speak TLS.
+    #[error("it does not speak TLS")]
     Plain,
     /// The handshake timed out.
+    #[error("it took too long")]
     Slow,
     /// The peer disconnected.
+    #[error("it went away")]
     Gone,
     /// By rustls: no common version, a certificate that is not trusted.
+    #[error("{}", reason(.0))]
     Refused(Error),
     /// The peer's certificate names none of these hosts: its address and its reverse DNS name.
+    #[error("its certificate {}", hosts::not_named(.0))]
     OtherHost(Vec<String>),
     /// The system is out of resources.
+    #[error("{0}")]
     System(io::Error),
 }
-
-impl fmt::Display for HandshakeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Plain => f.write_str("it does not speak TLS"),
-            Self::Slow => f.write_str("it took too long"),
-            Self::Gone => f.write_str("it went away"),
-            Self::Refused(error) => f.write_str(&reason(error)),
-            Self::OtherHost(hosts) => write!(f, "its certificate {}", hosts::not_named(hosts)),
-            Self::System(error) => write!(f, "{error}"),
-        }
-    }
-}
-
-impl std::error::Error for HandshakeError {}
 
 /// A callback that receives the tag and the result of each handshake. It runs on the handshake threads and must not block.
 pub type Told<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>;
@@ -312,8 +303,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
             self.last_name += 1;
             let name = EventData::new_u64(self.last_name);
             if let Err(error) = epoll::add(&self.epoll, &socket, name, WATCHED) {
-                self.queue.callers.fetch_sub(1, SeqCst);
-                (self.told)(tag, Err(HandshakeError::System(error.into())));
+                self.queue.tell(&self.told, tag, Err(HandshakeError::System(error.into())));
                 continue;
             }
             let timeout = if opening == Opening::Either { self.detection } else { TIMEOUT };

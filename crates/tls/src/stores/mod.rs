@@ -11,7 +11,7 @@ mod pkcs12;
 
 use crate::identity::x509::Certificate;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::{fmt, fs, io, path::Path};
+use std::{fs, io, path::Path};
 use zkfast_config::{ConfigError, tls::StoreKeys};
 
 /// Bytes that a store may have. Java's own list of authorities has some 200,000.
@@ -38,44 +38,34 @@ pub(crate) struct Store {
 }
 
 /// Why a store cannot be used. Displayed without the name of its file, and never with a password.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
+    #[error("cannot be read: {0}")]
     Unreadable(io::Error),
+    #[error("has more than {} MiB", STORE_BYTES_MAX >> 20)]
     TooLarge,
+    #[error("is no PEM, PKCS12 or JKS store")]
     UnknownKind,
     /// A store of Java that no version of ZooKeeper can use here.
+    #[error("is a {0} store")]
     Foreign(&'static str),
     /// The store is corrupt in the named part.
+    #[error("is damaged: {0} cannot be read")]
     Malformed(&'static str),
+    #[error("does not open with its password")]
     WrongPassword,
     /// The key of this alias has another password than its store.
+    #[error("opens, but not the key '{0}' in it: that has another password")]
     WrongKeyPassword(String),
     /// An unsupported cipher, by name or OID.
+    #[error("is protected in a way that is unknown here: {0}")]
     UnknownCipher(String),
     /// A key in a PEM file is encrypted in this way.
+    #[error("is protected in a way that is unknown here: {0}")]
     UnknownPemCipher(String),
     /// One certificate in DER, as `keytool -exportcert` writes it.
+    #[error("is a single certificate in DER, not a store")]
     BareCertificate,
-}
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable(error) => write!(f, "cannot be read: {error}"),
-            Self::TooLarge => write!(f, "has more than {} MiB", STORE_BYTES_MAX >> 20),
-            Self::UnknownKind => write!(f, "is no PEM, PKCS12 or JKS store"),
-            Self::Foreign(kind) => write!(f, "is a {kind} store"),
-            Self::Malformed(part) => write!(f, "is damaged: {part} cannot be read"),
-            Self::WrongPassword => write!(f, "does not open with its password"),
-            Self::WrongKeyPassword(alias) => {
-                write!(f, "opens, but not the key '{alias}' in it: that has another password")
-            }
-            Self::UnknownCipher(name) | Self::UnknownPemCipher(name) => {
-                write!(f, "is protected in a way that is unknown here: {name}")
-            }
-            Self::BareCertificate => write!(f, "is a single certificate in DER, not a store"),
-        }
-    }
 }
 
 impl StoreError {

@@ -234,9 +234,7 @@ fn labels(mut attributes: Elements<'_>) -> Labels {
         match name.strip_prefix(ATTRIBUTES) {
             Some([20]) => {
                 let letters = value.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
-                labels.alias = char::decode_utf16(letters)
-                    .map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER))
-                    .collect();
+                labels.alias = String::from_utf16_lossy(&letters.collect::<Vec<_>>());
             }
             Some([21]) => labels.key_id = Some(value.to_vec()),
             _ => labels.is_trusted |= name == TRUSTED,
