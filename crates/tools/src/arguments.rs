@@ -379,12 +379,8 @@ impl Arguments {
         option("--data-dir", self.data_dir.clone().map(PathBuf::into_os_string));
         option("--client-port", self.client_port.map(|port| port.to_string().into()));
         option("--client-address", self.client_address.map(|address| address.to_string().into()));
-        if self.overprovisioned {
-            words.push("--overprovisioned".into());
-        }
-        if self.pinned {
-            words.push("--pinned".into());
-        }
+        words.extend(self.overprovisioned.then(|| "--overprovisioned".into()));
+        words.extend(self.pinned.then(|| "--pinned".into()));
         words
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     status::{cluster_status, named_servers, probe},
 };
 use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, process::ExitCode};
-use zkfast_config::{JavaFlags, StartError, ZooCfg, sasl::JAAS_KEY, version};
+use zkfast_config::{JavaFlags, StartError, ZooCfg, version};
 
 /// Runs the command. `start-foreground` calls `run_server`.
 ///
@@ -119,14 +119,10 @@ fn status(
         return cluster_status::run(&config, arguments, connection, json);
     }
     let environment = scripts::environment(&config);
-    let load = || {
-        let flags = JavaFlags::of(&environment);
-        // The server may have this flag set in its own environment.
-        ZooCfg::load(&config, &flags.assuming(JAAS_KEY, ""), arguments.data_dir.as_deref())
-    };
+    let cfg = ZooCfg::load(&config, &scripts::server_flags(&config), arguments.data_dir.as_deref());
     // The client port may have moved since the files were written.
-    let moved = load().ok().and_then(|cfg| {
-        crate::installation::known_members::stored_if_newer(&cfg)?.member(cfg.server_id?)?.client.clone()
+    let moved = cfg.as_ref().ok().and_then(|cfg| {
+        crate::installation::known_members::stored_if_newer(cfg)?.member(cfg.server_id?)?.client.clone()
     });
     let mut arguments = arguments.clone();
     if let (Some(moved), None) = (moved, arguments.client_port) {
@@ -135,9 +131,9 @@ fn status(
             (moved.host.as_str(), moved.port).to_socket_addrs().ok().and_then(|mut found| found.next());
         arguments.client_address = arguments.client_address.or(address.map(|address| address.ip()));
     }
-    let print = if json { probe::status_json } else { probe::status };
     let client = connection.added_to(JavaFlags::of_client_variable(&environment))?;
-    Ok(print(&Lines::read(&config)?, &arguments, &client, load))
+    let server = probe::LocalServer { lines: Lines::read(&config)?, arguments, client, cfg };
+    Ok(if json { probe::status_json(&server) } else { probe::status(&server) })
 }
 
 /// Re-executes `zkServer.sh start-foreground` with the main class and the path of `zoo.cfg` as arguments, keeping the PID. Apache's JVM

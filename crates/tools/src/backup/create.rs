@@ -28,7 +28,7 @@ use zkfast_config::{calendar, version};
 use zkfast_storage::{
     DataDirs,
     backup_file::{BackupBase, BackupWriter},
-    data_dirs::{NamedFile, first_log_for},
+    data_dirs::{NamedFile, first_log_after},
     history,
     log_scan::{self, LogEvent},
     misnamed, proven,
@@ -185,7 +185,7 @@ pub(super) fn copy_files(
     } else {
         choose_snapshot(dirs, &snapshots, committed, arguments.history, printer)?
     };
-    let logs = &logs[first_log_for(&logs, Zxid(snapshot.zxid.0.saturating_add(1)))..];
+    let logs = &logs[first_log_after(&logs, snapshot.zxid)..];
 
     printer.stage("copying", Some(place::bytes(logs.iter().chain([snapshot]))));
     let facts = match snapshots.is_empty() {

@@ -17,6 +17,7 @@ use crate::{
         verify::span_text,
     },
     installation::scripts,
+    launch::directories::snapshot_options,
 };
 use bytes::Bytes;
 use serde_json::json;
@@ -25,7 +26,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use zkfast_config::{JavaFlags, ZooCfg, my_id, sasl::JAAS_KEY};
+use zkfast_config::{ZooCfg, my_id};
 use zkfast_storage::{
     DataDirs,
     backup_file::{BackupItem, BackupReader, BackupSpan},
@@ -149,13 +150,9 @@ fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolEr
     }
     for file in &arguments.config {
         // The server may have this flag set in its own environment.
-        let flags = JavaFlags::of(&scripts::environment(file)).assuming(JAAS_KEY, "");
+        let flags = scripts::server_flags(file);
         let cfg = ZooCfg::read(file, &flags, None).map_err(|error| ToolError::Usage(error.to_string()))?;
-        let options = SnapshotOptions {
-            compression: cfg.snapshot_method.into(),
-            has_digest: cfg.digest_enabled,
-            ..options
-        };
+        let options = snapshot_options(&cfg);
         let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         all.push(Destination { data_dir: cfg.data_dir, dirs, id: None, options });
     }

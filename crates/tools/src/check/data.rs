@@ -7,7 +7,7 @@ use std::fs::File;
 use zkfast_config::ZooCfg;
 use zkfast_storage::{
     DataDirs, cut_off,
-    data_dirs::{DirsError, first_log_for},
+    data_dirs::{DirsError, first_log_after},
     diverged,
     epochs::{self, EpochError, EpochFile},
     log_scan::{self, LogEvent},
@@ -43,8 +43,7 @@ pub(super) fn former_member(cfg: &ZooCfg) -> Option<Diagnosis> {
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.
 pub(super) fn newer_members(cfg: &ZooCfg) -> Option<Diagnosis> {
     if let Err(refusal) = known_members::settle(cfg) {
-        let (what, cure) = refusal.into_parts();
-        return Some(Diagnosis::error("data", what, cure));
+        return Some(Diagnosis::refusal("data", refusal));
     }
     let stored = known_members::stored_if_newer(cfg)?;
     Some(Diagnosis::warning(
@@ -135,7 +134,7 @@ pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagn
 fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> {
     let dirs = dirs(cfg);
     let logs = dirs.logs().ok()?;
-    let needed = &logs[first_log_for(&logs, Zxid(base.0.saturating_add(1)))..];
+    let needed = &logs[first_log_after(&logs, base)..];
     let scanned = log_scan::scan_skipping(needed, base, Some(base), &|_| {}, |event| match event {
         LogEvent::Finding(finding) if finding.is_damage => Err(finding),
         LogEvent::Finding(_) | LogEvent::Record(..) => Ok(()),

@@ -42,28 +42,15 @@ const INTERRUPTED: u8 = 130;
 /// The arguments, the host list or a program file are wrong.
 pub(crate) fn run(arguments: &EnsembleArguments) -> Result<ExitCode, StartError> {
     let action = arguments.action;
+    let configures = !matches!(action, Action::Stop | Action::Status);
+    let installs = matches!(action, Action::Start | Action::Upgrade);
+    let may_skip = matches!(action, Action::Start | Action::Stop);
     let misplaced = [
         ("--json", arguments.format.names_json() && action != Action::Status, "status"),
-        (
-            "--skip-unreachable",
-            arguments.skip_unreachable && !matches!(action, Action::Start | Action::Stop),
-            "start and stop",
-        ),
-        (
-            "--set",
-            !arguments.set.is_empty() && matches!(action, Action::Stop | Action::Status),
-            "start, restart and upgrade",
-        ),
-        (
-            "--unset",
-            !arguments.unset.is_empty() && matches!(action, Action::Stop | Action::Status),
-            "start, restart and upgrade",
-        ),
-        (
-            "--program",
-            !arguments.program.is_empty() && !matches!(action, Action::Start | Action::Upgrade),
-            "start and upgrade",
-        ),
+        ("--skip-unreachable", arguments.skip_unreachable && !may_skip, "start and stop"),
+        ("--set", !arguments.set.is_empty() && !configures, "start, restart and upgrade"),
+        ("--unset", !arguments.unset.is_empty() && !configures, "start, restart and upgrade"),
+        ("--program", !arguments.program.is_empty() && !installs, "start and upgrade"),
     ];
     if let Some((option, _, actions)) = misplaced.iter().find(|(_, is_misplaced, _)| *is_misplaced) {
         return Err(StartError::configuration(format!("{option} is only for {actions}"), "Leave it out."));

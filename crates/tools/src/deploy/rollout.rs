@@ -117,7 +117,7 @@ impl Rollout<'_> {
             }
             if Instant::now() > deadline {
                 let missing = self.hosts.iter().filter_map(|host| {
-                    let member = member(&cluster, host).filter(|member| !member.is_in_ensemble())?;
+                    let member = cluster.member(host.server.id).filter(|member| !member.is_in_ensemble())?;
                     let diverged = self.has_diverged(host, &member.state).then_some(DIVERGED);
                     let state =
                         diverged.or(member.problem()).unwrap_or("it runs, but has not joined the others");
@@ -191,7 +191,7 @@ impl Rollout<'_> {
             }
             self.on_each(&empty, start)?;
             self.wait_for("all servers to serve", |cluster| {
-                self.hosts.iter().all(|host| serves(cluster, host)) && cluster.leader().is_some()
+                self.hosts.iter().all(|host| cluster.serves(host.server.id)) && cluster.leader().is_some()
             })
         });
         // The files stay from here on: a client may have written already.
@@ -241,7 +241,7 @@ impl Rollout<'_> {
         })?;
         pending.sort_by_key(|change| restart_rank(&before, change.host));
         let (change, host) = (pending[0], pending[0].host);
-        if serves(&before, host) && before.failure_tolerance_without(Some(host.server.id)).is_none() {
+        if before.serves(host.server.id) && before.failure_tolerance_without(Some(host.server.id)).is_none() {
             return Err(vec![format!(
                 "{}: the others would have no quorum without it. zkfast ensemble status shows which are down",
                 host.server
@@ -250,11 +250,12 @@ impl Rollout<'_> {
         print(&format!(
             "Restarting {}, {} ...\n",
             host.server,
-            member(&before, host).map_or("down", MemberStatus::role)
+            before.member(host.server.id).map_or("down", MemberStatus::role)
         ));
         let has_rejoined = |cluster: &Cluster| {
-            let is_due = |other: &&Host| other.server == host.server || serves(&before, other);
-            cluster.leader().is_some() && self.hosts.iter().filter(is_due).all(|other| serves(cluster, other))
+            let is_due = |other: &&Host| other.server == host.server || before.serves(other.server.id);
+            cluster.leader().is_some()
+                && self.hosts.iter().filter(is_due).all(|other| cluster.serves(other.server.id))
         };
         let restart = |transport: &Transport, host: &Host| steps::run_verb(transport, host, "restart");
         self.on_each(&[host], steps::install)?;
@@ -274,7 +275,10 @@ impl Rollout<'_> {
         };
         match outcome {
             Err(mut report) if !is_sound() => {
-                if self.undo(&[host], &mut report) && !change.steps().is_empty() && serves(&before, host) {
+                if self.undo(&[host], &mut report)
+                    && !change.steps().is_empty()
+                    && before.serves(host.server.id)
+                {
                     match self.on_each(&[host], restart) {
                         Ok(()) => {
                             report.push(format!("{} was started again with its old files.", host.server))
@@ -303,15 +307,10 @@ impl Rollout<'_> {
     }
 }
 
-fn member<'a>(cluster: &'a Cluster, host: &Host) -> Option<&'a MemberStatus> {
-    cluster.members.iter().find(|member| member.target.id == host.server.id)
-}
-
-fn serves(cluster: &Cluster, host: &Host) -> bool {
-    member(cluster, host).is_some_and(MemberStatus::is_in_ensemble)
-}
-
 /// Servers that do not serve come first, for their restart costs nothing. The leader is last, so there is one election.
 pub(super) fn restart_rank(cluster: &Cluster, host: &Host) -> (bool, bool) {
-    (serves(cluster, host), cluster.leader().is_some_and(|leader| leader.target.id == host.server.id))
+    (
+        cluster.serves(host.server.id),
+        cluster.leader().is_some_and(|leader| leader.target.id == host.server.id),
+    )
 }

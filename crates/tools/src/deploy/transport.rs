@@ -5,7 +5,6 @@
 
 use std::{
     collections::BTreeSet,
-    fmt,
     fs::Permissions,
     io::{self, IsTerminal, Read, Write},
     os::{
@@ -89,24 +88,17 @@ impl<'a> ShellJob<'a> {
 }
 
 /// Why a job did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// No connection, a lost one, or no reply in time.
+    #[error("cannot be reached: {0}")]
     Unreachable(String),
     /// The script failed, with this message.
+    #[error("{0}")]
     Failed(String),
     /// By Ctrl-C.
+    #[error("interrupted")]
     Interrupted,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable(reason) => write!(out, "cannot be reached: {reason}"),
-            Self::Failed(message) => out.write_str(message),
-            Self::Interrupted => out.write_str("interrupted"),
-        }
-    }
 }
 
 /// Runs scripts on the hosts, over ssh or locally.

@@ -32,8 +32,7 @@ pub(super) struct SubtreeOption {
 
 impl SubtreeOption {
     pub(super) fn holds(&self, path: &str) -> bool {
-        self.path == "/"
-            || path.strip_prefix(&self.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        self.path == "/" || zkfast_client::path::relative(&self.path, path).is_some()
     }
 }
 

@@ -35,16 +35,12 @@ pub(crate) fn run(
         ));
     }
     let dirs = DataDirs::new(data_dir, lines.get("dataLogDir").map(Path::new));
-    let failed = |error: &dyn std::fmt::Display| {
-        StartError::new(
-            error.to_string(),
-            "Check dataDir and dataLogDir, and that this user may change them.",
-        )
-    };
+    let hint = "Check dataDir and dataLogDir, and that this user may change them.";
     let entries = [&dirs.snapshots, &dirs.logs].into_iter().flat_map(fs::read_dir).flatten().flatten();
     let modified: HashMap<PathBuf, i64> =
         entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?.mtime()))).collect();
-    let purged = purge(&dirs, count, &PurgeMark::default()).map_err(|error| failed(&error))?;
+    let purged = purge(&dirs, count, &PurgeMark::default())
+        .map_err(|error| StartError::new(error.to_string(), hint))?;
     for path in &purged.invalid {
         eprintln!("zkfast: {} is damaged and does not count among the snapshots to keep.", path.display());
     }

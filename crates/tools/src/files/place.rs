@@ -10,7 +10,7 @@ use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
 };
-use zkfast_config::{JavaFlags, ZooCfg, sasl::JAAS_KEY};
+use zkfast_config::ZooCfg;
 use zkfast_storage::{
     DataDirs,
     data_dirs::{NamedFile, log_zxid, snapshot_zxid},
@@ -119,7 +119,7 @@ pub(crate) fn check_without_snapshot(dirs: &DataDirs, source: &Path) -> Result<(
         });
     }
     // The server may have this flag set in its own environment.
-    let flags = JavaFlags::of(&scripts::environment(source)).assuming(JAAS_KEY, "");
+    let flags = scripts::server_flags(source);
     let cfg = ZooCfg::read(source, &flags, None)
         .map_err(|error| format!("there is no snapshot, and snapshot.trust.empty cannot be read: {error}"))?;
     recovery::check_without_snapshot(dirs, cfg.trust_empty_snapshot).map_err(|error| error.to_string())

@@ -15,7 +15,7 @@ use std::{convert::Infallible, io, path::Path, process::ExitCode};
 use zkfast_storage::{
     DataDirs,
     backup_file::{BackupError, BackupReader, BackupSpan},
-    data_dirs::NamedFile,
+    data_dirs::{NamedFile, first_log_after},
     epochs::{self, EpochFile},
     log_scan::{self, Finding, LogEvent},
     misnamed::{self, FileKind},
@@ -143,7 +143,7 @@ impl Verifier {
     /// Decodes every record, and applies those after `base` to `tree`. Damage among these leaves no tree.
     fn logs(&mut self, logs: &[NamedFile], base: Zxid, tree: &mut Option<Tree>) {
         let (mut count, mut range) = (0_u64, None);
-        let needed = &logs[zkfast_storage::data_dirs::first_log_for(logs, Zxid(base.0.saturating_add(1)))..];
+        let needed = &logs[first_log_after(logs, base)..];
         let Ok(()) = log_scan::scan::<Infallible>(logs, base, &self.printer.on_read(), |event| {
             let finding = match event {
                 LogEvent::Finding(finding) => Some(finding),

@@ -6,7 +6,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use zkfast_config::Environment;
+use zkfast_config::{Environment, JavaFlags, sasl::JAAS_KEY};
 
 /// Links that are followed in search of an installation: the kernel's own limit.
 const LINKS_MAX: usize = 40;
@@ -95,6 +95,12 @@ pub fn environment(config: &Path) -> Environment {
         environment.set("ZOOBINDIR", installation.bin.into());
     }
     environment.with_files_beside(config)
+}
+
+/// The flags of the server with this zoo.cfg, for a tool that does not need its JAAS file.
+pub(crate) fn server_flags(config: &Path) -> JavaFlags {
+    // The server may have this flag set in its own environment.
+    JavaFlags::of(&environment(config)).assuming(JAAS_KEY, "")
 }
 
 #[cfg(test)]

@@ -17,7 +17,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::supervisor;
-use crate::installation::scripts::{Installation, MAIN_CLASS, Script};
+use crate::{
+    installation::scripts::{Installation, MAIN_CLASS, Script},
+    text::table,
+};
 use zkfast_config::Environment;
 use zkfast_storage::{DataDirs, lock};
 
@@ -122,8 +125,8 @@ impl Daemon {
                 }
             }
         }
-        print!("Starting zookeeper ... ");
-        flush();
+        // A broken standard output is no reason to leave a server half started.
+        table::print("Starting zookeeper ... ");
         if let Some(pid) = self.running() {
             println!("already running as process {pid}.");
             return ExitCode::FAILURE;
@@ -203,9 +206,7 @@ impl Daemon {
 
     fn open_output(&self) -> io::Result<File> {
         if fs::metadata(&self.output).is_ok_and(|facts| facts.len() > OUTPUT_BYTES_MAX) {
-            let mut aside = self.output.clone().into_os_string();
-            aside.push(".1");
-            fs::rename(&self.output, aside)?;
+            fs::rename(&self.output, self.output.with_added_extension("1"))?;
         }
         OpenOptions::new().create(true).append(true).open(&self.output)
     }
@@ -234,8 +235,7 @@ impl Daemon {
 
     /// Stops the server and waits for its end. Always exit code 0, as scripts expect of `zkServer.sh stop`.
     pub fn stop(&self) -> ExitCode {
-        print!("Stopping zookeeper ... ");
-        flush();
+        table::print("Stopping zookeeper ... ");
         match (self.running(), fs::read_to_string(&self.pid_file)) {
             // A server in the foreground has no PID file, and is left to its supervisor.
             (Some(pid), text) if text.is_ok() || is_detached(pid) => {
@@ -322,11 +322,6 @@ impl Daemon {
         let own = self.data_dir.canonicalize().ok();
         is_known && own.is_some() && place.join(theirs).canonicalize().ok() == own
     }
-}
-
-/// A broken standard output is no reason to leave a server half started.
-fn flush() {
-    let _ = io::stdout().flush();
 }
 
 /// Sends SIGTERM and waits for the process to exit. Prints a message if it has not exited in time.

@@ -1,9 +1,6 @@
 //! Creates and locks the data directories.
 
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-};
+use std::{fmt, path::Path};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
     DataDirs,
@@ -56,17 +53,13 @@ fn warn_of_inner_name(key: &str, named: &Path, used: &Path) {
 
 /// Locks both directories, once if they are the same.
 fn lock(dirs: &DataDirs) -> Result<Vec<DirectoryLock>, StartError> {
-    let mut wanted = vec![&dirs.snapshots];
-    if !dirs.is_one() {
-        wanted.push(&dirs.logs);
-    }
-    let take = |directory: &PathBuf| {
+    let take = |directory: &Path| {
         DirectoryLock::take(directory).map_err(|error| match error {
             LockError::Held { .. } => refused(error),
             LockError::Io { .. } => StartError::data_directory(error.to_string(), NOT_STARTED),
         })
     };
-    wanted.into_iter().map(take).collect()
+    dirs.distinct().map(take).collect()
 }
 
 pub fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {

@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartErro
         )
     })?;
     let dirs = DataDirs::new(data_dir, lines.get("dataLogDir").map(Path::new));
-    let all = if dirs.is_one() { vec![&dirs.snapshots] } else { vec![&dirs.snapshots, &dirs.logs] };
+    let all: Vec<_> = dirs.distinct().collect();
     let existing: Vec<_> = all.iter().filter(|dir| dir.exists()).collect();
     if let (Some(dir), false) = (existing.first(), arguments.force) {
         return Err(StartError::new(

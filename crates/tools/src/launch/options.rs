@@ -70,9 +70,7 @@ impl ServeOptions {
                 cfg
             }
         };
-        if let Some(port) = arguments.client_port {
-            cfg.client_port = Some(port);
-        }
+        cfg.client_port = arguments.client_port.or(cfg.client_port);
         if let Some(address) = arguments.client_address {
             cfg.client_host = Some(address.to_string());
             cfg.client_host_too = None;
@@ -91,8 +89,9 @@ impl ServeOptions {
         let client_address = cfg.client_port.map(|port| address::of(&cfg, port)).transpose()?;
         let secure_address = cfg.tls.port.map(|port| address::of_secure(&cfg, port)).transpose()?;
         let ensemble = cfg.ensemble_settings();
+        let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
         let Cores { count: cores, overprovisioned, notice } =
-            cores(arguments.cores.map(usize::from), arguments.overprovisioned);
+            check_cores(arguments.cores.map(usize::from), arguments.overprovisioned, allowed, usable);
         Ok(Self {
             cores,
             overprovisioned,
@@ -123,11 +122,6 @@ struct Cores {
     count: usize,
     overprovisioned: bool,
     notice: Option<String>,
-}
-
-fn cores(wanted: Option<usize>, overprovisioned: bool) -> Cores {
-    let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
-    check_cores(wanted, overprovisioned, allowed, usable)
 }
 
 fn check_cores(wanted: Option<usize>, overprovisioned: bool, allowed: usize, usable: usize) -> Cores {

@@ -30,6 +30,12 @@ pub(crate) fn test_file(dir: &Path) -> PathBuf {
 /// file took.
 pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, StartError> {
     let shown = dir.display();
+    let failed = |action: &str, dir: &Path, error: io::Error| {
+        StartError::data_directory(
+            format!("cannot {action} {key} {}: {error}", dir.display()),
+            cure_for(&error),
+        )
+    };
     match fs::metadata(dir) {
         Ok(facts) if !facts.is_dir() => {
             return Err(StartError::data_directory(
@@ -45,21 +51,13 @@ pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, S
             ));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            fs::create_dir_all(dir).map_err(|error| {
-                StartError::data_directory(format!("cannot create {key} {shown}: {error}"), cure_for(&error))
-            })?
+            fs::create_dir_all(dir).map_err(|error| failed("create", dir, error))?
         }
-        Err(error) => {
-            return Err(StartError::data_directory(
-                format!("cannot access {key} {shown}: {error}"),
-                cure_for(&error),
-            ));
-        }
+        Err(error) => return Err(failed("access", dir, error)),
     }
     // In an existing installation only `version-2` has to be writable by the server.
     let inner = dir.join("version-2");
     let dir = if inner.is_dir() { inner.as_path() } else { dir };
-    let shown = dir.display();
     let (probe, begun) = (test_file(dir), Instant::now());
     let written = File::create(&probe).and_then(|mut file| {
         file.write_all(&[0; 4096])?;
@@ -70,9 +68,7 @@ pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, S
     if written.as_ref().is_err_and(is_full) && has_prepared(dir) {
         return Ok(Duration::ZERO);
     }
-    written.map_err(|error| {
-        StartError::data_directory(format!("cannot write to {key} {shown}: {error}"), cure_for(&error))
-    })
+    written.map_err(|error| failed("write to", dir, error))
 }
 
 fn cure_for(error: &io::Error) -> &'static str {

@@ -142,10 +142,9 @@ impl MemberChange<'_> {
                  there. --force takes it as it is"
             )));
         }
-        let serves = |cluster: &Cluster, id| cluster.member(id).is_some_and(MemberStatus::is_in_ensemble);
         if let Some(id) = wanted.members.iter().map(|new| new.id).find(|id| {
             let is_moved = wanted.member(*id).is_some_and(|new| plan::same_server(before, new).is_none());
-            is_moved && serves(&self.before, *id) && !serves(&after, *id)
+            is_moved && self.before.serves(*id) && !after.serves(*id)
         }) {
             return Err(unchanged(&format!(
                 "server {id} still runs on its old host. Stop it first, or give the new server another id"
@@ -309,10 +308,9 @@ impl MemberChange<'_> {
 
     /// Waits until the servers that served before do so again, at their new ports and in their new roles.
     fn await_roles(&mut self, after: &Cluster, deadline: Instant) -> Result<(), ToolError> {
-        let served = |id| after.member(id).is_some_and(MemberStatus::is_in_ensemble);
         // Servers that were down are not asked: each could cost a timeout.
         let mut awaited = after.ensemble.clone();
-        awaited.members.retain(|member| served(member.id));
+        awaited.members.retain(|member| after.serves(member.id));
         // Otherwise the leader may be a server that cannot be asked.
         let is_unknown = |member: &MemberStatus| matches!(member.state, State::Unknown(_));
         let sees_all = self.before.leader().is_some() && !after.members.iter().any(is_unknown);
@@ -356,7 +354,7 @@ impl MemberChange<'_> {
         }
         let mut absent: Vec<_> =
             wanted.members.iter().filter(|new| plan::same_server(before, new).is_none()).collect();
-        absent.retain(|new| !after.member(new.id).is_some_and(MemberStatus::is_in_ensemble));
+        absent.retain(|new| !after.serves(new.id));
         if absent.is_empty() {
             return text;
         }

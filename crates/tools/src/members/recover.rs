@@ -13,6 +13,7 @@ use super::arguments::{LocalMember, RecoverArguments};
 use crate::{
     arguments::Arguments,
     connection::ConnectionOptions,
+    files::tree_config,
     installation::{config_text::ConfigText, known_members, scripts, search},
     launch::directories,
     status::{
@@ -29,7 +30,7 @@ use std::{
     process::ExitCode,
     time::{Duration, Instant},
 };
-use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles, sasl::JAAS_KEY};
+use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles};
 use zkfast_storage::{
     DataDirs, data_dirs, diverged,
     epochs::{self, EpochFile},
@@ -66,7 +67,7 @@ struct Survivor {
 fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
     let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
     let file = search::find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-    let flags = JavaFlags::of(&scripts::environment(&file)).assuming(JAAS_KEY, "");
+    let flags = scripts::server_flags(&file);
     let cfg =
         ZooCfg { create_data_dir: false, ..ZooCfg::load(&file, &flags, arguments.data_dir.as_deref())? };
     Ok((file, cfg))
@@ -140,8 +141,7 @@ impl Survivor {
         let tree = TreeConfig {
             extended_types: cfg.extended_types,
             has_digests: cfg.digest_enabled,
-            hash_seed: fastrand::u64(..),
-            ..TreeConfig::default()
+            ..tree_config()
         };
         let options = RecoveryOptions {
             trusts_empty: cfg.trust_empty_snapshot,
@@ -324,9 +324,7 @@ fn write(
     let is_dynamic = cfg.member.reconfig_enabled;
     let files = MemberFiles::new(file, alone.members[0].id);
     let original = ConfigText(fs::read(file).map_err(named(file))?);
-    let mut backup = file.as_os_str().to_owned();
-    backup.push(format!(".before-{:x}", alone.version));
-    let backup = Path::new(&backup);
+    let backup = &file.with_added_extension(format!("before-{:x}", alone.version));
     let mut text = original.clone();
     text.set("standaloneEnabled", "false");
     if text.get("peerType").is_some() {

@@ -15,7 +15,9 @@ use std::{
     net::{IpAddr, ToSocketAddrs},
     path::Path,
 };
-use zkfast_config::{Environment, JavaFlags, StartError, ZooCfg, sasl::JAAS_KEY, zoo_cfg::is_any};
+use zkfast_config::{
+    Environment, JavaFlags, StartError, ZooCfg, ensemble::HostPort, sasl::JAAS_KEY, zoo_cfg::is_any,
+};
 
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
 const PORT_DISTANCE: u16 = 100;
@@ -153,9 +155,8 @@ fn server_lines(holder: &Holder, cfg: &ZooCfg, folder: &Folder) -> String {
 }
 
 fn client_lines(holders: &[Holder], cfg: &ZooCfg, ca: &str, own: &str) -> String {
-    let at = |Holder { hosts, secure_port, .. }: &Holder| match hosts[0].contains(':') {
-        true => format!("[{}]:{secure_port}", hosts[0]),
-        false => format!("{}:{secure_port}", hosts[0]),
+    let at = |Holder { hosts, secure_port, .. }: &Holder| {
+        HostPort { host: hosts[0].clone(), port: *secure_port }.to_string()
     };
     let hosts = holders.iter().map(at).collect::<Vec<_>>().join(",");
     let [ca_text, own_text] = [ca, own].map(serde_json::Value::from);

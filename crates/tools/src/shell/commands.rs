@@ -173,13 +173,11 @@ pub(super) fn execute_line(shell: &mut Shell, line: &str) {
 pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
     let Some((name, arguments)) = words.split_first() else { return Ok(()) };
     let Some(command) = find(name) else {
-        if !shell.output.is_json() {
-            let lines: String =
-                COMMANDS.iter().map(|command| format!("\n\t{} {}", command.name, command.synopsis)).collect();
-            shell.output.note(&format!(
-                "ZooKeeper -server host:port -client-configuration properties-file cmd args{lines}"
-            ));
-        }
+        let lines: String =
+            COMMANDS.iter().map(|command| format!("\n\t{} {}", command.name, command.synopsis)).collect();
+        shell.output.text_note(&format!(
+            "ZooKeeper -server host:port -client-configuration properties-file cmd args{lines}"
+        ));
         return Err(unknown(name));
     };
     if shell.transaction.is_some() && !transaction::ALLOWED.contains(&command.name) {
@@ -187,7 +185,7 @@ pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
             "'{name}' cannot be part of a transaction, which takes create, set, delete and check. 'abort' ends it."
         )));
     }
-    if command.needs_server && shell.client().state().has_ended() && !shell.output.is_json() {
+    if command.needs_server && shell.client().state().has_ended() && !shell.output.is_json {
         shell.output.text("Not connected")?;
         return Err(CommandError::Reported);
     }

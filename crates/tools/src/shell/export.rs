@@ -48,10 +48,8 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             counts
         }
     };
-    if !shell.output.is_json() {
-        let (nodes, ephemerals) = (counted(nodes, "node"), counted(ephemerals, "ephemeral node"));
-        shell.output.note(&format!("Exported {nodes} of {root}; left out {ephemerals}."));
-    }
+    let (nodes, ephemerals) = (counted(nodes, "node"), counted(ephemerals, "ephemeral node"));
+    shell.output.text_note(&format!("Exported {nodes} of {root}; left out {ephemerals}."));
     Ok(())
 }
 

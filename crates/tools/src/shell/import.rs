@@ -249,17 +249,15 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         importer.copy(shell, ExportReader::open(name, &file)?).inspect_err(|_| {
             // No node may keep more permissions than the file gives it.
             importer.writer.abandon(shell);
-            let done = counted(importer.writer.written(), "node");
+            let done = counted(importer.writer.written, "node");
             shell.output.note(&format!(
                 "The import stopped after {done} of {all}. 'import -f' completes it. Protected nodes need a login for that."
             ));
             importer.writer.warn_of_extra_entries(shell);
         })
     })?;
-    let written = importer.writer.written();
-    if !shell.output.is_json() {
-        shell.output.note(&format!("Imported {} into {root}.", counted(written, "node")));
-    }
+    let written = importer.writer.written;
+    shell.output.text_note(&format!("Imported {} into {root}.", counted(written, "node")));
     shell.output.json(|| json!({ "path": root, "nodes": written }))
 }
 

@@ -67,7 +67,7 @@ pub(crate) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
         return Ok(ExitCode::SUCCESS);
     };
     let client_options = access::client_options(&options)?;
-    let output = ShellOutput::new(options.format, is_zk_cli());
+    let output = ShellOutput::new(options.is_json, is_zk_cli());
     let shared = SharedShell::new(Shell::new(&options, client_options, output));
     let has_command = !options.command.is_empty();
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
@@ -97,7 +97,7 @@ pub(crate) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
 }
 
 fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), CommandError> {
-    if shell.output.has_banner() {
+    if shell.output.has_banner {
         shell.output.text(&format!("Connecting to {}", shell.server_text))?;
         if !has_command {
             shell.output.text("Welcome to ZooKeeper!")?;
@@ -108,7 +108,7 @@ fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), 
     } else if !has_command && is_terminal {
         shell.output.text("Type 'help' for the commands. Tab completes commands and paths.")?;
     }
-    if shell.waits_for_connection || (!has_command && (is_terminal || shell.output.has_banner())) {
+    if shell.waits_for_connection || (!has_command && (is_terminal || shell.output.has_banner)) {
         shell.connect("")?;
     }
     Ok(())

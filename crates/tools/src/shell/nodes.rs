@@ -124,9 +124,7 @@ pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResul
 pub(super) fn report_created(shell: &mut Shell, created: &str, mode: CreateMode) -> CommandResult {
     shell.session.has_made_ephemerals |=
         matches!(mode, CreateMode::Ephemeral | CreateMode::EphemeralSequential);
-    if !shell.output.is_json() {
-        shell.output.note(&format!("Created {created}"));
-    }
+    shell.output.text_note(&format!("Created {created}"));
     shell.output.json(|| json!({ "path": created }))
 }
 
@@ -199,10 +197,10 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return transaction.push(path, QueuedOperation::Set { data, version, prints_stat });
     }
     let stat = shell.client().set(path, Some(&data), version).at(path)?;
-    report_set(shell, path, &stat, prints_stat)
+    report_stat(shell, path, &stat, prints_stat)
 }
 
-pub(super) fn report_set(shell: &mut Shell, path: &str, stat: &Stat, prints_stat: bool) -> CommandResult {
+pub(super) fn report_stat(shell: &mut Shell, path: &str, stat: &Stat, prints_stat: bool) -> CommandResult {
     shell.output.json(|| json!({ "path": path, "stat": stat_json(stat) }))?;
     shell.output.stat(stat, prints_stat)
 }
@@ -222,8 +220,7 @@ pub(super) fn stat(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
     let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "stat", "[-w]"));
     let stat = shell.client().exists(path, watch).at(path)?;
     let stat = stat.ok_or_else(|| CommandError::refused(ErrorCode::NO_NODE, path))?;
-    shell.output.json(|| json!({ "path": path, "stat": stat_json(&stat) }))?;
-    shell.output.stat(&stat, true)
+    report_stat(shell, path, &stat, true)
 }
 
 pub(super) fn sync(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

@@ -1,6 +1,5 @@
 //! The options in front of the command. Those of zkCli have one hyphen; two are accepted as well.
 
-use super::output::ShellFormat;
 use crate::{
     connection::{self, ConnectionOptions},
     text::{format::FormatOption, spelling::closest},
@@ -50,7 +49,7 @@ pub(super) struct ShellOptions {
     pub(super) digest: Option<String>,
     pub(super) stops_on_error: bool,
     pub(super) config_dir: Option<PathBuf>,
-    pub(super) format: ShellFormat,
+    pub(super) is_json: bool,
     /// The one command to run, with its arguments; empty if there is none.
     pub(super) command: Vec<String>,
 }
@@ -111,11 +110,9 @@ impl ShellOptions {
         let timeout_ms = timeout.parse().ok().filter(|ms| *ms > 0);
         let timeout_ms =
             timeout_ms.ok_or_else(|| wrong(format!("-timeout {timeout} is not a number of milliseconds")))?;
-        let format = match format {
-            "text" => ShellFormat::Text,
-            "json" => ShellFormat::Json,
-            other => return Err(wrong(format!("--output {other} is neither text nor json"))),
-        };
+        if !["text", "json"].contains(&format) {
+            return Err(wrong(format!("--output {format} is neither text nor json")));
+        }
         Ok(Some(Self {
             server_text: connection.server_text(),
             servers,
@@ -126,7 +123,7 @@ impl ShellOptions {
             connection,
             stops_on_error,
             config_dir,
-            format,
+            is_json: format == "json",
             command,
         }))
     }

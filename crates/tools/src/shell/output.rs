@@ -10,47 +10,33 @@ use std::{
 use zkfast_client::{ClientEvent, ClientState, RemovedWatch};
 use zkfast_wire::{EventKind, Stat, Zxid};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ShellFormat {
-    Text,
-    Json,
-}
-
 pub(super) struct ShellOutput {
-    format: ShellFormat,
-    has_banner: bool,
+    pub(super) is_json: bool,
+    pub(super) has_banner: bool,
     is_terminal: bool,
     out: BufWriter<Stdout>,
 }
 
 impl ShellOutput {
     /// `is_zk_cli` asks for what zkCli prints around the results, which scripts written for it skip by position.
-    pub(super) fn new(format: ShellFormat, is_zk_cli: bool) -> Self {
-        let has_banner = is_zk_cli && format == ShellFormat::Text;
+    pub(super) fn new(is_json: bool, is_zk_cli: bool) -> Self {
+        let has_banner = is_zk_cli && !is_json;
         Self {
-            format,
+            is_json,
             has_banner,
             is_terminal: io::stdout().is_terminal(),
             out: BufWriter::new(io::stdout()),
         }
     }
 
-    pub(super) fn has_banner(&self) -> bool {
-        self.has_banner
-    }
-
-    pub(super) fn is_json(&self) -> bool {
-        self.format == ShellFormat::Json
-    }
-
     /// A line on standard output in text format; nothing in JSON format.
     pub(super) fn text(&mut self, text: &str) -> CommandResult {
-        if self.is_json() { Ok(()) } else { self.line(text) }
+        if self.is_json { Ok(()) } else { self.line(text) }
     }
 
     /// A line on standard output in JSON format; nothing in text format.
     pub(super) fn json(&mut self, value: impl FnOnce() -> Value) -> CommandResult {
-        if self.is_json() { self.line(&value().to_string()) } else { Ok(()) }
+        if self.is_json { self.line(&value().to_string()) } else { Ok(()) }
     }
 
     /// A result in whichever format was asked for.
@@ -83,6 +69,13 @@ impl ShellOutput {
         self.error_line(text, || json!({ "note": text }));
     }
 
+    /// A note that JSON output leaves out.
+    pub(super) fn text_note(&mut self, text: &str) {
+        if !self.is_json {
+            self.note(text);
+        }
+    }
+
     pub(super) fn error(&mut self, error: &CommandError) {
         self.error_line(&error.to_string(), || error.json());
     }
@@ -90,7 +83,7 @@ impl ShellOutput {
     fn error_line(&mut self, text: &str, value: impl FnOnce() -> Value) {
         // A failure shows at the flush that ends the command.
         let _ = self.out.flush();
-        let text = if self.is_json() { value().to_string().into() } else { printable(text) };
+        let text = if self.is_json { value().to_string().into() } else { printable(text) };
         let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
     }
 
@@ -112,14 +105,14 @@ impl ShellOutput {
                 };
                 ("SyncConnected", kind, Some(path), Zxid(-1))
             }
-            ClientEvent::Dropped(count) if self.is_json() => {
+            ClientEvent::Dropped(count) if self.is_json => {
                 return json!({ "droppedEvents": count }).to_string();
             }
             ClientEvent::Dropped(count) => {
                 return format!("{count} watch events came too fast and were dropped.");
             }
         };
-        if self.is_json() {
+        if self.is_json {
             let zxid = (zxid.0 >= 0).then(|| zxid.to_string());
             return json!({ "event": kind, "state": state, "path": path, "zxid": zxid }).to_string();
         }

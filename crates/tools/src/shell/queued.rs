@@ -57,8 +57,4 @@ impl OpenTransaction {
         self.operations.push((path.to_owned(), operation));
         Ok(())
     }
-
-    pub(super) fn fail(&mut self) {
-        self.has_failed = true;
-    }
 }

@@ -33,6 +33,10 @@ impl Amounts {
         pairs.map(Self).ok_or_else(|| CommandError::invalid(format!("{node} does not hold a quota: {text}")))
     }
 
+    fn write(&self, shell: &Shell, node: &str) -> CommandResult {
+        shell.client().set(node, Some(self.to_string().as_bytes()), -1).at(node).map(drop)
+    }
+
     fn get(&self, key: &str) -> i64 {
         self.0.get(key).copied().unwrap_or(-1)
     }
@@ -78,9 +82,7 @@ fn lineage(path: &str) -> impl Iterator<Item = &str> {
 pub(super) fn list(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let path = invocation.path();
     let [limits, stats] = [LIMITS, STATS].map(|name| format!("{QUOTA_ROOT}{path}/{name}"));
-    if !shell.output.is_json() {
-        shell.output.note(&format!("absolute path is {limits}"));
-    }
+    shell.output.text_note(&format!("absolute path is {limits}"));
     match Amounts::read(shell, &limits).and_then(|limits| Ok((limits, Amounts::read(shell, &stats)?))) {
         Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
             shell.output.note(&format!("quota for {path} does not exist."));
@@ -105,14 +107,11 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return Err(CommandError::invalid(format!("cannot set a quota under the path: {QUOTA_ROOT}")));
     }
     let limit: i64 = invocation.number(option, "a long")?.unwrap_or_default();
-    match option {
-        "n" | "N" if limit <= 0 => {
-            return Err(CommandError::invalid("the num quota must be greater than zero"));
-        }
-        _ if limit < 0 => {
-            return Err(CommandError::invalid("the bytes quota must be greater than or equal to zero"));
-        }
-        _ => {}
+    if matches!(option, "n" | "N") && limit <= 0 {
+        return Err(CommandError::invalid("the num quota must be greater than zero"));
+    }
+    if limit < 0 {
+        return Err(CommandError::invalid("the bytes quota must be greater than or equal to zero"));
     }
     if !exists(shell, path)? {
         return Err(CommandError::invalid(format!("{path} does not exist.")));
@@ -132,7 +131,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if is_new {
         ensure(shell, &limits_node, Some(&limits.to_string()))?;
     } else {
-        shell.client().set(&limits_node, Some(limits.to_string().as_bytes()), -1).at(&limits_node)?;
+        limits.write(shell, &limits_node)?;
     }
     // The server counts the subtree when this node is created.
     ensure(shell, &stats_node, Some("count=0,bytes=0"))?;
@@ -183,11 +182,7 @@ pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     if let Some(option) = option {
         let mut limits = Amounts::read(shell, &limits_node)?;
         limits.0.insert(key_of(option).to_owned(), -1);
-        return shell
-            .client()
-            .set(&limits_node, Some(limits.to_string().as_bytes()), -1)
-            .at(&limits_node)
-            .map(drop);
+        return limits.write(shell, &limits_node);
     }
     let mut client = shell.client();
     for name in client.children(&parent, false).at(&parent)?.0 {

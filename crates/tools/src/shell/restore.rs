@@ -94,13 +94,11 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let created = plan.writes.iter().filter(|node| matches!(node.change, NodeChange::Create(_))).count();
     let changed = plan.writes.iter().filter(|node| node.change != NodeChange::NONE).count() - created;
     let (deleted, kept) = (plan.deletions.len(), plan.kept.len());
-    if !shell.output.is_json() {
-        shell.output.note(&format!(
-            "{} {root} as of {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer kept; left out {}.",
-            if is_preview { "Would restore" } else { "Restored" },
-            counted(plan.ephemerals, "ephemeral node"),
-        ));
-    }
+    shell.output.text_note(&format!(
+        "{} {root} as of {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer kept; left out {}.",
+        if is_preview { "Would restore" } else { "Restored" },
+        counted(plan.ephemerals, "ephemeral node"),
+    ));
     shell.output.json(|| {
         json!({
             "path": root, "zxid": zxid.to_string(), "time": time, "preview": is_preview, "created": created, "changed": changed,

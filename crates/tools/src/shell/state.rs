@@ -201,7 +201,7 @@ impl Shell {
     fn keep(&mut self, outcome: CommandResult) {
         let Err(error) = outcome else { return };
         if let Some(transaction) = &mut self.transaction {
-            transaction.fail();
+            transaction.has_failed = true;
         }
         if !error.is_silent() {
             self.output.error(&error);
@@ -256,14 +256,14 @@ impl Shell {
         };
         // The output of a single command is its result alone; its error says if the session was lost.
         let is_wanted = is_news && !(self.has_free_stdin && matches!(event, ClientEvent::State(_)));
-        (self.prints_watches && (is_wanted || self.output.has_banner())).then(|| self.output.event(event))
+        (self.prints_watches && (is_wanted || self.output.has_banner)).then(|| self.output.event(event))
     }
 
     /// Reads what has arrived while no command runs, and returns the text of its events.
     fn idle_events(&mut self) -> String {
         let mut text = String::new();
         // A script that has not needed a server yet does not connect.
-        let is_wanted = self.client().granted().timeout_ms != 0 || self.output.has_banner();
+        let is_wanted = self.client().granted().timeout_ms != 0 || self.output.has_banner;
         while is_wanted
             && text.len() < 1 << 16
             && let Some(event) = { self.client().next_event(Duration::ZERO) }

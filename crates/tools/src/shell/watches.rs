@@ -91,7 +91,7 @@ fn print_changes(shell: &mut Shell, root: &str, mut count: u64) -> CommandResult
                 if path::relative(root, path).is_some() && *kind != EventKind::NodeChildrenChanged =>
             {
                 let zxid = if zxid.0 < 0 { "-".to_owned() } else { zxid.to_string() };
-                let line = match shell.output.is_json() {
+                let line = match shell.output.is_json {
                     true => shell.output.event(&event),
                     false => format!("{zxid} {} {path}", event_name(*kind)),
                 };

@@ -65,7 +65,8 @@ pub(super) struct SubtreeWriter {
     with_extra_entry: BTreeSet<String>,
     in_flight: Vec<(String, PendingReply, WriteKind)>,
     in_flight_bytes: usize,
-    written: u64,
+    /// The number of nodes whose data the server has acknowledged.
+    pub(super) written: u64,
 }
 
 /// Fails if the parent of `root` is missing. A parent that may not be read may still take children.
@@ -95,11 +96,6 @@ fn extra_entry(shell: &Shell, node: &TargetNode<'_>) -> Option<Acl<'static>> {
 }
 
 impl SubtreeWriter {
-    /// The number of nodes whose data the server has acknowledged.
-    pub(super) fn written(&self) -> u64 {
-        self.written
-    }
-
     /// Submits a node. Nodes must come depth first, parents before their children.
     pub(super) fn write(&mut self, shell: &Shell, node: &TargetNode<'_>) -> CommandResult {
         let TargetNode { ref path, data, counter, change, .. } = *node;

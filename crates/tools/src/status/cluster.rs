@@ -144,6 +144,11 @@ impl Cluster {
         self.members.iter().find(|member| member.target.id == id)
     }
 
+    /// Whether this server is a leader, a follower or an observer.
+    pub(crate) fn serves(&self, id: ServerId) -> bool {
+        self.member(id).is_some_and(MemberStatus::is_in_ensemble)
+    }
+
     /// For `leaderServes=no`, under which the leader replies as a server without a quorum does: if others follow, and only one voter
     /// replies so, that is their leader.
     pub(crate) fn with_silent_leader(mut self) -> Self {
@@ -247,17 +252,9 @@ pub fn failure_tolerance(ensemble: &Ensemble, is_up: impl Fn(ServerId) -> bool) 
 /// `clientPort` or `secureClientPort` as in `cfg`. `ensemble` is `cfg.ensemble`, or a newer one.
 pub fn targets(cfg: &ZooCfg, ensemble: &Ensemble) -> Vec<Target> {
     let target = |member: &Member| {
-        let (address, is_tls) = match client_port(cfg, ensemble, member) {
-            Some((address, is_tls)) => (Some(address), is_tls),
-            None => (None, false),
-        };
-        Target {
-            id: member.id,
-            host: peer_host(member).to_owned(),
-            is_observer: member.observer,
-            address,
-            is_tls,
-        }
+        let (address, is_tls) = client_port(cfg, ensemble, member).unzip();
+        let host = peer_host(member).to_owned();
+        Target { id: member.id, host, is_observer: member.observer, address, is_tls: is_tls == Some(true) }
     };
     ensemble.members.iter().map(target).collect()
 }

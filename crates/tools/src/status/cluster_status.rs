@@ -169,8 +169,7 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId]) -> String {
             text += &format!("Server {}: {problem}\n", member.target.id);
         }
     }
-    let is_asked = |id| cluster.members.iter().any(|member| member.target.id == id);
-    for member in cluster.ensemble.members.iter().filter(|member| !is_asked(member.id)) {
+    for member in cluster.ensemble.members.iter().filter(|member| cluster.member(member.id).is_none()) {
         text += &format!("Server {}: it was not asked, and does not count below\n", member.id);
     }
     text + &summary(cluster) + "\n"

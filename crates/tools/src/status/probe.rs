@@ -33,6 +33,16 @@ struct ClientPort {
     is_secure: bool,
 }
 
+/// A server on this machine.
+pub struct LocalServer {
+    pub lines: Lines,
+    pub arguments: Arguments,
+    /// The flags that may name a client's key store.
+    pub client: JavaFlags,
+    /// Needed only for a secure port.
+    pub cfg: Result<ZooCfg, ConfigError>,
+}
+
 /// The client certificate with which a TLS-only server is queried.
 enum Identity {
     /// The server's own certificate, which is also used to recognise the server.
@@ -42,16 +52,13 @@ enum Identity {
 }
 
 impl Identity {
-    fn of(
-        client: &JavaFlags,
-        load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
-    ) -> Result<Self, ConfigError> {
-        let mut keys = ZooCfg::standalone(Path::new("/"), 0, client)?.tls.keys;
+    fn of(server: &LocalServer) -> Result<Self, ConfigError> {
+        let mut keys = ZooCfg::standalone(Path::new("/"), 0, &server.client)?.tls.keys;
         if keys.key_store.is_none() {
-            return Ok(Self::AsServer(load()?.tls.keys.into()));
+            return Ok(Self::AsServer(server.cfg.clone()?.tls.keys.into()));
         }
         if keys.trust_store.is_none() {
-            keys.trust_store = load()?.tls.keys.trust_store;
+            keys.trust_store = server.cfg.clone()?.tls.keys.trust_store;
         }
         // The host is often a wildcard address or `localhost`, which no certificate need name.
         zkfast_tls::client_config(&TlsKeys { speaks_1_2: true, ..keys }, false).map(Self::AsClient)
@@ -82,13 +89,8 @@ impl Identity {
 
 /// Prints the client port and the server's mode. Exit code 0 if the server reports a mode, else 1. `load` reads the whole
 /// configuration, which is needed only for a TLS-only server.
-pub fn status(
-    lines: &Lines,
-    arguments: &Arguments,
-    client: &JavaFlags,
-    load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
-) -> ExitCode {
-    let (notes, found) = find(lines, arguments);
+pub fn status(server: &LocalServer) -> ExitCode {
+    let (notes, found) = find(&server.lines, &server.arguments);
     for note in notes {
         println!("{note}");
     }
@@ -97,7 +99,7 @@ pub fn status(
         return ExitCode::FAILURE;
     };
     println!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}.");
-    let asked = contact(&ClientPort { host, port, is_secure }, client, load);
+    let asked = contact(&ClientPort { host, port, is_secure }, server);
     let Ok(answer) = asked.inspect_err(|why| println!("Error contacting service. {why}")) else {
         return ExitCode::FAILURE;
     };
@@ -122,13 +124,8 @@ pub fn status(
 }
 
 /// As [`status`], but prints one JSON object.
-pub fn status_json(
-    lines: &Lines,
-    arguments: &Arguments,
-    client: &JavaFlags,
-    load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
-) -> ExitCode {
-    let state = match find(lines, arguments).1.map(|port| (contact(&port, client, load), port)) {
+pub fn status_json(server: &LocalServer) -> ExitCode {
+    let state = match find(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port)) {
         None => State::Down("its configuration names no client port".to_owned()),
         Some((Ok(Some(answer)), _)) => cluster::parse(&answer),
         Some((Ok(None), ClientPort { port, .. })) => {
@@ -143,10 +140,9 @@ pub fn status_json(
 /// As [`ask`], with the certificate that the port needs.
 fn contact(
     ClientPort { host, port, is_secure }: &ClientPort,
-    client: &JavaFlags,
-    load: impl FnOnce() -> Result<ZooCfg, ConfigError>,
+    server: &LocalServer,
 ) -> Result<Option<String>, String> {
-    match is_secure.then(|| Identity::of(client, load)).transpose() {
+    match is_secure.then(|| Identity::of(server)).transpose() {
         Ok(identity) => port.parse().map_or(Ok(None), |port| ask(host, port, identity.as_ref())),
         Err(error) => Err(format!("No certificate to ask it with: {error}")),
     }
