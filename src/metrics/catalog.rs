@@ -128,16 +128,11 @@ impl Summary {
 
     /// A summary with only a count and a sum.
     fn counted(count: u64, sum: u64) -> Self {
-        let (mean, min, max) = (0.0, 0.0, 0.0);
         Self {
             count,
             sum: sum as f64,
-            mean,
-            min,
-            max,
             quantiles: None,
-            buckets: Vec::new(),
-            printed: Printed::Counts,
+            ..Self::read(&Reading::default(), 1.0, Printed::Counts)
         }
     }
 

@@ -12,10 +12,10 @@ const NOT_APPLICABLE: &str = "<NA>";
 
 /// The lines of `envi` after its title, in Apache's order (row O80). kazoo reads `zookeeper.version` here.
 pub fn entries() -> Vec<(&'static str, String)> {
-    let kernel = |name: &str| read_word(&format!("/proc/sys/kernel/{name}"));
+    let kernel = |name: &str| read(&format!("/proc/sys/kernel/{name}")).trim().to_owned();
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
-    let memory = meminfo();
-    let megabytes = |kib: u64| format!("{}MB", kib / 1024);
+    let memory = read("/proc/meminfo");
+    let megabytes = |name: &str| format!("{}MB", kib(&memory, name) / 1024);
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
@@ -36,21 +36,27 @@ pub fn entries() -> Vec<(&'static str, String)> {
         ("user.name", std::env::var("USER").unwrap_or_else(|_| user_name())),
         ("user.home", variable("HOME")),
         ("user.dir", std::env::current_dir().map_or(String::new(), |dir| dir.display().to_string())),
-        ("os.memory.free", megabytes(memory.available_kib)),
-        ("os.memory.max", megabytes(memory.total_kib)),
-        ("os.memory.total", megabytes(memory.total_kib)),
+        ("os.memory.free", megabytes("MemAvailable:")),
+        ("os.memory.max", megabytes("MemTotal:")),
+        ("os.memory.total", megabytes("MemTotal:")),
     ]
 }
 
-fn read_word(path: &str) -> String {
-    fs::read_to_string(path).map_or(String::new(), |text| text.trim().to_owned())
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The number in a line such as `MemTotal: 1024 kB`, or 0.
+fn kib(text: &str, name: &str) -> u64 {
+    text.lines()
+        .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0)
 }
 
 /// The name of the account that runs the server, where no variable says it: services and containers often have none.
 /// `?`, as in Java, for a user without a name.
 fn user_name() -> String {
-    let accounts = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    name_of(rustix::process::geteuid().as_raw(), &accounts).unwrap_or("?").to_owned()
+    name_of(rustix::process::geteuid().as_raw(), &read("/etc/passwd")).unwrap_or("?").to_owned()
 }
 
 /// The name of a user in the text of /etc/passwd.
@@ -60,20 +66,6 @@ fn name_of(user: u32, accounts: &str) -> Option<&str> {
         let name = fields.next()?;
         (fields.nth(1)?.parse() == Ok(user)).then_some(name)
     })
-}
-
-struct Memory {
-    total_kib: u64,
-    available_kib: u64,
-}
-
-fn meminfo() -> Memory {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let field = |name: &str| {
-        let line = text.lines().find(|line| line.starts_with(name));
-        line.and_then(|line| line.split_whitespace().nth(1)).and_then(|kib| kib.parse().ok()).unwrap_or(0)
-    };
-    Memory { total_kib: field("MemTotal:"), available_kib: field("MemAvailable:") }
 }
 
 /// Open file descriptors of this process. Since Linux 6.2 the size of the directory says it; before, they are counted.
@@ -86,10 +78,7 @@ pub fn open_files() -> u64 {
 
 /// Memory of this process, bytes; 0 if the kernel does not tell.
 pub fn resident_bytes() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok());
-    kib.unwrap_or(0_u64) * 1024
+    kib(&read("/proc/self/status"), "VmRSS:") * 1024
 }
 
 /// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.

@@ -6,7 +6,7 @@
 
 use std::fmt::{Display, Write};
 
-use zkfast_wire::{OpCode, SessionId, acl::address_text};
+use zkfast_wire::{OpCode, SessionId, acl::address_text, ensemble::HostPort};
 
 use super::{
     catalog::{self, decimal, fractional_ms, whole_ms},
@@ -200,9 +200,7 @@ pub(crate) fn render_with(
 /// Truncates the text at the response size limit and appends a notice.
 fn bounded(mut text: String) -> String {
     if text.len() > limits::FOUR_LETTER_BYTES_MAX {
-        let end =
-            (0..=limits::FOUR_LETTER_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
-        text.truncate(end);
+        text.truncate(text.floor_char_boundary(limits::FOUR_LETTER_BYTES_MAX));
         text.push_str("\n... cut here: the answer is too long\n");
     }
     text
@@ -296,11 +294,7 @@ fn envi() -> String {
 }
 
 fn hash(status: &StatusSnapshot) -> String {
-    let mut out = String::new();
-    for (zxid, digest) in &status.digests {
-        let _ = writeln!(out, "{:x}: {digest}", zxid.0);
-    }
-    out
+    status.digests.iter().map(|(zxid, digest)| format!("{:x}: {digest}\n", zxid.0)).collect()
 }
 
 fn cons(status: &StatusSnapshot) -> String {
@@ -344,11 +338,7 @@ fn connection_line(out: &mut String, connection: &ConnectionStatus, brief: bool)
 
 /// Address and port as Java prints them: an IPv6 address stands in brackets.
 fn java_address(peer: std::net::SocketAddr) -> String {
-    let address = address_text(peer.ip());
-    match peer.ip().to_canonical() {
-        std::net::IpAddr::V4(_) => format!("{address}:{}", peer.port()),
-        std::net::IpAddr::V6(_) => format!("[{address}]:{}", peer.port()),
-    }
+    HostPort { host: address_text(peer.ip()), port: peer.port() }.to_string()
 }
 
 fn wchs(rows: WatchRows<'_>) -> String {

@@ -121,17 +121,11 @@ impl Reading {
 
     /// The values recorded after `earlier`, a reading of the same histograms. Extremes are kept as they are.
     pub fn since(&self, earlier: &Self) -> Self {
-        Self {
-            counts: self
-                .counts
-                .iter()
-                .zip(earlier.counts.iter().chain(std::iter::repeat(&0)))
-                .map(|(now, then)| now.saturating_sub(*then))
-                .collect(),
-            sum: self.sum.wrapping_sub(earlier.sum),
-            min: self.min,
-            max: self.max,
+        let mut counts = self.counts.clone();
+        for (now, then) in counts.iter_mut().zip(&earlier.counts) {
+            *now = now.saturating_sub(*then);
         }
+        Self { counts, sum: self.sum.wrapping_sub(earlier.sum), ..*self }
     }
 
     /// Values counted.

@@ -516,7 +516,8 @@ impl Totals {
         self.count("packets_sent")
     }
 
-    fn count(&self, name: &str) -> u64 {
+    /// The count with this name, which must be one of `NAMES`.
+    pub(crate) fn count(&self, name: &str) -> u64 {
         self.counters().find(|(own, _)| *own == name).expect("a name in the table of counts").1
     }
 
