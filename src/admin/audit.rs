@@ -208,12 +208,11 @@ fn put_line(out: &mut Vec<u8>, date: &str, event: &AuditEvent, server: &str) {
     if let Some(session) = event.session {
         let _ = write!(out, "session={session}\t");
     }
-    match &event.client {
-        Some(client) => put_users(out, &client.identities),
-        None => put_field(out, "user", server),
-    }
     if let Some(client) = &event.client {
+        put_users(out, &client.identities);
         put_field(out, "ip", &address_text(client.address));
+    } else {
+        put_field(out, "user", server);
     }
     put_field(out, "operation", event.operation.name());
     let more = [

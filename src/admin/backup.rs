@@ -126,11 +126,11 @@ impl Job {
         let Err((status, words)) = service.authorise(operation, headers, caller).await else {
             return Ok(job);
         };
-        job.audit(AuditResult::Failure);
+        let refusal = job.refuse(status, words.to_owned());
         if service.stranger_lines.allows(Instant::now()) {
             log::warn!("Refused the command {} of {}: {words}.", operation.name(), job.caller());
         }
-        Err(Box::new(json(status, &commands::refusal(operation.name(), words.to_owned()))))
+        Err(Box::new(refusal))
     }
 
     /// Name and address, without the hash of a password.
@@ -154,10 +154,22 @@ impl Job {
     }
 
     pub(super) fn fail(&self, status: StatusCode, error: String) -> Answer {
-        let name = self.operation.name();
-        log::warn!("The command {name} of {} failed: {error}", self.caller());
+        log::warn!("The command {} of {} failed: {error}", self.operation.name(), self.caller());
+        self.refuse(status, error)
+    }
+
+    /// Like `fail`, without a warning in the log.
+    pub(super) fn refuse(&self, status: StatusCode, error: String) -> Answer {
         self.audit(AuditResult::Failure);
-        json(status, &commands::refusal(name, error))
+        json(status, &commands::refusal(self.operation.name(), error))
+    }
+
+    /// Audits the success, and answers with the fields of `object`.
+    pub(super) fn succeed(&self, object: serde_json::Value) -> Answer {
+        self.audit(AuditResult::Success);
+        let mut fields = commands::success(self.operation.name());
+        fields.extend(commands::fields_of(object));
+        json(StatusCode::OK, &fields)
     }
 
     fn too_soon(&self, wait: Duration, key: &str) -> Answer {

@@ -6,16 +6,16 @@
 use super::{
     HttpCaller, Service, TIMEOUT,
     backup::{Job, detach},
-    commands,
-    content::{Answer, json},
+    content::Answer,
     edit,
     query::Query,
 };
 use crate::runtime::{
-    audit::{AuditResult, Audited},
+    audit::Audited,
     session_scan::{OperatorTask, SessionReservation},
 };
 use hyper::{HeaderMap, StatusCode};
+use serde_json::json;
 use std::{
     io::{self, Read, Write},
     os::unix::net::UnixStream,
@@ -74,7 +74,8 @@ pub(super) async fn answer(
             let attempt = tokio::task::spawn_blocking(move || resume_and_close(socket?, session, password)).await;
             match (attempt.ok().and_then(Result::ok), was_sent) {
                 (Some(CloseAttempt::Replied(ErrorCode::OK)), _) | (Some(CloseAttempt::Unknown), true) => {
-                    return succeed(&job, session);
+                    log::info!("Closed session {session} and deleted its ephemerals, as {} asked.", job.caller());
+                    return job.succeed(json!({ "session": session.to_string() }));
                 }
                 (Some(CloseAttempt::Replied(code)), _) => {
                     let words = format!("the leader refused to close session {session}: {}", code.name());
@@ -82,9 +83,7 @@ pub(super) async fn answer(
                 }
                 // No warning: the command line asks each member in turn, because only one has a local session.
                 (Some(CloseAttempt::Unknown), false) => {
-                    job.audit(AuditResult::Failure);
-                    let words = format!("there is no session {session}");
-                    return json(StatusCode::NOT_FOUND, &commands::refusal(CLOSE_SESSION, words));
+                    return job.refuse(StatusCode::NOT_FOUND, format!("there is no session {session}"));
                 }
                 (Some(CloseAttempt::Unanswered), _) => was_sent = true,
                 (None, _) => {}
@@ -99,14 +98,6 @@ pub(super) async fn answer(
         job.fail(StatusCode::GATEWAY_TIMEOUT, words)
     })
     .await
-}
-
-fn succeed(job: &Job, session: SessionId) -> Answer {
-    log::info!("Closed session {session} and deleted its ephemerals, as {} asked.", job.caller());
-    job.audit(AuditResult::Success);
-    let mut fields = commands::success(CLOSE_SESSION);
-    fields.insert("session".to_owned(), session.to_string().into());
-    json(StatusCode::OK, &fields)
 }
 
 /// Sends both requests at once, and reads their replies.

@@ -11,7 +11,7 @@ use zkfast_config::version;
 use zkfast_wire::{
     Ensemble, SessionId, Zxid,
     acl::address_text,
-    ensemble::{Member, PeerAddress},
+    ensemble::{HostPort, Member, PeerAddress},
 };
 
 /// Fields by their names, in the order in which they are told.
@@ -50,7 +50,8 @@ pub struct Command {
     answers_always: bool,
     /// Whether the response includes information about files.
     pub reads_disk: bool,
-    tell: fn(&Facts<'_>, &mut Fields) -> Result<(), String>,
+    /// Returns the fields of the answer as an object; a failure has only the field `error`.
+    tell: fn(&Facts<'_>) -> Value,
 }
 
 macro_rules! commands {
@@ -63,7 +64,7 @@ macro_rules! commands {
 pub const COMMANDS: &[Command] = commands! {
     ["configuration", "conf", "config"], Ruok, false, false, configuration;
     ["connection_stat_reset", "crst"], Crst, false, false, nothing;
-    ["connections", "cons"], Cons, false, false, |facts, fields| { connections(facts, fields, false); Ok(()) };
+    ["connections", "cons"], Cons, false, false, |facts| connections(facts, false);
     ["dirs"], Ruok, false, true, dirs;
     ["dump"], Dump, false, false, dump;
     ["environment", "env", "envi"], Envi, true, false, environment;
@@ -118,113 +119,109 @@ impl Command {
 
     /// The whole answer.
     pub fn answer(&self, facts: &Facts<'_>) -> Fields {
-        let mut fields = Fields::new();
-        let told = if self.answers(facts.picture) {
-            (self.tell)(facts, &mut fields)
-        } else {
-            Err(NOT_SERVING.to_owned())
-        };
-        end(fields, self.names[0], told.err())
+        let told =
+            if self.answers(facts.picture) { (self.tell)(facts) } else { json!({ "error": NOT_SERVING }) };
+        match told["error"].as_str() {
+            Some(error) => refusal(self.names[0], error.to_owned()),
+            None => success_with(self.names[0], told),
+        }
     }
 }
 
 /// An answer that has nothing but an error.
 pub fn refusal(name: &str, error: String) -> Fields {
-    end(Fields::new(), name, Some(error))
+    fields_of(json!({ "command": name, "error": error }))
 }
 
 /// The answer of a command that has no more to tell.
 pub fn success(name: &str) -> Fields {
-    end(Fields::new(), name, None)
+    fields_of(json!({ "command": name, "error": null }))
 }
 
-fn end(mut fields: Fields, name: &str, error: Option<String>) -> Fields {
-    fields.insert("command".to_owned(), name.into());
-    fields.insert("error".to_owned(), error.into());
-    fields
+/// The answer of a command that succeeded, after the fields of `object`.
+pub fn success_with(name: &str, object: Value) -> Fields {
+    fields_of(object).into_iter().chain(success(name)).collect()
 }
 
-fn put(fields: &mut Fields, more: Value) {
-    if let Value::Object(more) = more {
-        fields.extend(more);
-    }
+/// The fields of a JSON object.
+pub fn fields_of(object: Value) -> Fields {
+    if let Value::Object(fields) = object { fields } else { Fields::new() }
 }
 
-fn nothing(_: &Facts<'_>, _: &mut Fields) -> Result<(), String> {
-    Ok(())
+fn joined(first: Value, second: Value) -> Value {
+    fields_of(first).into_iter().chain(fields_of(second)).collect()
 }
 
-fn configuration(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn nothing(_: &Facts<'_>) -> Value {
+    json!({})
+}
+
+fn configuration(facts: &Facts<'_>) -> Value {
     let settings = &facts.picture.settings;
-    put(
-        fields,
-        json!({
-            "client_port": settings.client_port,
-            "data_dir": settings.data_dir.to_string_lossy(),
-            "data_log_dir": settings.data_log_dir.to_string_lossy(),
-            "tick_time": settings.tick_ms,
-            "max_client_cnxns": settings.connections_per_host_limit,
-            "min_session_timeout": settings.session_timeout_ms_min,
-            "max_session_timeout": settings.session_timeout_ms_max,
-            "server_id": settings.server_id.0,
-            "client_port_listen_backlog": settings.client_listen_backlog,
-        }),
-    );
-    Ok(())
+    json!({
+        "client_port": settings.client_port,
+        "data_dir": settings.data_dir.to_string_lossy(),
+        "data_log_dir": settings.data_log_dir.to_string_lossy(),
+        "tick_time": settings.tick_ms,
+        "max_client_cnxns": settings.connections_per_host_limit,
+        "min_session_timeout": settings.session_timeout_ms_min,
+        "max_session_timeout": settings.session_timeout_ms_max,
+        "server_id": settings.server_id.0,
+        "client_port_listen_backlog": settings.client_listen_backlog,
+    })
 }
 
-fn connections(facts: &Facts<'_>, fields: &mut Fields, is_brief: bool) {
-    for (name, is_secure) in [("connections", false), ("secure_connections", true)] {
+fn connections(facts: &Facts<'_>, is_brief: bool) -> Value {
+    let list = |is_secure: bool| -> Value {
         let all = facts.picture.connections.iter().filter(|connection| connection.is_secure == is_secure);
-        let all = all.map(|connection| connection_fields(connection, is_brief));
-        fields.insert(name.to_owned(), all.collect());
-    }
+        all.map(|connection| connection_fields(connection, is_brief)).collect()
+    };
+    // Not `json!`, which would copy the lists.
+    Value::from_iter([("connections", list(false)), ("secure_connections", list(true))])
 }
 
 fn connection_fields(connection: &ConnectionStatus, is_brief: bool) -> Value {
-    let mut fields = json!({
+    let brief = json!({
         "remote_socket_address": format!("{}:{}", address_text(connection.peer.ip()), connection.peer.port()),
         "interest_ops": connection.interest,
         "outstanding_requests": connection.outstanding,
         "packets_received": connection.received,
         "packets_sent": connection.sent,
     });
-    if let (false, Value::Object(fields)) = (is_brief, &mut fields) {
-        let session = connection.session.as_ref();
-        let [last, min, mean, max] = session.map_or([0; 4], |session| session.latency_ms);
-        put(
-            fields,
-            json!({
-                "session_id": session.map_or(0, |session| session.id.0),
-                "last_operation": session.map_or("NA", |session| session.last_operation),
-                "established": session.map_or(0, |session| session.established_ms),
-                "session_timeout": session.map_or(0, |session| session.timeout_ms),
-                "last_cxid": session.map_or(-1, |session| session.last_xid),
-                "last_zxid": session.map_or(-1, |session| session.last_zxid.0),
-                "last_response_time": session.map_or(0, |session| session.last_response_ms),
-                "last_latency": last,
-                "min_latency": min,
-                "avg_latency": mean,
-                "max_latency": max,
-            }),
-        );
+    if is_brief {
+        return brief;
     }
-    fields
+    let session = connection.session.as_ref();
+    let [last, min, mean, max] = session.map_or([0; 4], |session| session.latency_ms);
+    let more = json!({
+        "session_id": session.map_or(0, |session| session.id.0),
+        "last_operation": session.map_or("NA", |session| session.last_operation),
+        "established": session.map_or(0, |session| session.established_ms),
+        "session_timeout": session.map_or(0, |session| session.timeout_ms),
+        "last_cxid": session.map_or(-1, |session| session.last_xid),
+        "last_zxid": session.map_or(-1, |session| session.last_zxid.0),
+        "last_response_time": session.map_or(0, |session| session.last_response_ms),
+        "last_latency": last,
+        "min_latency": min,
+        "avg_latency": mean,
+        "max_latency": max,
+    });
+    joined(brief, more)
 }
 
-fn dirs(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    put(fields, json!({ "datadir_size": facts.files.data_bytes, "logdir_size": facts.files.log_bytes }));
-    Ok(())
+fn dirs(facts: &Facts<'_>) -> Value {
+    json!({ "datadir_size": facts.files.data_bytes, "logdir_size": facts.files.log_bytes })
 }
 
-fn dump(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn dump(facts: &Facts<'_>) -> Value {
     let dump = &facts.picture.sessions_dump;
     let ids = |sessions: &[SessionId]| sessions.iter().map(|session| session.0).collect::<Vec<_>>();
     let expiring: Fields =
         dump.expiring.iter().map(|(at_ms, sessions)| (at_ms.to_string(), ids(sessions).into())).collect();
-    fields.insert("expiry_time_to_session_ids".to_owned(), expiring.into());
-    fields.insert("session_id_to_ephemeral_paths".to_owned(), by_session(&dump.ephemerals));
-    Ok(())
+    Value::from_iter([
+        ("expiry_time_to_session_ids", expiring.into()),
+        ("session_id_to_ephemeral_paths", by_session(&dump.ephemerals)),
+    ])
 }
 
 /// Paths by session, as JSON has it: keys are text.
@@ -233,63 +230,52 @@ fn by_session(paths: &[(SessionId, Vec<String>)]) -> Value {
     told.map(|(session, paths)| (session.0.to_string(), json!(paths))).collect::<Fields>().into()
 }
 
-fn environment(_: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    fields.extend(environment::entries().into_iter().map(|(name, value)| (name.to_owned(), value.into())));
-    Ok(())
+fn environment(_: &Facts<'_>) -> Value {
+    environment::entries().into_iter().collect()
 }
 
-fn trace_mask(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    fields.insert("tracemask".to_owned(), facts.picture.trace_mask.into());
-    Ok(())
+fn trace_mask(facts: &Facts<'_>) -> Value {
+    json!({ "tracemask": facts.picture.trace_mask })
 }
 
-fn hash(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn hash(facts: &Facts<'_>) -> Value {
     /// Of the digests that Apache 3.9 makes.
     const VERSION: u32 = 2;
     let digest =
         |(zxid, digest): &(Zxid, i64)| json!({ "zxid": zxid.0, "digest_version": VERSION, "digest": digest });
-    fields.insert("digests".to_owned(), facts.picture.digests.iter().map(digest).collect());
-    Ok(())
+    json!({ "digests": facts.picture.digests.iter().map(digest).collect::<Value>() })
 }
 
-fn initial_configuration(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn initial_configuration(facts: &Facts<'_>) -> Value {
     let text = (!facts.configuration.is_empty()).then_some(facts.configuration);
-    fields.insert("initial_configuration".to_owned(), text.into());
-    Ok(())
+    json!({ "initial_configuration": text })
 }
 
-fn is_read_only(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    fields.insert("read_only".to_owned(), (facts.picture.mode == Mode::ReadOnly).into());
-    Ok(())
+fn is_read_only(facts: &Facts<'_>) -> Value {
+    json!({ "read_only": facts.picture.mode == Mode::ReadOnly })
 }
 
-fn last_snapshot(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn last_snapshot(facts: &Facts<'_>) -> Value {
     let (zxid, seconds) = facts.files.snapshot.unwrap_or((Zxid::ZERO, 0));
-    put(fields, json!({ "zxid": format!("{:x}", zxid.0), "timestamp": seconds }));
-    Ok(())
+    json!({ "zxid": format!("{:x}", zxid.0), "timestamp": seconds })
 }
 
-fn leader(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    let Some(quorum) = &facts.picture.quorum else { return Err("server is not initialized".to_owned()) };
-    let Some(leader) = quorum.led_by else { return Err("there is no leader".to_owned()) };
+fn leader(facts: &Facts<'_>) -> Value {
+    let Some(quorum) = &facts.picture.quorum else { return json!({ "error": "server is not initialized" }) };
+    let Some(leader) = quorum.led_by else { return json!({ "error": "there is no leader" }) };
     let members = members(quorum);
     let host =
         members.member(leader).and_then(|member| member.addresses.first()).map(|address| &address.host);
-    put(
-        fields,
-        json!({ "is_leader": facts.picture.mode == Mode::Leader, "leader_id": leader.0, "leader_ip": host }),
-    );
-    Ok(())
+    json!({ "is_leader": facts.picture.mode == Mode::Leader, "leader_id": leader.0, "leader_ip": host })
 }
 
-fn monitor(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn monitor(facts: &Facts<'_>) -> Value {
     let number = |value: Number| match value {
         Number::Text(text) => text.into(),
         Number::Integer(number) => number.into(),
         Number::Double(number) => rounded(number),
     };
-    fields.extend(catalog::lines(facts.picture).into_iter().map(|(name, value)| (name, number(value))));
-    Ok(())
+    catalog::lines(facts.picture).into_iter().map(|(name, value)| (name, number(value))).collect()
 }
 
 /// With four decimals at most, as `mntr` has it.
@@ -297,7 +283,7 @@ fn rounded(number: f64) -> Value {
     decimal(number).parse::<f64>().unwrap_or_default().into()
 }
 
-fn observers(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn observers(facts: &Facts<'_>) -> Value {
     let quorum = facts.picture.quorum.as_ref();
     let members = quorum.map(members).unwrap_or_default();
     let votes = |id| members.member(id).is_some_and(|member| !member.observer);
@@ -318,74 +304,63 @@ fn observers(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
         }))
     });
     let told: Vec<Value> = told.collect();
-    put(
-        fields,
-        json!({ "synced_observers": quorum.map_or(0, |quorum| quorum.synced_observers), "observers": told }),
-    );
-    Ok(())
+    json!({ "synced_observers": quorum.map_or(0, |quorum| quorum.synced_observers), "observers": told })
 }
 
 fn sizes([last, min, max]: [i64; 3]) -> Value {
     json!({ "last_buffer_size": last, "min_buffer_size": min, "max_buffer_size": max })
 }
 
-fn server_stats(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn server_stats(facts: &Facts<'_>) -> Value {
     let status = facts.picture;
     let latency = status.totals.latency();
-    let count =
-        |name: &str| status.totals.counters().find(|(own, _)| *own == name).map_or(0, |(_, count)| count);
-    put(
-        fields,
-        json!({
-            "version": *version::FULL,
-            "read_only": status.mode == Mode::ReadOnly,
-            "server_stats": {
-                "packets_sent": status.totals.sent(),
-                "packets_received": status.totals.received(),
-                "fsync_threshold_exceed_count": count("fsync_threshold_exceed_count"),
-                "client_response_stats": sizes(status.response_bytes),
-                "provider_null": false,
-                "server_state": status.mode.name(),
-                "outstanding_requests": status.outstanding,
-                "min_latency": whole_ms(latency.min()),
-                "avg_latency": rounded(fractional_ms(latency.mean())),
-                "max_latency": whole_ms(latency.max()),
-                "data_dir_size": facts.files.data_bytes,
-                "log_dir_size": facts.files.log_bytes,
-                "last_processed_zxid": status.last_zxid.0,
-                "num_alive_client_connections": status.connections_open,
-                "uptime": status.uptime_ms,
-                "auth_failed_count": count("auth_failed_count"),
-                "non_mtlsremote_conn_count": 0,
-                "non_mtlslocal_conn_count": 0,
-            },
-            "client_response": sizes(status.response_bytes),
-        }),
-    );
+    let mut fields = json!({
+        "version": *version::FULL,
+        "read_only": status.mode == Mode::ReadOnly,
+        "server_stats": {
+            "packets_sent": status.totals.sent(),
+            "packets_received": status.totals.received(),
+            "fsync_threshold_exceed_count": status.totals.count("fsync_threshold_exceed_count"),
+            "client_response_stats": sizes(status.response_bytes),
+            "provider_null": false,
+            "server_state": status.mode.name(),
+            "outstanding_requests": status.outstanding,
+            "min_latency": whole_ms(latency.min()),
+            "avg_latency": rounded(fractional_ms(latency.mean())),
+            "max_latency": whole_ms(latency.max()),
+            "data_dir_size": facts.files.data_bytes,
+            "log_dir_size": facts.files.log_bytes,
+            "last_processed_zxid": status.last_zxid.0,
+            "num_alive_client_connections": status.connections_open,
+            "uptime": status.uptime_ms,
+            "auth_failed_count": status.totals.count("auth_failed_count"),
+            "non_mtlsremote_conn_count": 0,
+            "non_mtlslocal_conn_count": 0,
+        },
+        "client_response": sizes(status.response_bytes),
+    });
     if status.mode == Mode::Leader {
-        fields.insert("proposal_stats".to_owned(), sizes(status.record_bytes));
+        fields["proposal_stats"] = sizes(status.record_bytes);
     }
-    fields.insert("node_count".to_owned(), status.znodes.into());
-    Ok(())
+    fields["node_count"] = status.znodes.into();
+    fields
 }
 
-fn stats(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
-    server_stats(facts, fields)?;
-    connections(facts, fields, true);
-    Ok(())
+fn stats(facts: &Facts<'_>) -> Value {
+    joined(server_stats(facts), connections(facts, true))
 }
 
 /// The equivalent of Java's system properties: the facts of the machine, and the lines of `zoo.cfg` that Apache's parser
 /// makes such properties.
-fn system_properties(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn system_properties(facts: &Facts<'_>) -> Value {
     let is_java_s = |name: &str| ["java.", "os.", "user."].iter().any(|family| name.starts_with(family));
     let own = environment::entries().into_iter().filter(|(name, _)| is_java_s(name));
-    fields.extend(own.map(|(name, value)| (name.to_owned(), value.into())));
+    let own = own.map(|(name, value)| (name.to_owned(), value));
     let lines = facts.configuration.lines().filter_map(|line| line.split_once('='));
     let properties =
         lines.filter(|(key, _)| !key.starts_with('#') && zkfast_config::keys::is_property(key.trim()));
-    fields.extend(properties.map(|(key, value)| (format!("zookeeper.{}", key.trim()), value.trim().into())));
-    Ok(())
+    own.chain(properties.map(|(key, value)| (format!("zookeeper.{}", key.trim()), value.trim().into())))
+        .collect()
 }
 
 /// The members as the ensemble's configuration has them.
@@ -394,13 +369,13 @@ fn members(quorum: &QuorumStatus) -> Ensemble {
 }
 
 fn host_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    HostPort { host: host.to_owned(), port }.to_string()
 }
 
 /// Where a member's clients connect: its line says it, or this server's own port.
 fn client_address(member: &Member, status: &StatusSnapshot) -> String {
     match &member.client {
-        Some(client) => host_port(&client.host, client.port),
+        Some(client) => client.to_string(),
         None if member.id == status.settings.server_id => {
             format!("0.0.0.0:{}", status.settings.client_port)
         }
@@ -408,7 +383,7 @@ fn client_address(member: &Member, status: &StatusSnapshot) -> String {
     }
 }
 
-fn voting_view(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn voting_view(facts: &Facts<'_>) -> Value {
     let members = facts.picture.quorum.as_ref().map(members).unwrap_or_default();
     let view = members.voters().map(|member| {
         let addresses = |port: fn(&PeerAddress) -> u16| {
@@ -422,18 +397,16 @@ fn voting_view(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
         });
         (member.id.to_string(), told)
     });
-    fields.insert("current_config".to_owned(), view.collect::<Fields>().into());
-    Ok(())
+    json!({ "current_config": view.collect::<Fields>() })
 }
 
-fn zab_state(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
+fn zab_state(facts: &Facts<'_>) -> Value {
     let status = facts.picture;
     let own = status.quorum.as_ref().map(|quorum| (quorum, members(quorum)));
     let Some((quorum, member)) =
         own.as_ref().and_then(|(quorum, members)| Some((quorum, members.member(status.settings.server_id)?)))
     else {
-        put(fields, json!({ "voting": false, "zabstate": "" }));
-        return Ok(());
+        return json!({ "voting": false, "zabstate": "" });
     };
     let address = |port: fn(&PeerAddress) -> u16| {
         let ports: Vec<u16> = member.addresses.iter().map(port).collect();
@@ -452,20 +425,16 @@ fn zab_state(facts: &Facts<'_>, fields: &mut Fields) -> Result<(), String> {
             "one": all.first(),
         })
     };
-    put(
-        fields,
-        json!({
-            "myid": member.id.0,
-            "is_leader": status.mode == Mode::Leader,
-            "quorum_address": address(|address| address.quorum_port),
-            "election_address": address(|address| address.election_port),
-            "client_address": client_address(member, status),
-            "voting": !member.observer,
-            "last_zxid": status.last_zxid.to_string(),
-            "zab_epoch": status.last_zxid.epoch().0,
-            "zab_counter": status.last_zxid.counter(),
-            "zabstate": quorum.peer_state.split(" - ").nth(1).unwrap_or("election"),
-        }),
-    );
-    Ok(())
+    json!({
+        "myid": member.id.0,
+        "is_leader": status.mode == Mode::Leader,
+        "quorum_address": address(|address| address.quorum_port),
+        "election_address": address(|address| address.election_port),
+        "client_address": client_address(member, status),
+        "voting": !member.observer,
+        "last_zxid": status.last_zxid.to_string(),
+        "zab_epoch": status.last_zxid.epoch().0,
+        "zab_counter": status.last_zxid.counter(),
+        "zabstate": quorum.peer_state.split(" - ").nth(1).unwrap_or("election"),
+    })
 }

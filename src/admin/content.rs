@@ -95,16 +95,11 @@ impl Body for Content {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match &mut *self {
-            Self::Whole(whole) => Pin::new(whole)
-                .poll_frame(cx)
-                .map(|frame| frame.map(|frame| frame.map_err(|never| match never {}))),
+            Self::Whole(whole) => Pin::new(whole).poll_frame(cx).map_err(|never| match never {}),
             Self::Chunks(waiting) => waiting.poll_recv(cx).map(|chunk| chunk.map(Ok)),
-            Self::Pieces { waiting, left } => waiting.poll_recv(cx).map(|piece| {
-                piece.map(|piece| {
-                    let piece = piece?;
-                    *left = left.saturating_sub(piece.len() as u64);
-                    Ok(Frame::data(piece))
-                })
+            Self::Pieces { waiting, left } => waiting.poll_recv(cx).map_ok(|piece| {
+                *left = left.saturating_sub(piece.len() as u64);
+                Frame::data(piece)
             }),
         }
     }

@@ -20,10 +20,10 @@ use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
 use serde_json::Value;
 use std::{io, net::SocketAddr, os::unix::net::UnixStream, sync::Arc};
-use zkfast_client::{Client, ClientOptions, SessionOptions};
+use zkfast_client::{Client, ClientOptions, CreateMode, SessionOptions};
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request,
-    request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
+    request::{PathVersion, SetAclRequest, SetDataRequest},
 };
 
 /// CSRF protection: browsers do not let a cross-origin page send a custom header here.
@@ -76,13 +76,7 @@ async fn change(
     let bytes = data.to_bytes();
     let (path, data) = (query.get("path").unwrap_or_default(), Some(&bytes[..]));
     let change = match (query.get("do"), query.get("version").and_then(|text| text.parse().ok())) {
-        (Some("create"), _) => {
-            let acl = Some(acl_above(service, path).await?);
-            Request::Create(
-                OpCode::Create,
-                CreateRequest { path: path.into(), data, acl, flags: 0, ttl_ms: None },
-            )
-        }
+        (Some("create"), _) => CreateMode::Persistent.request(path, data, &acl_above(service, path).await?),
         (Some("set"), Some(version)) => Request::SetData(SetDataRequest { path: path.into(), data, version }),
         (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
         (Some("acl"), Some(version)) => {

@@ -90,18 +90,14 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
             continue;
         }
         let has_digests = node.acl().iter().any(|entry| entry.id.scheme == "digest");
-        let lacking = match () {
-            () if !visitor.may(node, Perms::READ) => Some("read it"),
-            () if has_digests && !visitor.may(node, Perms::ADMIN) => {
-                Some("see its password digests, which an import needs")
-            }
-            () => None,
+        let forbidden = |action: &str| {
+            (StatusCode::FORBIDDEN, format!("The ACL of {path} does not let you {action}. Log in, perhaps."))
         };
-        if let Some(lacking) = lacking {
-            return Err((
-                StatusCode::FORBIDDEN,
-                format!("The ACL of {path} does not let you {lacking}. Log in, perhaps."),
-            ));
+        if !visitor.may(node, Perms::READ) {
+            return Err(forbidden("read it"));
+        }
+        if has_digests && !visitor.may(node, Perms::ADMIN) {
+            return Err(forbidden("see its password digests, which an import needs"));
         }
         put(
             &mut file,

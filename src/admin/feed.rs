@@ -139,19 +139,12 @@ async fn feed_snapshot(service: &Service, job: Job) -> Answer {
     tokio::spawn(async move {
         let _permit = permit;
         while let Some(piece) = reader.next().await {
-            let frame = piece.map_or_else(
-                |error| {
-                    log::warn!("The backup of {} has failed: {error}.", job.caller());
-                    let reason = HeaderValue::from_str(&error.to_string()).ok();
-                    Frame::trailers(
-                        reason
-                            .map(|reason| (HeaderName::from_static(ERROR_TRAILER), reason))
-                            .into_iter()
-                            .collect(),
-                    )
-                },
-                Frame::data,
-            );
+            let frame = piece.map(Frame::data).unwrap_or_else(|error| {
+                log::warn!("The backup of {} has failed: {error}.", job.caller());
+                let reason = HeaderValue::from_str(&error.to_string()).ok();
+                let trailer = reason.map(|reason| (HeaderName::from_static(ERROR_TRAILER), reason));
+                Frame::trailers(HeaderMap::from_iter(trailer))
+            });
             if chunks.send(frame).await.is_err() {
                 return;
             }

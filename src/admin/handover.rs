@@ -1,19 +1,11 @@
 //! The command `handover`: the leader lets another server lead. It is zkfast's own, and takes POST only.
 
-use super::{
-    HttpCaller, Service, TIMEOUT,
-    backup::Job,
-    commands,
-    content::{Answer, json},
-};
-use crate::runtime::{
-    audit::{AuditResult, Audited},
-    handover::HandoverError,
-};
+use super::{HttpCaller, Service, TIMEOUT, backup::Job, content::Answer};
+use crate::runtime::{audit::Audited, handover::HandoverError};
 use hyper::{HeaderMap, StatusCode};
+use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use zkfast_tools::admin::routes::HANDOVER;
 
 /// Answers when this server serves under its successor. A server that does not lead answers with 409.
 pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: &HttpCaller) -> Answer {
@@ -30,15 +22,11 @@ pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: 
     match tokio::time::timeout(TIMEOUT, outcome).await {
         Ok(Ok(Ok(leader))) => {
             log::info!("Handed over to server {leader}, as {} asked.", job.caller());
-            job.audit(AuditResult::Success);
-            let mut fields = commands::success(HANDOVER);
-            fields.insert("leader_id".to_owned(), leader.0.into());
-            json(StatusCode::OK, &fields)
+            job.succeed(json!({ "leader_id": leader.0 }))
         }
         // No warning: tools ask each server in turn.
         Ok(Ok(Err(error @ (HandoverError::NotLeader(_) | HandoverError::NoLeader)))) => {
-            job.audit(AuditResult::Failure);
-            json(StatusCode::CONFLICT, &commands::refusal(HANDOVER, error.to_string()))
+            job.refuse(StatusCode::CONFLICT, error.to_string())
         }
         Ok(Ok(Err(error))) => job.fail(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         Ok(Err(_)) => job.fail(StatusCode::TOO_MANY_REQUESTS, "too many requests at once".to_owned()),

@@ -3,8 +3,8 @@
 
 use super::{
     Service,
-    commands::{Command, Facts, Fields, Files, refusal, success},
-    content::{Answer, Content, json},
+    commands::{Command, Facts, Fields, Files, refusal, success_with},
+    content::{Answer, Content, json, whole_with},
 };
 use crate::{
     metrics::{
@@ -14,35 +14,21 @@ use crate::{
     },
     runtime::{gather::Gather, memory},
 };
-use http_body_util::Full;
-use hyper::{StatusCode, body::Bytes};
-use std::{io::Write, sync::Arc};
+use hyper::StatusCode;
+use serde_json::json;
+use std::io::Write;
 use tokio::sync::oneshot;
 use zkfast_config::limits;
-
-/// A body that keeps its listing alive until it is sent: the server's next listing waits for that.
-struct ListingBody {
-    json: Vec<u8>,
-    _gather: Arc<Gather>,
-}
-
-impl AsRef<[u8]> for ListingBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.json
-    }
-}
 
 /// The answer to a command for which [`Command::is_listing`] holds.
 pub(super) async fn answer(service: &Service, command: &'static Command) -> Answer {
     match print_listing(service, command).await {
-        Ok(body) => {
-            json(StatusCode::OK, &Fields::new()).map(|_| Content::Whole(Full::new(Bytes::from_owner(body))))
-        }
+        Ok(body) => json(StatusCode::OK, &Fields::new()).map(|_| body),
         Err(error) => json(StatusCode::OK, &refusal(command.names[0], error)),
     }
 }
 
-async fn print_listing(service: &Service, command: &'static Command) -> Result<ListingBody, String> {
+async fn print_listing(service: &Service, command: &'static Command) -> Result<Content, String> {
     let gather = service.gather(command.word).await?.ok_or(super::commands::NOT_SERVING)?;
     let status = service.sources.board.status(command.word);
     let files = if command.reads_disk { service.files(&status).await? } else { Files::default() };
@@ -50,8 +36,10 @@ async fn print_listing(service: &Service, command: &'static Command) -> Result<L
     let work = move || {
         let json = print(command, &gather, status, files);
         memory::give_back();
+        // The body keeps its listing alive until it is sent: the server's next listing waits for that.
+        let body = json.map(|json| whole_with(json, gather));
         // The caller may have gone.
-        let _ = sender.send(json.map(|json| ListingBody { json, _gather: gather }));
+        let _ = sender.send(body);
     };
     let thread = std::thread::Builder::new().name("listing".to_owned()).spawn(work);
     thread.map_err(|error| format!("cannot spawn a thread for this answer: {error}"))?;
@@ -70,16 +58,12 @@ fn print(
         Word::Wchp | Word::Wchc => return print_watches(name, watches.rows(), command.word == Word::Wchp),
         Word::Wchs => {
             let summary = watches.rows().summary();
-            let counts = [
-                ("num_connections", summary.connections),
-                ("num_paths", summary.paths),
-                ("num_total_watches", summary.watches),
-            ];
-            counts
-                .into_iter()
-                .map(|(key, count)| (key.to_owned(), count.into()))
-                .chain(success(name))
-                .collect()
+            let counts = json!({
+                "num_connections": summary.connections,
+                "num_paths": summary.paths,
+                "num_total_watches": summary.watches,
+            });
+            success_with(name, counts)
         }
         _ => {
             gather.fill(&mut status);

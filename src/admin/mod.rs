@@ -288,35 +288,23 @@ impl Service {
         let Some(command) = Command::find(name) else {
             return commands::refusal(name, format!("Unknown command: {name}"));
         };
+        self.run(command, query).await.unwrap_or_else(|error| commands::refusal(command.names[0], error))
+    }
+
+    async fn run(&self, command: &Command, query: &Query) -> Result<Fields, String> {
         let registry = &self.sources.board;
         match command.act() {
             Act::ResetServer if registry.is_serving() => registry.reset(),
-            Act::SetTraceMask => match query.get("traceMask").map(str::parse) {
-                Some(Ok(mask)) => registry.set_trace_mask(mask),
-                _ => {
-                    return commands::refusal(
-                        command.names[0],
-                        "traceMask must be a whole number".to_owned(),
-                    );
-                }
-            },
+            Act::SetTraceMask => {
+                let mask = query.get("traceMask").and_then(|text| text.parse().ok());
+                registry.set_trace_mask(mask.ok_or("traceMask must be a whole number")?);
+            }
             _ => {}
         }
-        let status = match self.status(command.word).await {
-            Ok(status) => status,
-            Err(error) => return commands::refusal(command.names[0], error),
-        };
-        let files = if command.reads_disk { self.files(&status).await } else { Ok(Files::default()) };
-        let files = match files {
-            Ok(files) => files,
-            Err(error) => return commands::refusal(command.names[0], error),
-        };
-        command.answer(&Facts {
-            picture: &status,
-            configuration: &self.sources.configuration,
-            files,
-            now_ms: calendar::wall_ms(),
-        })
+        let status = self.status(command.word).await?;
+        let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
+        let configuration = &self.sources.configuration;
+        Ok(command.answer(&Facts { picture: &status, configuration, files, now_ms: calendar::wall_ms() }))
     }
 
     /// The metrics for Prometheus.

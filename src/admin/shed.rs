@@ -4,16 +4,12 @@
 use super::{
     HttpCaller, Service, TIMEOUT,
     backup::{Job, detach},
-    commands,
-    content::{Answer, json},
+    content::Answer,
 };
-use crate::runtime::{
-    audit::{AuditResult, Audited},
-    session_scan::OperatorTask,
-};
+use crate::runtime::{audit::Audited, session_scan::OperatorTask};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, StatusCode, body::Incoming};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::Relaxed},
@@ -54,11 +50,7 @@ pub(super) async fn answer(
         }
         let count = count.load(Relaxed);
         log::info!("Shed {count} connections ({percentage}%), as {} asked.", job.caller());
-        job.audit(AuditResult::Success);
-        let mut fields = commands::success(NAMES[0]);
-        fields.insert("connections_shed".to_owned(), count.into());
-        fields.insert("percentage_requested".to_owned(), percentage.into());
-        json(StatusCode::OK, &fields)
+        job.succeed(json!({ "connections_shed": count, "percentage_requested": percentage }))
     })
     .await
 }

@@ -44,22 +44,15 @@ pub(super) fn serve_http(
         }
     };
     super::expiry::report(&registry, "admin", credentials.as_ref());
-    let wanted = [
-        (server, "AdminServer", "admin.serverPort", Offer::Everything, cfg.admin.https),
-        (
-            &cfg.admin.metrics,
-            "metrics for Prometheus",
-            "metricsProvider.httpPort",
-            Offer::Metrics,
-            Https::Off,
-        ),
-    ];
-    let open = |(address, what, key, offer, https): (&Option<HttpAddress>, _, _, _, _)| {
-        open(cfg, &registry, address.as_ref()?, what, key, https).map(|listener| (listener, offer))
-    };
-    let mut ports: Vec<(TcpListener, Offer)> = wanted.into_iter().filter_map(open).collect();
-    let (listener, metrics_tls) = open_secure_metrics(cfg, &registry).unzip();
-    ports.extend(listener.map(|listener| (listener, Offer::Metrics)));
+    let admin = server
+        .as_ref()
+        .and_then(|wanted| open(cfg, &registry, wanted, "AdminServer", "admin.serverPort", cfg.admin.https));
+    let metrics = cfg.admin.metrics.as_ref().and_then(|wanted| {
+        open(cfg, &registry, wanted, "metrics for Prometheus", "metricsProvider.httpPort", Https::Off)
+    });
+    let (secure_metrics, metrics_tls) = open_secure_metrics(cfg, &registry).unzip();
+    let mut ports = Vec::from_iter(admin.map(|listener| (listener, Offer::Everything)));
+    ports.extend(metrics.into_iter().chain(secure_metrics).map(|listener| (listener, Offer::Metrics)));
     if ports.is_empty() {
         return None;
     }
@@ -151,10 +144,8 @@ fn open(
         Some(host) => address::named(cfg, host, wanted.port),
         None => Ok((Ipv4Addr::LOCALHOST, wanted.port).into()),
     };
-    let opened = address.and_then(|address| match address::listen(address, -1) {
-        Ok(listener) => Ok(listener),
-        Err(error) => Err(format!("{address}: {error}")),
-    });
+    let opened = address
+        .and_then(|address| address::listen(address, -1).map_err(|error| format!("{address}: {error}")));
     match opened {
         Ok(listener) => {
             if let Ok(address) = listener.local_addr() {

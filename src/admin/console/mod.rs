@@ -9,7 +9,7 @@ mod verdict;
 
 use super::{
     Service,
-    commands::{Fields, success},
+    commands::{success, success_with},
     content::{Answer, json, text},
 };
 use crate::metrics::{MetricsRegistry, four_letter::Word, snapshot::server_state};
@@ -94,27 +94,24 @@ pub(super) async fn status(service: &Service) -> Answer {
     let status = service.sources.board.status(Word::Mntr);
     let ensemble = status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
     let (samples, recent) = service.history.read();
-    let mut fields = Fields::new();
-    let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
-    put("version", version::FULL.as_str().into());
-    put("mode", server_state(status.mode, status.quorum.as_ref()).into());
-    put("server_id", status.settings.server_id.0.into());
-    put("uptime_ms", status.uptime_ms.into());
-    put("last_zxid", status.last_zxid.to_string().into());
     let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
-    put("problems", problems.into());
-    put("severity", severity.into());
-    put("servers", ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)).into());
-    put("has_quorum", ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum).into());
-    put("failure_tolerance", ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance).into());
     let events = service.sources.board.events().recent().into_iter().map(|event| {
         value!({ "age_ms": event.at.elapsed().as_millis() as u64, "text": event.text, "is_bad": event.is_bad })
     });
-    put("events", events.collect());
     let disk = status.disks.iter().min_by_key(|disk| disk.free_bytes);
-    put(
-        "now",
-        value!({
+    let fields = value!({
+        "version": *version::FULL,
+        "mode": server_state(status.mode, status.quorum.as_ref()),
+        "server_id": status.settings.server_id.0,
+        "uptime_ms": status.uptime_ms,
+        "last_zxid": status.last_zxid.to_string(),
+        "problems": problems,
+        "severity": severity,
+        "servers": ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)),
+        "has_quorum": ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum),
+        "failure_tolerance": ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance),
+        "events": events.collect::<Value>(),
+        "now": {
             "connections": status.connections_open,
             "sessions": status.sessions,
             "watches": status.watches_set,
@@ -126,11 +123,10 @@ pub(super) async fn status(service: &Service) -> Answer {
             "memory_limit_bytes": Some(status.memory.limit_bytes).filter(|bytes| *bytes > 0),
             "disk_free_bytes": disk.map(|disk| disk.free_bytes),
             "disk_total_bytes": disk.map(|disk| disk.total_bytes),
-        }),
-    );
-    put("samples", samples);
-    fields.extend(success("status"));
-    json(StatusCode::OK, &fields)
+        },
+        "samples": samples,
+    });
+    json(StatusCode::OK, &success_with("status", fields))
 }
 
 #[cfg(test)]

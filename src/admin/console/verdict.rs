@@ -71,17 +71,14 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     if let Some(flush_us) = recent.flush_us.filter(|us| *us > FLUSH_US_MAX) {
         found.push(format!("The disk of the log is slow: it takes {} ms to write.", flush_us / 1000));
     }
-    let count = |wanted: &str| {
-        status.totals.counters().find(|(name, _)| *name == wanted).map_or(0, |(_, count)| count)
-    };
     if status.data_differs {
         found.push("This server's data is damaged, or differs from that of other members: see the errors in its log.".to_owned());
-    } else if count("data_repairs") > 0 {
+    } else if status.totals.count("data_repairs") > 0 {
         found.push(
             "This server has repaired its data since it started: find the cause in its log.".to_owned(),
         );
     }
-    if count("snapshot_error_count") > 0 {
+    if status.totals.count("snapshot_error_count") > 0 {
         found.push("A snapshot has failed since the start, and without new ones the log keeps growing: its log lines say why.".to_owned());
     }
     // Clients are refused before the server's own reserve is touched.
