@@ -43,7 +43,9 @@ impl CommandRunner<'_> {
     /// Answers a four-letter command; `rest` is the input after it. A command that needs rows from all cores is answered later.
     pub(crate) fn answer_command(&mut self, connection: &mut Connection, word: [u8; 4], rest: &[u8]) {
         self.context.counters.packets_received.increment();
-        if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask) && allows(self.context, Word::Stmk) {
+        if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask)
+            && self.context.config.whitelist.allows("stmk")
+        {
             // Apache checks once for the eight bytes of the mask (O87).
             let Some(mask) = rest.first_chunk() else {
                 log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
@@ -65,7 +67,7 @@ impl CommandRunner<'_> {
             return connection.kill();
         };
         log::debug!("{} asks {}.", connection.peer, word.text());
-        let is_allowed = allows(self.context, word);
+        let is_allowed = self.context.config.whitelist.allows(word.text());
         if is_allowed && needs_cores(word) && self.context.registry().is_serving() {
             let inquirer = Inquirer::Connection(connection.id);
             let gather = Gather::new(word, inquirer, self.context.config.client_cores);
@@ -206,10 +208,6 @@ impl CommandRunner<'_> {
         self.replies.write_text(&self.context.memory, connection, text);
         connection.finish(self.context.clock.now_ms());
     }
-}
-
-fn allows(context: &CoreContext, word: Word) -> bool {
-    four_letter::refusal(word, &context.config.whitelist).is_none()
 }
 
 fn quotas(reader: &Reader) -> Vec<QuotaStatus> {

@@ -17,7 +17,9 @@ use zkfast_tree::{Answer, Change, ChangeKind, MultiAnswer};
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid,
     keeper::{Extension, KeeperRequest},
+    not_a_write,
     op::AuditAs,
+    system_write,
 };
 
 /// A write that is under way.
@@ -66,11 +68,7 @@ impl AuditNotes {
                 identities: connection.identities.clone(),
                 address: connection.peer.ip(),
             }),
-            operation,
-            znode: None,
-            create_flags: None,
-            acl: None,
-            result: AuditResult::Failure,
+            ..AuditEvent::of_server(operation, AuditResult::Failure)
         };
         let operations = keeper.as_ref().map_or(&[][..], KeeperRequest::operations);
         let request = match keeper {
@@ -203,29 +201,7 @@ fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
             event.acl = Some(set.acl.iter().flatten().map(acl_text).collect());
             &set.path
         }
-        Request::Check(..)
-        | Request::DeleteContainer(..)
-        | Request::Exists(..)
-        | Request::GetData(..)
-        | Request::GetAcl(..)
-        | Request::GetChildren(..)
-        | Request::GetChildren2(..)
-        | Request::Sync(..)
-        | Request::Ping
-        | Request::Multi(..)
-        | Request::MultiRead(..)
-        | Request::Reconfig(..)
-        | Request::CheckWatches(..)
-        | Request::RemoveWatches(..)
-        | Request::Auth(..)
-        | Request::SetWatches(..)
-        | Request::Sasl(..)
-        | Request::GetEphemerals(..)
-        | Request::GetAllChildrenNumber(..)
-        | Request::AddWatch(..)
-        | Request::WhoAmI
-        | Request::CreateSession(..)
-        | Request::CloseSession => return false,
+        Request::Check(_) | Request::Multi(_) | system_write!() | not_a_write!() => return false,
     };
     event.operation = operation;
     event.znode = Some(path.clone().into_owned());
