@@ -42,10 +42,10 @@ fn restart_leaves_a_supervised_server_running() {
     let pid =
         site.ok(1, "zkfast start-foreground zoo.cfg > log 2>&1 & await zkfast status zoo.cfg; printf $!").out;
     let process = format!("as process {pid}.");
-    site.run(1, "zkfast stop zoo.cfg").expect(0, &["nothing was stopped", &process]);
     for before in ["true", "echo 99999999 > data/zookeeper_server.pid"] {
         let ran = site.run(1, &format!("{before}; zkfast restart zoo.cfg"));
         assert_eq!(ran.expect(1, &["nothing was restarted", &process]).out, "");
+        site.run(1, "zkfast stop zoo.cfg").expect(0, &["nothing was stopped", &process]);
     }
     site.ok(1, &format!("zkfast status zoo.cfg; kill {pid}"));
 }

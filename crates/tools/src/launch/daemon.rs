@@ -11,10 +11,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::supervisor;
 use crate::{
@@ -220,12 +219,15 @@ impl Daemon {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
+    fn is_in_foreground(&self, pid: i32) -> bool {
+        let is_recorded = fs::read_to_string(&self.pid_file).is_ok_and(|text| text.trim().parse() == Ok(pid));
+        !is_recorded && !is_detached(pid)
+    }
+
     /// Stops and starts the server. A server in the foreground is left running, with exit code 1: its replacement would run outside
     /// its supervisor, perhaps as another user.
     pub(crate) fn restart(&self) -> ExitCode {
-        let recorded =
-            fs::read_to_string(&self.pid_file).ok().and_then(|text| text.trim().parse::<i32>().ok());
-        if let Some(pid) = self.running().filter(|pid| recorded != Some(*pid) && !is_detached(*pid)) {
+        if let Some(pid) = self.running().filter(|pid| self.is_in_foreground(*pid)) {
             eprintln!("zkfast: nothing was restarted: {}", supervisor::advice(pid, "restart"));
             return ExitCode::FAILURE;
         }
@@ -237,8 +239,8 @@ impl Daemon {
     pub fn stop(&self) -> ExitCode {
         table::print("Stopping zookeeper ... ");
         match (self.running(), fs::read_to_string(&self.pid_file)) {
-            // A server in the foreground has no PID file, and is left to its supervisor.
-            (Some(pid), text) if text.is_ok() || is_detached(pid) => {
+            // A server in the foreground is left to its supervisor.
+            (Some(pid), _) if !self.is_in_foreground(pid) => {
                 if let Err(error) = terminate(pid) {
                     // Keep the PID file for a user who has permission to stop the server.
                     println!("FAILED TO STOP");
@@ -246,7 +248,12 @@ impl Daemon {
                     return ExitCode::SUCCESS;
                 }
             }
-            (_, Ok(text)) => eprintln!(
+            (Some(pid), Ok(_)) => {
+                println!("no zookeeper to stop (stale file {})", self.pid_file.display());
+                eprintln!("zkfast: nothing was stopped: {}", supervisor::advice(pid, "stop"));
+                return ExitCode::SUCCESS;
+            }
+            (None, Ok(text)) => eprintln!(
                 "zkfast: nothing was stopped: '{}' in {} is no process of this server",
                 text.trim(),
                 self.pid_file.display()
@@ -328,18 +335,26 @@ impl Daemon {
 fn terminate(shown: i32) -> io::Result<()> {
     // PIDs of 0 and below address process groups.
     let Some(pid) = Pid::from_raw(shown).filter(|_| shown > 0) else { return Ok(()) };
-    let unless_gone =
-        |error| if error == rustix::io::Errno::SRCH { Ok(()) } else { Err(io::Error::from(error)) };
-    let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else {
-        return kill_process(pid, Signal::TERM).or_else(unless_gone);
-    };
-    pidfd_send_signal(&process, Signal::TERM).or_else(unless_gone)?;
-    let mut wanted = [PollFd::new(&process, PollFlags::IN)];
-    let limit = Timespec { tv_sec: STOP_WAIT.as_secs() as i64, tv_nsec: 0 };
-    if poll(&mut wanted, Some(&limit)) == Ok(0) {
-        eprintln!("zkfast: process {shown} has not ended {} s after SIGTERM", STOP_WAIT.as_secs());
+    match kill_process(pid, Signal::TERM) {
+        Err(rustix::io::Errno::SRCH) => return Ok(()),
+        sent => sent?,
+    }
+    // Polls, because some containers deny `pidfd_open`.
+    let deadline = Instant::now() + STOP_WAIT;
+    while !has_exited(shown) {
+        if Instant::now() > deadline {
+            eprintln!("zkfast: process {shown} has not ended {} s after SIGTERM", STOP_WAIT.as_secs());
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(5));
     }
     Ok(())
+}
+
+/// A zombie keeps its ports and locks until its last thread has ended.
+fn has_exited(pid: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok();
+    status.is_none_or(|status| status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
 }
 
 /// Whether `start` has started this process.
