@@ -5,7 +5,7 @@
 use super::{
     error::{AtPath, CommandError, CommandResult},
     output::counted,
-    restore_plan::{RestorePlan, create_mode, is_system},
+    restore_plan::{RestorePlan, RestoreRules, create_mode, difference, is_system},
     sequence, signals,
     state::Shell,
     subtree,
@@ -30,6 +30,7 @@ pub(super) const OPTIONS_HELP: &str = "
  -n                  Print the changes and write nothing
  -until point        The last zxid or time to include, such as 0x100000007 or 2026-03-01T14:05:00Z
  -before zxid        The first zxid to leave out
+ -missing            Only create missing nodes, and list the existing ones that differ
  -delete             Also delete nodes that the source does not have, except ephemeral ones
  -from path          The subtree's path in the source, if it differs
  -counter-max n      Raise sequence counters up to this value
@@ -49,6 +50,10 @@ fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, Comman
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, source) = (invocation.path(), invocation.operand(1).unwrap_or_default());
     let (until, counter_max) = (history_point(invocation)?, sequence::limit(invocation)?);
+    let rules = RestoreRules { only_missing: invocation.has("missing"), counter_max };
+    if rules.only_missing && invocation.has("delete") {
+        return Err(CommandError::invalid("Use either -missing or -delete."));
+    }
     path::validate(root).at(root)?;
     let server_root = path::under(&shell.servers.chroot, root);
     let saved_root = invocation.value("from").unwrap_or(&server_root);
@@ -76,13 +81,11 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     // A follower may lag.
     shell.client().sync(root).at(root)?;
     writer::require_parent(shell, root, "Nothing was restored; restore or create the parent first.")?;
-    let mut plan = RestorePlan::new(shell, top, root)?;
+    let mut plan = RestorePlan::new(shell, top, root, rules)?;
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
-    for node in plan.writes.iter_mut().filter(|node| node.counter > counter_max) {
-        sequence::warn_above_limit(shell, &node.path, std::mem::take(&mut node.counter));
-    }
+    warn(shell, &plan)?;
     let is_preview = invocation.has("n");
     if is_preview {
         preview(shell, &plan)?;
@@ -103,6 +106,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         json!({
             "path": root, "zxid": zxid.to_string(), "time": time, "preview": is_preview, "created": created, "changed": changed,
             "deleted": deleted, "kept": kept, "ephemerals": plan.ephemerals, "unreadable": plan.unreadable.len(),
+            "conflicts": plan.conflicts.len(),
         })
     })?;
     plan.unreadable.first().map_or(Ok(()), |first| {
@@ -114,23 +118,46 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     })
 }
 
+fn print_change(shell: &mut Shell, change: &str, path: &str, detail: Option<&str>) -> CommandResult {
+    shell.check_interrupt()?;
+    let suffix = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+    let line = format!("{change:7} {path}{suffix}");
+    shell.output.result(&line, || json!({ "change": change, "path": path, "detail": detail }))
+}
+
+/// Says what the plan overwrites or leaves out, before anything is written.
+fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
+    for (path, counter) in &plan.low_counters {
+        sequence::warn_above_limit(shell, path, *counter);
+    }
+    for path in &plan.overwritten {
+        shell
+            .output
+            .note(&format!("Warning: {path} is newer than the source. Without -missing it is overwritten."));
+    }
+    for (path, difference) in &plan.conflicts {
+        print_change(shell, "conflict", path, Some(difference))?;
+    }
+    if !plan.conflicts.is_empty() {
+        shell.output.text_note(&format!(
+            "Keeping {} with a conflict. To read the saved values, restore under another path with -from.",
+            counted(plan.conflicts.len() as u64, "node")
+        ));
+    }
+    Ok(())
+}
+
 fn preview(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    let mut print = |change: &str, path: &str, detail: Option<&str>| {
-        shell.check_interrupt()?;
-        let suffix = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        let line = format!("{change:7} {path}{suffix}");
-        shell.output.result(&line, || json!({ "change": change, "path": path, "detail": detail }))
-    };
+    let mut print =
+        |change: &str, path: &str, detail: Option<&str>| print_change(shell, change, path, detail);
     for node in &plan.writes {
         let path = &node.path;
         match node.change {
             NodeChange::Create(CreateMode::Container) => print("create", path, Some("container")),
             NodeChange::Create(CreateMode::Ttl(ms)) => print("create", path, Some(&format!("ttl {ms} ms"))),
             NodeChange::Create(_) => print("create", path, None),
-            NodeChange::Update { data: true, acl: true } => print("change", path, Some("data, acl")),
-            NodeChange::Update { data: true, acl: false } => print("change", path, Some("data")),
-            NodeChange::Update { data: false, acl: true } => print("change", path, Some("acl")),
             NodeChange::Update { data: false, acl: false } => Ok(()),
+            NodeChange::Update { data, acl } => print("change", path, difference(data, acl)),
         }?;
         if node.counter > 0 {
             print("counter", path, Some(&node.counter.to_string()))?;

@@ -4,7 +4,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     sequence,
     state::Shell,
-    writer::{NodeChange, TargetNode},
+    writer::{self, NodeChange, TargetNode},
 };
 use std::{
     collections::{BTreeSet, HashSet},
@@ -17,9 +17,25 @@ use zkfast_wire::{Acl, ErrorCode, Request, SessionId, request::PathWatch};
 
 /// Nodes that are read together. With data of 1 MiB a node, this bounds the memory.
 const READ_NODES: usize = 128;
+/// The conflict of a saved node whose path now belongs to an ephemeral node.
+const EPHEMERAL: &str = "ephemeral";
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct RestoreRules {
+    /// Existing nodes keep their data and ACL.
+    pub(super) only_missing: bool,
+    pub(super) counter_max: u32,
+}
 
 #[derive(Default)]
 pub(super) struct RestorePlan<'a> {
+    rules: RestoreRules,
+    /// Existing nodes that differ from the source and stay as they are, each with the difference.
+    pub(super) conflicts: Vec<(String, &'static str)>,
+    /// Nodes that are overwritten although they changed after they were saved.
+    pub(super) overwritten: Vec<String>,
+    /// Parents whose saved counter is above the limit, each with that counter.
+    pub(super) low_counters: Vec<(String, u32)>,
     /// The nodes that need a write, depth first.
     pub(super) writes: Vec<TargetNode<'a>>,
     /// Nodes that only the server has, and that stay. Their descendants may not be listed.
@@ -47,6 +63,16 @@ pub(super) fn create_mode(node: NodeRef<'_>) -> Option<CreateMode> {
     }
 }
 
+/// Names the parts of a node that differ.
+pub(super) fn difference(data: bool, acl: bool) -> Option<&'static str> {
+    match (data, acl) {
+        (true, true) => Some("data, acl"),
+        (true, false) => Some("data"),
+        (false, true) => Some("acl"),
+        (false, false) => None,
+    }
+}
+
 /// `None` if the node's ACL forbids the read.
 fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match read {
@@ -63,6 +89,24 @@ fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
     matches(saved) || matches(&saved.iter().filter(|entry| seen.insert(*entry)).cloned().collect::<Vec<_>>())
 }
 
+/// Whether `live` is the ACL with which an interrupted run has created `target`.
+fn has_extra_entry(shell: &Shell, target: &TargetNode<'_>, live: &[Acl<'static>]) -> bool {
+    let Some(extra) = writer::extra_entry(shell, target) else { return false };
+    // The server expands the entry to one for each identity.
+    let mut starts = (1..live.len()).rev().take_while(|start| live[*start].perms == extra.perms);
+    starts.any(|start| is_same_acl(target.acl, &live[..start]))
+}
+
+/// The saved counter, which also covers deleted and ephemeral children. 0 if creating the children reaches it.
+fn counter_to_restore(saved: NodeRef<'_>) -> u32 {
+    let reached = saved.persisted().cversion.cast_unsigned();
+    let restored =
+        saved.child_nodes().filter(|child| create_mode(*child).is_some() && !is_system(child.path())).count();
+    // The server would delete an empty container with a raised counter, and the counter with it.
+    let is_empty_container = restored == 0 && create_mode(saved) == Some(CreateMode::Container);
+    if reached as usize > restored && !is_empty_container { reached } else { 0 }
+}
+
 /// The counter that follows the restored children. A number that the saved counter never reached is no sequence number.
 fn counter_after_children(saved: NodeRef<'_>) -> u32 {
     let reached = saved.persisted().cversion.cast_unsigned();
@@ -73,8 +117,13 @@ fn counter_after_children(saved: NodeRef<'_>) -> u32 {
 
 impl<'a> RestorePlan<'a> {
     /// The writes that make `root` on the server equal to `top`, without deleting anything.
-    pub(super) fn new(shell: &Shell, top: NodeRef<'a>, root: &str) -> Result<Self, CommandError> {
-        let mut plan = Self::default();
+    pub(super) fn new(
+        shell: &Shell,
+        top: NodeRef<'a>,
+        root: &str,
+        rules: RestoreRules,
+    ) -> Result<Self, CommandError> {
+        let mut plan = Self { rules, ..Self::default() };
         let top_path = if top.is_root() { "/" } else { top.path() };
         let mut unvisited = vec![top];
         let mut nodes = iter::from_fn(|| {
@@ -109,7 +158,7 @@ impl<'a> RestorePlan<'a> {
                     data: saved.data(),
                     acl: saved.acl(),
                     has_children: saved.num_children() > 0,
-                    counter: counter_after_children(saved),
+                    counter: counter_to_restore(saved),
                     change: NodeChange::Create(mode),
                 };
                 batch.push((saved, target, reads));
@@ -119,6 +168,17 @@ impl<'a> RestorePlan<'a> {
                     Err(error) if error.code() != Some(ErrorCode::NO_NODE) => return Err(error),
                     Err(_) if !is_below(&missing, &target.path) => missing = Some(target.path.clone()),
                     _ => {}
+                }
+                // An ephemeral node cannot have children.
+                if let Some((conflict, EPHEMERAL)) = plan.conflicts.last()
+                    && path::relative(conflict, &target.path).is_some()
+                {
+                    continue;
+                }
+                if target.counter > rules.counter_max {
+                    plan.low_counters.push((target.path.clone(), target.counter));
+                    let after_children = counter_after_children(saved);
+                    target.counter = if after_children <= rules.counter_max { after_children } else { 0 };
                 }
                 if target.change != NodeChange::NONE || target.counter > 0 {
                     plan.writes.push(target);
@@ -143,20 +203,34 @@ impl<'a> RestorePlan<'a> {
         let children = if_permitted(children.and_then(|reply| reply.children())).at(path)?;
         let stat = acl.as_ref().map(|(_, stat)| stat);
         if stat.is_some_and(|stat| stat.ephemeral_owner != SessionId(0)) {
+            if self.rules.only_missing {
+                self.conflicts.push((path.clone(), EPHEMERAL));
+                return Ok(());
+            }
             return Err(CommandError::invalid(format!(
                 "{path} is now an ephemeral node. Nothing was restored; delete it, or stop its client."
             )));
         }
+        let is_unfinished =
+            acl.as_ref().is_some_and(|(acl, stat)| stat.aversion == 0 && has_extra_entry(shell, target, acl));
+        let is_newer = stat.is_none_or(|stat| stat.mtime_ms >= saved.persisted().mtime_ms);
         if stat.is_none_or(|stat| sequence::counter_of(stat) >= target.counter) {
             target.counter = 0;
         }
         if data.is_none() {
             self.unreadable.push(path.clone());
         }
-        target.change = NodeChange::Update {
-            data: data.is_some_and(|(data, _)| data.as_deref() != target.data),
-            acl: acl.is_some_and(|(acl, _)| !is_same_acl(target.acl, &acl)),
-        };
+        let data = data.is_some_and(|(data, _)| data.as_deref() != target.data);
+        let acl = acl.is_some_and(|(acl, _)| !is_same_acl(target.acl, &acl));
+        target.change = NodeChange::Update { data, acl };
+        match difference(data, acl && !is_unfinished) {
+            Some(difference) if self.rules.only_missing => {
+                self.conflicts.push((path.clone(), difference));
+                target.change = NodeChange::NONE;
+            }
+            Some(_) if is_newer => self.overwritten.push(path.clone()),
+            _ => {}
+        }
         let known: HashSet<&str> = saved.children().collect();
         let names = children.iter().flat_map(|(names, _)| names);
         let added = names.filter(|name| !known.contains(name.as_str())).map(|name| path::child(path, name));

@@ -38,8 +38,8 @@ pub(super) fn limit(invocation: &Invocation) -> Result<u32, CommandError> {
 
 pub(super) fn warn_above_limit(shell: &mut Shell, parent: &str, counter: u32) {
     shell.output.note(&format!(
-        "The sequence counter of {parent} is not raised to {counter}, so new sequential nodes may sort before its children. \
-         If it has sequential children, add -counter-max {counter}."
+        "The sequence counter of {parent} is not raised to {counter}, so new sequential nodes may sort before its children \
+         or reuse numbers. If it has had sequential children, add -counter-max {counter}."
     ));
 }
 

@@ -80,11 +80,11 @@ pub(super) fn require_parent(shell: &Shell, root: &str, advice: &str) -> Command
 }
 
 /// The ACL entry that lets this client finish `node`, unless everybody may do that.
-fn extra_entry(shell: &Shell, node: &TargetNode<'_>) -> Option<Acl<'static>> {
+pub(super) fn extra_entry(shell: &Shell, node: &TargetNode<'_>) -> Option<Acl<'static>> {
     let anyone = Acl::OPEN.id;
     let is_open = |perms| node.acl.iter().any(|entry| entry.id == anyone && entry.perms.any(perms));
     let may_raise = node.counter == 0 || (is_open(Perms::DELETE) && is_open(Perms::READ));
-    if !node.has_children || (is_open(Perms::CREATE) && may_raise) {
+    if (!node.has_children && node.counter == 0) || (is_open(Perms::CREATE) && may_raise) {
         return None;
     }
     let perms = Perms::CREATE.or(Perms::ADMIN);

@@ -104,7 +104,10 @@ fn deleted_subtree_is_restored_under_load_also_after_a_kill() {
     assert_eq!(expected.len() as u64, count + 8);
 
     let mut writes = 0;
-    for (name, is_killed) in [("whole", false), ("resumed", true)] {
+    for (name, is_killed, mode) in
+        [("whole", false, ""), ("resumed", true, ""), ("missing", true, " -missing")]
+    {
+        let restore = format!("restore{mode} /app before.backup");
         let (mut other, (stop, stopped)) = (bench.server.client(40_000), mpsc::channel::<()>());
         let load = thread::spawn(move || {
             let mut writes = 0;
@@ -120,12 +123,12 @@ fn deleted_subtree_is_restored_under_load_also_after_a_kill() {
         as_carol(&bench, "deleteall /app");
         if is_killed {
             // A create has about 130 bytes.
-            kill_after(&bench, "restore /app before.backup", count * 70);
+            kill_after(&bench, &restore, count * 70);
             let restored = as_carol(&bench, "sync /\ngetAllChildrenNumber /app").out;
             let restored: u64 = restored.lines().last().expect("a line").parse().expect("a number");
             assert!((1..count).contains(&restored), "{restored}");
         }
-        as_carol(&bench, "restore /app before.backup");
+        as_carol(&bench, &restore);
         drop(stop);
         writes += load.join().expect("the load");
         let found = back_up(&bench, name);
@@ -156,7 +159,8 @@ fn data_directory_is_previewed_and_restored_as_of_a_zxid_or_time() {
 
     let changes = "change  /app/a (data, acl)\ncreate  /app/box (container)\n";
     let preview = bench.run(&format!("restore -n /app data -before {mistake}"));
-    assert_eq!(preview.err.lines().count(), 1, "{preview:?}");
+    assert_eq!(preview.err.lines().count(), 2, "{preview:?}");
+    assert!(preview.err.starts_with("Warning: /app/a is newer than the source"), "{preview:?}");
     assert_eq!(preview.ok(), format!("{changes}keep    /app/locks\nkeep    /app/new\n"));
     let lines = bench.run(&format!("--output json restore -n /app data --until {}", mark.czxid)).json();
     let summary = lines.last().expect("a summary");
@@ -180,6 +184,44 @@ fn data_directory_is_previewed_and_restored_as_of_a_zxid_or_time() {
     bench.run("restore /app data -until 0xffffff").fails(1, "data: this backup does not have the state");
     bench.run("restore /no/parent data -from /app").fails(1, "create the parent first");
     bench.run("restore /zookeeper/quota data").fails(1, "cannot be restored");
+}
+
+/// Danger: a restore overwrites what the application has written since the delete.
+#[test]
+fn restore_of_missing_nodes_keeps_a_recreated_queue() {
+    let bench = Bench::new();
+    bench.script(&(queue() + "create -p /app/owner/child")).ok();
+    tool(&bench, "backup saved.backup --from data").ok();
+    bench
+        .script(&format!(
+            "deleteall /app\ncreate /app\ncreate /app/queue\n{}",
+            "create -s /app/queue/item- new\n".repeat(3)
+        ))
+        .ok();
+    let mut owner = bench.server.client(40_000);
+    owner.create("/app/owner", b"", 1).expect("an ephemeral");
+
+    bench.run("restore -missing -delete /app saved.backup").fails(1, "either -missing or -delete");
+    let conflicts = "conflict /app/owner (ephemeral)\nconflict /app/queue/item-0000000002 (data)\n";
+    assert_eq!(bench.run("restore -missing /app saved.backup").ok(), conflicts);
+    let gets: Vec<_> = (0..5).map(|item| format!("get /app/queue/item-{item:010}")).collect();
+    assert_eq!(bench.script(&gets.join("\n")).ok(), "new\nnew\nnew\nx\nx\n");
+}
+
+/// Danger: the number of a deleted child, which an application uses as an id, is issued again.
+#[test]
+fn numbers_of_deleted_children_are_not_issued_again() {
+    let bench = Bench::new();
+    let ids =
+        "create /app/ids\ncreate -s /app/ids/n\ndelete /app/ids/n0000000000\nsetAcl /app/ids world:anyone:cr";
+    bench.script(&format!("{}delete /app/queue/item-0000000004\n{ids}", queue())).ok();
+    bench.run("restore /copy data -from /app").ok();
+    assert_eq!(bench.run("create -s /copy/queue/item-").err, "Created /copy/queue/item-0000000005\n");
+    assert_eq!(bench.run("create -s /copy/ids/n").err, "Created /copy/ids/n0000000001\n");
+    assert_eq!(bench.run("getAcl /copy/ids").ok(), bench.run("getAcl /app/ids").ok());
+
+    bench.run("restore -counter-max 4 /small data -from /app").fails(0, "/small/queue is not raised to 5");
+    assert_eq!(bench.run("create -s /small/queue/item-").err, "Created /small/queue/item-0000000004\n");
 }
 
 /// Danger: a restore depends on zkfast's server, or reports success for nodes that it could not compare.
