@@ -170,7 +170,7 @@ pub fn examine(
         has_forgotten = has_forgotten || report(format_args!("{} has no snapshot", directory.display()));
     }
 
-    // An empty server that has promised nothing judges its peers anew.
+    // An empty server that has accepted no epoch ignores its saved state.
     let is_new = |earlier: &Health| earlier.last == Zxid::ZERO && accepted_epoch <= Some(Epoch(0));
     let earlier = member_state::read(directory)
         .map(|text| Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, last)))

@@ -3,7 +3,7 @@
 //!
 //! Usually these are a few proposals that were never acknowledged to a client. But where most servers lost their disks it may
 //! be the last copy of acknowledged writes, and a member cannot always detect that (`zab/PROTOCOL.md`,
-//! "What is never given up"). Nothing reads these folders, and only a nearly full disk has them purged. Their files have Apache's
+//! "What is never discarded"). Nothing reads these folders, and only a nearly full disk has them purged. Their files have Apache's
 //! formats. With `forceSync=no`, such a folder also receives a log that a power cut has left with a hole.
 
 use crate::{

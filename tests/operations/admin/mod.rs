@@ -282,7 +282,7 @@ fn probes_report_liveness_and_readiness() {
     cluster.launch(1);
     cluster.launch(2);
     cluster.await_all();
-    assert_eq!(get(address, "/readyz").0, 200);
+    await_that("the server is ready", || get(address, "/readyz").0 == 200);
     assert!(command(address, "ruok")["error"].is_null());
 }
 
