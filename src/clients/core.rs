@@ -134,7 +134,7 @@ impl Core {
         self.context.clock.refresh();
         let now_ms = self.context.clock.now_ms();
         self.context.counters.connections.increment();
-        self.context.memory.note_traffic(super::limits::eviction::CONNECTION_BYTES);
+        self.context.memory.note_traffic(super::session::connection::CONNECTION_BYTES);
         self.connections.insert(|id| Connection::accepted(id, peer, now_ms))
     }
 

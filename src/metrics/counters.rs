@@ -84,7 +84,7 @@ impl NamedCounters {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct CoreCounters {
-    pub(crate) readiness: super::readiness::Readiness,
+    pub(crate) readiness: super::readiness::ReadinessReport,
     /// The core's current activity.
     pub activity: Activity,
     /// Requests, pings and handshakes received.
@@ -205,7 +205,7 @@ pub(crate) struct MemoryCounters {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct PipelineCounters {
-    pub(crate) readiness: super::readiness::Readiness,
+    pub(crate) readiness: super::readiness::ReadinessReport,
     /// The pipeline's current activity.
     pub activity: Activity,
     /// The last transaction applied, as the bits of its zxid.

@@ -8,6 +8,7 @@ use std::fmt::{Display, Write};
 
 use zkfast_wire::{OpCode, SessionId, acl::address_text, ensemble::HostPort};
 
+use super::readiness::NOT_SERVING;
 use super::{
     catalog::{self, decimal, fractional_ms, whole_ms},
     environment, keeper,
@@ -146,9 +147,6 @@ pub fn refusal(word: Word, whitelist: &Whitelist) -> Option<String> {
     let text = word.text();
     (!whitelist.allows(text)).then(|| format!("{text} is not executed because it is not in the whitelist.\n"))
 }
-
-/// The reply to most words from a server without a role.
-pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// The whole answer, the refusal included.
 pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {

@@ -1,19 +1,22 @@
 //! Whether a new client could open a session, as each event loop reports it. `/readyz` shows the result.
 
-use super::{MetricsRegistry, four_letter::NOT_SERVING};
+use super::MetricsRegistry;
 use std::{
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+/// The reply to most four-letter words from a server without a role.
+pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// A server that makes no progress for this long is not ready. A leader change takes less.
 pub(crate) const STALL_MS: u64 = 2000;
 
 /// The last report of one event loop, and its time.
 #[derive(Debug, Default)]
-pub(crate) struct Readiness(Mutex<Option<(Instant, Option<&'static str>)>>);
+pub(crate) struct ReadinessReport(Mutex<Option<(Instant, Option<&'static str>)>>);
 
-impl Readiness {
+impl ReadinessReport {
     /// `obstacle` is why no session can be opened. Call it several times in [`STALL_MS`].
     pub(crate) fn report(&self, obstacle: Option<&'static str>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), obstacle));

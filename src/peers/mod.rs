@@ -215,7 +215,9 @@ impl Links {
     /// Goes on with lookups, dials and listeners.
     fn tend(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
         self.tended = self.context.now;
-        for (host, found) in self.context.lookups.take_finished(&self.context.options.addresses) {
+        for (host, found) in self.context.lookups.take_finished(|host| {
+            self.context.options.addresses.values().flatten().any(|address| address.host == host)
+        }) {
             self.election.name_found(&host, &found);
             self.quorum.name_found(&host, &found);
             for listener in &mut self.listeners {

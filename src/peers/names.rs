@@ -4,7 +4,7 @@
 //! an ordinary failure of a dial: in a cluster that is being started it is the rule. While the resolver fails or hangs, dials use
 //! the last addresses that it returned.
 
-use super::{options::PeerAddresses, poller::Waker, threads::Threads};
+use super::{poller::Waker, threads::Threads};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -101,7 +101,7 @@ impl Lookups {
     }
 
     /// The lookups that have ended since the last call.
-    pub(super) fn take_finished(&mut self, members: &PeerAddresses) -> Vec<(String, Found)> {
+    pub(super) fn take_finished(&mut self, is_member: impl Fn(&str) -> bool) -> Vec<(String, Found)> {
         if self.running.is_empty() {
             return Vec::new();
         }
@@ -109,7 +109,7 @@ impl Lookups {
         for (host, found) in &finished {
             self.running.remove(host);
             self.last_good.extend(found.iter().map(|addresses| (host.clone(), addresses.clone())));
-            self.last_good.retain(|host, _| members.values().flatten().any(|address| address.host == *host));
+            self.last_good.retain(|host, _| is_member(host));
         }
         finished
     }

@@ -1,7 +1,7 @@
 //! Reports whether the pipeline could open a session now, for `/readyz`.
 
 use super::{options::LogDisk, owners::Owners, roles::ServingRole};
-use crate::metrics::{four_letter::NOT_SERVING, readiness::STALL_MS};
+use crate::metrics::readiness::{NOT_SERVING, STALL_MS};
 use std::mem::{Discriminant, discriminant};
 use zkfast_wire::Zxid;
 

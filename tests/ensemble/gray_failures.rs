@@ -102,6 +102,35 @@ fn leader_with_hung_disk_steps_down_at_its_memory_bound() {
     assert_eq!(cluster.server(own).client(LONG_SESSION_MS).exists("/", false).expect("the root").version, 80);
 }
 
+#[test]
+fn follower_with_hung_disk_releases_its_clients_at_its_memory_bound() {
+    let Some((cluster, own, disk)) = hung_disks::ensemble(false, 2000, 60) else { return };
+    let [mut writer, mut waiting] =
+        [cluster.leader(), own].map(|index| cluster.server(index).client(LONG_SESSION_MS));
+    let hang = hang::hang_disk(&disk);
+    (0..80).for_each(|_| _ = writer.set("/", &vec![7; 1_000_000], -1).expect("a write"));
+    cluster.server(own).await_log(&["leaving the ensemble until the disk"]);
+    assert!(waiting.next().is_none());
+    drop(hang);
+    cluster.await_all();
+    assert_eq!(cluster.server(own).client(LONG_SESSION_MS).exists("/", false).expect("the root").version, 80);
+}
+
+/// Danger: a handover disconnects clients who had noticed nothing; or a disk that cannot keep up throttles all writes.
+#[test]
+fn leader_with_very_slow_disk_stays_until_its_log_falls_behind() {
+    let cluster = with_slow_disk(300, SHORT_LEADER_TIMEOUT_MS);
+    assert_leader_stays(&cluster, None, |_| {
+        // Sleeps beyond the time after which a slow disk causes a handover.
+        let scene = || thread::sleep(Duration::from_millis(7 * u64::from(SHORT_LEADER_TIMEOUT_MS)));
+        while_writing(&cluster, &[2], scene);
+    });
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
+    await_that("another server leads", || {
+        client.set("/", &vec![7; 500_000], -1).is_ok() && cluster.leader() != 2
+    });
+}
+
 /// A leader that waits for its disk flushes once for each write of a single client.
 #[test]
 fn writes_do_not_wait_for_the_leaders_slow_disk() {
@@ -123,7 +152,7 @@ fn writes_do_not_wait_for_the_leaders_slow_disk() {
 
 #[test]
 fn leader_with_slow_disk_hands_over() {
-    let cluster = with_slow_disk(150, SHORT_LEADER_TIMEOUT_MS);
+    let cluster = with_slow_disk(100, SHORT_LEADER_TIMEOUT_MS);
     while_writing(&cluster, &[0, 1], || {
         cluster.server(2).await_log(&["log disk", HANDS_OVER]);
         await_that("another server leads", || cluster.leader() != 2);

@@ -264,7 +264,7 @@ fn observer_that_is_20000_writes_behind_keeps_its_clients() {
     if waiting.try_create("/after").is_none() {
         // Clients wait for a fixed 2 s, and the leader sends the DIFF at low CPU priority. No other reason is acceptable.
         assert!(!measures, "the observer disconnected its client");
-        cluster.server(3).await_log(&["clients do not wait", "no leader was elected in time"]);
+        cluster.server(3).await_log(&["clients do not wait"]);
         waiting = cluster.resume(3, &waiting.ticket()).expect("its session");
     }
     assert_eq!(waiting.set("/counted", b"", -1).expect("a write").version, 20_001);

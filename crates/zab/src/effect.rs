@@ -90,8 +90,8 @@ pub enum Trouble {
     /// The leader's disk has no free space for the log, and the others' may have (ZOOKEEPER-2247).
     #[error("this leader's disk is full")]
     DiskFull,
-    /// The leader's disk has not completed a write for syncLimit (ZOOKEEPER-2247).
-    #[error("this leader's disk hangs")]
+    /// The disk has not completed a write for syncLimit, or no more unwritten records fit (ZOOKEEPER-2247).
+    #[error("this server's disk hangs")]
     DiskHangs,
     /// Following the leader would discard transactions known to be committed: see [`Effect::Refused`].
     #[error("the leader's history lacks what this server knows to be committed")]

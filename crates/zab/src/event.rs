@@ -189,6 +189,7 @@ pub enum Event {
         valid: bool,
     },
     /// On the leader: step down and stay out of the next election, if the other voters are a quorum.
+    /// A learner leaves its leader if the reason is [`Trouble::DiskHangs`].
     GiveUp {
         /// The reason for stepping down.
         because: Trouble,

@@ -27,6 +27,7 @@ mod handshake;
 mod observers;
 mod probes;
 mod relay;
+mod remarks;
 mod watch;
 
 use relay::{Recipient, Relay};

@@ -49,6 +49,8 @@ pub use membership::{ConflictingMembers, MembersOnDisk, Membership, counts_alike
 pub use membership::{RECOVERY_EPOCH_GAP, share_a_server};
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
+#[doc(hidden)]
+pub use silence::OUTAGE_MS;
 pub use tail::Tail;
 #[doc(hidden)]
 pub use {

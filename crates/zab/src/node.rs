@@ -479,6 +479,9 @@ fn step_member(
                 member.voting.keep_silent(now_ms);
                 Err(because)
             }
+            MemberState::Learning(learner) if learner.is_active() && because == Trouble::DiskHangs => {
+                Err(because)
+            }
             MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => Ok(()),
         },
         Event::HandOver => match state {

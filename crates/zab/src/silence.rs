@@ -9,9 +9,8 @@
 //!
 //! Safety does not depend on any of this. A deposition is an ordinary election, which any broken link may cause at any time.
 
-use crate::{effect::Effect, member::Replica};
 use bytes::Bytes;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid};
 
 /// The zxid of the PINGs that carry a [`Heartbeat`] or a [`HeartbeatReply`]. It is above every real zxid.
 pub(crate) const HEARTBEAT_ZXID: Zxid = Zxid(i64::MAX - 2);
@@ -21,7 +20,7 @@ pub(crate) const MESSAGES_PER_TIMEOUT: u64 = 10;
 
 /// How long after the timeout a server waits for the network. With the default timeout, an outage of 3.5 s disconnects nobody, and
 /// the clients of an isolated server are elsewhere within 5 s.
-pub(crate) const OUTAGE_MS: u64 = 3000;
+pub const OUTAGE_MS: u64 = 3000;
 
 /// The most time that counts between two ticks: twice their longest interval.
 const TICK_GAP_MS_MAX: u64 = 100;
@@ -146,22 +145,6 @@ impl Remark {
             Self::Echo(sent_ms) => format!("\n#echo {sent_ms}"),
         };
         [config, line.as_bytes()].concat().into()
-    }
-
-    /// Sends this remark from a learner.
-    pub(crate) fn send(self, member: &Replica, to: ServerId, effects: &mut Vec<Effect>) {
-        let config = Some(self.append_to(member.members.vote_text()));
-        let notification = Notification { config, ..member.settled_notification(ServerState::Following) };
-        effects.push(Effect::Notify { to, notification });
-    }
-
-    /// Sends this remark from a follower to the other followers.
-    pub(crate) fn broadcast(self, member: &Replica, effects: &mut Vec<Effect>) {
-        for to in member.members.voters() {
-            if to != member.config.server && to != member.voting.vote().leader {
-                self.send(member, to, effects);
-            }
-        }
     }
 
     /// Removes the remark from a notification, if it has one.

@@ -2,14 +2,14 @@
 
 use super::throttle;
 use crate::{
-    clients::{core::Core, output::out_buffer::GATHER_BYTES, session::connection::Phase},
+    clients::{
+        core::Core,
+        output::out_buffer::GATHER_BYTES,
+        session::connection::{CONNECTION_BYTES, Phase, TLS_CONNECTION_BYTES},
+    },
     metrics::limited::Limited,
     runtime::messages::ConnectionId,
 };
-
-/// The memory of an idle connection, in this process and in the kernel.
-pub(crate) const CONNECTION_BYTES: usize = 4 << 10;
-const TLS_CONNECTION_BYTES: usize = 12 << 10;
 
 /// Among equal holders the newest connection is closed first, unless it is younger than this: enough for a probe or a command.
 const NEW_CONNECTION_MS: u64 = 2000;

@@ -17,6 +17,10 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 use zkfast_sasl::Accepting;
 use zkfast_wire::{Id, SessionId, Zxid};
 
+/// The memory of an idle connection, in this process and in the kernel.
+pub(crate) const CONNECTION_BYTES: usize = 4 << 10;
+pub(crate) const TLS_CONNECTION_BYTES: usize = 12 << 10;
+
 /// The stage of a connection's life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {

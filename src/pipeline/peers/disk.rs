@@ -4,6 +4,8 @@
 //! - *Full*: once for each shortage. If all disks are full, the next leader stays, refuses writes and serves reads.
 //! - *Hanging*: no flush has completed for syncLimit, or the unwritten records have reached their memory limit. Until then the
 //!   followers commit without this disk. Stepping down disconnects this server's clients, because it cannot store the next epoch.
+//!
+//! A learner with a hanging disk serves until that memory limit. Then it leaves, so that its clients move to other servers.
 
 use crate::pipeline::{
     context::TurnContext,
@@ -16,6 +18,8 @@ use zkfast_zab::Trouble;
 
 /// How long writes wait for one flush when no more unwritten records fit.
 const BLOCKED_MS_MAX: u64 = 1000;
+/// The same on a learner, where only its own clients wait.
+const LEARNER_BLOCKED_MS_MAX: u64 = 4000;
 
 /// Detects a full or hanging log disk.
 #[derive(Debug, Default)]
@@ -45,7 +49,7 @@ impl DiskWatch {
         now_ms.saturating_sub(since_ms)
     }
 
-    /// Returns the disk fault for which a leader should step down, if any. Called at each tick of `zab`.
+    /// Returns the disk fault for which the role should end, if any. Called at each tick of `zab`.
     pub(in crate::pipeline) fn reason_to_step_down<F: LogDisk>(
         &mut self,
         context: &TurnContext,
@@ -58,7 +62,12 @@ impl DiskWatch {
         let (appended, now_ms) = (replication.node().appended(), context.clock.now_ms());
         let was_paused = now_ms - std::mem::replace(&mut self.checked_ms, now_ms) >= PAUSE_MS_MIN;
         let is_blocked = log.backlog_bytes() > context.budget.unwritten_bytes();
-        let limit_ms = if is_blocked { BLOCKED_MS_MAX } else { self.timeout_ms };
+        let limit_ms = match (is_learner, is_blocked) {
+            (false, true) => BLOCKED_MS_MAX,
+            (false, false) => self.timeout_ms,
+            (true, true) if !is_full => LEARNER_BLOCKED_MS_MAX,
+            (true, _) => u64::MAX,
+        };
         let hangs = self.stuck_ms(appended, log.durable(), now_ms) >= limit_ms && !was_paused;
         self.stepped_down_for_space &= is_full;
         if hangs {

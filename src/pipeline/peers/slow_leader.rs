@@ -13,8 +13,11 @@ const SLOW_FACTOR: u64 = 4;
 /// The disk must be slow for this many `leaderTimeout`s.
 const SLOW_TIMEOUTS: u64 = 5;
 
-/// The most time that one transaction counts, so that a single stall causes no handover.
+/// The most time that one flush counts, so that a single stall causes no handover.
 const SAMPLE_MS_MAX: u64 = 500;
+
+/// The old leader's clients wait for about 10 flushes while it rejoins. With longer flushes it stays, unless its log falls behind.
+const REJOIN_FLUSH_MS_MAX: u64 = 200;
 
 /// With this many bytes in flight, a long round trip may be the leader's own queue. Reports are ignored for `LOADED_MS` then.
 const LOADED_BYTES: u64 = 1 << 20;
@@ -36,6 +39,10 @@ struct Sample {
 pub(in crate::pipeline) struct SlowLeaderWatch {
     sample: Option<Sample>,
     sampled_ms: u64,
+    /// The last record, the end and the duration of the latest flush.
+    durable: Zxid,
+    flushed_ms: u64,
+    flush_ms: u64,
     /// The time for which the disk was slow, less twice the time for which it was not.
     slow_ms: u64,
     loaded_until_ms: u64,
@@ -45,14 +52,8 @@ pub(in crate::pipeline) struct SlowLeaderWatch {
 impl SlowLeaderWatch {
     /// Called at the end of each turn of a leader.
     pub(in crate::pipeline) fn time_disk(&mut self, [appended, committed, durable]: [Zxid; 3], now_ms: u64) {
-        if let Some(Sample { proposed_ms, committed_ms, .. }) =
-            self.sample.take_if(|sample| sample.zxid <= durable)
-        {
-            let (disk_ms, quorum_ms) = (now_ms - proposed_ms, committed_ms.unwrap_or(now_ms) - proposed_ms);
-            let span_ms = (now_ms - std::mem::replace(&mut self.sampled_ms, now_ms)).min(SAMPLE_MS_MAX);
-            let is_slow = disk_ms >= SLOW_MS_MIN.max(SLOW_FACTOR * quorum_ms);
-            self.slow_ms =
-                if is_slow { self.slow_ms + span_ms } else { self.slow_ms.saturating_sub(2 * span_ms) };
+        if std::mem::replace(&mut self.durable, durable) != durable {
+            self.note_flush(now_ms);
         }
         match &mut self.sample {
             Some(sample) if sample.zxid <= committed => _ = sample.committed_ms.get_or_insert(now_ms),
@@ -63,11 +64,25 @@ impl SlowLeaderWatch {
         }
     }
 
+    fn note_flush(&mut self, now_ms: u64) {
+        let Some(Sample { proposed_ms, committed_ms, .. }) = self.sample else { return };
+        let (disk_ms, quorum_ms) = (now_ms - proposed_ms, committed_ms.unwrap_or(now_ms) - proposed_ms);
+        self.flush_ms = disk_ms.min(now_ms - std::mem::replace(&mut self.flushed_ms, now_ms));
+        let is_slow = disk_ms >= SLOW_MS_MIN.max(SLOW_FACTOR * quorum_ms);
+        // In a long backlog, the transaction is known to be slow many flushes before it is durable.
+        if self.sample.take_if(|sample| sample.zxid <= self.durable).is_some() || is_slow {
+            let span_ms = (now_ms - std::mem::replace(&mut self.sampled_ms, now_ms)).min(SAMPLE_MS_MAX);
+            self.slow_ms =
+                if is_slow { self.slow_ms + span_ms } else { self.slow_ms.saturating_sub(2 * span_ms) };
+        }
+    }
+
     /// Returns the slow part of this server, if it should hand over now. Called at each tick of `zab`.
     pub(in crate::pipeline) fn reason_to_hand_over(
         &mut self,
         context: &TurnContext,
         store: &mut ReplicatedStore,
+        has_backlog: bool,
     ) -> Option<&'static str> {
         let (node, now_ms) = (store.replication.node(), context.now_ms);
         if now_ms < self.allowed_from_ms || !node.can_hand_over_unnoticed() {
@@ -76,6 +91,9 @@ impl SlowLeaderWatch {
         }
         if store.admission.in_flight_bytes() >= LOADED_BYTES {
             self.loaded_until_ms = now_ms + LOADED_MS;
+        }
+        if self.flush_ms > REJOIN_FLUSH_MS_MAX && !has_backlog {
+            self.slow_ms = 0;
         }
         let part = if self.slow_ms >= SLOW_TIMEOUTS * node.extensions().leader_timeout_ms {
             "log disk"
@@ -115,5 +133,13 @@ mod tests {
         assert_eq!(slow_ms(&[(40, 200)]), 0, "the followers are slower");
         assert_eq!(slow_ms(&[(10, 1)]), 0, "the disk is fast enough");
         assert_eq!(slow_ms(&[vec![(1, 1); 99], vec![(9000, 1)]].concat()), 500, "one stall");
+    }
+
+    #[test]
+    fn each_flush_of_a_long_backlog_counts() {
+        let mut watch = SlowLeaderWatch::default();
+        watch.time_disk([100, 0, 0].map(Zxid), 0);
+        (0..=50).for_each(|flush| watch.time_disk([100, 100, flush].map(Zxid), 100 * flush as u64));
+        assert_eq!((watch.slow_ms, watch.flush_ms), (5000, 100));
     }
 }

@@ -391,6 +391,11 @@ impl<F: LogDisk> Pipeline<F> {
                 role.is_learner(),
             )
         });
+        if self.role.is_learner() && reason == Some(Trouble::DiskHangs) {
+            log::warn!(target: "zkfast::pipeline::member", "leaving the ensemble until the disk of dataLogDir responds. No data is affected");
+            self.step(Event::GiveUp { because: Trouble::DiskHangs });
+            self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the disk hangs");
+        }
         let Some(because) = reason.filter(|_| self.role.is_leader()) else { return };
         self.step(Event::GiveUp { because });
         if !self.role.is_leader() {
@@ -503,7 +508,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     fn hand_over_if_slow(&mut self) {
         let reason = self.with_peers(|peers, owners, _| {
-            peers.slow.reason_to_hand_over(&owners.context, &mut owners.store)
+            peers.slow.reason_to_hand_over(&owners.context, &mut owners.store, owners.log.has_backlog())
         });
         if let Some(part) = reason {
             log::warn!(

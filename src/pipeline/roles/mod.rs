@@ -293,10 +293,16 @@ impl ServingRole {
         replication: &Replication,
         clients: &mut ServedClients,
     ) {
+        let is_elected = replication.node().role() != Role::Looking;
         if let Self::Suspended(suspension) = self
-            && suspension.is_overdue(context.clock.now_ms(), replication.node().role() != Role::Looking)
+            && suspension.is_overdue(context, is_elected, replication.node().extensions().leader_timeout_ms)
         {
-            self.end_suspension(context, clients, "no leader was elected in time");
+            let why = if is_elected {
+                "joining the leader takes too long"
+            } else {
+                "no leader was elected in time"
+            };
+            self.end_suspension(context, clients, why);
         }
     }
 

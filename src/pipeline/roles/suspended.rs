@@ -26,7 +26,7 @@ use zkfast_config::limits;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Applied;
 use zkfast_wire::OpCode;
-use zkfast_zab::{Event, SUSPENSION_MS_MAX};
+use zkfast_zab::{Event, OUTAGE_MS, SUSPENSION_MS_MAX};
 
 /// The requests and undelivered results that are kept during a leader change.
 #[derive(Debug)]
@@ -54,8 +54,17 @@ impl Suspension {
     }
 
     /// Once a leader is elected, clients wait twice as long: over a slow link, joining it takes several long round trips.
-    pub(super) const fn is_overdue(&self, now_ms: u64, is_elected: bool) -> bool {
-        now_ms - self.since_ms >= if is_elected { 2 * SUSPENSION_MS_MAX } else { SUSPENSION_MS_MAX }
+    /// They wait only briefly if this server has long been without a quorum: it was probably cut off together with its leader.
+    pub(super) fn is_overdue(&self, context: &TurnContext, is_elected: bool, leader_timeout_ms: u64) -> bool {
+        let (now_ms, options) = (context.clock.now_ms(), &context.options);
+        let is_cut_off = leader_timeout_ms > 0
+            && options.pulse.is_stale(now_ms, options.tick_ms, leader_timeout_ms + OUTAGE_MS);
+        let limit_ms = match (is_elected, is_cut_off) {
+            (true, _) => 2 * SUSPENSION_MS_MAX,
+            (false, true) => SUSPENSION_MS_MAX / 4,
+            (false, false) => SUSPENSION_MS_MAX,
+        };
+        now_ms - self.since_ms >= limit_ms
     }
 
     /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.

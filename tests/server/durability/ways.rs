@@ -16,7 +16,7 @@ fn write_method_is_reported_and_configurable() {
     for (cores, is_forbidden, way, in_flight, told) in [
         (1, false, "threads", 4, "threads with 1 write"),
         (2, false, "io_uring", 1, "io_uring with 1 write"),
-        (1, true, "auto", 8, "threads with 1 write"),
+        (1, true, "auto", 8, "written by threads"),
         (2, true, "io_uring", 8, "threads with 1 write"),
     ] {
         if told.starts_with("io_uring") && !has_io_uring() {

@@ -165,6 +165,7 @@ fn isolated_leader_is_replaced_before_it_steps_down() {
     while !world.server(3).leads() {
         assert!(matches!(world.advance(), Ok(Some(_))));
     }
-    assert!(world.now_ms <= isolated_ms + 2 * zkfast_zab::LEADER_TIMEOUT_MS_MIN);
+    let (elapsed_ms, sync_limit_ms) = (world.now_ms - isolated_ms, server::INIT_LIMIT_MS * 3 / 4);
+    assert!(elapsed_ms < sync_limit_ms, "{elapsed_ms} ms");
     assert!(world.server(2).leads());
 }

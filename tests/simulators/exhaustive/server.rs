@@ -72,7 +72,8 @@ impl Server {
         let mut effects = Vec::new();
         let mut node = Node::member(config, history, now_ms, &mut effects).expect("a valid ensemble");
         let mut extensions = Extensions::ALL;
-        extensions.leader_timeout_ms = LEADER_TIMEOUT_MS_MIN;
+        // A report counts for half of the timeout, which must exceed one tick of the model.
+        extensions.leader_timeout_ms = LEADER_TIMEOUT_MS_MIN + 2;
         node.set_extensions(extensions);
         node.enable_repairs();
         let verified = Some(self.disk.data.last()).filter(|last| *last > self.disk.floor);

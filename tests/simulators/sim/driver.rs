@@ -225,7 +225,7 @@ impl World {
         self.after(delay_us, whom, what);
     }
 
-    /// A leader gives up when its disk has completed nothing for syncLimit, as `pipeline/peers/disk.rs` has it.
+    /// A member gives up its role when its disk hangs (`pipeline/peers/disk.rs`).
     fn look_after_disk(&mut self, server: usize) -> Check {
         let now_us = self.now_us;
         let state = &mut self.servers[server];
