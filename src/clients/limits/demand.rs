@@ -12,7 +12,7 @@ use zkfast_wire::{Decoder, OpCode, Request, jute::leading_buffer};
 pub(crate) const ENTRY_BYTES: usize = 64;
 
 /// Whether a read must wait for its turn. If so, later reads with the same demand wait too.
-#[inline]
+#[inline(always)]
 pub(crate) fn must_wait(
     reader: &Reader,
     backpressure: &mut Backpressure,

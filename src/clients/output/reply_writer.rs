@@ -67,6 +67,7 @@ impl ReplyWriter {
     }
 
     /// Writes one reply. `body` gets the connection's identities.
+    #[inline(always)]
     pub(crate) fn write(
         &mut self,
         connection: &mut Connection,
