@@ -126,8 +126,11 @@ fn leader_with_very_slow_disk_stays_until_its_log_falls_behind() {
         while_writing(&cluster, &[2], scene);
     });
     let mut client = cluster.server(0).client(LONG_SESSION_MS);
-    await_that("another server leads", || {
-        client.set("/", &vec![7; 500_000], -1).is_ok() && cluster.leader() != 2
+    while_writing(&cluster, &[0, 1], || {
+        // Each write takes one flush. The backlog lasts for over 5 `leaderTimeout`s, and stays below the memory bound.
+        (0..90).for_each(|_| _ = client.set("/", &vec![7; 700_000], -1).expect("a write"));
+        cluster.server(2).await_log(&["log disk", HANDS_OVER]);
+        await_that("another server leads", || cluster.leader() != 2);
     });
 }
 
@@ -147,15 +150,6 @@ fn writes_do_not_wait_for_the_leaders_slow_disk() {
         let before = flushes();
         (0..20).for_each(|_| _ = client.set("/", b"", -1).expect("a write"));
         flushes() - before <= 10
-    });
-}
-
-#[test]
-fn leader_with_slow_disk_hands_over() {
-    let cluster = with_slow_disk(100, SHORT_LEADER_TIMEOUT_MS);
-    while_writing(&cluster, &[0, 1], || {
-        cluster.server(2).await_log(&["log disk", HANDS_OVER]);
-        await_that("another server leads", || cluster.leader() != 2);
     });
 }
 
