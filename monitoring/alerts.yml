@@ -129,3 +129,36 @@ groups:
         annotations:
           summary: "The certificate {{ $labels.key }} of {{ $labels.instance }} expires within two weeks: renew it, or new connections will fail"
           runbook_url: "docs/runbooks.md#a-certificate-expires"
+
+      - alert: ZooKeeperZnodeNearLimit
+        expr: largest_znode_bytes{job="zookeeper"} > 0.8 * jute_maxbuffer_bytes{job="zookeeper"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data of a znode is close to jute.maxbuffer: the log of {{ $labels.instance }} has its path"
+          runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
+
+      - alert: ZooKeeperChildListNearLimit
+        expr: largest_child_list_bytes{job="zookeeper"} > 0.8 * jute_maxbuffer_bytes{job="zookeeper"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A list of children is close to jute.maxbuffer: the log of {{ $labels.instance }} has its path"
+          runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
+
+      - alert: ZooKeeperSequenceNearOverflow
+        expr: highest_sequence_number{job="zookeeper"} > 0.8 * 2^31
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sequence counter is close to overflow: the log of {{ $labels.instance }} has its path"
+          runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
+
+      - alert: ZooKeeperBackupOld
+        # For daily backups. A restart resets the metric to 0, so the rule looks back.
+        expr: time() - max(max_over_time(last_backup_timestamp_seconds{job="zookeeper"}[15d]) != 0) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old"
+          runbook_url: "docs/runbooks.md#the-last-backup-is-old"

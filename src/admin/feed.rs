@@ -136,19 +136,22 @@ async fn feed_snapshot(service: &Service, job: Job) -> Answer {
     snapshot.make_optional();
     let mut snapshot = SnapshotStream::new(snapshot);
     let mut reader = BodyReader::new(move |buffer| snapshot.fill(buffer));
+    let registry = Arc::clone(&service.sources.board);
     tokio::spawn(async move {
         let _permit = permit;
         while let Some(piece) = reader.next().await {
+            let has_failed = piece.is_err();
             let frame = piece.map(Frame::data).unwrap_or_else(|error| {
                 log::warn!("The backup of {} has failed: {error}.", job.caller());
                 let reason = HeaderValue::from_str(&error.to_string()).ok();
                 let trailer = reason.map(|reason| (HeaderName::from_static(ERROR_TRAILER), reason));
                 Frame::trailers(HeaderMap::from_iter(trailer))
             });
-            if chunks.send(frame).await.is_err() {
+            if chunks.send(frame).await.is_err() || has_failed {
                 return;
             }
         }
+        registry.note_backup();
     });
     let mut answer = labelled(Content::Chunks(waiting), zxid, calendar::wall_ms());
     answer.headers_mut().insert(TRAILER, HeaderValue::from_static(ERROR_TRAILER));
@@ -168,6 +171,9 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
         Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
     };
     if through <= after {
+        if through == after {
+            service.sources.board.note_backup();
+        }
         return labelled(Content::Whole(Full::default()), through, now_ms);
     }
     let gone = || decline(StatusCode::GONE, format!("its logs do not have what follows {after}"));
@@ -201,6 +207,9 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     }
     if service.feed_limits.audit_lines.allows(Instant::now()) || offset.is_none() {
         job.audit(AuditResult::Success);
+    }
+    if batch.records.len() < BATCH_BYTES {
+        service.sources.board.note_backup();
     }
     let mut answer = labelled(whole_with(batch.records, permit), through, now_ms);
     answer.headers_mut().insert(OFFSET_HEADER, batch.last_offset.into());

@@ -6,6 +6,8 @@ use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use zkfast_tools::{installation::known_members, status::cluster};
+use zkfast_wire::ServerId;
 
 /// Answers when this server serves under its successor. A server that does not lead answers with 409.
 pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: &HttpCaller) -> Answer {
@@ -25,9 +27,11 @@ pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: 
             job.succeed(json!({ "leader_id": leader.0 }))
         }
         // No warning: tools ask each server in turn.
-        Ok(Ok(Err(error @ (HandoverError::NotLeader(_) | HandoverError::NoLeader)))) => {
-            job.refuse(StatusCode::CONFLICT, error.to_string())
-        }
+        Ok(Ok(Err(error @ HandoverError::NotLeader(leader)))) => job.refuse(
+            StatusCode::CONFLICT,
+            format!("{error}{}", directions(service, leader).unwrap_or_default()),
+        ),
+        Ok(Ok(Err(error @ HandoverError::NoLeader))) => job.refuse(StatusCode::CONFLICT, error.to_string()),
         Ok(Ok(Err(error))) => job.fail(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         Ok(Err(_)) => job.fail(StatusCode::TOO_MANY_REQUESTS, "too many requests at once".to_owned()),
         Err(_) => job.fail(
@@ -35,4 +39,14 @@ pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: 
             format!("no successor within {} s, but the handover may still complete", TIMEOUT.as_secs()),
         ),
     }
+}
+
+/// Where the leader is, and the command to run there. By default only its own host reaches its AdminServer.
+fn directions(service: &Service, leader: ServerId) -> Option<String> {
+    let cfg = service.context.member.as_ref()?;
+    let members = known_members::stored_if_newer(cfg).unwrap_or_else(|| cfg.ensemble.clone());
+    let target = cluster::targets(cfg, &members).into_iter().find(|target| target.id == leader)?;
+    let address =
+        target.address.map_or_else(|| format!("{}:CLIENT_PORT", target.host), |address| address.to_string());
+    Some(format!(". On {}, run: zkfast handover --server {address}", target.host))
 }

@@ -28,18 +28,18 @@ pub struct Purging {
 
 /// Whether old files are purged by default, without configuration. Call it before anything is written to the directories.
 pub fn is_unasked(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
-    let is_made_here = origin::note(dirs).and_then(|()| origin::is_made_here(dirs));
-    if let Err(error) = &is_made_here {
+    let answer = origin::note(dirs).and_then(|()| origin::purges_by_default(cfg, dirs));
+    if let Err(error) = &answer {
         log::warn!(
             "cannot tell whether zkfast created {}: {error}. Nothing is purged there unless autopurge.purgeInterval is set",
             dirs.snapshots.display()
         );
     }
-    let is_unasked = is_made_here.unwrap_or(false) && !cfg.is_set.purging;
+    let is_unasked = answer.unwrap_or(false);
     if is_unasked {
         log::info!(
             "zkfast created {}, so it keeps the newest {KEPT_MIN} snapshots there and the logs after them, and deletes \
-             older files. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
+             older files once they exceed historyRetention. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
             dirs.snapshots.display()
         );
     }

@@ -1,5 +1,6 @@
 //! The part of the configuration that the client cores use.
 
+use super::reporting::session_log::SessionRecorder;
 use crate::{
     metrics::{MetricsRegistry, environment},
     runtime::{audit::AuditSender, clock::Clock, stage_times::StageTimes},
@@ -119,6 +120,7 @@ pub struct RequestReporting {
     pub slow_request_ns: u64,
     /// The pipeline's timestamps of transactions, for the lines of slow requests.
     pub stage_times: Option<Arc<StageTimes>>,
+    pub(crate) sessions: Option<SessionRecorder>,
 }
 
 impl EdgeConfig {
@@ -161,8 +163,21 @@ impl EdgeConfig {
                     ms => u64::from(ms) * 1_000_000,
                 },
                 stage_times: None,
+                sessions: None,
             },
         }
+    }
+
+    /// Takes the settings that need no restart from `cfg`.
+    pub(super) fn reload(&mut self, cfg: &ZooCfg) {
+        let new = Self::new(cfg, self.client_cores, self.busy_polls, self.clock);
+        self.outstanding_limit = new.outstanding_limit;
+        self.buffers = new.buffers;
+        self.connection_limits = new.connection_limits;
+        self.whitelist = new.whitelist;
+        self.protection.client_limits = new.protection.client_limits;
+        self.protection.requests_max = new.protection.requests_max;
+        self.reporting.slow_request_ns = new.reporting.slow_request_ns;
     }
 
     /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.

@@ -31,6 +31,15 @@ impl CoreContext {
         &self.shared.pulse
     }
 
+    /// Adds the connection to the session log, before a write that follows `view`.
+    #[cold]
+    pub(super) fn record_writer(&self, connection: &mut Connection, view: Zxid) {
+        connection.next_record_ns = self.config.reporting.sessions.as_ref().map_or(u64::MAX, |log| {
+            self.clock.now_ns()
+                + log.record((connection.session, view, connection.peer, Arc::clone(&connection.identities)))
+        });
+    }
+
     /// Records an answered request for `cons`. Returns its latency in nanoseconds.
     #[inline]
     pub(super) fn note_answer(

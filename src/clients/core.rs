@@ -96,6 +96,16 @@ impl Core {
         }
     }
 
+    #[cold]
+    pub(super) fn reload(&mut self, cfg: &zkfast_config::ZooCfg) {
+        let CoreContext { config, memory, .. } = &mut self.context;
+        config.reload(cfg);
+        memory.set_budget(config.buffers.budget);
+        self.backpressure.set_write_bytes_max(config.buffers.request_bytes);
+        self.watches.set_limit(config.protection.client_limits.watches);
+        self.replies.set_output_bytes(config.buffers.output_bytes);
+    }
+
     pub(super) fn session_opener(&mut self) -> SessionOpener<'_> {
         let Self { context, mode, reader, uplink, connections, replies, .. } = self;
         SessionOpener { context, mode: *mode, reader, uplink, connections, replies }

@@ -40,3 +40,4 @@ pub use session::auth::digest_identity;
 pub use session::connection::Phase;
 pub use shared::{EdgeShared, Refused};
 pub use turn::{ClientCore, ClientCoreParts};
+pub(crate) use {reporting::session_log::SessionLog, session::auth::reveals_secret};

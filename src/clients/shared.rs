@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     metrics::MetricsRegistry,
-    runtime::{gather::Gather, lease::Lease},
+    runtime::{gather::Gather, lease::Lease, reloads::Reloads},
 };
 use std::{
     collections::HashMap,
@@ -41,6 +41,7 @@ pub struct EdgeShared {
     /// Bytes of large requests in the server (R2); untouched while there are none.
     large_bytes: AtomicUsize,
     pub(super) ledger: Arc<Ledger>,
+    pub(crate) reloads: Reloads,
     counts: Mutex<ConnectionCounts>,
     /// The last listing of watches or sessions, and when it began.
     listing: Mutex<(Weak<Gather>, u64)>,
@@ -81,11 +82,18 @@ impl EdgeShared {
             board: registry,
             admission,
             pulse: lease,
+            reloads: Reloads::default(),
             schedules: Schedules::default(),
             large_bytes: AtomicUsize::new(0),
             counts: Mutex::default(),
             listing: Mutex::default(),
         }
+    }
+
+    /// Whether the tree and the connections fit into `budget`, so that memory would not be low.
+    pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
+        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes()
+            && self.ledger.free_bytes(budget) > 0
     }
 
     /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.

@@ -32,6 +32,7 @@ use crate::{
         lanes::{BellEnd, LaneReceiver, LaneSender},
         memory,
         messages::{ConnectionId, Delivery, Submission, Touched},
+        reloads::Reloads,
     },
 };
 use rustix::event::epoll::{self, EventData};
@@ -92,6 +93,7 @@ pub struct ClientCore {
     /// More watchers have an event to send than the last turn flushed.
     has_unflushed_events: bool,
     poller: BusyPoller,
+    reloads: Reloads,
 }
 
 impl ClientCore {
@@ -126,6 +128,7 @@ impl ClientCore {
             bell.doorbell(),
         )?;
         Ok(Self {
+            reloads: core.context.shared.reloads.clone(),
             core,
             bell,
             inbox,
@@ -177,6 +180,9 @@ impl ClientCore {
     /// If `epoll_wait` fails with an error other than EINTR.
     pub fn turn(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         self.wait(limit, may_sleep);
+        if let Some(cfg) = self.reloads.take() {
+            self.core.reload(&cfg);
+        }
         self.core.drain();
         self.read_queued();
         let now_ms = self.core.context.config.clock.now_ms();

@@ -206,6 +206,7 @@ pub mod edge {
                     audit: old.audit,
                     slow_request_ns: old.slow_request_ns,
                     stage_times: old.trail,
+                    sessions: None,
                 },
             }
         }

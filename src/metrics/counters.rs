@@ -157,6 +157,8 @@ pub struct CoreCounters {
     pub(crate) watch_memory_bytes: Gauge,
     /// The memory in the buffers of this core's connections, bytes.
     pub(crate) socket_memory_bytes: Gauge,
+    /// This core's whole charge in the memory ledger.
+    pub(crate) charged_bytes: Gauge,
     /// The clients that this core has limited.
     pub(crate) limited: LimitedClients,
 }
@@ -230,6 +232,12 @@ pub struct PipelineCounters {
     pub leaderships_given_up: Counter,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
+    /// The largest data, list of children and sequence counter.
+    pub(crate) extremes: [Gauge; 3],
+    /// `jute.maxbuffer`, set at the start.
+    pub(crate) frame_bytes_limit: Gauge,
+    /// When a backup was last current, in seconds since 1970. The AdminServer writes it.
+    pub(crate) last_backup_seconds: Gauge,
     /// Requests refused because of a hard quota, by the first name of its path (T42).
     pub quota_refusals: NamedCounters,
     /// The clients whose ephemerals were refused.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -43,6 +43,8 @@ pub struct MetricsRegistry {
     settings: ConfStatus,
     /// A reconfiguration may change it. -1 if there is none.
     client_port: AtomicI32,
+    /// A reload may change it.
+    connections_per_host_limit: AtomicU32,
     started: Instant,
     serving: AtomicBool,
     keeper: KeeperOffer,
@@ -64,9 +66,11 @@ impl MetricsRegistry {
         let namespaces = NamespaceCounters::default();
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
+        let pipeline = Arc::<PipelineCounters>::default();
+        pipeline.frame_bytes_limit.set(cfg.frame_bytes_limit.into());
         Self {
             cores: (0..=client_cores).map(core).collect(),
-            pipeline: Arc::default(),
+            pipeline,
             backup: BackupCounters::default(),
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
@@ -85,6 +89,7 @@ impl MetricsRegistry {
                 server_id: if cfg.is_distributed() { cfg.server_id.unwrap_or_default() } else { ServerId(0) },
             },
             client_port: AtomicI32::new(client_port),
+            connections_per_host_limit: cfg.connections_per_host_limit.into(),
             started: Instant::now(),
             serving: AtomicBool::new(false),
             keeper: KeeperOffer::new(cfg),
@@ -148,6 +153,15 @@ impl MetricsRegistry {
         self.client_port.store(port.into(), Relaxed);
     }
 
+    pub(crate) fn set_connections_per_host_limit(&self, limit: u32) {
+        self.connections_per_host_limit.store(limit, Relaxed);
+    }
+
+    /// A backup has received the current state.
+    pub(crate) fn note_backup(&self) {
+        self.pipeline.last_backup_seconds.set(zkfast_config::calendar::wall_ms().unsigned_abs() / 1000);
+    }
+
     /// Where the AdminServer listens. Empty if there is none.
     pub(crate) fn admin_server(&self) -> &OnceLock<(SocketAddr, Https)> {
         &self.admin_server
@@ -173,7 +187,12 @@ impl MetricsRegistry {
 
     /// The busiest recent sessions and paths.
     pub fn busiest(&self) -> Busiest {
-        Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
+        self.sampled().first_ten()
+    }
+
+    /// All sampled sessions and paths.
+    pub(crate) fn sampled(&self) -> Busiest {
+        Busiest::all(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
     }
 
     /// Says whether clients are served now.
@@ -280,7 +299,11 @@ impl MetricsRegistry {
             totals: self.totals().since(&marks),
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
-            settings: ConfStatus { client_port: self.client_port.load(Relaxed), ..self.settings.clone() },
+            settings: ConfStatus {
+                client_port: self.client_port.load(Relaxed),
+                connections_per_host_limit: self.connections_per_host_limit.load(Relaxed),
+                ..self.settings.clone()
+            },
             start: self.start.get().copied(),
             directory_bytes,
             trace_mask: self.trace_mask.load(Relaxed),

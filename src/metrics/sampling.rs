@@ -24,6 +24,8 @@ const PATH_BYTES_MAX: usize = 256;
 const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of paths, and of sessions, that are reported.
 const NAMED_MAX: usize = 10;
+/// Subtrees are counted down to this depth.
+const DEPTH_MAX: usize = 16;
 
 /// Picks one of [`ONE_IN`]. Used by one thread.
 #[derive(Debug)]
@@ -102,6 +104,38 @@ pub struct Busiest {
 impl Busiest {
     /// Covers the minute before `now`, or the time since the server `started`, or as far back as a busy core's samples reach.
     pub fn of<'a>(cores: impl Iterator<Item = &'a PickedRequests>, started: Instant, now: Instant) -> Self {
+        Self::all(cores, started, now).first_ten()
+    }
+
+    pub(crate) fn first_ten(self) -> Self {
+        Self { paths: first(self.paths), sessions: first(self.sessions) }
+    }
+
+    /// The busiest parents, with the requests for all znodes below them. A parent is left out if one child explains its load.
+    pub(crate) fn subtrees(&self) -> Vec<(String, [f64; 2])> {
+        let (mut below, mut by_child) = (HashMap::<&str, [f64; 2]>::new(), HashMap::<_, f64>::new());
+        for (path, [reads, writes]) in &self.paths {
+            for (end, _) in path.match_indices('/').take(DEPTH_MAX) {
+                let parent = &path[..end.max(1)];
+                let sum = below.entry(parent).or_default();
+                *sum = [sum[0] + reads, sum[1] + writes];
+                *by_child.entry((parent, path[end + 1..].split('/').next())).or_default() += reads + writes;
+            }
+        }
+        for ((parent, _), rate) in by_child {
+            if below.get(parent).is_some_and(|[reads, writes]| rate > 0.75 * (reads + writes)) {
+                below.remove(parent);
+            }
+        }
+        first(below.into_iter().map(|(parent, rates)| (parent.to_owned(), rates)).collect())
+    }
+
+    /// As [`Self::of`], unsorted and with all samples.
+    pub(super) fn all<'a>(
+        cores: impl Iterator<Item = &'a PickedRequests>,
+        started: Instant,
+        now: Instant,
+    ) -> Self {
         let (mut paths, mut sessions) = (HashMap::new(), HashMap::new());
         for core in cores {
             let picks = core.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -116,12 +150,11 @@ impl Busiest {
                 }
             }
         }
-        Self { paths: first(paths), sessions: first(sessions) }
+        Self { paths: Vec::from_iter(paths), sessions: Vec::from_iter(sessions) }
     }
 }
 
-fn first<K>(rates: HashMap<K, [f64; 2]>) -> Vec<(K, [f64; 2])> {
-    let mut rates: Vec<_> = rates.into_iter().collect();
+fn first<K>(mut rates: Vec<(K, [f64; 2])>) -> Vec<(K, [f64; 2])> {
     rates.sort_by(|(_, one), (_, other)| (other[0] + other[1]).total_cmp(&(one[0] + one[1])));
     rates.truncate(NAMED_MAX);
     rates
@@ -130,6 +163,15 @@ fn first<K>(rates: HashMap<K, [f64; 2]>) -> Vec<(K, [f64; 2])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Danger: load that is spread over many znodes is hidden by a few znodes with less.
+    #[test]
+    fn spread_load_is_reported_for_its_subtree() {
+        let jobs = (0..800).map(|job| (format!("/app/jobs/{job}/state"), [1.0, 0.0]));
+        let config = (0..20).map(|key| (format!("/config/{key}"), [9.0, 1.0]));
+        let subtrees = Busiest { paths: jobs.chain(config).collect(), sessions: Vec::new() }.subtrees();
+        assert_eq!(subtrees, [("/app/jobs".to_owned(), [800.0, 0.0]), ("/config".to_owned(), [180.0, 20.0])]);
+    }
 
     /// Danger: of a client that reads and writes by turns only the reads are seen.
     #[test]

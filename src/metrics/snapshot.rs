@@ -406,8 +406,12 @@ pub struct Totals {
     pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
     /// How often clients were limited.
     pub(crate) limited: BTreeMap<LimitedSeries, u64>,
-    /// The present memory of watches, and of connections' buffers. `srst` leaves them.
-    pub(crate) client_bytes: [u64; 2],
+    /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
+    pub(crate) client_bytes: [u64; 3],
+    /// The gauges of these names in [`PipelineCounters`], which `srst` leaves too.
+    pub(crate) extremes: [u64; 3],
+    pub(crate) frame_bytes_limit: u64,
+    pub(crate) last_backup_seconds: u64,
 }
 
 impl Totals {
@@ -434,6 +438,9 @@ impl Totals {
             snapshot_latency: pipeline.snapshot_latency.read(),
             transaction_latencies: pipeline.latencies().map(|latency| latency.read()),
             quota_refusals: pipeline.quota_refusals.read(),
+            extremes: pipeline.extremes.each_ref().map(|gauge| gauge.get()),
+            frame_bytes_limit: pipeline.frame_bytes_limit.get(),
+            last_backup_seconds: pipeline.last_backup_seconds.get(),
             ..Self::default()
         };
         pipeline.limited.add_to(&mut totals.limited);
@@ -442,6 +449,7 @@ impl Totals {
             core.limited.add_to(&mut totals.limited);
             totals.client_bytes[0] += core.watch_memory_bytes.get();
             totals.client_bytes[1] += core.socket_memory_bytes.get();
+            totals.client_bytes[2] += core.charged_bytes.get();
             for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
                 if let CountedBy::Cores(read) = count.by {
                     *total += read(core);
@@ -490,6 +498,9 @@ impl Totals {
             namespaces,
             limited,
             client_bytes: self.client_bytes,
+            extremes: self.extremes,
+            frame_bytes_limit: self.frame_bytes_limit,
+            last_backup_seconds: self.last_backup_seconds,
             read_latency: self.read_latency.since(&earlier.read_latency),
             update_latency: self.update_latency.since(&earlier.update_latency),
             flush_latency: self.flush_latency.since(&earlier.flush_latency),

@@ -307,6 +307,10 @@ impl Links {
 }
 
 impl PeerLinks for Links {
+    fn set_budget(&mut self, budget: zkfast_config::MemoryBudget, frame_bytes_limit: u32) {
+        self.context.options = self.context.options.clone().within(budget, frame_bytes_limit);
+    }
+
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
         self.has_skipped = limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < JUST_NOW;
         if self.has_skipped {

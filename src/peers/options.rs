@@ -92,7 +92,7 @@ impl LinkOptions {
             bind_tries_max: keys.bind_tries,
             // Java reads up to twice jute.maxbuffer between servers (`jute.maxbuffer.extrasize`).
             packet_bytes_max: limits::LINK_PACKET_BYTES.max(2 * frame_bytes_limit as usize),
-            kept_bytes_max: limits::LINKS_KEPT_BYTES.max(16 * frame_bytes_limit as usize),
+            kept_bytes_max: kept_bytes_ceiling(frame_bytes_limit),
             ..Self::new(settings.me, settings.addresses.clone(), protocol)
         }
     }
@@ -102,8 +102,16 @@ impl LinkOptions {
         let kept_bytes =
             budget.learner_request_bytes().max(self.packet_bytes_max + self.packet_bytes_max / 2);
         let queue_bytes_max = budget.link_queue_bytes(frame_bytes_limit);
-        Self { queue_bytes_max, kept_bytes_max: self.kept_bytes_max.min(kept_bytes), ..self }
+        Self {
+            queue_bytes_max,
+            kept_bytes_max: kept_bytes_ceiling(frame_bytes_limit).min(kept_bytes),
+            ..self
+        }
     }
+}
+
+fn kept_bytes_ceiling(frame_bytes_limit: u32) -> usize {
+    limits::LINKS_KEPT_BYTES.max(16 * frame_bytes_limit as usize)
 }
 
 fn milliseconds(count: u32) -> Duration {

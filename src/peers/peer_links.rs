@@ -16,6 +16,10 @@ use zkfast_zab::{Event, LinkId};
 
 /// Every connection between this server and the others.
 pub trait PeerLinks {
+    /// Sizes the buffers for a new memory limit.
+    #[doc(hidden)]
+    fn set_budget(&mut self, _budget: zkfast_config::MemoryBudget, _frame_bytes_limit: u32) {}
+
     /// Sleeps until a socket, the bell or a thread is ready, a deadline of the links has come, or `limit` is over. With a
     /// `limit` of zero it only looks, and what has just come may be left to the next call. Call [`flush`](Self::flush) before.
     ///

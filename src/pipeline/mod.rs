@@ -31,7 +31,7 @@ mod turn;
 
 use crate::{
     metrics::{MetricsRegistry, PipelineCounters},
-    runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell},
+    runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads},
 };
 use context::TurnContext;
 pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy};
@@ -50,7 +50,7 @@ use roles::ServingRole;
 use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
 use std::{collections::VecDeque, sync::Arc};
 pub use store::reaper::ReapPolicy;
-use store::{ReplicatedStore, integrity::Integrity, reaper::Reaper, state::StateMachine};
+use store::{ReplicatedStore, extremes::Extremes, integrity::Integrity, reaper::Reaper, state::StateMachine};
 use turn::Schedule;
 pub use turn::{Bell, SLEEP_MAX, Work};
 use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};
@@ -69,6 +69,8 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     integrity: Option<Box<Integrity>>,
     reaper: Reaper,
     files: FileWatch,
+    extremes: Extremes,
+    reloads: Reloads,
     readiness: readiness::ReadinessWatch,
     schedule: Schedule,
 }
@@ -185,6 +187,8 @@ impl<F: LogDisk> Pipeline<F> {
             integrity: None,
             reaper: Reaper::new(options.reaping, context.wall_ms),
             files: FileWatch::new(&context),
+            extremes: Extremes::default(),
+            reloads: Reloads::default(),
             schedule: Schedule::new(context.now_ms + u64::from(options.tick_ms)),
             owners: Owners {
                 log: LogWriter::new(
@@ -214,12 +218,29 @@ impl<F: LogDisk> Pipeline<F> {
     /// Sets a memory limit; the default is none. Call it before the first turn.
     #[must_use]
     pub fn with_memory_budget(mut self, budget: MemoryBudget) -> Self {
+        self.set_budget(budget);
+        self
+    }
+
+    fn set_budget(&mut self, budget: MemoryBudget) {
         let owners = &mut self.owners;
         owners.context.budget = budget;
-        owners.store.admission = WriteAdmission::new(budget);
-        owners.store.memory = MemoryGuard::new(budget, Arc::clone(&owners.context.counters));
+        owners.store.admission.set_budget(budget);
+        owners.store.memory.set_budget(budget);
         owners.clients.fanout.keep_at_most(budget.old_version_bytes() as u64);
-        self
+    }
+
+    pub(crate) fn with_reloads(self, reloads: Reloads) -> Self {
+        Self { reloads, ..self }
+    }
+
+    #[cold]
+    fn reload(&mut self, cfg: &zkfast_config::ZooCfg) {
+        self.set_budget(cfg.memory_limit.budget());
+        self.owners.store.state.limit_ephemerals(cfg.protection.client_limits.ephemerals);
+        if let Some(peers) = &mut self.peers {
+            peers.follow_budget(&self.owners.context);
+        }
     }
 
     /// The last transaction that the log has reported durable.

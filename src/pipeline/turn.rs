@@ -153,6 +153,10 @@ impl<F: LogDisk> Pipeline<F> {
         }
         if self.files.is_due(now_ms) {
             self.watch_files(now_ms);
+            self.extremes.step(self.owners.store.state.tree(), &self.owners.context.counters, now_ms);
+        }
+        if let Some(cfg) = self.reloads.take() {
+            self.reload(&cfg);
         }
         let stops = stop.is_raised();
         if stops && self.schedule.stop_by_ms.is_none() {

@@ -14,6 +14,7 @@ pub mod memory;
 pub mod messages;
 pub mod placement;
 pub mod read_handle;
+pub(crate) mod reloads;
 pub mod reply_address;
 pub(crate) mod session_scan;
 pub mod stage_times;

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo};
+use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo, reload::LiveConfig};
 use zkfast_tools::{
     arguments::Arguments,
     launch::{kerberos, options::ServeOptions},
@@ -232,7 +232,13 @@ fn launch(
 ) -> Result<RunningServer, StartError> {
     let started = Instant::now();
     checks::storage(options)?;
-    let mut server = RunningServer::start(options, started, is_restored, stopper.clone(), None)?;
+    let mut server = RunningServer::start(
+        (options, LiveConfig::of(options.cfg.clone(), &JavaFlags::default())),
+        started,
+        is_restored,
+        stopper.clone(),
+        None,
+    )?;
     if let Some(settings) = &options.ensemble
         && !server.await_listening(BIND_TIMEOUT)
     {

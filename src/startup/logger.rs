@@ -4,7 +4,7 @@
 //! A thread that logs an error waits up to 1 s for the write, because the process may be about to exit.
 //!
 //! The shape is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:module] - text` (row O120), or a JSON object each with
-//! `ZKFAST_LOG_FORMAT=json`. `ZKFAST_LOG` chooses the least level: error, warn, info (default), debug or trace.
+//! `ZKFAST_LOG_FORMAT=json`. `logLevel` or `ZKFAST_LOG` sets the least level: error, warn, info (default), debug or trace.
 //!
 //! If standard error is a file, [`reopen`] opens its path again after a log rotation.
 
@@ -78,7 +78,7 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
     log::set_logger(logger).map_err(|error| failed(&error))?;
     let wanted = std::env::var("ZKFAST_LOG").ok();
     let level = level(wanted.as_deref());
-    log::set_max_level(level.unwrap_or(LevelFilter::Info));
+    set_level(None);
     if let (None, Some(wanted)) = (level, wanted) {
         log::warn!(
             "ZKFAST_LOG={wanted:?} is not a log level; using info. Set it to error, warn, info, debug or trace."
@@ -88,6 +88,13 @@ pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
         log::warn!("ZKFAST_LOG_FORMAT={wanted:?} is unknown; lines are text. Write text or json.");
     }
     Ok(())
+}
+
+/// Uses the value of `logLevel`, or else `ZKFAST_LOG`.
+pub(super) fn set_level(configured: Option<&str>) {
+    log::set_max_level(
+        level(configured.or(std::env::var("ZKFAST_LOG").ok().as_deref())).unwrap_or(LevelFilter::Info),
+    );
 }
 
 /// Reopens standard error after a log rotation, if it is a file.

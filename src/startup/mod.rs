@@ -9,6 +9,7 @@ mod expiry;
 pub mod health;
 pub mod logger;
 mod member;
+mod reload;
 mod ring_check;
 pub mod serve;
 mod signals;

@@ -11,14 +11,18 @@ mod threads;
 mod wiring;
 
 use super::{
-    access, admin, checks, disk_space, expiry, member,
+    access, admin, checks, disk_space, expiry, logger, member,
+    reload::{self, Reloader, SharedReloader},
     signals::{SignalWatch, StopCause},
     state_page::StatePage,
     systemd::Readiness,
 };
 use crate::{
     admin::{Admin, BackupOptions, Context, audit::AuditLog, purge},
-    clients::{AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, MovablePorts},
+    clients::{
+        AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, MovablePorts,
+        SessionLog, reveals_secret,
+    },
     metrics::MetricsRegistry,
     pipeline::StopFlag,
     runtime::{
@@ -33,16 +37,17 @@ use crate::{
 };
 use signal_hook::consts::SIGXFSZ;
 use std::{
-    sync::{Arc, mpsc},
+    sync::{Arc, PoisonError, mpsc},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 use wiring::Wiring;
-use zkfast_config::{StartError, access::Logins, zoo_cfg::ZooCfg};
+use zkfast_config::{JavaFlags, StartError, access::Logins, reload::LiveConfig, zoo_cfg::ZooCfg};
 use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 use zkfast_tools::{
     check,
+    installation::scripts,
     launch::{daemon, directories, options::ServeOptions},
 };
 
@@ -66,12 +71,19 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     // By default SIGXFSZ kills the process silently. With a handler the write fails with EFBIG, which is logged. The flag is
     // unused.
     signal_hook::flag::register(SIGXFSZ, Arc::default()).map_err(StartError::signals)?;
+    let environment =
+        options.cfg.file.as_deref().map_or_else(zkfast_config::Environment::of_process, scripts::environment);
+    let live = LiveConfig::of(options.cfg.clone(), &JavaFlags::of(&environment));
+    if live.log_level.is_some() {
+        logger::set_level(live.log_level);
+    }
     checks::before_start(options)?;
     memory::fit_into(options.cfg.memory_limit.bytes());
     memory::keep_freed();
     crate::pipeline::compact_during_replays(options.cfg.memory_limit.budget());
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
-    let mut server = RunningServer::start(options, started, is_restored, signals.stopper(), Some(&signals))?;
+    let mut server =
+        RunningServer::start((options, live), started, is_restored, signals.stopper(), Some(&signals))?;
     let readiness = match server.cores.listening.take() {
         Some(listening) if !options.detached => Readiness::report(&server.cores.registry, listening),
         listening => {
@@ -92,7 +104,7 @@ pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
 
 /// One server's threads, ports and locks. It changes no setting of the process.
 pub(super) struct RunningServer {
-    purging: Option<purge::Purging>,
+    reloader: SharedReloader,
     admin: Option<Admin>,
     cores: Cores,
     audit: Option<AuditLog>,
@@ -103,7 +115,7 @@ pub(super) struct RunningServer {
 impl RunningServer {
     /// Recovers the data and starts serving. A restore requests its restart through `stopper`; `is_restored` is true for that restart.
     pub(super) fn start(
-        options: &ServeOptions,
+        (options, live): (&ServeOptions, LiveConfig),
         started: Instant,
         is_restored: bool,
         stopper: mpsc::Sender<StopCause>,
@@ -115,21 +127,22 @@ impl RunningServer {
         let (dirs, locks) = directories::claim(cfg)?;
         let mut audit = open_audit(options);
         let audit_sender = audit.as_ref().map(AuditLog::sender);
+        let reloader = SharedReloader::default();
         if let Some(signals) = signals {
             signals.reopen(audit_sender.clone());
+            if let Err(error) = reload::listen(cfg, Arc::clone(&reloader)) {
+                log::warn!(
+                    "cannot listen for zkfast reload: {error}. Clients are not affected. Restart the server to change a setting"
+                );
+            }
         }
         let purges_unasked = purge::is_unasked(cfg, &dirs);
+        let purged = Arc::new(PurgeMark::default());
+        purged.set_rule(purges_unasked, live.history);
         let entrances = client_ports::bind(options)?;
         access::log_requirements(cfg, &entrances, authentication.logins.as_ref());
-        let cores = Cores::start(
-            options,
-            &dirs,
-            entrances,
-            authentication,
-            audit_sender.clone(),
-            purges_unasked,
-            signals,
-        )?;
+        let cores =
+            Cores::start(options, &dirs, entrances, authentication, audit_sender.clone(), purged, signals)?;
 
         let backup = BackupOptions {
             snapshot: data::paced_snapshot_options(cfg),
@@ -148,20 +161,15 @@ impl RunningServer {
             backup,
             context,
         );
-        let purging = purge::start(cfg, purges_unasked, &dirs, Arc::clone(&cores.purged))
-            .map_err(StartError::thread)?;
-        if purging.is_none() {
-            log::info!(
-                "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
-             zoo.cfg removes old ones every hour",
-                dirs.snapshots.display()
-            );
-        }
+        let (clients, purged) = (Arc::clone(&cores.shared), Arc::clone(&cores.purged));
+        let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
+        settings.start_purging(purges_unasked).map_err(StartError::thread)?;
+        *reloader.lock().unwrap_or_else(PoisonError::into_inner) = Some(settings);
         cores.announce(options, &dirs, started);
         if let Some(audit) = &mut audit {
             audit.started();
         }
-        Ok(Self { purging, admin, cores, audit, _locks: locks })
+        Ok(Self { reloader, admin, cores, audit, _locks: locks })
     }
 
     /// Whether the quorum and election ports, if any, are bound within `timeout`.
@@ -182,7 +190,7 @@ impl RunningServer {
         if let Some(audit) = &self.audit {
             audit.stops();
         }
-        drop(self.purging);
+        *self.reloader.lock().unwrap_or_else(PoisonError::into_inner) = None;
         // After a restore the AdminServer still has to send the response.
         let admin = self.admin.filter(|_| matches!(cause, StopCause::Restored(_)));
         self.cores.stop()?;
@@ -227,6 +235,8 @@ struct Cores {
     inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
     purged: Arc<PurgeMark>,
+    shared: Arc<EdgeShared>,
+    session_log: Option<SessionLog>,
     handover: Arc<HandoverRequests>,
     stop: Arc<StopFlag>,
     bell: Doorbell,
@@ -245,7 +255,7 @@ impl Cores {
         entrances: Vec<ClientPort>,
         authentication: Authentication,
         audit: Option<AuditSender>,
-        purges_unasked: bool,
+        purged: Arc<PurgeMark>,
         signals: Option<&SignalWatch>,
     ) -> Result<Self, StartError> {
         let cfg = &options.cfg;
@@ -255,8 +265,7 @@ impl Cores {
         let recovered = format!("{} znodes, last zxid {}", data.tree.node_count(), data.tree.last_applied());
         let log_device = data.log.device().to_string();
         let gauges = Arc::clone(&data.log_config.gauges);
-        let purged = Arc::new(PurgeMark::default());
-        data.snapshots.purges = purges_unasked.then(|| Arc::clone(&purged));
+        data.snapshots.purges = Some(Arc::clone(&purged));
 
         let count = wiring::client_core_count(options);
         let plain_port = client_ports::plain_address(&entrances).map_or(0, |address| address.port());
@@ -272,6 +281,10 @@ impl Cores {
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
         edge_config.access.logins = authentication.logins;
+        let algorithm = cfg.protection.digest_algorithm;
+        let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))
+            .map_err(StartError::thread)?;
+        edge_config.reporting.sessions = Some(session_log.recorder.clone());
         edge_config.reporting.audit = audit.clone();
         edge_config.reporting.stage_times = stage_times.clone();
         let wiring =
@@ -283,6 +296,7 @@ impl Cores {
         let pipeline = wiring
             .pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref(), on_listening)?
             .with_handover_requests(Arc::clone(&handover))
+            .with_reloads(shared.reloads.clone())
             .with_integrity(cfg.auto_repair, tree_config, Arc::clone(&wiring.registry));
         let Wiring { registry, ports, bell, purged, .. } = wiring;
         if let Some(signals) = signals {
@@ -296,7 +310,7 @@ impl Cores {
         }
 
         let inboxes = clients.inboxes;
-        let client_acceptor = ClientAcceptor::new(edge_config, shared, registry.reception());
+        let client_acceptor = ClientAcceptor::new(edge_config, Arc::clone(&shared), registry.reception());
         // Only the accept thread can follow a port that moves.
         let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
         // Before any thread is pinned, so that the acceptor may run on any CPU.
@@ -330,6 +344,8 @@ impl Cores {
             inboxes,
             registry,
             purged,
+            shared,
+            session_log: Some(session_log),
             handover,
             stop,
             bell,
@@ -363,6 +379,7 @@ impl Cores {
         self.stop.raise();
         self.bell.ring_always();
         threads::join(std::mem::take(&mut self.threads))?;
+        self.session_log.take().into_iter().for_each(SessionLog::finish);
         self.acceptor.take().map_or(Ok(()), JoinHandle::join).map_err(|_| StartError::thread("it panicked"))
     }
 }

@@ -99,6 +99,7 @@ fn derived(cfg: &ZooCfg) -> Vec<(&'static str, String)> {
         ("snapCount", automatic()),
         ("snapSizeLimitInKb", automatic()),
         ("preAllocSize", automatic()),
+        ("historyRetention", if cfg.is_set.purging { "0" } else { "24h" }.to_owned()),
         ("autopurge.purgeInterval", if cfg.is_set.purging { "0".to_owned() } else { automatic() }),
     ];
     values.extend(admin_host);

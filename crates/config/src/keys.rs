@@ -124,6 +124,8 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     // Specific to zkfast; Apache treats it as an unknown system property.
     ("request.warningthresholdms", Obeyed),
     ("memoryLimit", Obeyed),
+    ("logLevel", Obeyed),
+    ("historyRetention", Obeyed),
     ("maxClientRequestsPerSecond", Obeyed),
     ("maxSessionEphemerals", Obeyed),
     ("maxSessionWatches", Obeyed),

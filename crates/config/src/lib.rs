@@ -29,6 +29,7 @@ pub mod my_id;
 pub mod properties;
 pub mod protection;
 mod purging;
+pub mod reload;
 mod reports;
 pub mod sasl;
 mod secrets;

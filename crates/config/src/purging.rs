@@ -1,6 +1,7 @@
 //! The keys `autopurge.*` (row O27). If either cannot be read, nothing is purged: a guess could delete what the operator keeps.
 
 use crate::{error::ConfigError, settings::Settings};
+use std::time::Duration;
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 
@@ -13,7 +14,9 @@ const UNITS: [(&str, u64); 6] =
 
 /// The number of snapshots to keep, and the milliseconds between two purges; 0 is off.
 pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
-    let read = set.number("autopurge.snapRetainCount", 3).and_then(|count| Ok((count, interval_ms(set)?)));
+    let read = set
+        .number("autopurge.snapRetainCount", 3)
+        .and_then(|count| Ok((count, interval_ms(set, "autopurge.purgeInterval", 0)?)));
     match read {
         Ok((few @ ..3, interval_ms)) => {
             set.warn(format!("autopurge.snapRetainCount={few} is below 3; 3 snapshots are kept."));
@@ -27,8 +30,19 @@ pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
     }
 }
 
-fn interval_ms(set: &Settings) -> Result<u64, ConfigError> {
-    let Some(text) = set.text("autopurge.purgeInterval") else { return Ok(0) };
+/// `historyRetention`: the age up to which a purge keeps snapshots and logs. An operator who has set `autopurge.*` gets no default.
+pub(crate) fn history(set: &mut Settings, has_autopurge: bool) -> Duration {
+    let default_ms = if has_autopurge { 0 } else { 24 * HOUR_MS };
+    Duration::from_millis(interval_ms(set, "historyRetention", default_ms).unwrap_or_else(
+        |ConfigError { what, cure, .. }| {
+            set.warn(format!("{what}; the line has no effect. {cure}"));
+            default_ms
+        },
+    ))
+}
+
+fn interval_ms(set: &Settings, key: &str, default: u64) -> Result<u64, ConfigError> {
+    let Some(text) = set.text(key) else { return Ok(default) };
     let lower = text.to_ascii_lowercase();
     let in_unit = |(unit, ms): (&str, u64)| {
         let number: i32 = lower.strip_suffix(unit)?.trim_end().parse().ok()?;
@@ -36,7 +50,7 @@ fn interval_ms(set: &Settings) -> Result<u64, ConfigError> {
     };
     UNITS.into_iter().find_map(in_unit).ok_or_else(|| {
         ConfigError::new(
-            format!("autopurge.purgeInterval={text} is not an interval"),
+            format!("{key}={text} is not an interval"),
             "Write a whole number of hours, or add one of the units ms, s, m, h and d, such as 30m.",
         )
     })

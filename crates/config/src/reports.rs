@@ -26,6 +26,20 @@ impl ReportKeys {
     }
 }
 
+/// `logLevel`, if it is set and valid.
+pub(crate) fn log_level(set: &mut Settings) -> Option<&'static str> {
+    let text = set.non_empty("logLevel")?;
+    let level = ["error", "warn", "info", "debug", "trace"]
+        .into_iter()
+        .find(|level| level.eq_ignore_ascii_case(text));
+    if level.is_none() {
+        set.warn(format!(
+            "logLevel={text} is not a log level, and has no effect. Write error, warn, info, debug or trace."
+        ));
+    }
+    level
+}
+
 #[cfg(test)]
 mod tests {
     use crate::{JavaFlags, ZooCfg};

@@ -343,6 +343,8 @@ impl ZooCfg {
             typos,
         };
         warn_of_ignored_values(&mut set);
+        // For their warnings. `LiveConfig` has the values.
+        let _ = (crate::reports::log_level(&mut set), purging::history(&mut set, cfg.is_set.purging));
         cfg.warnings = set.warnings;
         Ok(cfg)
     }

@@ -246,14 +246,22 @@ impl<'a> NodeRef<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn next_in_walk(&self, top: Self) -> Option<Self> {
+        // SAFETY: what a reader reaches between two quiescent points is valid until the second.
+        let child = unsafe {
+            first_visible(self.slot().first_child(), self.view).map(|child| Self::new(child, self.view))
+        };
+        child.or_else(|| self.next_after_subtree(top))
+    }
+
+    /// The node after this one and its descendants, in the same walk.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_after_subtree(&self, top: Self) -> Option<Self> {
         let view = self.view;
         let mut at = self.slot;
         // SAFETY: what a reader reaches between two quiescent points is valid until the second, and so are the
         // ancestors of a visible node.
         unsafe {
-            if let Some(child) = first_visible(at.as_ref().first_child(), view) {
-                return Some(Self::new(child, view));
-            }
             while at.as_ref().is_below(top.slot()) {
                 if let Some(sibling) = first_visible(at.as_ref().next(), view) {
                     return Some(Self::new(sibling, view));

@@ -11,6 +11,10 @@ use std::{
     path::Path,
 };
 
+/// Why a diverged member does not serve.
+#[doc(hidden)]
+pub const REASON: &str = "it has diverged: it has committed writes that the leader lacks. See docs/runbooks.md, \"Diverged members\"";
+
 /// The name of the file.
 pub const NAME: &str = "diverged";
 

@@ -41,6 +41,8 @@ pub mod restore;
 #[doc(hidden)]
 pub mod ring;
 pub mod segment;
+#[doc(hidden)]
+pub mod session_log;
 mod small_file;
 pub mod snapshot;
 pub mod snapshot_scan;

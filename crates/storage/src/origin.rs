@@ -25,12 +25,22 @@ const WORDS: &str = "zkfast made this directory, and removes old snapshots and l
 /// What the system says; then it is taken for somebody else's directory.
 pub fn note(dirs: &DataDirs) -> io::Result<()> {
     for directory in [&dirs.snapshots, &dirs.logs] {
-        let mut names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
-        if names.all(|name: io::Result<_>| name.is_ok_and(|name| name == LOCK_NAME)) {
+        if is_unused(directory)? {
             write(directory)?;
         }
     }
     Ok(())
+}
+
+fn is_unused(directory: &Path) -> io::Result<bool> {
+    Ok(!directory.try_exists()?
+        || fs::read_dir(directory)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOCK_NAME)))
+}
+
+/// Whether a server with this configuration uses default purging. Changes nothing, so it may be called before [`note`].
+#[doc(hidden)]
+pub fn purges_by_default(cfg: &zkfast_config::ZooCfg, dirs: &DataDirs) -> io::Result<bool> {
+    Ok(!cfg.is_set.purging && (is_made_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
 }
 
 /// Leaves the file in one directory, durably.

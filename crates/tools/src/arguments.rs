@@ -9,7 +9,7 @@ use clap::{Arg, Args, Command, CommandFactory, FromArgMatches, Parser, Subcomman
 use crate::{
     backup::arguments::{BackupArguments, RestoreArguments},
     connection::{self, ConnectionOptions},
-    files::arguments::{LogVerb, SnapshotVerb, VerifyArguments},
+    files::arguments::{HistoryArguments, LogVerb, SnapshotVerb, VerifyArguments},
     installation::scripts::{MAIN_CLASS, Script},
     manual, shell,
     text::{format::FormatOption, spelling::closest},
@@ -128,9 +128,23 @@ pub struct CheckArguments {
     #[arg(long)]
     pub(crate) all: bool,
 
+    /// Also test the production checklist.
+    #[arg(long)]
+    pub(crate) production: bool,
+
     /// Exit with 1 on warnings, too.
     #[arg(long)]
     pub(crate) strict: bool,
+
+    #[command(flatten)]
+    pub(crate) format: FormatOption,
+}
+
+/// The arguments of `zkfast reload`.
+#[derive(Clone, Debug, Args)]
+pub struct ReloadArguments {
+    #[command(flatten)]
+    pub(crate) server: Arguments,
 
     #[command(flatten)]
     pub(crate) format: FormatOption,
@@ -401,6 +415,10 @@ pub enum FileVerb {
     Backup(BackupArguments),
     /// Create data directories from a backup or a snapshot, for one server or an ensemble.
     Restore(RestoreArguments),
+    /// Show who changed or deleted a znode or a subtree, and how to undo a delete.
+    History(HistoryArguments),
+    /// Apply changes in zoo.cfg to the running server. Prints which changes need a restart.
+    Reload(ReloadArguments),
 }
 
 #[cfg(test)]

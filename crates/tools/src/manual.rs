@@ -14,9 +14,12 @@ use zkfast_config::StartError;
 /// The headings of `--help`, and their commands. All others come last.
 const TASKS: [(&str, &[&str]); 5] = [
     ("Set up", &["ensemble", "check", "secure"]),
-    ("Run the server on this machine", &["start", "start-foreground", "stop", "restart", "print-cmd"]),
+    (
+        "Run the server on this machine",
+        &["start", "start-foreground", "stop", "restart", "reload", "print-cmd"],
+    ),
     ("Work with running servers", &["cli", "status", "members", "sessions", "handover"]),
-    ("Back up and restore", &["backup", "restore", "verify"]),
+    ("Back up and restore", &["backup", "restore", "history", "verify"]),
     ("Inspect and maintain files", &["log", "snapshot", "cleanup"]),
 ];
 

@@ -13,14 +13,14 @@ use crate::{
     error::finish,
     files::{
         arguments::{LogVerb, SnapshotVerb},
-        cleanup, log, snapshot, verify,
+        cleanup, history, log, snapshot, verify,
     },
     installation::{
         lines::Lines,
         scripts::{self, MAIN_CLASS, Script},
         search::{find_config, locate_config},
     },
-    launch::{daemon::Daemon, program::this_program},
+    launch::{daemon::Daemon, program::this_program, reload},
     manual, secure, shell,
     status::{cluster_status, named_servers, probe},
 };
@@ -175,6 +175,14 @@ fn run_on_files(verb: &FileVerb) -> Result<ExitCode, StartError> {
         FileVerb::Verify(arguments) => verify::run(arguments),
         FileVerb::Backup(arguments) => backup::create::run(arguments),
         FileVerb::Restore(arguments) => backup::restore::run(arguments),
+        FileVerb::History(arguments) => {
+            let named = Arguments { config: arguments.config.clone(), ..Arguments::default() };
+            history::run(arguments, &arguments.source.clone().map_or_else(|| find_config(&named), Ok)?)
+        }
+        FileVerb::Reload(arguments) => {
+            let server = daemon(&arguments.server)?;
+            reload::run(&server.config, &server.data_dir, arguments.format)
+        }
     };
     finish(outcome)
 }

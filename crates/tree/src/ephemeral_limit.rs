@@ -70,6 +70,12 @@ impl EphemeralChanges {
 }
 
 impl Tree {
+    /// The limit, for a reload. Creates that were prepared without a limit count only once they are applied.
+    #[doc(hidden)]
+    pub fn session_ephemerals_max(&mut self) -> &mut Option<std::num::NonZeroU32> {
+        &mut self.config.session_ephemerals_max
+    }
+
     /// Counts an ephemeral that transaction `zxid` creates, unless its session has as many as the limit allows.
     pub(crate) fn prepare_ephemeral(
         &mut self,

@@ -29,8 +29,9 @@ export async function showClients() {
   showSessions();
   try {
     /** @type {Busiest} */
-    const { paths, sessions } = await ask("/console/busiest");
+    const { paths, subtrees, sessions } = await ask("/console/busiest");
     $("busy-paths").replaceChildren(...paths.map((one) => busyRow(make("a", one.path, { href: placeOf(one.path) }), one)));
+    $("busy-subtrees").replaceChildren(...subtrees.map((one) => busyRow(make("a", one.path, { href: placeOf(one.path) }), one)));
     $("busy-sessions").replaceChildren(...sessions.map((one) => busyRow(`${one.session} from ${one.address}`, one)));
     const [listed, watches] = await Promise.all([ask(`${commands}/connections`), ask(`${commands}/watch_summary`)]);
     /** @type {Connection[]} */

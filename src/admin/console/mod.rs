@@ -72,18 +72,21 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
 
 /// `/console/busiest`. Not among the metrics: each new path would be a series for Prometheus to keep.
 pub(super) fn busiest(registry: &MetricsRegistry) -> Answer {
-    let busiest = registry.busiest();
+    let sampled = registry.sampled();
+    let (subtrees, busiest) = (sampled.subtrees(), sampled.first_ten());
     let rates = |mut row: Value, [reads, writes]: [f64; 2]| {
         row["reads_per_second"] = (reads.round() as u64).into();
         row["writes_per_second"] = (writes.round() as u64).into();
         row
     };
-    let paths = busiest.paths.into_iter().map(|(path, counted)| rates(value!({ "path": path }), counted));
+    let [paths, subtrees] = [busiest.paths, subtrees]
+        .map(|rows| rows.into_iter().map(|(path, counted)| rates(value!({ "path": path }), counted)));
     let sessions = busiest.sessions.into_iter().map(|((session, peer), counted)| {
         rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
     });
     let mut fields = success("busiest");
     fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
+    fields.insert("subtrees".to_owned(), subtrees.collect());
     json(StatusCode::OK, &fields)
 }
 

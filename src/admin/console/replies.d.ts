@@ -87,6 +87,7 @@ type Rates = Record<"reads_per_second" | "writes_per_second", number>;
 /** `/console/busiest`. */
 interface Busiest {
   paths: (Rates & { path: string })[];
+  subtrees: (Rates & { path: string })[];
   sessions: (Rates & { session: string; address: string })[];
 }
 

@@ -122,6 +122,10 @@ impl Backpressure {
         Self { write_bytes_max, ..Self::default() }
     }
 
+    pub(crate) fn set_write_bytes_max(&mut self, bytes: usize) {
+        self.write_bytes_max = bytes;
+    }
+
     /// Unanswered requests.
     pub(crate) fn requests(&self) -> usize {
         self.requests

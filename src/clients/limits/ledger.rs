@@ -120,6 +120,11 @@ impl MemoryAccount {
         }
     }
 
+    pub(crate) fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = budget;
+        self.report();
+    }
+
     fn entry(&self) -> &CoreEntry {
         &self.ledger.entries[self.core]
     }
@@ -186,6 +191,7 @@ impl MemoryAccount {
     pub(crate) fn report(&self) {
         let charged = self.charged.get();
         self.entry().charged.store(charged, SeqCst);
+        self.ledger.registry.cores()[self.core].charged_bytes.set(charged as u64);
         // Other cores can reuse freed memory only after a review has returned it to the kernel.
         self.note_traffic(charged.abs_diff(self.reported.replace(charged)));
         self.free.set(self.ledger.free_bytes(self.budget));

@@ -5,6 +5,7 @@
 use crate::{
     clients::{EdgeConfig, EdgeShared, reporting::log_throttle::LogThrottle},
     metrics::CoreCounters,
+    runtime::reloads::Reloads,
 };
 use rustix::{
     io::Errno,
@@ -45,6 +46,7 @@ pub struct ClientAcceptor {
     pub(crate) counters: Arc<CoreCounters>,
     refusals: LogThrottle,
     errors: LogThrottle,
+    reloads: Reloads,
 }
 
 impl ClientAcceptor {
@@ -52,6 +54,7 @@ impl ClientAcceptor {
     pub fn new(config: impl Into<EdgeConfig>, shared: Arc<EdgeShared>, counters: Arc<CoreCounters>) -> Self {
         Self {
             config: config.into(),
+            reloads: shared.reloads.clone(),
             shared,
             counters,
             refusals: LogThrottle::default(),
@@ -78,6 +81,9 @@ impl ClientAcceptor {
         };
         let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
         let host = peer.ip().to_canonical();
+        if let Some(cfg) = self.reloads.take() {
+            self.config.reload(&cfg);
+        }
         if let Err(reason) = self.add_connection(host) {
             self.counters.connections_rejected.increment();
             if let Some(suppressed) = self.refusals.allow(now_ms) {

@@ -61,6 +61,13 @@ impl ReplyWriter {
         }
     }
 
+    /// Changes the limit that [`Self::new`] takes. The caches shrink at the next sweep.
+    pub(crate) fn set_output_bytes(&mut self, output_bytes: usize) {
+        self.freed_bytes_max = limits::FREED_BYTES_KEPT.min(output_bytes / 3);
+        self.values.idle_bytes_max = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
+        self.lists.cache.idle_bytes_max = self.values.idle_bytes_max;
+    }
+
     /// How much memory the output takes.
     pub(crate) fn blocks(&self) -> &Blocks {
         &self.blocks

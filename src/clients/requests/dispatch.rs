@@ -388,6 +388,9 @@ impl Core {
             identities => work + identities.iter().map(|id| id.id.len()).sum::<usize>(),
         };
         self.enqueue_at_cost(connection, xid, body.len(), cost(work), WaitsFor::Write(op));
+        if self.context.clock.now_ns() >= connection.next_record_ns && op != OpCode::CloseSession {
+            self.context.record_writer(connection, self.reader.view());
+        }
         if let Some(audit) = self.request_log.audit() {
             audit.note(connection, xid, op, &body);
         }

@@ -43,6 +43,11 @@ pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String
     format!("{user}:{digest}")
 }
 
+/// Whether `id` is from digest credentials without a colon. Their user name is the whole secret.
+pub(crate) fn reveals_secret(id: &Id<'_>, algorithm: DigestAlgorithm) -> bool {
+    id.scheme == "digest" && digest_identity(user_name(id).as_bytes(), algorithm) == id.id
+}
+
 /// The identities that a certificate with this subject proves (A9), that of a super user among them (A7).
 pub(crate) fn certified(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
     let is_super = access.super_subject.as_ref() == Some(&subject);

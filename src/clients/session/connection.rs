@@ -125,6 +125,8 @@ pub struct Connection {
     pub timeout_ms: i32,
     /// The identities that the client has proved; shared with the writes that are under way (G16).
     pub identities: Arc<[Id<'static>]>,
+    /// From this time of the core's clock on, a write adds a line to the session log.
+    pub(crate) next_record_ns: u64,
     /// Changes that it missed while it was away and may not read.
     pub(crate) withheld: Option<Box<Withheld>>,
     /// `None` without `maxClientRequestsPerSecond`.
@@ -160,6 +162,7 @@ impl Connection {
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),
+            next_record_ns: 0,
             withheld: None,
             keeper: None,
             pace: None,
@@ -184,6 +187,7 @@ impl Connection {
         }
         self.outstanding.keep_identities(&self.identities);
         self.identities = Arc::from(identities);
+        self.next_record_ns = 0;
     }
 
     /// The bytes of its unanswered requests, and of a large request that is partly read.

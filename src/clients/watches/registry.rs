@@ -67,6 +67,11 @@ impl WatchRegistry {
         }
     }
 
+    /// Sets `maxSessionWatches`. Existing watches stay.
+    pub(crate) fn set_limit(&mut self, per_session: Option<NonZeroU32>) {
+        self.per_session = per_session.map_or(usize::MAX, |most| most.get() as usize);
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.table.is_empty()
     }

@@ -250,6 +250,18 @@ metrics! {
     memory_watch_bytes: gauge(totals.client_bytes[0]),
     /// memory in the buffers of client connections, the kernel's included, bytes
     memory_socket_bytes: gauge(totals.client_bytes[1]),
+    /// all memory that is charged to clients: connections, requests, replies and watches, bytes
+    memory_client_bytes: gauge(totals.client_bytes[2]),
+    /// the largest data of one znode, bytes
+    largest_znode_bytes: gauge(totals.extremes[0]),
+    /// estimated size of the longest list of children, bytes
+    largest_child_list_bytes: gauge(totals.extremes[1]),
+    /// the highest sequence number that any parent would issue next
+    highest_sequence_number: gauge(totals.extremes[2]),
+    /// jute.maxbuffer of this server, bytes
+    jute_maxbuffer_bytes: gauge(totals.frame_bytes_limit),
+    /// when zkfast backup last received current data from this process, in seconds since 1970; 0 if never
+    last_backup_timestamp_seconds: gauge(totals.last_backup_seconds),
     /// memory of the process, bytes
     resident_bytes: gauge(status.resident_bytes),
     /// memory of the process divided by its znodes, bytes

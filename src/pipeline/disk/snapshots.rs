@@ -109,6 +109,8 @@ pub(in crate::pipeline) struct Snapshots {
     running: Option<BackgroundTask>,
     /// The check of the free disk space.
     making_room: Option<BackgroundTask>,
+    /// A leader's snapshot has turned this server's files into history, which may be too large.
+    is_purge_due: bool,
 }
 
 impl Snapshots {
@@ -141,6 +143,7 @@ impl Snapshots {
             tasks: BackgroundTasks::new(clock),
             running: None,
             making_room: None,
+            is_purge_due: false,
         };
         this.draw();
         this.transactions = this.policy.replayed;
@@ -301,6 +304,7 @@ impl Snapshots {
 
     /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
     pub(in crate::pipeline) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
+        self.is_purge_due = true;
         self.draw();
         self.outcome = Arc::default();
         self.note_written(zxid, bytes);
@@ -329,10 +333,12 @@ impl Snapshots {
     /// With default purging, starts a thread that removes old history if the disk is nearly full.
     pub(in crate::pipeline) fn check_space(&mut self) {
         if let Some(purger) = self.purger.clone()
+            && self.policy.purges.iter().any(|mark| mark.default_purging().is_some())
             && self.making_room.as_ref().is_none_or(BackgroundTask::is_finished)
         {
+            let work = if std::mem::take(&mut self.is_purge_due) { purge } else { make_room };
             // Without a thread this check is skipped.
-            self.making_room = self.tasks.start("space-check", move || make_room(&purger)).ok();
+            self.making_room = self.tasks.start("space-check", move || work(&purger)).ok();
         }
     }
 

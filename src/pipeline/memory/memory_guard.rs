@@ -41,7 +41,6 @@ pub(in crate::pipeline) struct MemoryGuard {
 
 impl MemoryGuard {
     pub(in crate::pipeline) fn new(budget: MemoryBudget, counters: Arc<PipelineCounters>) -> Self {
-        counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
         let (reports, limit) = (BTreeMap::new(), (u64::MAX, None));
         let mut this = Self {
             budget,
@@ -52,8 +51,14 @@ impl MemoryGuard {
             is_reported_full: false,
             counters,
         };
-        this.find_limit();
+        this.set_budget(budget);
         this
+    }
+
+    pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = budget;
+        self.counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
+        self.find_limit();
     }
 
     /// Whether any write may be refused now.

@@ -62,7 +62,9 @@ impl HealthWatch {
         if let (Some(text), false) = (&text, std::mem::replace(&mut self.is_reported, is_steady)) {
             log::warn!("No leader can be elected: {text}");
         }
-        registry.set_notice(text);
+        registry.set_notice(
+            text.or_else(|| node.has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),
+        );
         node.role() == Role::Looking
             && !node.health().condition.is_intact()
             && member_state::is_loss_accepted(&context.options.dirs.snapshots)

@@ -528,6 +528,11 @@ impl<L: PeerLinks> Peers<L> {
         heartbeats::send_touches(context, memory, &mut self.links, link, zxid, touched);
     }
 
+    /// Resizes the buffers of the links after a reload.
+    pub(super) fn follow_budget(&mut self, context: &TurnContext) {
+        self.links.set_budget(context.budget, context.counters.frame_bytes_limit.get() as u32);
+    }
+
     /// Stores the committed zxid in the background, if a write is due.
     pub(super) fn store_committed_soon(
         &mut self,

@@ -76,6 +76,12 @@ impl WriteAdmission {
         }
     }
 
+    pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
+        self.bytes_max = budget.in_flight_bytes() as u64;
+        self.bytes_allowed = self.bytes_max;
+        self.links.pause_bytes = budget.link_pause_bytes();
+    }
+
     pub(in crate::pipeline) const fn in_flight_bytes(&self) -> u64 {
         self.admitted - self.applied
     }

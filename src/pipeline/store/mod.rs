@@ -1,5 +1,6 @@
 //! The replicated store: the tree, the Zab node that orders its transactions, and the checks that a proposal must pass.
 
+pub(super) mod extremes;
 pub(super) mod integrity;
 pub(super) mod keeper;
 mod pending;

@@ -144,6 +144,10 @@ impl StateMachine {
 
     // Proposals
 
+    pub(in crate::pipeline) fn limit_ephemerals(&mut self, per_session: Option<std::num::NonZeroU32>) {
+        *self.tree.session_ephemerals_max() = per_session;
+    }
+
     /// Validates a request against the state with all pending transactions on top; returns its record, which is pending now.
     pub(in crate::pipeline) fn prepare(
         &mut self,
@@ -432,7 +436,8 @@ impl StateMachine {
     }
 
     /// From here on `tree` is the state. Pending transactions stay. Returns the tree that it replaces.
-    pub(in crate::pipeline) fn replace(&mut self, tree: Tree) -> Tree {
+    pub(in crate::pipeline) fn replace(&mut self, mut tree: Tree) -> Tree {
+        *tree.session_ephemerals_max() = *self.tree.session_ephemerals_max();
         self.earlier_mismatches += self.tree.digest_mismatches().0;
         self.reclaimer.note_new_tree();
         std::mem::replace(&mut self.tree, tree)

@@ -48,6 +48,12 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperFewFilesLeft"], few_files_left),
     (&[], || certificate_lasts(30)),
     (&["ZooKeeperCertificateExpires"], || certificate_lasts(13)),
+    (&[], || znode_has(700_000)),
+    (&["ZooKeeperZnodeNearLimit"], || znode_has(900_000)),
+    (&["ZooKeeperChildListNearLimit"], long_list),
+    (&["ZooKeeperSequenceNearOverflow"], high_sequence),
+    (&[], || backup_aged(24.0)),
+    (&["ZooKeeperBackupOld"], || backup_aged(27.0)),
 ];
 
 /// A busy test machine is no fault of the server.
@@ -303,6 +309,68 @@ fn few_files_left() -> Option<Vec<Step>> {
         clients.extend((0..512).map_while(connect));
         assert!(clients.len() < 512, "no client was refused");
     })
+}
+
+fn znode_has(bytes: usize) -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &NOT_SLOW);
+    around(&[address], || {
+        for bytes in [1_000_000, bytes] {
+            server.client(10_000).set("/", &vec![1; bytes], -1).expect("a write");
+            await_sample(address, "largest_znode_bytes", |largest| largest == bytes as f64);
+        }
+    })
+}
+
+fn long_list() -> Option<Vec<Step>> {
+    let home = support::directory();
+    let (server, address) = start(home.path(), &NOT_SLOW);
+    around(&[address], || {
+        let mut client = server.client(10_000);
+        // The walk needs several steps to reach the second list.
+        for (parent, name_bytes) in [("/short", 1), ("/long", 986)] {
+            client.create(parent, b"", 0).expect("a node");
+            let create = client::create(
+                &format!("{parent}/{}", "n".repeat(name_bytes)),
+                None,
+                &[zkfast_wire::Acl::OPEN],
+                2,
+            );
+            repeat(&mut client, OpCode::Create, &create, 900, || ());
+        }
+        await_sample(address, "largest_child_list_bytes", |bytes| bytes == 900_000.0);
+        server.await_log(&["A znode is close to a limit: /long has"]);
+    })
+}
+
+/// Two billion creates would take too long, so the counter is written into a snapshot.
+fn high_sequence() -> Option<Vec<Step>> {
+    let home = support::directory();
+    start(home.path(), &["digest.enabled=false"]).0.stop();
+    let file = home.path().join("data/version-2/snapshot.0");
+    let bytes = fs::read(&file).expect("a snapshot");
+    let mut body = bytes[16..bytes.len() - 13].to_vec();
+    // After the path: empty data, the ACL's number, two zxids, two times and the version.
+    let at = memchr::memmem::find(&body, b"/quota").expect("a system node") + 6 + 4 + 8 + 32 + 4;
+    body[at..at + 4].copy_from_slice(&2_000_000_000_i32.to_be_bytes());
+    fs::write(file, zkfast_storage::snapshot::sealed(body)).expect("a file");
+    let (_server, address) = start(home.path(), &NOT_SLOW);
+    around(&[address], || await_sample(address, "highest_sequence_number", |number| number == 2e9))
+}
+
+/// promtool's clock starts at 0, so the timestamp is moved to that many hours before it.
+fn backup_aged(hours: f64) -> Option<Vec<Step>> {
+    const NAME: &str = "last_backup_timestamp_seconds";
+    let home = support::directory();
+    let (_server, address) = start(home.path(), &NOT_SLOW);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() as f64;
+    super::incident::zkfast(
+        &format!("zkfast backup {}/taken --server http://{address}", home.path().display()),
+        0,
+    );
+    await_sample(address, NAME, |time| time >= now);
+    let page = scrape(address).expect("a server");
+    Some(vec![[None, Some(format!("{page}{NAME} {}\n", samples(&page)[NAME] - now - hours * 3600.0))]])
 }
 
 /// Has promtool compare the alerts that fire at the end with `expected`.

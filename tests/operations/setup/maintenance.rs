@@ -1,6 +1,6 @@
 //! `ensemble`, `restart` and `check` on servers that already have data.
 
-use super::site::{OPERATOR, Site};
+use super::site::{OPERATOR, STOCK, Site};
 
 const STANDALONE: &str = "dataDir=$PWD/data\nclientPort=2181\n";
 
@@ -30,6 +30,7 @@ fn diverged_member_is_reported_as_diverged() {
         zkfast start 1/conf/zoo.cfg; await test -e 1/data/version-2/diverged";
     site.ok(OPERATOR, script);
     site.run(OPERATOR, "zkfast ensemble status").expect(1, &["Server 1: it has diverged"]);
+    site.ok(OPERATOR, "await sh -c 'zkfast status --cluster zkfast-ensemble/2/conf/zoo.cfg | grep \"Server 1: it has diverged\"'");
     site.run(OPERATOR, "zkfast ensemble status --json").expect(1, &["\"error\": \"it has diverged"]);
     site.run(OPERATOR, "zkfast check zkfast-ensemble/1/conf/zoo.cfg").expect(0, &["has diverged"]);
 }
@@ -61,4 +62,49 @@ fn check_finds_damaged_snapshots() {
     check_after("rm snapshot.ff").expect(0, &["snapshot.0 has a valid checksum"]);
     check_after("sed -i s/quota/quote/ snapshot.0").expect(1, &["snapshot.0 is damaged", "cannot start"]);
     site.run(1, "zkfast start zoo.cfg").expect(1, &["FAILED TO START"]);
+}
+
+/// Danger: on three hosts with default settings, a tool fails without saying what to do.
+#[test]
+fn tools_name_the_next_step_on_stock_hosts() {
+    let Some(site) = Site::new() else { return };
+    for host in 1..=3 {
+        site.configure(host, STOCK);
+        site.ok(host, "zkfast start zoo.cfg");
+    }
+    let leader =
+        site.ok(1, "await zkfast status --cluster zoo.cfg; zkfast status --cluster zoo.cfg").leader();
+    let follower = leader % 3 + 1;
+    site.run(follower, "zkfast sessions list").expect(3, &["set admin.serverAddress there"]);
+    site.run(OPERATOR, "zkfast backup taken --server zoo1:2181").expect(1, &["Set admin.serverAddress"]);
+    let command = format!("zkfast handover --server zoo{leader}:2181");
+    site.run(follower, "zkfast handover").expect(1, &[&format!("On zoo{leader}, run: {command}")]);
+    site.ok(leader, &command);
+    let unmet = |lines: &str| {
+        site.ok(1, &format!("echo '{lines}' >> zoo.cfg; zkfast check --production zoo.cfg"))
+            .out
+            .matches("not met:")
+            .count()
+    };
+    assert_eq!(
+        ["", "db.autocreate=false", "autopurge.purgeInterval=0", "admin.serverAddress=zoo1"].map(unmet),
+        [2, 1, 2, 3]
+    );
+}
+
+/// Danger: before a migration, `check` tells the operator to stop Apache, and promises purging that never happens.
+#[test]
+fn check_passes_beside_the_apache_that_it_replaces() {
+    let home = support::directory();
+    let apache = support::Server::start(support::Kind::Apache, home.path(), &support::Settings::default());
+    let config = support::server::config_path(home.path(), apache.address.port());
+    let output =
+        std::process::Command::new(support::program()).arg("check").arg(config).output().expect("a program");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success()
+            && text.contains("until you replace it")
+            && text.contains("nothing is purged"),
+        "{text}"
+    );
 }

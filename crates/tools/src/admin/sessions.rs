@@ -135,7 +135,8 @@ fn list(access: &AdminAccess, order: SessionOrder, limit: usize) -> Result<ExitC
     for server in &missing {
         printer.note(format_args!(
             "warning: server {server} has not listed its connections, so its sessions are shown without address, identities, rate \
-             and watches. If it runs zkfast, name it in --server or --admin-server"
+             and watches. If it runs zkfast on another host, set admin.serverAddress there, and name it in --server or \
+             --admin-server"
         ));
     }
     Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) })

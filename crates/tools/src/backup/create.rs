@@ -72,8 +72,13 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
             };
             let source = std::path::absolute(&dirs.snapshots).map_err(ToolError::at(from))?;
             let BackupArguments { history, whole_log, .. } = *arguments;
-            let options =
-                CopyOptions { from, data_log_dir: arguments.data_log_dir.as_deref(), history, whole_log };
+            let options = CopyOptions {
+                from,
+                data_log_dir: arguments.data_log_dir.as_deref(),
+                history,
+                whole_log,
+                until: None,
+            };
             create(path, &source.to_string_lossy(), |writer| copy_files(&dirs, &options, writer, &printer))?
         }
         None => {
@@ -143,6 +148,8 @@ pub(super) struct CopyOptions<'a> {
     pub(super) data_log_dir: Option<&'a Path>,
     pub(super) history: bool,
     pub(super) whole_log: bool,
+    /// Only the state at this zxid is needed.
+    pub(super) until: Option<Zxid>,
 }
 
 /// Copies a snapshot and the committed transactions after it. Returns the last of them.
@@ -179,13 +186,23 @@ pub(super) fn copy_files(
         _ => stored,
     };
     let initial = NamedFile { zxid: Zxid::ZERO, path: dirs.snapshots.join("snapshot.0") };
+    let nearest = arguments.until.and_then(|until| {
+        let file = snapshots.iter().rfind(|file| file.zxid <= until.min(committed))?;
+        snapshot_scan::check(printer.open_snapshot(&file.path).ok()?)
+            .ok()
+            .filter(|facts| facts.newest <= until)
+            .map(|_| (file, until))
+    });
     let snapshot = if snapshots.is_empty() && !logs.is_empty() {
         place::check_without_snapshot(dirs, arguments.from).map_err(ToolError::Failed)?;
         &initial
+    } else if let Some((file, _)) = nearest {
+        file
     } else {
         choose_snapshot(dirs, &snapshots, committed, arguments.history, printer)?
     };
     let logs = &logs[first_log_after(&logs, snapshot.zxid)..];
+    let end = nearest.map_or(proven::ALL, |(_, until)| until);
 
     printer.stage("copying", Some(place::bytes(logs.iter().chain([snapshot]))));
     let facts = match snapshots.is_empty() {
@@ -202,19 +219,21 @@ pub(super) fn copy_files(
     let base = snapshot.zxid;
     let skipped = log_scan::scan_skipping(logs, base, Some(base), &printer.on_read(), |event| {
         match event {
+            _ if last > end => return Err(None),
             LogEvent::Record(Record { zxid, .. }, _) if zxid > committed => left_out += 1,
             LogEvent::Record(record, _) if record.zxid > last => {
                 last = record.zxid;
-                writer.put_transaction(record.transaction)?;
+                writer.put_transaction(record.transaction).map_err(ToolError::from)?;
             }
             LogEvent::Record(..) => {}
             LogEvent::Finding(finding) if finding.is_damage => {
-                return Err(ToolError::Failed(finding.to_string()));
+                return Err(Some(ToolError::Failed(finding.to_string())));
             }
             LogEvent::Finding(finding) => printer.note(format_args!("warning: {finding}")),
         }
         Ok(())
-    })?;
+    });
+    let skipped = skipped.or_else(|failure| failure.map_or(Ok(Vec::new()), Err))?;
     skipped.iter().for_each(|finding| printer.note(format_args!("warning: {finding}")));
     // An unused dataLogDir, named in place of the dataDir, must not yield an empty backup.
     if snapshots.is_empty() && last == Zxid::ZERO {
@@ -232,7 +251,7 @@ pub(super) fn copy_files(
              They may have been acknowledged to clients; --whole-log takes them"
         ));
     }
-    if let Some(finding) = missing_end(dirs, stored, last).filter(|_| left_out == 0) {
+    if let Some(finding) = missing_end(dirs, stored, last).filter(|_| left_out == 0 && last <= end) {
         printer.note(format_args!("warning: {finding}"));
     }
     writer.commit(None)?;

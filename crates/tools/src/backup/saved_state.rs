@@ -10,8 +10,14 @@ use crate::{
     text::format::FormatOption,
 };
 use std::{env, fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
-use zkfast_storage::{backup_file::BackupWriter, misnamed::FileKind};
+use zkfast_storage::{
+    DataDirs,
+    backup_file::BackupWriter,
+    log_scan::{self, LogEvent},
+    misnamed::FileKind,
+};
 use zkfast_tree::Tree;
+use zkfast_wire::{TxnHeader, Zxid};
 
 /// The tree at `until`, or else the newest, and its time if that is known. `source` is only read.
 pub(crate) fn load(
@@ -30,8 +36,22 @@ pub(crate) fn load(
             let directory = tempfile::Builder::new().prefix("zkfast-restore-").permissions(private).tempdir();
             let directory = directory.map_err(ToolError::at(&env::temp_dir()))?;
             let backup = directory.path().join("backup");
-            let options = CopyOptions { from: source, data_log_dir, history: until.is_some(), whole_log };
-            copy_files(&dirs, &options, &mut BackupWriter::create(&backup, "{}")?, &printer)?;
+            let superseded = dirs.superseded();
+            let zxid = until
+                .and_then(|until| zxid_at(until, superseded.iter().map(|(_, part)| part).chain([&dirs])));
+            // Such a folder has no record of what was committed.
+            let older =
+                superseded.iter().find(|(end, _)| zxid.is_some_and(|zxid| zxid < *end)).map(|(_, part)| part);
+            let whole_log = whole_log || older.is_some();
+            let options =
+                CopyOptions { from: source, data_log_dir, history: until.is_some(), whole_log, until: zxid };
+            copy_files(
+                older.unwrap_or(&dirs),
+                &options,
+                &mut BackupWriter::create(&backup, "{}")?,
+                &printer,
+            )?;
+            let until = zxid.map(HistoryPoint::Zxid).or(until);
             load_backup(&backup, until, false, &printer).map_err(|error| match error {
                 // Name the user's path instead of the temporary one.
                 ToolError::Failed(text) => {
@@ -45,4 +65,26 @@ pub(crate) fn load(
     printer.end_bar();
     check_digest(&mut tree, &printer);
     Ok((tree, time_ms))
+}
+
+/// The zxid of the state at `point`. For a time, one of `parts` must have transactions before and after it.
+fn zxid_at<'a>(point: HistoryPoint, mut parts: impl Iterator<Item = &'a DataDirs>) -> Option<Zxid> {
+    let time_ms = match point {
+        HistoryPoint::Zxid(zxid) => return Some(zxid),
+        HistoryPoint::Time(time_ms) => time_ms,
+    };
+    parts.find_map(|part| {
+        let mut last = None;
+        let found = log_scan::scan(&part.logs().ok()?, Zxid::ZERO, &|_| {}, |event| {
+            last = match event {
+                LogEvent::Record(record, _) if TxnHeader::time_of(record.transaction) > Some(time_ms) => {
+                    return Err(last);
+                }
+                LogEvent::Record(record, _) => Some(record.zxid),
+                LogEvent::Finding(_) => None,
+            };
+            Ok(())
+        });
+        found.err()?
+    })
 }

@@ -17,7 +17,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::Zxid;
 
-fn dirs(cfg: &ZooCfg) -> DataDirs {
+pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
 }
 

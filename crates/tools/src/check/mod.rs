@@ -9,6 +9,7 @@ mod data;
 mod diagnosis;
 mod disk;
 mod network;
+mod production;
 mod resources;
 
 use std::{path::Path, process::ExitCode, time::Duration};
@@ -39,7 +40,7 @@ const RESOLVER_TIMEOUT_AT_START: Duration = Duration::from_millis(500);
 /// Prints the settings of `config` and the findings. Exit code 1 if there is an error.
 pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
     let server = Arguments { config: Some(config.to_owned()), config_file: None, ..arguments.server.clone() };
-    let (mut values, findings) = examine(&server, config);
+    let (mut values, findings) = examine(&server, config, arguments.production);
     values.retain(|value| arguments.all || !value.is_minor);
     table::print(&if arguments.format.is_json() {
         as_json(&values, &findings)
@@ -54,7 +55,7 @@ pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
     }
 }
 
-fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
+fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     let environment = scripts::environment(config);
     let flags = JavaFlags::of(&environment);
     let data_dir = server.data_dir.as_deref();
@@ -77,9 +78,11 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(hosts.names(&cfg));
     let running =
         Daemon::new(config.to_owned(), server.options(), cfg.data_dir.clone(), None, &environment).running();
+    let apache = options.as_ref().ok().filter(|_| running.is_none()).and_then(network::running_apache);
+    let is_running = running.is_some() || apache.is_some();
     match options {
         Ok(options) => {
-            findings.extend(hosts.ports(&options, running));
+            findings.extend(apache.map_or_else(|| hosts.ports(&options, running), |apache| vec![apache]));
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
             );
@@ -98,12 +101,23 @@ fn examine(server: &Arguments, config: &Path) -> (Vec<EffectiveValue>, Vec<Diagn
     findings.extend(data::read_only_files(&cfg));
     findings.extend(data::mixed_directories(&cfg));
     findings.extend(data::refused_files(&cfg));
-    findings.extend(
-        data::snapshots_and_logs(&cfg, running.is_some()).map(|found| data::unless_refilled(&cfg, found)),
-    );
+    findings
+        .extend(data::snapshots_and_logs(&cfg, is_running).map(|found| data::unless_refilled(&cfg, found)));
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates::examine(&cfg));
-    (with_options(effective::of(&cfg, &flags, data_dir), server), findings)
+    let mut values = with_options(effective::of(&cfg, &flags, data_dir), server);
+    let is_automatic = zkfast_storage::origin::purges_by_default(&cfg, &data::dirs(&cfg)).unwrap_or(false);
+    if !is_automatic
+        && !cfg.is_set.purging
+        && let Some(purging) = values.iter_mut().find(|value| value.key == "autopurge.purgeInterval")
+    {
+        purging.value = "0".to_owned();
+        purging.source += "; nothing is purged, because zkfast did not create this directory";
+    }
+    if is_production {
+        findings.extend(production::examine(&cfg, is_automatic || cfg.purge_interval_hours > 0));
+    }
+    (values, findings)
 }
 
 /// The command line wins over the file.

@@ -272,6 +272,25 @@ impl Hosts {
     }
 }
 
+/// The finding for the ports before a migration: the directory has data, and Apache ZooKeeper answers on the client port.
+pub(super) fn running_apache(options: &ServeOptions) -> Option<Diagnosis> {
+    super::data::dirs(&options.cfg).snapshots().ok()?.first()?;
+    let mut address = options.client_address?;
+    address::listen(address, 1).err().filter(|error| error.kind() == ErrorKind::AddrInUse)?;
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let socket = std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).ok()?;
+    let state = cluster::parse(
+        &zkfast_client::four_letter_command_over(socket, None, "srvr", CONNECT_TIMEOUT, 4096).ok()?,
+    );
+    let version = &state.serving().filter(|serving| !serving.version.contains("zkfast"))?.version;
+    Some(Diagnosis::ok(
+        "ports",
+        format!("not tried: Apache ZooKeeper {version} serves on {address} until you replace it"),
+    ))
+}
+
 fn peer(member: &Member, address: &PeerAddress) -> Diagnosis {
     let (id, host) = (member.id, &address.host);
     let mut is_listening = true;

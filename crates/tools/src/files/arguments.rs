@@ -45,17 +45,51 @@ fn znode(text: &str) -> Result<String, &'static str> {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct LogDumpArguments {
-    /// A log, a backup, a data directory, or the zoo.cfg that names one.
-    pub(super) source: PathBuf,
-    #[command(flatten)]
-    pub(super) subtree: SubtreeOption,
+pub(super) struct RangeOptions {
     /// Only from this zxid (0x100000007) or time (2026-03-01T14:05:00Z) on.
     #[arg(long, value_name = "POINT", value_parser = point::parse)]
     pub(super) since: Option<HistoryPoint>,
     /// Only up to this zxid or time.
     #[arg(long, value_name = "POINT", value_parser = point::parse)]
     pub(super) until: Option<HistoryPoint>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct HistoryArguments {
+    /// The znode. Changes below it are shown too.
+    #[arg(value_name = "ZNODE", value_parser = znode)]
+    pub(super) path: String,
+    /// A zoo.cfg, a data directory, a backup or a log. [default: the zoo.cfg that start would use]
+    pub(crate) source: Option<PathBuf>,
+    /// The configuration file, or the directory that contains zoo.cfg.
+    #[arg(long, value_name = "ZOO_CFG", conflicts_with = "source")]
+    pub(crate) config: Option<PathBuf>,
+    /// dataLogDir, if the logs are not in the data directory.
+    #[arg(long, value_name = "DIR")]
+    pub(super) data_log_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) range: RangeOptions,
+    /// How many of the newest changes are printed. Recursive deletes are left out last.
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    pub(super) limit: usize,
+    /// Another server's zkfast_sessions.log, for the addresses and users of its clients. May be repeated.
+    #[arg(long, value_name = "FILE")]
+    pub(super) sessions: Vec<PathBuf>,
+    /// The server to name in the undo commands. [default: the one in zoo.cfg]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) server: Option<String>,
+    #[command(flatten)]
+    pub(super) format: FormatOption,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct LogDumpArguments {
+    /// A log, a backup, a data directory, or the zoo.cfg that names one.
+    pub(super) source: PathBuf,
+    #[command(flatten)]
+    pub(super) subtree: SubtreeOption,
+    #[command(flatten)]
+    pub(super) range: RangeOptions,
     /// Print the data of znodes, not only its length.
     #[arg(long, short)]
     pub(super) data: bool,

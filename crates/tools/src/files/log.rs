@@ -1,7 +1,7 @@
 //! `zkfast log dump` and `zkfast log repair`.
 
 use super::{
-    arguments::{LogDumpArguments, LogRepairArguments},
+    arguments::{LogDumpArguments, LogRepairArguments, RangeOptions},
     output::{JsonFields, Printer, acl_text, data_text, escaped, put, put_data},
     place::{self, ToolInput},
     point::time_text,
@@ -18,18 +18,77 @@ use zkfast_storage::{
     records::Record,
     snapshot_scan,
 };
-use zkfast_wire::{Txn, Zxid, txn::CreateTxnMode};
+use zkfast_wire::{
+    Txn, TxnHeader, Zxid,
+    txn::{CreateTxnMode, TxnDigest},
+};
 
 /// Prints transactions (O113).
 pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.source;
     let mut printer = Printer::streaming(arguments.format);
-    let (logs, base) = match ToolInput::of(path, None)? {
-        ToolInput::File(FileKind::Backup) => return dump_backup(arguments, printer),
+    let span =
+        read(&ToolInput::of(path, None)?, path, &arguments.range, &mut printer, |printer, decoded| {
+            print(printer, arguments, decoded)
+        })?;
+    // An empty result must not suggest that nothing ever happened.
+    if arguments.subtree.path != "/" || arguments.range.since.or(arguments.range.until).is_some() {
+        printer.flush()?;
+        printer.note(
+            span.map_or("there are no transactions to search".to_owned(), |span| format!("searched {span}")),
+        );
+    }
+    printer.finish()
+}
+
+/// The zxid and the time of the first and the last transaction of a source.
+#[derive(Clone, Copy)]
+pub(super) struct LogSpan {
+    pub(super) first: (Zxid, i64),
+    pub(super) last: (Zxid, i64),
+}
+
+impl std::fmt::Display for LogSpan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} ({}) to {} ({})",
+            self.first.0,
+            time_text(self.first.1),
+            self.last.0,
+            time_text(self.last.1)
+        )
+    }
+}
+
+type DecodedRecord<'a> = (TxnHeader, Txn<'a>, Option<TxnDigest>);
+
+/// Visits the transactions within `range`, and reports gaps and damage. `path` is the name of `input`.
+pub(super) fn read(
+    input: &ToolInput,
+    path: &Path,
+    range: &RangeOptions,
+    printer: &mut Printer,
+    mut visit: impl FnMut(&mut Printer, DecodedRecord<'_>) -> Result<(), ToolError>,
+) -> Result<Option<LogSpan>, ToolError> {
+    let mut span = None;
+    let mut decode = |printer: &mut Printer, record: Record<'_>, path: &Path| {
+        let decoded = match Txn::decode_record(record.transaction) {
+            Ok(decoded) => decoded,
+            Err(error) => return printer.report(&undecodable(path, record, error)),
+        };
+        let at @ (zxid, time_ms) = (decoded.0.zxid, decoded.0.time_ms);
+        span.get_or_insert(LogSpan { first: at, last: at }).last = at;
+        let is_outside = range.since.is_some_and(|since| since.compare(zxid, time_ms).is_gt())
+            || range.until.is_some_and(|until| until.compare(zxid, time_ms).is_lt());
+        if is_outside { Ok(()) } else { visit(printer, decoded) }
+    };
+    let (logs, base) = match input {
+        ToolInput::File(FileKind::Backup) => return read_backup(path, printer, decode).map(|()| span),
         // A single log file is not checked for a gap before its first record.
         ToolInput::File(FileKind::Log) => (vec![log_scan::alone(path)], Zxid(i64::MAX)),
         ToolInput::Directories(dirs) => {
-            let (snapshots, logs) = place::files(&dirs)?;
+            let (snapshots, logs) = place::files(dirs)?;
             let Some(oldest) = logs.first() else {
                 let directory = dirs.logs.display();
                 return Err(ToolError::Usage(format!(
@@ -44,32 +103,36 @@ pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> 
     };
     printer.stage("reading", Some(place::bytes(&logs)));
     log_scan::scan(&logs, base, &printer.on_read(), |event| match event {
-        LogEvent::Record(record, path) => print(&mut printer, arguments, record, path),
+        LogEvent::Record(record, path) => decode(printer, record, path),
         LogEvent::Finding(finding) => printer.report(&finding),
     })?;
-    printer.finish()
+    Ok(span)
 }
 
-fn dump_backup(arguments: &LogDumpArguments, mut printer: Printer) -> Result<ExitCode, ToolError> {
-    let mut reader = BackupReader::open(&arguments.source)?;
+fn read_backup(
+    path: &Path,
+    printer: &mut Printer,
+    mut visit: impl FnMut(&mut Printer, Record<'_>, &Path) -> Result<(), ToolError>,
+) -> Result<(), ToolError> {
+    let mut reader = BackupReader::open(path)?;
     printer.stage("reading", Some(reader.length()));
     let mut last = None;
     while let Some(item) = reader.next_item()? {
         match item {
             BackupItem::Transaction(record) => {
                 last = Some(record.zxid);
-                print(&mut printer, arguments, record, &arguments.source)?;
+                visit(printer, record, path)?;
             }
             BackupItem::Base { base, .. } => {
                 if let Some(last) = last.replace(base.zxid) {
-                    printer.report(&gap(&arguments.source, last, base.zxid))?;
+                    printer.report(&gap(path, last, base.zxid))?;
                 }
             }
             BackupItem::Description(_) | BackupItem::SnapshotPiece(_) => {}
         }
         printer.bar.set_position(reader.offset());
     }
-    printer.finish()
+    Ok(())
 }
 
 /// The finding for a gap between two spans of a backup.
@@ -85,16 +148,9 @@ pub(super) fn undecodable(path: &Path, record: Record<'_>, error: impl std::fmt:
 fn print(
     printer: &mut Printer,
     arguments: &LogDumpArguments,
-    record: Record<'_>,
-    path: &Path,
+    (header, txn, digest): DecodedRecord<'_>,
 ) -> Result<(), ToolError> {
-    let (header, txn, digest) = match Txn::decode_record(record.transaction) {
-        Ok(decoded) => decoded,
-        Err(error) => return printer.report(&undecodable(path, record, error)),
-    };
-    let is_outside = arguments.since.is_some_and(|since| since.compare(header.zxid, header.time_ms).is_gt())
-        || arguments.until.is_some_and(|until| until.compare(header.zxid, header.time_ms).is_lt());
-    if is_outside || arguments.subtree.path != "/" && !touches(&txn, &|path| arguments.subtree.holds(path)) {
+    if arguments.subtree.path != "/" && !touches(&txn, &|path| arguments.subtree.holds(path)) {
         return Ok(());
     }
     let time = time_text(header.time_ms);
@@ -118,7 +174,7 @@ fn print(
 }
 
 /// The znode of a transaction that has one.
-fn path_of<'a>(txn: &'a Txn<'_>) -> Option<&'a str> {
+pub(super) fn path_of<'a>(txn: &'a Txn<'_>) -> Option<&'a str> {
     match txn {
         Txn::Create(create) => Some(&create.path),
         Txn::SetData(set) | Txn::Reconfig(set) => Some(&set.path),
@@ -161,7 +217,7 @@ fn operation(txn: &Txn<'_>) -> &'static str {
 }
 
 /// Whether a multi failed. A failed multi changed nothing, whatever its other operations contain.
-fn has_failed(parts: &[Txn<'_>]) -> bool {
+pub(super) fn has_failed(parts: &[Txn<'_>]) -> bool {
     parts.iter().any(|part| matches!(part, Txn::Error(_)))
 }
 

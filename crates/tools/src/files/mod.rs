@@ -1,9 +1,11 @@
-//! The verbs that work on files: `log`, `snapshot`, `verify` and `cleanup`.
+//! The verbs that work on files: `history`, `log`, `snapshot`, `verify` and `cleanup`.
 //!
 //! They choose, print and decide on exit codes. Only `storage` knows the formats.
 
 pub(crate) mod arguments;
+mod changes;
 pub(crate) mod cleanup;
+pub(crate) mod history;
 pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod place;

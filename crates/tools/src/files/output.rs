@@ -110,6 +110,10 @@ impl Printer {
     pub(crate) fn result(&mut self, text: &str, fields: &Value) -> Result<(), ToolError> {
         self.end_bar();
         if self.is_json { self.line(fields) } else { self.line(text) }?;
+        self.flush()
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), ToolError> {
         self.out.flush().map_err(ToolError::Output)
     }
 
@@ -128,7 +132,7 @@ impl Printer {
     /// Prints a finding on standard error, after the lines that came before it.
     pub(super) fn report(&mut self, finding: &Finding) -> Result<(), ToolError> {
         self.count(finding);
-        self.out.flush().map_err(ToolError::Output)?;
+        self.flush()?;
         self.note(format_args!("{}: {finding}", severity(finding)));
         Ok(())
     }
@@ -136,7 +140,7 @@ impl Printer {
     /// The exit code that the findings call for.
     pub(super) fn finish(mut self) -> Result<ExitCode, ToolError> {
         self.end_bar();
-        self.out.flush().map_err(ToolError::Output)?;
+        self.flush()?;
         Ok(match (self.has_damage, self.has_warnings) {
             (true, _) => ExitCode::FAILURE,
             (false, true) => ExitCode::from(WARNINGS),

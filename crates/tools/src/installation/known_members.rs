@@ -14,7 +14,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The members that the server of `cfg` would start with, if its data has others than its configuration files. That is so when it could
 /// not write them, or they were restored.
-pub(crate) fn stored_if_newer(cfg: &ZooCfg) -> Option<Ensemble> {
+pub fn stored_if_newer(cfg: &ZooCfg) -> Option<Ensemble> {
     settle(cfg).ok()?.filter(|settled| settled.members != cfg.ensemble.members)
 }
 

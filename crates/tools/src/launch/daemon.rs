@@ -57,9 +57,9 @@ enum Outcome {
 
 /// A server that is started and stopped in the background.
 pub struct Daemon {
-    config: PathBuf,
+    pub(crate) config: PathBuf,
     options: Vec<OsString>,
-    data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     log_dir: Option<PathBuf>,
     may_create: bool,
     pid_file: PathBuf,

@@ -8,4 +8,5 @@ pub mod kerberos;
 pub mod options;
 pub mod prerequisites;
 pub mod program;
+pub mod reload;
 mod supervisor;

@@ -189,6 +189,9 @@ pub(crate) fn property(text: &str) -> String {
 
 /// Text as one word for a shell.
 pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter));
+    if text.contains(char::is_control) {
+        return format!("$'{}'", text.as_bytes().escape_ascii());
+    }
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

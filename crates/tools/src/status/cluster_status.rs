@@ -4,6 +4,7 @@ use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+pub(crate) use zkfast_storage::diverged::REASON as DIVERGED;
 use zkfast_wire::{Ensemble, ServerId};
 
 use crate::{
@@ -102,9 +103,6 @@ fn standalone(id: ServerId) -> Ensemble {
 pub(crate) fn print(cluster: &Cluster, json: bool) -> ExitCode {
     print_with_diverged(cluster, json, &[])
 }
-
-/// Why a diverged member does not serve.
-pub(crate) const DIVERGED: &str = "it has diverged: it has committed writes that the leader lacks. See docs/runbooks.md, \"Diverged members\"";
 
 /// As [`print()`], for a caller that has read the members' data directories.
 pub(crate) fn print_with_diverged(cluster: &Cluster, json: bool, diverged: &[ServerId]) -> ExitCode {

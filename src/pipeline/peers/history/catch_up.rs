@@ -362,9 +362,9 @@ impl<L: PeerLinks> Peers<L> {
         or_end("the leader's snapshot cannot be installed", stored.adopt(&dirs));
         or_end(
             "the files that the leader's snapshot replaces cannot be removed",
-            match context.options.snapshots.purges {
-                Some(_) => snapshot::remove_superseded(&dirs, zxid),
-                None => snapshot::set_superseded_aside(&dirs, zxid),
+            match context.options.snapshots.purges.as_ref().and_then(|mark| mark.default_purging()) {
+                Some(history) if history.is_zero() => snapshot::remove_superseded(&dirs, zxid),
+                _ => snapshot::set_superseded_aside(&dirs, zxid),
             },
         );
         self.history.replace(zxid);

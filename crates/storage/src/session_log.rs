@@ -1,0 +1,71 @@
+//! `dataDir/zkfast_sessions.log`: the address and user of each session that writes through this server. Apache's transaction log
+//! has only session ids.
+//!
+//! A line has five fields with tabs between them: time, session, zxid, address, user. A full file is renamed to `.1`.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+};
+use zkfast_wire::{SessionId, Zxid};
+
+pub const NAME: &str = "zkfast_sessions.log";
+
+/// The limit for each of the two files: about 80,000 lines.
+const FILE_BYTES_MAX: u64 = 8 << 20;
+
+/// The client that sent a session's writes after `zxid`.
+#[derive(Debug)]
+pub struct SessionClient {
+    pub session: SessionId,
+    pub zxid: Zxid,
+    pub address: String,
+    /// Has no white space.
+    pub user: String,
+}
+
+/// Does not sync the file, so a power failure can lose the last lines.
+pub fn append(path: &Path, time: &str, clients: impl Iterator<Item = SessionClient>) -> io::Result<()> {
+    let line = |SessionClient { session, zxid, address, user }| {
+        format!("{time}\t{session}\t{zxid}\t{address}\t{user}\n")
+    };
+    let lines: String = clients.map(line).collect();
+    if path.metadata().is_ok_and(|file| file.len() + lines.len() as u64 > FILE_BYTES_MAX) {
+        fs::rename(path, path.with_added_extension("1"))?;
+    }
+    File::options().create(true).append(true).open(path)?.write_all(lines.as_bytes())
+}
+
+/// Reads both files, and skips malformed lines.
+pub fn read(path: &Path) -> io::Result<Vec<SessionClient>> {
+    let bytes = [fs::read(path.with_added_extension("1")).unwrap_or_default(), fs::read(path)?].concat();
+    let number = |text: &str| Some(u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()?.cast_signed());
+    let parse = |line: &str| {
+        // A line that was cut short is joined to the next one.
+        let [.., session, zxid, address, user] = line.split('\t').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let (session, zxid) = (SessionId(number(session)?), Zxid(number(zxid)?));
+        Some(SessionClient { session, zxid, address: address.to_owned(), user: user.to_owned() })
+    };
+    Ok(String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: clients that reconnect in a loop fill the disk, or a rotation loses recent lines.
+    #[test]
+    fn only_the_two_newest_files_are_kept() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join(NAME);
+        for number in 1..=7 {
+            let (address, user) = ("[::1]:7".to_owned(), "u".repeat(3 << 20));
+            let client = SessionClient { session: SessionId(-number), zxid: Zxid(number), address, user };
+            append(&path, "now", [client].into_iter()).unwrap();
+        }
+        assert_eq!(Vec::from_iter(read(&path).unwrap().iter().map(|client| client.session.0)), [-5, -6, -7]);
+    }
+}

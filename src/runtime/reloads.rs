@@ -1,0 +1,37 @@
+//! Passes a reloaded configuration to the threads that have their own copies of settings.
+
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering},
+};
+use zkfast_config::ZooCfg;
+
+/// One thread's handle. Clones share the configuration, and each sees every change once.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reloads {
+    newest: Arc<NewestConfig>,
+    seen: u64,
+}
+
+#[derive(Debug, Default)]
+struct NewestConfig {
+    version: AtomicU64,
+    cfg: Mutex<Option<Arc<ZooCfg>>>,
+}
+
+impl Reloads {
+    pub(crate) fn publish(&self, cfg: ZooCfg) {
+        *self.newest.cfg.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cfg));
+        self.newest.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// The configuration, if it was reloaded since the last call. Use only the settings that need no restart.
+    #[inline]
+    pub(crate) fn take(&mut self) -> Option<Arc<ZooCfg>> {
+        let version = self.newest.version.load(Ordering::Acquire);
+        if std::mem::replace(&mut self.seen, version) == version {
+            return None;
+        }
+        self.newest.cfg.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}

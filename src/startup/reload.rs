@@ -1,0 +1,116 @@
+//! Serves `zkfast reload`: rereads `zoo.cfg`, and applies the settings that need no restart.
+
+use super::logger;
+use crate::{
+    admin::purge::{self, Purging},
+    clients::EdgeShared,
+    runtime::memory,
+};
+use serde_json::{Value, json};
+use std::{
+    error::Error,
+    io::{self, Write},
+    os::unix::net::UnixListener,
+    sync::{Arc, Mutex, PoisonError},
+    thread,
+    time::Duration,
+};
+use zkfast_config::{JavaFlags, ZooCfg, reload::LiveConfig};
+use zkfast_storage::{DataDirs, purge::PurgeMark};
+use zkfast_tools::{installation::scripts, launch::reload};
+
+/// The timeout for sending a reply, and the pause after a failed accept.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Owns the current configuration, and the purge that follows from it.
+pub(super) struct Reloader {
+    pub(super) current: LiveConfig,
+    pub(super) dirs: DataDirs,
+    pub(super) clients: Arc<EdgeShared>,
+    pub(super) purged: Arc<PurgeMark>,
+    pub(super) purging: Option<Purging>,
+}
+
+/// Emptied when the server stops.
+pub(super) type SharedReloader = Arc<Mutex<Option<Reloader>>>;
+
+impl Reloader {
+    /// Starts purging as the current configuration says.
+    pub(super) fn start_purging(&mut self, is_unasked: bool) -> io::Result<()> {
+        self.purged.set_rule(is_unasked, self.current.history);
+        self.purging = purge::start(&self.current.cfg, is_unasked, &self.dirs, Arc::clone(&self.purged))?;
+        if self.purging.is_none() {
+            log::info!(
+                "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
+                 zoo.cfg removes old ones every hour",
+                self.dirs.snapshots.display()
+            );
+        }
+        Ok(())
+    }
+
+    fn reload(&mut self) -> Result<Value, Box<dyn Error>> {
+        let running = &self.current.cfg;
+        let file =
+            std::path::absolute(running.file.as_ref().ok_or("this server was started without a zoo.cfg")?)?;
+        let flags = JavaFlags::of(&scripts::environment(&file));
+        let mut next = LiveConfig::of(ZooCfg::load(&file, &flags, Some(&running.data_dir))?, &flags);
+        let changes = next.changes_from(&self.current)?;
+        let limit = next.cfg.memory_limit;
+        if limit.budget().tree_bytes() < running.memory_limit.budget().tree_bytes()
+            && !self.clients.fits(limit.budget())
+        {
+            return Err(
+                format!("the tree and the clients of this server need a higher limit than {limit}").into()
+            );
+        }
+
+        self.current = next;
+        logger::set_level(self.current.log_level);
+        memory::fit_into(limit.bytes());
+        self.clients.board.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
+        self.clients.reloads.publish(self.current.cfg.clone());
+        if changes
+            .iter()
+            .any(|change| change.key.starts_with("autopurge.") || change.key == "historyRetention")
+        {
+            self.purging = None;
+            if let Err(error) = self.start_purging(purge::is_unasked(&self.current.cfg, &self.dirs)) {
+                self.current
+                    .cfg
+                    .warnings
+                    .push(format!("cannot start the purge thread: {error}. Restart the server."));
+            }
+        }
+        let [applied, pending] = [false, true].map(|needs_restart| -> Value {
+            let chosen = changes.iter().filter(|change| change.needs_restart == needs_restart);
+            chosen.map(|change| json!({ "key": change.key, "old": change.old, "new": change.new })).collect()
+        });
+        let warnings = &self.current.cfg.warnings;
+        let reply = json!({ "file": file.to_string_lossy(), "applied": applied, "needsRestart": pending, "warnings": warnings });
+        logger::tell(&format!("Reloaded {}\n{}", file.display(), reload::lines(&reply).join("\n")));
+        Ok(reply)
+    }
+}
+
+/// Answers requests until the process ends.
+pub(super) fn listen(cfg: &ZooCfg, reloader: SharedReloader) -> io::Result<()> {
+    let listener = UnixListener::bind_addr(&reload::address(&cfg.data_dir)?)?;
+    let serve = move || {
+        memory::stay_small();
+        for caller in listener.incoming() {
+            let Ok(mut caller) = caller.inspect_err(|_| thread::sleep(TIMEOUT)) else { continue };
+            let outcome = match &mut *reloader.lock().unwrap_or_else(PoisonError::into_inner) {
+                _ if !reload::is_trusted(&caller, rustix::process::geteuid().as_raw()) => {
+                    Err("only the server's user and root may reload it".into())
+                }
+                Some(reloader) => reloader.reload(),
+                None => Err("the server is starting or stopping".into()),
+            };
+            let reply = outcome.unwrap_or_else(|error| json!({ "error": error.to_string() })).to_string();
+            // The caller may have gone.
+            let _ = caller.set_write_timeout(Some(TIMEOUT)).and_then(|()| caller.write_all(reply.as_bytes()));
+        }
+    };
+    thread::Builder::new().name("reload".to_owned()).spawn(serve).map(drop)
+}
