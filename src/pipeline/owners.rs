@@ -1,6 +1,6 @@
 //! The pipeline's state that outlives a role.
 //!
-//! A function takes only the owners that it uses. [`Owners`] as a whole is for dispatchers, whose branches use all four parts.
+//! [`Owners`] as a whole is for the roles and the peers. An owner receives only the parts that it uses.
 
 use super::{
     context::TurnContext, disk::log_writer::LogWriter, options::LogDisk,

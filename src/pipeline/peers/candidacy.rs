@@ -7,6 +7,7 @@
 //! So a member's votes for itself are withheld, usually for one flush. To `zab` this looks like a slow network. Votes
 //! for other servers are sent at once.
 
+use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{disk::log_writer::LogWriter, options::LogDisk, replication::Replication},
@@ -17,48 +18,45 @@ use zkfast_wire::{Notification, ServerId, vote::ServerState};
 use zkfast_zab::Role;
 
 /// The newest notification for each server, where that is a vote which waits for the disk.
+#[derive(Default)]
 pub(super) struct Candidacy {
-    server: ServerId,
     withheld: BTreeMap<ServerId, Notification>,
 }
 
-impl Candidacy {
-    pub(super) const fn new(server: ServerId) -> Self {
-        Self { server, withheld: BTreeMap::new() }
-    }
-
+impl<L: PeerLinks> Peers<L> {
     /// Sends another server this one's vote, now or after the flush.
     pub(super) fn notify<F: LogDisk>(
         &mut self,
         log: &LogWriter<F>,
-        links: &mut impl PeerLinks,
         to: ServerId,
         notification: Notification,
     ) {
-        let stands = notification.state == ServerState::Looking && notification.leader == self.server;
-        self.withheld.remove(&to);
+        let withheld = &mut self.candidacy.withheld;
+        let stands =
+            notification.state == ServerState::Looking && notification.leader == self.options.config.server;
+        withheld.remove(&to);
         if !stands || log.is_all_durable() {
-            links.notify(to, notification);
-        } else if self.withheld.len() < limits::ELECTION_PEERS_MAX {
-            self.withheld.insert(to, notification);
+            self.links.notify(to, notification);
+        } else if withheld.len() < limits::ELECTION_PEERS_MAX {
+            withheld.insert(to, notification);
         }
     }
 
-    /// Sends the withheld votes once the log is durable, or drops them if the election is over.
-    pub(super) fn release<F: LogDisk>(
+    /// Sends the withheld votes once the log is durable, or drops them if the election is over. Called once a turn.
+    pub(in crate::pipeline) fn release_votes<F: LogDisk>(
         &mut self,
         log: &LogWriter<F>,
         replication: &Replication,
-        links: &mut impl PeerLinks,
     ) {
-        if self.withheld.is_empty() {
+        let withheld = &mut self.candidacy.withheld;
+        if withheld.is_empty() {
             return;
         }
         if replication.node().role() != Role::Looking {
-            self.withheld.clear();
+            withheld.clear();
         } else if log.is_all_durable() {
-            for (to, notification) in std::mem::take(&mut self.withheld) {
-                links.notify(to, notification);
+            for (to, notification) in std::mem::take(withheld) {
+                self.links.notify(to, notification);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Heartbeats between members, and the [`Lease`](crate::runtime::lease::Lease) that their answers renew.
 
+use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{
@@ -55,28 +56,30 @@ pub(in crate::pipeline) fn publish_lease(
     }
 }
 
-/// Reports touched sessions to the leader, in at least one PING.
-pub(super) fn send_touches(
-    context: &TurnContext,
-    memory: &MemoryGuard,
-    links: &mut impl PeerLinks,
-    link: LinkId,
-    zxid: Zxid,
-    touched: impl Iterator<Item = (SessionId, i32)>,
-) {
-    if Mutation::LeaseWithoutReceipt.is_on() {
-        context.options.pulse.renew(Some(context.clock.now_ms()));
-    }
-    let mut touched = touched.peekable();
-    loop {
-        let mut data = BytesMut::new();
-        memory.put_report(&mut data);
-        for (session, timeout_ms) in touched.by_ref().take(TOUCHES_PER_PING) {
-            put_touch(session, timeout_ms, &mut data);
+impl<L: PeerLinks> Peers<L> {
+    /// Reports touched sessions to the leader, in at least one PING.
+    pub(in crate::pipeline) fn report_touches(
+        &mut self,
+        context: &TurnContext,
+        memory: &MemoryGuard,
+        link: LinkId,
+        zxid: Zxid,
+        touched: impl Iterator<Item = (SessionId, i32)>,
+    ) {
+        if Mutation::LeaseWithoutReceipt.is_on() {
+            context.options.pulse.renew(Some(context.clock.now_ms()));
         }
-        links.send(link, &Packet::Ping { zxid, touched: Some(data.freeze()) });
-        if touched.peek().is_none() {
-            break;
+        let mut touched = touched.peekable();
+        loop {
+            let mut data = BytesMut::new();
+            memory.put_report(&mut data);
+            for (session, timeout_ms) in touched.by_ref().take(TOUCHES_PER_PING) {
+                put_touch(session, timeout_ms, &mut data);
+            }
+            self.links.send(link, &Packet::Ping { zxid, touched: Some(data.freeze()) });
+            if touched.peek().is_none() {
+                break;
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 //! As in Apache's server, latency is measured from the time in the transaction's header, so it depends on the clock
 //! skew between machines. Negative values are dropped.
 
-use super::history::History;
+use super::Peers;
 use crate::{
     metrics::{
         histogram::Histogram,
@@ -113,34 +113,6 @@ impl Latency {
         }
     }
 
-    /// Before an event of another server is delivered.
-    #[inline]
-    pub(super) fn note_received(
-        &mut self,
-        context: &TurnContext,
-        links: &impl PeerLinks,
-        history: &History,
-        role: &ServingRole,
-        event: &Event,
-    ) {
-        match *event {
-            Event::Packet { packet: Packet::LeaderInfo { .. }, .. } => {
-                self.taken_in_ms = Some(context.clock.now_ms())
-            }
-            Event::Packet { link, packet: Packet::Ack { zxid } } if zxid.counter() == 0 => {
-                self.end_sync(link)
-            }
-            Event::Batch { link, batch: Batch::Acks { first, last } } if role.is_leader() => {
-                for zxid in timed(first, last) {
-                    if let (Some(server), Some(time_ms)) = (links.server_at(link), history.time_of(zxid)) {
-                        self.note_ack(server, time_ms, context.clock.wall_ms());
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// Records a voter's ACK latency for the transactions of a completed flush.
     pub(in crate::pipeline) fn note_durable(
         &mut self,
@@ -188,6 +160,31 @@ impl Latency {
                 learners.len() - 1
             });
             learners[place].ack_ms = acks.read();
+        }
+    }
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Before an event of another server is delivered.
+    #[inline]
+    pub(super) fn time_received(&mut self, context: &TurnContext, role: &ServingRole, event: &Event) {
+        match *event {
+            Event::Packet { packet: Packet::LeaderInfo { .. }, .. } => {
+                self.latency.taken_in_ms = Some(context.clock.now_ms())
+            }
+            Event::Packet { link, packet: Packet::Ack { zxid } } if zxid.counter() == 0 => {
+                self.latency.end_sync(link)
+            }
+            Event::Batch { link, batch: Batch::Acks { first, last } } if role.is_leader() => {
+                for zxid in timed(first, last) {
+                    if let (Some(server), Some(time_ms)) =
+                        (self.links.server_at(link), self.history.time_of(zxid))
+                    {
+                        self.latency.note_ack(server, time_ms, context.clock.wall_ms());
+                    }
+                }
+            }
+            _ => {}
         }
     }
 }

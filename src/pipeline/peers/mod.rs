@@ -31,13 +31,12 @@ mod tests;
 
 use super::{
     context::TurnContext,
-    disk::log_writer::LogWriter,
     fatal::or_end,
-    memory::memory_guard::MemoryGuard,
     options::{LogDisk, MemberOptions},
-    replication::{Replication, admission::WriteAdmission},
+    owners::Owners,
+    replication::Replication,
     roles::ServingRole,
-    store::state::StateMachine,
+    store::{ReplicatedStore, state::StateMachine},
 };
 use crate::{
     peers::{LinkError, PeerLinks},
@@ -67,7 +66,7 @@ use std::{io, time::Duration};
 use zkfast_mutation::Mutation;
 use zkfast_storage::epochs;
 use zkfast_wire::{
-    Packet, ServerId, SessionId, Txn, TxnHeader, Zxid,
+    Packet, ServerId, Txn, TxnHeader, Zxid,
     quorum::{Batch, BorrowedRequest, Proposals},
 };
 use zkfast_zab::{Effect, EpochFile, Event, LinkId, Node, Service, Trouble};
@@ -161,7 +160,7 @@ impl<L: PeerLinks> Peers<L> {
             proof: Proof::default(),
             health: HealthWatch::default(),
             batching: Batching::new(),
-            candidacy: Candidacy::new(options.config.server),
+            candidacy: Candidacy::default(),
             capacity: Capacity::default(),
             heartbeats: Heartbeats::default(),
             disk: DiskWatch::new(options.config.keys.tick_ms * options.config.keys.sync_limit_ticks),
@@ -194,7 +193,7 @@ impl<L: PeerLinks> Peers<L> {
     /// log.
     #[inline]
     pub(super) fn inspect(&mut self, context: &TurnContext, role: &ServingRole, event: &mut Event) {
-        self.latency.note_received(context, &self.links, &self.history, role, event);
+        self.time_received(context, role, event);
         let (link, invalid) = match &*event {
             Event::Batch { link, batch: Batch::Proposals(batch) } => {
                 (link, batch.records().find_map(|(zxid, record)| find_invalid(zxid, record)))
@@ -313,13 +312,13 @@ impl<L: PeerLinks> Peers<L> {
     // Effects
 
     /// A role has just been established.
-    pub(super) fn begin_role(
+    pub(super) fn begin_role<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        replication: &Replication,
+        owners: &Owners<F>,
         role: &ServingRole,
         service: Service,
     ) {
+        let (context, replication) = (&owners.context, &owners.store.replication);
         let now_ms = context.clock.now_ms();
         publish_lease(context, replication, role);
         self.divergence.clear(context);
@@ -328,13 +327,13 @@ impl<L: PeerLinks> Peers<L> {
         self.publish_status(context, replication, role);
     }
 
-    pub(super) fn begin_election(
+    pub(super) fn begin_election<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        replication: &Replication,
+        owners: &Owners<F>,
         role: &ServingRole,
         because: Trouble,
     ) {
+        let (context, replication) = (&owners.context, &owners.store.replication);
         log::info!("looking for a leader: {because}");
         if because == Trouble::Deposed {
             log::warn!(
@@ -370,14 +369,8 @@ impl<L: PeerLinks> Peers<L> {
 
     /// The effects that do not depend on the role.
     #[inline]
-    pub(super) fn carry_out<F: LogDisk>(
-        &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
-        state: &mut StateMachine,
-        replication: &mut Replication,
-        effect: Effect,
-    ) {
+    pub(super) fn carry_out<F: LogDisk>(&mut self, owners: &mut Owners<F>, effect: Effect) {
+        let Owners { context, log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
         match effect {
             Effect::SaveEpoch { file, epoch } => {
                 let stored = match file {
@@ -440,9 +433,7 @@ impl<L: PeerLinks> Peers<L> {
                 let started = self.history.send_snapshot(state, &mut self.links, link, zxid);
                 self.note_stream(replication, link, started);
             }
-            Effect::Notify { to, notification } => {
-                self.candidacy.notify(log, &mut self.links, to, notification)
-            }
+            Effect::Notify { to, notification } => self.notify(log, to, notification),
             Effect::Refused { leader, theirs, proven } => {
                 self.divergence.record(context, state, leader, theirs, proven)
             }
@@ -476,15 +467,11 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Passes the lengths of the learners' send queues to admission control. Called once a turn.
-    pub(super) fn watch_queues(
-        &self,
-        context: &TurnContext,
-        admission: &mut WriteAdmission,
-        is_leader: bool,
-    ) {
+    pub(super) fn watch_queues<F: LogDisk>(&self, owners: &mut Owners<F>, is_leader: bool) {
+        let Owners { context, store, .. } = owners;
         let resume_bytes = context.budget.link_resume_bytes();
         let queues = if is_leader { self.links.queues_above(resume_bytes) } else { Vec::new() };
-        for link in admission.watch_links(&queues, context.now_ms) {
+        for link in store.admission.watch_links(&queues, context.now_ms) {
             log::warn!(
                 target: "zkfast::pipeline::peers::queues",
                 "{} reads much more slowly than the quorum: writes no longer wait for it. If it stays behind it is disconnected, \
@@ -511,36 +498,9 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Sends the votes that waited for the log to become durable. Called once a turn.
-    pub(super) fn release_votes<F: LogDisk>(&mut self, log: &LogWriter<F>, replication: &Replication) {
-        self.candidacy.release(log, replication, &mut self.links);
-    }
-
-    /// Answers the leader's PING with the touched sessions.
-    pub(super) fn report_touches(
-        &mut self,
-        context: &TurnContext,
-        memory: &MemoryGuard,
-        link: LinkId,
-        zxid: Zxid,
-        touched: impl Iterator<Item = (SessionId, i32)>,
-    ) {
-        heartbeats::send_touches(context, memory, &mut self.links, link, zxid, touched);
-    }
-
-    /// Stores the committed zxid in the background, if a write is due.
-    pub(super) fn store_committed_soon(
-        &mut self,
-        context: &TurnContext,
-        replication: &Replication,
-        durable: Zxid,
-        has_role: bool,
-    ) {
-        self.proof.store_if_due(context, proof::storable(replication, durable), &self.tasks, has_role);
-    }
-
     /// Called with each tick of `zab`, whose effects the caller carries out.
-    pub(super) fn watch_health(&mut self, context: &TurnContext, replication: &mut Replication) {
+    pub(super) fn watch_health<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let (context, replication) = (&owners.context, &mut owners.store.replication);
         if self.health.check(context, replication, &self.options.board)
             && replication.call(context, Node::accept_loss)
         {

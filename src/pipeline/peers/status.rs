@@ -10,7 +10,7 @@ use zkfast_wire::ensemble::PeerAddress;
 use zkfast_zab::{Membership, Role};
 
 /// When things began, milliseconds of the server's clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RoleMetrics {
     /// The present search for a leader, or the last one.
     looking_ms: u64,
@@ -27,17 +27,7 @@ pub(super) struct RoleMetrics {
 
 impl RoleMetrics {
     pub(super) fn new(now_ms: u64) -> Self {
-        Self {
-            looking_ms: now_ms,
-            served_ms: now_ms,
-            is_looking: true,
-            searches: 0,
-            elections: Spans::default(),
-            elections_won: Spans::default(),
-            diffs_sent: 0,
-            snapshots_sent: 0,
-            revalidations: 0,
-        }
+        Self { looking_ms: now_ms, served_ms: now_ms, is_looking: true, ..Self::default() }
     }
 
     /// A role has been established.

@@ -71,11 +71,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         self.owners.store.replication.deliver(&self.owners.context, event);
         // Before the tree or the log may change.
-        self.role.watch_read_only(
-            &self.owners.context,
-            &self.owners.store.replication,
-            &mut self.owners.clients,
-        );
+        self.role.watch_read_only(&mut self.owners);
         self.run_effects();
     }
 
@@ -117,6 +113,10 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
+    fn end_suspension(&mut self, why: &str) {
+        self.role.end_suspension(&self.owners.context, &mut self.owners.clients, why);
+    }
+
     fn disconnect(&mut self, link: LinkId, because: Trouble) {
         self.with_peers(|peers, _, _| peers.disconnect(link, because));
         self.owners.store.replication.queue(Event::Down { link });
@@ -130,60 +130,43 @@ impl<F: LogDisk> Pipeline<F> {
             self.forget_link(link);
         }
         let Self { owners, role, peers, .. } = self;
+        let Owners { context, store, clients, .. } = owners;
         match (effect, peers.as_deref_mut()) {
             // The log and the tree. A standalone server has no other effects.
             (Effect::Append { zxid, record }, _) => self.append(Proposals::single(zxid, record)),
             (Effect::Commit { through }, _) if role.is_established() => {
-                owners.store.replication.defer_commit(through)
+                store.replication.defer_commit(through)
             }
-            (Effect::Commit { through } | Effect::Replay { through }, _) => {
-                role.replay(&owners.context, &mut owners.store, &mut owners.clients, through)
-            }
+            (Effect::Commit { through } | Effect::Replay { through }, _) => role.replay(owners, through),
             (Effect::Truncate { zxid }, Some(peers)) => {
                 assert!(!role.is_established(), "clients must not see history vanish");
-                if owners.store.state.last_applied() > zxid {
-                    role.end_suspension(
-                        &owners.context,
-                        &mut owners.clients,
-                        "what was replayed is truncated",
-                    );
+                if store.state.last_applied() > zxid {
+                    role.end_suspension(context, clients, "what was replayed is truncated");
                 }
-                peers.truncate(
-                    &owners.context,
-                    &mut owners.log,
-                    &mut owners.store,
-                    &mut owners.clients.fanout,
-                    zxid,
-                );
+                peers.truncate(owners, zxid);
             }
             (Effect::Install { link, zxid }, Some(peers)) => {
-                role.end_suspension(&owners.context, &mut owners.clients, "the leader sends a snapshot");
-                peers.receive_snapshot(&owners.context, &owners.store, link, zxid);
+                role.end_suspension(context, clients, "the leader sends a snapshot");
+                peers.receive_snapshot(context, store, link, zxid);
             }
 
             // Changes of role.
             (Effect::Serve { service, epoch }, Some(peers)) => {
-                role.serve(&owners.context, &mut owners.store, &mut owners.clients, service, epoch);
-                peers.begin_role(&owners.context, &owners.store.replication, role, service);
+                role.serve(owners, service, epoch);
+                peers.begin_role(owners, role, service);
             }
-            (Effect::StopServing, _) if role.is_established() => {
-                role.stop(&owners.context, &mut owners.store.state, &mut owners.clients)
-            }
+            (Effect::StopServing, _) if role.is_established() => role.stop(owners),
             // If no client waits any more, the suspension had timed out.
-            (Effect::StopServing, _) => role.end_suspension(
-                &owners.context,
-                &mut owners.clients,
-                "the last leader goes on in its epoch",
-            ),
-            (Effect::Suspend, _) => role.suspend(&owners.context, &mut owners.store, &mut owners.clients),
-            (Effect::Look { because }, Some(peers)) => {
-                peers.begin_election(&owners.context, &owners.store.replication, role, because)
+            (Effect::StopServing, _) => {
+                role.end_suspension(context, clients, "the last leader goes on in its epoch")
             }
+            (Effect::Suspend, _) => role.suspend(owners),
+            (Effect::Look { because }, Some(peers)) => peers.begin_election(owners, role, because),
 
             // Between a learner's clients and the leader.
             (Effect::Request { link, request }, Some(_)) => match role {
                 ServingRole::Learner(learner) => {
-                    if !learner.relay_request(&mut owners.store.replication, link, request) {
+                    if !learner.with(owners).relay_request(link, request) {
                         self.disconnect(link, Trouble::SessionMoved);
                     }
                 }
@@ -191,42 +174,20 @@ impl<F: LogDisk> Pipeline<F> {
             },
             (Effect::Touched { link, data }, peers) => {
                 if let Some(server) = peers.and_then(|peers| peers.server_at(link)) {
-                    owners.store.note_report(server, &data);
+                    store.note_report(server, &data);
                 }
                 match role {
-                    ServingRole::Leader(leader) => leader.touch_forwarded(
-                        &owners.context,
-                        &owners.store.state,
-                        &mut owners.clients.sessions,
-                        link,
-                        &data,
-                    ),
-                    ServingRole::Learner(learner) => {
-                        learner.relay_touches(&owners.context, &owners.store.state, link, &data)
-                    }
+                    ServingRole::Leader(leader) => leader.with(owners).touch_forwarded(link, &data),
+                    ServingRole::Learner(learner) => learner.with(owners).relay_touches(link, &data),
                     _ => {}
                 }
             }
             (Effect::RevalidateAsked { link, session, timeout_ms }, Some(peers)) => {
                 peers.count_revalidation();
                 let valid = match role {
-                    ServingRole::Leader(leader) => leader.revalidate(
-                        &owners.context,
-                        &owners.store,
-                        &mut owners.clients.sessions,
-                        link,
-                        session,
-                        timeout_ms,
-                    ),
+                    ServingRole::Leader(leader) => leader.with(owners).revalidate(link, session, timeout_ms),
                     ServingRole::Learner(learner) => {
-                        return learner.relay_revalidation(
-                            &owners.context,
-                            &mut owners.store,
-                            &mut owners.clients,
-                            link,
-                            session,
-                            timeout_ms,
-                        );
+                        return learner.with(owners).relay_revalidation(link, session, timeout_ms);
                     }
                     _ => false,
                 };
@@ -234,38 +195,25 @@ impl<F: LogDisk> Pipeline<F> {
             }
             (Effect::AnswerPing { link, zxid }, Some(peers)) => {
                 if let ServingRole::Learner(learner) = role {
-                    peers.report_touches(
-                        &owners.context,
-                        &owners.store.memory,
-                        link,
-                        zxid,
-                        learner.take_touched(&owners.context),
-                    );
+                    peers.report_touches(context, &store.memory, link, zxid, learner.take_touched(context));
                 }
             }
             (Effect::Revalidated { session, valid }, _) => role.revalidated(owners, session, valid),
             (Effect::SyncDone, _) => {
                 if let ServingRole::Learner(learner) = role {
-                    learner.synced(&owners.context, &owners.store.state, &mut owners.clients);
+                    learner.with(owners).synced();
                 }
             }
 
             (Effect::StoreMembers(stored), peers) => {
-                let is_dynamic =
-                    owners.store.replication.node().membership().is_some_and(Membership::is_dynamic);
-                owners.store.reconfig.store(&owners.context.options.dirs.snapshots, &stored, is_dynamic);
+                let is_dynamic = store.replication.node().membership().is_some_and(Membership::is_dynamic);
+                store.reconfig.store(&context.options.dirs.snapshots, &stored, is_dynamic);
                 if let Some(peers) = peers {
-                    peers.publish_status(&owners.context, &owners.store.replication, role);
+                    peers.publish_status(context, &store.replication, role);
                 }
             }
 
-            (effect, Some(peers)) => peers.carry_out(
-                &owners.context,
-                &owners.log,
-                &mut owners.store.state,
-                &mut owners.store.replication,
-                effect,
-            ),
+            (effect, Some(peers)) => peers.carry_out(owners, effect),
             (effect, None) => {
                 end_process("zab asks a standalone server for a member's effect", format_args!("{effect:?}"))
             }
@@ -303,9 +251,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Once a turn: a long queue for a learner pauses a leader's writes.
     pub(in crate::pipeline) fn watch_link_queues(&mut self) {
-        self.with_peers(|peers, owners, role| {
-            peers.watch_queues(&owners.context, &mut owners.store.admission, role.is_leader())
-        });
+        self.with_peers(|peers, owners, role| peers.watch_queues(owners, role.is_leader()));
     }
 
     /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
@@ -314,7 +260,7 @@ impl<F: LogDisk> Pipeline<F> {
             peers.must_stop(&owners.context, &owners.store, role.is_established())
         }) {
             self.step_integrity(IntegrityEvent::TooLarge);
-            self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the tree is too large");
+            self.end_suspension("the tree is too large");
             self.deliver_queued();
         }
     }
@@ -349,32 +295,21 @@ impl<F: LogDisk> Pipeline<F> {
         self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
         self.deliver_queued();
         self.step(Event::Tick);
-        self.role.watch_suspension(
-            &self.owners.context,
-            &self.owners.store.replication,
-            &mut self.owners.clients,
-        );
+        self.role.watch_suspension(&mut self.owners);
         self.watch_disk();
         self.hand_over_if_slow();
         self.serve_handover_requests();
-        self.with_peers(|peers, owners, _| {
-            peers.watch_health(&owners.context, &mut owners.store.replication)
-        });
+        self.with_peers(|peers, owners, _| peers.watch_health(owners));
         self.settle();
         self.with_peers(|peers, owners, role| {
-            peers.store_committed_soon(
-                &owners.context,
-                &owners.store.replication,
-                owners.log.durable(),
-                role.is_established(),
-            );
+            peers.store_proof_if_due(owners, role.is_established());
             let is_looking = owners.store.replication.node().role() == Role::Looking;
             if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
                 && !matches!(role, ServingRole::ReadOnly)
                 && owners.store.replication.node().pending_repair().is_none()
                 && !owners.store.replication.node().health().condition.is_recovering()
             {
-                role.serve_reads(&owners.context, &mut owners.store, &mut owners.clients, waited_ms);
+                role.serve_reads(owners, waited_ms);
                 peers.publish_status(&owners.context, &owners.store.replication, role);
             }
             peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
@@ -384,17 +319,13 @@ impl<F: LogDisk> Pipeline<F> {
     /// A leader whose disk takes nothing steps down, if the others can do without it.
     pub(in crate::pipeline) fn watch_disk(&mut self) {
         let reason = self.with_peers(|peers, owners, role| {
-            peers.disk.reason_to_step_down(
-                &owners.context,
-                &mut owners.log,
-                &owners.store.replication,
-                role.is_learner(),
-            )
+            let Owners { context, log, store, .. } = owners;
+            peers.disk.reason_to_step_down(context, log, &store.replication, role.is_learner())
         });
         if self.role.is_learner() && reason == Some(Trouble::DiskHangs) {
             log::warn!(target: "zkfast::pipeline::member", "leaving the ensemble until the disk of dataLogDir responds. No data is affected");
             self.step(Event::GiveUp { because: Trouble::DiskHangs });
-            self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the disk hangs");
+            self.end_suspension("the disk hangs");
         }
         let Some(because) = reason.filter(|_| self.role.is_leader()) else { return };
         self.step(Event::GiveUp { because });
@@ -541,20 +472,15 @@ impl<F: LogDisk> Pipeline<F> {
             self.check_history(&mut integrity);
             self.check_memory(&mut integrity);
             integrity.finish_check(now_ms, differs);
-            integrity.publish(
-                &self.owners.context,
-                &self.owners.store.state,
-                self.owners.store.replication.node(),
-            );
+            let Owners { context, store, .. } = &self.owners;
+            integrity.publish(context, &store.state, store.replication.node());
             self.integrity = Some(integrity);
         }
     }
 
     fn step_integrity(&mut self, event: IntegrityEvent) {
-        self.owners
-            .store
-            .replication
-            .call(&self.owners.context, |node, now_ms, effects| node.step_integrity(now_ms, event, effects));
+        let Owners { context, store, .. } = &mut self.owners;
+        store.replication.call(context, |node, now_ms, effects| node.step_integrity(now_ms, event, effects));
         self.run_effects();
     }
 
@@ -567,25 +493,15 @@ impl<F: LogDisk> Pipeline<F> {
         self.apply_committed();
         let pending = self.owners.store.replication.node().pending_repair();
         if pending.is_some() {
-            self.role.end_suspension(
-                &self.owners.context,
-                &mut self.owners.clients,
-                "this server's data needs a repair",
-            );
+            self.end_suspension("this server's data needs a repair");
         }
         integrity.note_pending(pending);
     }
 
     fn check_memory(&mut self, integrity: &mut Integrity) {
-        match integrity.next_action(
-            &self.owners.context,
-            &self.owners.store.state,
-            self.is_drained(),
-            self.role.is_established(),
-        ) {
-            Some(MemoryAction::Drain) if self.peers.is_none() => {
-                self.role.stop(&self.owners.context, &mut self.owners.store.state, &mut self.owners.clients)
-            }
+        let Owners { context, store, .. } = &self.owners;
+        match integrity.next_action(context, &store.state, self.is_drained(), self.role.is_established()) {
+            Some(MemoryAction::Drain) if self.peers.is_none() => self.role.stop(&mut self.owners),
             Some(MemoryAction::Drain) => {
                 self.hand_over();
             }
@@ -612,26 +528,19 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn rebuild_tree(&mut self, config: &TreeConfig) -> bool {
         self.step_integrity(IntegrityEvent::Damaged);
-        self.role.end_suspension(
-            &self.owners.context,
-            &mut self.owners.clients,
-            "this server rebuilds its tree",
-        );
+        self.end_suspension("this server rebuilds its tree");
         self.role.send_batch(&self.owners.context, &self.owners.store, &mut self.owners.clients);
         self.flush_links();
-        let owners = &mut self.owners;
-        owners.store.state.await_snapshot();
-        let rebuild = Rebuild::from_newest(&owners.context.options.dirs, owners.store.state.last_applied());
+        let Owners { context, store, clients, .. } = &mut self.owners;
+        store.state.await_snapshot();
+        let rebuild = Rebuild::from_newest(&context.options.dirs, store.state.last_applied());
         let is_rebuilt = rebuild.is_ok();
         match rebuild {
             Ok(rebuild) => {
-                free_tree(&mut owners.store.state, &mut owners.clients.fanout, config.clone());
-                owners
-                    .store
-                    .state
-                    .replace(or_end("the tree cannot be rebuilt", rebuild.load(config.clone())));
-                send_readers(&mut owners.store.state, &mut owners.clients.fanout, Delivery::Tree);
-                owners.context.counters.data_repairs.increment();
+                free_tree(&mut store.state, &mut clients.fanout, config.clone());
+                store.state.replace(or_end("the tree cannot be rebuilt", rebuild.load(config.clone())));
+                send_readers(&mut store.state, &mut clients.fanout, Delivery::Tree);
+                context.counters.data_repairs.increment();
             }
             Err(error) => {
                 log::error!(
@@ -645,13 +554,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.context.read_clocks();
         if self.peers.is_none() {
             let epoch = self.owners.store.replication.node().epoch();
-            self.role.serve(
-                &self.owners.context,
-                &mut self.owners.store,
-                &mut self.owners.clients,
-                Service::Leading,
-                epoch,
-            );
+            self.role.serve(&mut self.owners, Service::Leading, epoch);
         }
         self.deliver_queued();
         is_rebuilt

@@ -7,8 +7,7 @@ use crate::{
         context::{TurnContext, note_since},
         options::LogDisk,
         owners::Owners,
-        sessions::served_clients::ServedClients,
-        store::{ReplicatedStore, start_snapshot, state::StateMachine},
+        store::{start_snapshot, state::StateMachine},
     },
     runtime::{messages::ReplyAddress, stage_times::Milestone},
 };
@@ -21,24 +20,25 @@ impl ServingRole {
     /// # Panics
     /// If what is committed is not what was proposed, or cannot be applied: the state would be wrong from here on.
     pub(in crate::pipeline) fn commit<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
-        let Owners { context, log, store, clients } = owners;
         if !self.is_established() {
-            return self.replay(context, store, clients, through);
+            return self.replay(owners, through);
         }
-        context.note_milestone(Milestone::Committed, through);
-        let committed_ms = context.clock.wall_ms();
+        owners.context.note_milestone(Milestone::Committed, through);
+        let committed_ms = owners.context.clock.wall_ms();
         let mut count = 0;
-        while let Some(zxid) = store.state.next_through(through) {
+        while let Some(zxid) = owners.store.state.next_through(through) {
             if count % limits::PREFETCHED == 0 {
-                store.state.prefetch_pending();
+                owners.store.state.prefetch_pending();
             }
             count += 1;
-            self.apply_next(context, store, clients, zxid);
+            self.apply_next(owners, zxid);
+            let Owners { context, store, clients, .. } = owners;
             if clients.fanout.step_count() >= limits::STEPS_PER_BATCH {
                 context.note_milestone(Milestone::Applied, zxid);
                 self.send_batch(context, store, clients);
             }
         }
+        let Owners { context, log, store, .. } = owners;
         assert!(
             store.state.last_applied() <= store.replication.node().committed(),
             "applied what is not committed"
@@ -52,13 +52,8 @@ impl ServingRole {
     }
 
     #[inline]
-    fn apply_next(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        zxid: Zxid,
-    ) {
+    fn apply_next<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
+        let Owners { context, store, clients, .. } = owners;
         // Reads after a `sync` between two writes of a session must see the first write and not the second. So the
         // batch is split here, and the answer is sent in between.
         if let Self::Leader(leader) = self
@@ -69,7 +64,7 @@ impl ServingRole {
         }
         let reply_to = store.state.take_reply_address(zxid);
         if !self.is_leader() || !store.state.tree().has_plan(zxid) {
-            return self.apply_next_record(context, store, clients, reply_to);
+            return self.apply_next_record(owners, reply_to);
         }
         let step = clients.fanout.add_blank_step(zxid, reply_to);
         let answer = step.answer.as_mut().map(|(_, answer)| answer);
@@ -77,13 +72,8 @@ impl ServingRole {
     }
 
     #[inline(never)]
-    fn apply_next_record(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        mut reply_to: Option<ReplyAddress>,
-    ) {
+    fn apply_next_record<F: LogDisk>(&mut self, owners: &mut Owners<F>, mut reply_to: Option<ReplyAddress>) {
+        let Owners { store, clients, .. } = owners;
         if let Self::Learner(learner) = self
             && let Some(header) = store.state.next_header()
             && learner.is_foreign_write(&clients.sessions, &header)
@@ -93,38 +83,34 @@ impl ServingRole {
         }
         let applied = store.state.apply_next();
         if let Self::Learner(learner) = self {
-            reply_to = learner.claim(context, store, clients, &applied, true);
+            reply_to = learner.with(owners).claim(&applied, true);
         }
-        let step = clients.step_of(context, reply_to, applied);
+        let step = owners.clients.step_of(&owners.context, reply_to, applied);
         let closed_session = step.closed_session;
-        clients.fanout.add_step(step);
+        owners.clients.fanout.add_step(step);
         match (self, closed_session) {
             (Self::Leader(leader), Some(session)) => leader.learners.closed(session),
-            (Self::Learner(learner), _) => learner.answer_ready(context, &store.state, clients),
+            (Self::Learner(learner), _) => learner.with(owners).answer_ready(),
             (Self::Leader(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle, _) => {}
         }
     }
 
     /// Applies through `through` while no client is served: history that this server shares with its leader, or begins to
     /// lead with.
-    pub(in crate::pipeline) fn replay(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        through: Zxid,
-    ) {
+    pub(in crate::pipeline) fn replay<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
         assert!(!self.is_established(), "what clients see is committed first");
-        while let Some(applied) = store.state.replay_next(through) {
+        while let Some(applied) = owners.store.state.replay_next(through) {
             let Self::Suspended(suspension) = self else { continue };
-            if !suspension.keep(context, store, clients, applied) {
+            let is_kept = suspension.keep(owners, applied);
+            let Owners { context, store, clients, .. } = owners;
+            if !is_kept {
                 self.end_suspension(context, clients, "a session moved at the end of the last one");
             } else if suspension.is_over_budget(context, &store.state) {
                 self.end_suspension(context, clients, "the missed transactions exceed the memory budget");
             }
         }
         assert!(
-            store.state.last_applied() <= store.replication.node().appended(),
+            owners.store.state.last_applied() <= owners.store.replication.node().appended(),
             "applied what is not in the log"
         );
     }

@@ -6,7 +6,7 @@ use crate::{
         context::TurnContext,
         disk::log_writer::LogWriter,
         options::LogDisk,
-        sessions::{SessionTable, fanout::Fanout},
+        sessions::{SessionTable, served_clients::ServedClients},
         store::{
             ReplicatedStore,
             state::{Proposal, StateMachine},
@@ -18,13 +18,8 @@ use zkfast_wire::{Request, SessionId};
 
 impl LeaderRole {
     /// Moves the deadlines of sessions that this server's clients touched. One that is closing is not revived.
-    pub(super) fn touch(
-        &self,
-        state: &StateMachine,
-        fanout: &mut Fanout,
-        sessions: &mut SessionTable,
-        touched: &[Touched],
-    ) {
+    pub(super) fn touch(&self, state: &StateMachine, clients: &mut ServedClients, touched: &[Touched]) {
+        let ServedClients { fanout, sessions, .. } = clients;
         for touch in touched {
             if !sessions.is_alive(touch.session, state.tree()) {
                 // If its client closes it, that is to be answered.

@@ -14,6 +14,7 @@ use crate::{
         context::TurnContext,
         disk::log_writer::LogWriter,
         options::LogDisk,
+        owners::Owners,
         replication::{
             Replication,
             admission::{GROUPED_BODY_BYTES_MAX, work_of},
@@ -29,7 +30,7 @@ use crate::{
             state::{Proposal, StateMachine},
         },
     },
-    runtime::messages::CloseReason,
+    runtime::messages::{CloseReason, ReplyAddress},
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
@@ -65,7 +66,26 @@ impl Waiting {
     }
 }
 
+/// A leader's record of where sessions live, with the owners through which it orders their requests.
+pub(in crate::pipeline) struct Orderer<'a, F: LogDisk> {
+    learners: &'a mut LearnersClients,
+    context: &'a TurnContext,
+    log: &'a mut LogWriter<F>,
+    store: &'a mut ReplicatedStore,
+    sessions: &'a mut SessionTable,
+    local: &'a Option<LocalSessions>,
+}
+
 impl LeaderRole {
+    #[inline(always)]
+    pub(in crate::pipeline) fn with<'a, F: LogDisk>(
+        &'a mut self,
+        owners: &'a mut Owners<F>,
+    ) -> Orderer<'a, F> {
+        let Owners { context, log, store, clients: ServedClients { sessions, local, .. } } = owners;
+        Orderer { learners: &mut self.learners, context, log, store, sessions, local }
+    }
+
     // Answers that are no transaction
 
     pub(super) fn has_waiting(&self) -> bool {
@@ -77,19 +97,14 @@ impl LeaderRole {
         self.waiting.front().is_some_and(|waiting| waiting.after < zxid)
     }
 
-    pub(super) fn answer_in_turn(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        replication: &mut Replication,
-        answer: LaterAnswer,
-    ) {
+    pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
+        let Owners { context, store, .. } = owners;
         let is_sync = matches!(answer, LaterAnswer::Synced { .. });
-        let round = is_sync.then(|| replication.node().sync_round()).flatten();
+        let round = is_sync.then(|| store.replication.node().sync_round()).flatten();
         if round.is_some() {
-            replication.deliver(context, Event::Confirm);
+            store.replication.deliver(context, Event::Confirm);
         }
-        self.waiting.push_back(Waiting { after: state.last_ordered(), round, answer });
+        self.waiting.push_back(Waiting { after: store.state.last_ordered(), round, answer });
     }
 
     /// When the role ends: closes the connections that wait for a transaction which is not committed. Only a deposed leader has
@@ -120,13 +135,11 @@ impl LeaderRole {
     /// Answers in turn; but while the log waits for free space, the requests of other sessions are not waited for.
     pub(super) fn answer_after_own<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
+        owners: &mut Owners<F>,
         session: SessionId,
         answer: LaterAnswer,
     ) {
+        let Owners { context, log, store, clients } = owners;
         let connection = answer.reply_to().connection;
         let overtakes = log.is_starved()
             && !store.state.has_pending_of(session)
@@ -135,7 +148,7 @@ impl LeaderRole {
             clients.fanout.push_batch(store.state.tree());
             clients.answer_now(context, &store.state, answer);
         } else {
-            self.answer_in_turn(context, &store.state, &mut store.replication, answer);
+            self.answer_in_turn(owners, answer);
         }
     }
 
@@ -166,13 +179,13 @@ impl LeaderRole {
         bytes_max: usize,
     ) -> bool {
         self.learners.push(link, request, bytes_max);
-        self.learners.queued_bytes() <= 2 * bytes_max
+        self.learners.requests.bytes() <= 2 * bytes_max
     }
 
     /// A learner's link is gone, and its queued requests with it.
     pub(in crate::pipeline) fn forget_learner(&mut self, link: LinkId) {
         if !Mutation::LostLearnerObeyed.is_on() {
-            self.learners.forget(link);
+            self.learners.requests.forget(link);
         }
     }
 
@@ -188,7 +201,7 @@ impl LeaderRole {
     ) -> usize {
         let mut work = 0;
         while work < work_max
-            && let Some(queue) = self.learners.current()
+            && let Some(queue) = self.learners.requests.current()
             && let LearnerRequest { link, request, is_left: false, is_shed: false, record: None } = &queue[0]
             && (self.learners.is_at(request.session, Owner::Learner(*link))
                 || local.is_some() && !store.state.tree().sessions().contains(request.session))
@@ -205,7 +218,7 @@ impl LeaderRole {
             store.add_to_batch(context, (session, cxid, op), draft, (body, identities), None);
             work += work_of(op, body.len());
             let is_last = body.len() > GROUPED_BODY_BYTES_MAX;
-            self.learners.pop();
+            self.learners.requests.pop();
             if is_last {
                 break;
             }
@@ -222,100 +235,97 @@ impl LeaderRole {
         sessions: &mut SessionTable,
         local: &Option<LocalSessions>,
     ) -> Option<usize> {
-        let queued = self.learners.pop()?;
-        self.order_forwarded(context, log, store, sessions, local, &queued);
+        let queued = self.learners.requests.pop()?;
+        Orderer { learners: &mut self.learners, context, log, store, sessions, local }
+            .order_forwarded(&queued);
         Some(work_of_forwarded(&queued.request))
     }
+}
 
-    fn order_forwarded<F: LogDisk>(
-        &mut self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        sessions: &mut SessionTable,
-        local: &Option<LocalSessions>,
-        queued: &LearnerRequest,
-    ) {
+impl<F: LogDisk> Orderer<'_, F> {
+    #[inline]
+    fn propose(&mut self, proposal: &Proposal<'_>) {
+        self.store.propose(self.context, proposal);
+    }
+
+    fn refuse(&mut self, session: SessionId, cxid: Xid, code: ErrorCode) {
+        self.propose(&Proposal::refusal(session, cxid, code));
+    }
+
+    fn order_forwarded(&mut self, queued: &LearnerRequest) {
         let LearnerRequest { link, ref request, is_left, is_shed, record } = *queued;
         let session = request.session;
         match record {
             // The last record counts, and that of a later move may be ordered already.
             Some(ResumeRecord::Move(server)) => {
-                return store.propose(
-                    context,
-                    &moves::record(session, if is_left { moves::NO_SERVER } else { server }),
-                );
+                return self
+                    .propose(&moves::record(session, if is_left { moves::NO_SERVER } else { server }));
             }
-            Some(ResumeRecord::Timeout) => {
-                return self.log_longer_timeout(context, log, store, sessions, session);
-            }
+            Some(ResumeRecord::Timeout) => return self.log_longer_timeout(session),
             None => {}
         }
         let (cxid, owner) = (Xid(request.cxid), Owner::Learner(link));
         if request.op == ForwardedRequest::SYNC {
-            return store.replication.deliver(context, Event::Sync { link });
+            return self.store.replication.deliver(self.context, Event::Sync { link });
         }
         if request.op == ForwardedRequest::MOVED {
-            return self.order_moved(context, store, sessions, queued);
+            return self.order_moved(queued);
         }
         let op = OpCode::from_i32(request.op);
         // Any server may close a session (`PrepRequestProcessor`, closeSession).
         let needs_owner = !matches!(op, Some(OpCode::CreateSession | OpCode::CloseSession));
-        if needs_owner && (is_left || !self.may_write(context, &store.state, local, session, owner)) {
+        if needs_owner && (is_left || !self.may_write(session, owner)) {
             // Before anything else is found wrong with it: where the session is now, its client may wait for the answer to a
             // request with the same number, and this refusal alone is not taken for that (`claim_refused`).
-            return store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::SESSION_MOVED));
+            return self.refuse(session, cxid, ErrorCode::SESSION_MOVED);
         }
         let Some(op) = op.filter(|op| op.is_write() || matches!(*op, OpCode::CreateSession | OpCode::KEEPER))
         else {
             // A transaction all the same: the learner waits for one (Q45).
-            return store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::UNIMPLEMENTED));
+            return self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED);
         };
         if is_shed {
-            return store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::THROTTLED_OP));
+            return self.refuse(session, cxid, ErrorCode::THROTTLED_OP);
         }
         let decoded = Request::decode(op, &mut Decoder::new(&request.body));
         let decoded = decoded.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
         let proposal =
             Proposal { reply_to: None, session, cxid, op, request: decoded, identities: &request.identities };
-        let is_short = log.lacks_space(request.body.len(), context.now_ms);
-        store.state.reserve(request.body.len());
+        let is_short = self.log.lacks_space(request.body.len(), self.context.now_ms);
+        self.store.state.reserve(request.body.len());
         match (op, decoded) {
             (OpCode::CreateSession, Ok(Request::CreateSession(timeout_ms))) if !is_short => {
-                sessions.track(session, *timeout_ms, context.clock.now_ms());
+                self.sessions.track(session, *timeout_ms, self.context.clock.now_ms());
                 self.learners.own(session, owner);
-                store.propose(context, &Proposal { identities: &[], ..proposal });
+                self.propose(&Proposal { identities: &[], ..proposal });
             }
             (OpCode::CloseSession, _)
-                if !is_short || log.has_space_to_close(store.state.tree().ephemerals_of(session)) =>
+                if !is_short
+                    || self.log.has_space_to_close(self.store.state.tree().ephemerals_of(session)) =>
             {
-                store.propose(context, &proposal);
-                sessions.closing(session);
+                self.propose(&proposal);
+                self.sessions.closing(session);
             }
             _ if is_short => {
-                context.counters.refused_for_space.increment();
-                store.propose(context, &Proposal::refusal(session, cxid, ErrorCode::SYSTEM_ERROR));
+                self.context.counters.refused_for_space.increment();
+                self.refuse(session, cxid, ErrorCode::SYSTEM_ERROR);
             }
-            (OpCode::KEEPER, _) => store.propose_keeper(context, log, &proposal, &request.body),
-            _ => store.propose(context, &proposal),
+            (OpCode::KEEPER, _) => {
+                self.store.propose_keeper(self.context, self.log, &proposal, &request.body)
+            }
+            _ => self.propose(&proposal),
         }
     }
 
     /// An observer master has a write refused, or a move among its observers recorded ([`observers`](super::observers)).
     #[cold]
-    fn order_moved(
-        &self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        sessions: &SessionTable,
-        queued: &LearnerRequest,
-    ) {
+    fn order_moved(&mut self, queued: &LearnerRequest) {
         let BatchedRequest { session, cxid, .. } = queued.request;
         let is_record = moves::is_record(cxid);
         if is_record && (queued.is_left || self.learners.is_elsewhere(session, Owner::Learner(queued.link))) {
-            store.propose(context, &moves::record(session, moves::NO_SERVER));
-        } else if !is_record || sessions.is_alive(session, store.state.tree()) {
-            store.propose(context, &Proposal::refusal(session, Xid(cxid), ErrorCode::SESSION_MOVED));
+            self.propose(&moves::record(session, moves::NO_SERVER));
+        } else if !is_record || self.sessions.is_alive(session, self.store.state.tree()) {
+            self.refuse(session, Xid(cxid), ErrorCode::SESSION_MOVED);
         }
     }
 
@@ -324,19 +334,14 @@ impl LeaderRole {
     /// Whether the session may write through `owner` (S12). A local session has no owner here: only its server knows it (S15).
     /// Nor does a closed session get one, which nothing would remove again.
     #[inline(always)]
-    pub(super) fn may_write(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        local: &Option<LocalSessions>,
-        session: SessionId,
-        owner: Owner,
-    ) -> bool {
-        if !context.is_member() || self.learners.is_at(session, owner) || Mutation::MovedSessionObeyed.is_on()
+    pub(super) fn may_write(&mut self, session: SessionId, owner: Owner) -> bool {
+        if !self.context.is_member()
+            || self.learners.is_at(session, owner)
+            || Mutation::MovedSessionObeyed.is_on()
         {
             return true;
         }
-        match (state.tree().sessions().contains(session), local) {
+        match (self.store.state.tree().sessions().contains(session), self.local) {
             (true, _) => self.learners.check_owner(session, owner),
             (false, Some(_)) => true,
             (false, None) => !self.learners.is_elsewhere(session, owner),
@@ -344,40 +349,52 @@ impl LeaderRole {
     }
 
     /// The session lives on a connection of this server.
-    pub(super) fn own_here(&mut self, context: &TurnContext, session: SessionId) {
-        if context.is_member() {
+    pub(super) fn own_here(&mut self, session: SessionId) {
+        if self.context.is_member() {
             self.learners.own(session, Owner::Here);
         }
+    }
+
+    /// Proposes the createSession of a session that lives on this server.
+    pub(super) fn create_session(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        reply_to: Option<ReplyAddress>,
+    ) {
+        self.sessions.track(session, timeout_ms, self.context.clock.now_ms());
+        self.own_here(session);
+        self.propose(&Proposal {
+            reply_to,
+            ..Proposal::internal(session, &Request::CreateSession(timeout_ms))
+        });
     }
 
     /// Revalidates a session that is resumed on a learner (S10). Returns whether it is alive.
     pub(in crate::pipeline) fn revalidate(
         &mut self,
-        context: &TurnContext,
-        store: &ReplicatedStore,
-        sessions: &mut SessionTable,
         link: LinkId,
         session: SessionId,
         timeout_ms: i32,
     ) -> bool {
-        let is_alive = sessions.is_alive(session, store.state.tree());
+        let is_alive = self.sessions.is_alive(session, self.store.state.tree());
         if is_alive {
             // The connection that it may have here is closed with the next packet on it (`touch`), as with Apache's leader; if
             // that is the end of the session, it is answered like that of the owner.
-            sessions.moved_away(session, timeout_ms, context.clock.now_ms());
-            let is_move = moves::are_recorded(&store.replication)
+            self.sessions.moved_away(session, timeout_ms, self.context.clock.now_ms());
+            let is_move = moves::are_recorded(&self.store.replication)
                 && self.learners.would_move(session, Owner::Learner(link));
             self.learners.own(session, Owner::Learner(link));
             self.learners.note_timeout(session, timeout_ms);
             if is_move {
                 // An observer of Apache's may have no id.
-                let server = store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
+                let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
                 self.learners.push_record(link, session, ResumeRecord::Move(server));
             }
-            if grantable_timeout_ms(context, &store.state, session, timeout_ms) < timeout_ms {
+            if grantable_timeout_ms(self.context, &self.store.state, session, timeout_ms) < timeout_ms {
                 self.learners.push_record(link, session, ResumeRecord::Timeout);
             }
-        } else if may_be_of_later_epoch(context, &store.state, sessions, session) {
+        } else if may_be_of_later_epoch(self.context, &self.store.state, self.sessions, session) {
             // This precedes the sync after which the learner answers its client.
             self.learners.push(link, empty_request(SessionId(0)), usize::MAX);
         }
@@ -389,26 +406,19 @@ impl LeaderRole {
     ///
     /// The record is a second createSession, by which Apache's servers also replace the timeout. It would revive a closed session, so
     /// only the leader can decide on it.
-    pub(super) fn log_longer_timeout<F: LogDisk>(
-        &self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        sessions: &SessionTable,
-        session: SessionId,
-    ) {
+    pub(super) fn log_longer_timeout(&mut self, session: SessionId) {
         if let Some(timeout_ms) = self.learners.timeout_ms(session)
-            && grantable_timeout_ms(context, &store.state, session, timeout_ms) < timeout_ms
-            && sessions.is_alive(session, store.state.tree())
-            && store.replication.node().next_zxid().is_some()
-            && !log.lacks_space(0, context.now_ms)
+            && grantable_timeout_ms(self.context, &self.store.state, session, timeout_ms) < timeout_ms
+            && self.sessions.is_alive(session, self.store.state.tree())
+            && self.store.replication.node().next_zxid().is_some()
+            && !self.log.lacks_space(0, self.context.now_ms)
         {
             // No learner must match the record with a client's request.
             let cxid = Xid(moves::request_number(moves::NO_SERVER));
-            store.propose(
-                context,
-                &Proposal { cxid, ..Proposal::internal(session, &Request::CreateSession(timeout_ms)) },
-            );
+            self.propose(&Proposal {
+                cxid,
+                ..Proposal::internal(session, &Request::CreateSession(timeout_ms))
+            });
         }
     }
 
@@ -418,27 +428,20 @@ impl LeaderRole {
     /// Otherwise: 1. A client tries to resume on a paused server, times out, and resumes on this learner. 2. The
     /// paused server continues, reads the old request and owns the session. 3. The client's pings are answered, but
     /// its session expires.
-    pub(in crate::pipeline) fn touch_forwarded(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        sessions: &mut SessionTable,
-        link: LinkId,
-        data: &[u8],
-    ) {
-        let now_ms = context.clock.now_ms();
+    pub(in crate::pipeline) fn touch_forwarded(&mut self, link: LinkId, data: &[u8]) {
+        let now_ms = self.context.clock.now_ms();
         self.learners.note_report(link, now_ms);
         for (session, timeout_ms) in touches(data) {
-            if !sessions.is_alive(session, state.tree()) {
+            if !self.sessions.is_alive(session, self.store.state.tree()) {
                 continue;
             }
             if !self.learners.is_granted_elsewhere(session, Owner::Learner(link)) {
                 self.learners.note_touch(session, link);
-                sessions.track(session, timeout_ms, now_ms);
+                self.sessions.track(session, timeout_ms, now_ms);
             } else if let Some(timeout_ms) = self.learners.timeout_ms(session)
                 && !Mutation::OwnerAloneHeard.is_on()
             {
-                sessions.track(session, timeout_ms, now_ms);
+                self.sessions.track(session, timeout_ms, now_ms);
             }
         }
     }

@@ -6,19 +6,22 @@ use crate::{
     pipeline::{
         context::TurnContext,
         memory::memory_guard,
-        replication::Replication,
+        options::LogDisk,
+        owners::Owners,
         sessions::{
             SessionTable,
             fanout::Fanout,
             requests::{LaterAnswer, PendingRequest},
             served_clients::ServedClients,
         },
-        store::{ReplicatedStore, state::StateMachine},
+        store::ReplicatedStore,
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
 };
 use zkfast_tree::Applied;
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, TxnHeader, quorum::ForwardedRequest};
+use zkfast_wire::{
+    Decoder, ErrorCode, OpCode, Packet, Request, SessionId, TxnHeader, quorum::ForwardedRequest,
+};
 use zkfast_zab::{Event, LinkId};
 
 /// The state of a server that forwards writes.
@@ -28,78 +31,23 @@ pub(in crate::pipeline) struct LearnerRole {
     pub(super) observers: ObserversClients,
 }
 
+/// A learner's state, with the owners through which it forwards requests and answers them.
+pub(in crate::pipeline) struct Forwarder<'a> {
+    forwarded: &'a mut Forwarded,
+    observers: &'a mut ObserversClients,
+    context: &'a TurnContext,
+    store: &'a mut ReplicatedStore,
+    clients: &'a mut ServedClients,
+}
+
 impl LearnerRole {
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.forwarded.is_empty()
-    }
-
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.forwarded.is_in_doubt()
-    }
-
-    // To the leader
-
-    pub(super) fn forward_write(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        write: Write,
-    ) {
-        match refusal_of(store, &write) {
-            None => self.forward(context, &mut store.replication, PendingRequest::Write(write)),
-            Some(code) => self.answer_in_turn(
-                context,
-                store,
-                clients,
-                LaterAnswer::Failed { reply_to: write.asker, code },
-            ),
-        }
-    }
-
-    /// Forwards a request, and keeps it until its transaction is applied here.
-    pub(super) fn forward(
-        &mut self,
-        context: &TurnContext,
-        replication: &mut Replication,
-        pending: PendingRequest,
-    ) {
-        replication.deliver(context, Event::Forward { request: self.forwarded.forward(pending) });
-    }
-
-    /// Allocates a session id, and forwards the createSession.
-    pub(super) fn forward_open(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        replication: &mut Replication,
-        sessions: &mut SessionTable,
-        connection: ConnectionId,
-        timeout_ms: i32,
-    ) {
-        let session = sessions.new_id(state.tree());
-        sessions.connect_only(session, connection);
-        self.forward(context, replication, PendingRequest::Open { session, connection, timeout_ms });
-    }
-
-    /// A client that names its session, of which the leader knows whether it is alive (S10).
-    pub(super) fn forward_resume(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        connection: ConnectionId,
-        session: SessionId,
-        timeout_ms: i32,
-    ) {
-        // Close the earlier connection first: its requests must not reach the leader after the revalidation.
-        clients.leave_earlier(session, connection);
-        self.forwarded.revalidate(session, connection, timeout_ms);
-        self.observers.own(context, &store.state, &store.replication, session, Owner::Here, timeout_ms);
-        store.replication.deliver(context, Event::Revalidate { session, timeout_ms });
-        if let Some(event) = self.observers.record(&store.replication, session, context.options.server_id) {
-            store.replication.deliver(context, event);
-        }
+    #[inline]
+    pub(in crate::pipeline) fn with<'a, F: LogDisk>(
+        &'a mut self,
+        owners: &'a mut Owners<F>,
+    ) -> Forwarder<'a> {
+        let Owners { context, store, clients, .. } = owners;
+        Forwarder { forwarded: &mut self.forwarded, observers: &mut self.observers, context, store, clients }
     }
 
     /// The leader gets these with the next PING (S11).
@@ -118,48 +66,87 @@ impl LearnerRole {
         self.forwarded.take_touched()
     }
 
+    /// Whether the transaction creates, deletes or sets znodes for a client of another server, so that there is nothing to
+    /// [claim](Forwarder::claim).
+    #[inline]
+    pub(super) fn is_foreign_write(&self, sessions: &SessionTable, header: &TxnHeader) -> bool {
+        (header.kind.is_multi_part() || header.kind == OpCode::Multi)
+            && !self.forwarded.is_oldest(header)
+            && sessions.connection(header.session).is_none()
+    }
+}
+
+impl Forwarder<'_> {
+    // To the leader
+
+    pub(super) fn forward_write(&mut self, write: Write) {
+        match refusal_of(self.store, &write) {
+            None => self.forward(PendingRequest::Write(write)),
+            Some(code) => self.answer_in_turn(LaterAnswer::Failed { reply_to: write.asker, code }),
+        }
+    }
+
+    /// Forwards a request, and keeps it until its transaction is applied here.
+    pub(super) fn forward(&mut self, pending: PendingRequest) {
+        let request = self.forwarded.forward(pending);
+        self.store.replication.deliver(self.context, Event::Forward { request });
+    }
+
+    /// Allocates a session id, and forwards the createSession.
+    pub(super) fn forward_open(&mut self, connection: ConnectionId, timeout_ms: i32) {
+        let session = self.clients.sessions.new_id(self.store.state.tree());
+        self.clients.sessions.connect_only(session, connection);
+        self.forward(PendingRequest::Open { session, connection, timeout_ms });
+    }
+
+    /// A client that names its session, of which the leader knows whether it is alive (S10).
+    pub(super) fn forward_resume(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
+        // Close the earlier connection first: its requests must not reach the leader after the revalidation.
+        self.clients.leave_earlier(session, connection);
+        self.forwarded.revalidate(session, connection, timeout_ms);
+        self.observers.own(self.context, self.store, session, Owner::Here, timeout_ms);
+        self.store.replication.deliver(self.context, Event::Revalidate { session, timeout_ms });
+        if let Some(event) =
+            self.observers.record(&self.store.replication, session, self.context.options.server_id)
+        {
+            self.store.replication.deliver(self.context, event);
+        }
+    }
+
     // As an observer master
 
     /// False if the observer must be disconnected.
     #[must_use]
     pub(in crate::pipeline) fn relay_request(
-        &self,
-        replication: &mut Replication,
+        &mut self,
         link: LinkId,
         request: Box<ForwardedRequest>,
     ) -> bool {
-        self.observers.relay_request(replication, link, request)
+        self.observers.relay_request(&mut self.store.replication, link, request)
     }
 
+    /// A client has come to an observer with its session. From now on nothing else of that session is relayed or forwarded.
     pub(in crate::pipeline) fn relay_revalidation(
         &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
         link: LinkId,
         session: SessionId,
         timeout_ms: i32,
     ) {
-        clients.close_left_connection(session);
+        self.clients.close_left_connection(session);
         self.forwarded.forget_touch(session);
-        self.observers.relay_revalidation(
-            context,
-            &store.state,
-            &mut store.replication,
-            link,
-            session,
-            timeout_ms,
-        );
+        self.observers.note_served();
+        self.observers.own(self.context, self.store, session, Owner::Learner(link), timeout_ms);
+        self.store
+            .replication
+            .queue(Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } });
+        let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
+        if let Some(event) = self.observers.record(&self.store.replication, session, server) {
+            self.store.replication.queue(event);
+        }
     }
 
-    pub(in crate::pipeline) fn relay_touches(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        link: LinkId,
-        data: &[u8],
-    ) {
-        self.observers.relay_touches(context, state, &mut self.forwarded, link, data);
+    pub(in crate::pipeline) fn relay_touches(&mut self, link: LinkId, data: &[u8]) {
+        self.observers.relay_touches(self.context, &self.store.state, self.forwarded, link, data);
     }
 
     // Answers that are no transaction
@@ -169,102 +156,71 @@ impl LearnerRole {
     ///
     /// A resuming client must see the results of all its earlier requests, through any server. Requests that the
     /// leader has received are ordered before the sync. The others are refused, because the session has moved here.
-    pub(super) fn answer_in_turn(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        answer: LaterAnswer,
-    ) {
+    pub(super) fn answer_in_turn(&mut self, answer: LaterAnswer) {
         if answer.syncs().is_some() {
-            store.replication.deliver(context, Event::Forward { request: self.forwarded.sync(answer) });
+            let request = self.forwarded.sync(answer);
+            self.store.replication.deliver(self.context, Event::Forward { request });
         } else {
             self.forwarded.answer_later(answer);
-            self.answer_ready(context, &store.state, clients);
+            self.answer_ready();
         }
     }
 
     /// The leader has completed the oldest sync. All that was committed before it came before it on the link, so it is
     /// applied here.
-    pub(in crate::pipeline) fn synced(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-    ) {
+    pub(in crate::pipeline) fn synced(&mut self) {
         // `None` if the sync was sent in an earlier role.
         let Some((skipped, answer)) = self.forwarded.synced() else { return };
-        clients.fanout.push_batch(state.tree());
-        close_skipped(&mut clients.fanout, &skipped);
-        self.answer_ready(context, state, clients);
-        clients.answer_now(context, state, answer);
+        self.clients.fanout.push_batch(self.store.state.tree());
+        close_skipped(&mut self.clients.fanout, &skipped);
+        self.answer_ready();
+        self.clients.answer_now(self.context, &self.store.state, answer);
     }
 
     /// Sends the answers that wait for no forwarded request any more.
     #[inline]
-    pub(super) fn answer_ready(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-    ) {
+    pub(super) fn answer_ready(&mut self) {
         while let Some(answer) = self.forwarded.take_ready() {
             // Reads after the answer must see the same state.
-            clients.fanout.push_batch(state.tree());
-            clients.answer_now(context, state, answer);
+            self.clients.fanout.push_batch(self.store.state.tree());
+            self.clients.answer_now(self.context, &self.store.state, answer);
         }
     }
 
     // Whose transaction it is
 
-    /// Whether the transaction creates, deletes or sets znodes for a client of another server, so that there is nothing to
-    /// [claim](Self::claim).
-    #[inline]
-    pub(super) fn is_foreign_write(&self, sessions: &SessionTable, header: &TxnHeader) -> bool {
-        (header.kind.is_multi_part() || header.kind == OpCode::Multi)
-            && !self.forwarded.is_oldest(header)
-            && sessions.connection(header.session).is_none()
-    }
-
     /// Returns the reply address for an applied transaction, if a client of this server requested it. `has_leader`
     /// allows a sync to resolve an ambiguous match.
     #[inline]
-    pub(super) fn claim(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        applied: &Applied,
-        has_leader: bool,
-    ) -> Option<ReplyAddress> {
+    pub(super) fn claim(&mut self, applied: &Applied, has_leader: bool) -> Option<ReplyAddress> {
         let header = &applied.header;
         if says_moved(&applied.answer) {
-            return self.claim_refused(
-                context,
-                &mut store.replication,
-                &mut clients.sessions,
-                header,
-                has_leader,
-            );
+            return self.claim_refused(header, has_leader);
         }
-        if clients.sessions.has_moved(header.session)
-            && self.close_if_ambiguous(&store.state, clients, header)
-        {
+        if self.clients.sessions.has_moved(header.session) && self.close_if_ambiguous(header) {
             return None;
         }
         if let Some(pending) = self.forwarded.claim(header) {
-            return answered_by(&store.state, &mut clients.fanout, &mut clients.sessions, &pending, header);
+            return self.answered_by(&pending, header);
         }
         // Usually the request came through another server, and the session has no connection here.
-        let connection = clients.sessions.connection(header.session)?;
-        self.resolve_doubt(&mut store.replication, header, connection, has_leader);
-        answered_by(
-            &store.state,
-            &mut clients.fanout,
-            &mut clients.sessions,
-            &self.forwarded.claim_later(header)?,
-            header,
-        )
+        let connection = self.clients.sessions.connection(header.session)?;
+        self.resolve_doubt(header, connection, has_leader);
+        let pending = self.forwarded.claim_later(header)?;
+        self.answered_by(&pending, header)
+    }
+
+    fn answered_by(&mut self, pending: &PendingRequest, header: &TxnHeader) -> Option<ReplyAddress> {
+        if let PendingRequest::Open { connection, .. } = *pending
+            && header.kind == OpCode::Error
+        {
+            // The leader's disk is full, so it created no session. The handshake has no error reply: close the connection.
+            self.clients.sessions.forget(header.session);
+            self.clients.fanout.push_batch(self.store.state.tree());
+            self.clients.fanout.close(connection, CloseReason::NoSpace);
+            return None;
+        }
+        pending.reply_to()
     }
 
     /// Closes the connection that a session has left, if one of its requests has the number of this transaction. Returns whether it did.
@@ -272,43 +228,31 @@ impl LearnerRole {
     /// The client may have reused that number on its new connection. It would then get a success here for a write that
     /// the leader will refuse.
     #[cold]
-    fn close_if_ambiguous(
-        &mut self,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-        header: &TxnHeader,
-    ) -> bool {
+    fn close_if_ambiguous(&mut self, header: &TxnHeader) -> bool {
         // Any server may close a session.
         if header.kind == OpCode::CloseSession || !self.forwarded.has_match(header) {
             return false;
         }
         // If it is that request's transaction after all, no refusal will follow.
         self.forwarded.claim(header);
-        clients.fanout.push_batch(state.tree());
-        clients.close_left_connection(header.session);
+        self.clients.fanout.push_batch(self.store.state.tree());
+        self.clients.close_left_connection(header.session);
         true
     }
 
     /// Like [`Self::claim`], for a SESSION_MOVED error (S12).
     #[cold]
-    fn claim_refused(
-        &mut self,
-        context: &TurnContext,
-        replication: &mut Replication,
-        sessions: &mut SessionTable,
-        header: &TxnHeader,
-        has_leader: bool,
-    ) -> Option<ReplyAddress> {
+    fn claim_refused(&mut self, header: &TxnHeader, has_leader: bool) -> Option<ReplyAddress> {
         // A record that is replayed during a leader change may be from the time under another master.
-        let master = moves::opaque_master(replication).filter(|_| has_leader);
-        if moves::note(context, sessions, header, master) {
+        let master = moves::opaque_master(&self.store.replication).filter(|_| has_leader);
+        if moves::note(self.context, &mut self.clients.sessions, header, master) {
             return None;
         }
-        let current = sessions.connection(header.session);
+        let current = self.clients.sessions.connection(header.session);
         if let Some(pending) = self.forwarded.claim_refused(header, current) {
             return pending.reply_to();
         }
-        self.resolve_doubt(replication, header, current?, has_leader);
+        self.resolve_doubt(header, current?, has_leader);
         None
     }
 
@@ -324,17 +268,11 @@ impl LearnerRole {
     /// - A client asks something here, as request 3, leaves its connection open and goes to F. It asks something else there, as
     ///   request 3 again, which is done. That is taken for the answer here, and what others asked here before it for dropped: they
     ///   lose their connections.
-    fn resolve_doubt(
-        &mut self,
-        replication: &mut Replication,
-        header: &TxnHeader,
-        connection: ConnectionId,
-        has_leader: bool,
-    ) {
+    fn resolve_doubt(&mut self, header: &TxnHeader, connection: ConnectionId, has_leader: bool) {
         if self.forwarded.doubt(header) && has_leader {
             let request = self.forwarded.sync(LaterAnswer::Doubt { connection, session: header.session });
             // Not at once: transactions are being applied.
-            replication.queue(Event::Forward { request });
+            self.store.replication.queue(Event::Forward { request });
         }
     }
 }
@@ -381,23 +319,4 @@ fn close_skipped(fanout: &mut Fanout, skipped: &[PendingRequest]) {
             fanout.close(connection, CloseReason::PassedOver);
         }
     }
-}
-
-fn answered_by(
-    state: &StateMachine,
-    fanout: &mut Fanout,
-    sessions: &mut SessionTable,
-    pending: &PendingRequest,
-    header: &TxnHeader,
-) -> Option<ReplyAddress> {
-    if let PendingRequest::Open { connection, .. } = *pending
-        && header.kind == OpCode::Error
-    {
-        // The leader's disk is full, so it created no session. The handshake has no error reply: close the connection.
-        sessions.forget(header.session);
-        fanout.push_batch(state.tree());
-        fanout.close(connection, CloseReason::NoSpace);
-        return None;
-    }
-    pending.reply_to()
 }

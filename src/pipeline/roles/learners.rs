@@ -4,7 +4,6 @@ use super::learner_queues::{LearnerQueues, LearnerRequest, ResumeRecord};
 use crate::pipeline::replication::admission::ENTRY_BYTES;
 use bytes::Bytes;
 use hashbrown::HashMap;
-use std::collections::VecDeque;
 use zkfast_config::limits;
 use zkfast_wire::{OpCode, SessionId, quorum::BatchedRequest};
 use zkfast_zab::LinkId;
@@ -32,7 +31,7 @@ const REPORT_KEPT_MS: u64 = 3_600_000;
 /// A leader's state for its learners' clients.
 #[derive(Debug, Default)]
 pub(super) struct LearnersClients {
-    requests: LearnerQueues,
+    pub(super) requests: LearnerQueues,
     owners: HashMap<SessionId, Ownership>,
     /// For sessions without an owner: the learner that touched each last, and so probably has its connection.
     touched_by: HashMap<SessionId, LinkId>,
@@ -71,27 +70,6 @@ impl LearnersClients {
             is_shed: false,
             record: Some(record),
         });
-    }
-
-    /// The requests of the learner whose turn it is.
-    #[inline]
-    pub(super) fn current(&self) -> Option<&VecDeque<LearnerRequest>> {
-        self.requests.current()
-    }
-
-    #[inline(always)]
-    pub(super) fn pop(&mut self) -> Option<LearnerRequest> {
-        self.requests.pop()
-    }
-
-    /// The memory of the queued requests.
-    pub(super) const fn queued_bytes(&self) -> usize {
-        self.requests.bytes()
-    }
-
-    /// Drops the queued requests of a disconnected learner.
-    pub(super) fn forget(&mut self, link: LinkId) {
-        self.requests.forget(link);
     }
 
     /// Assigns the session to `owner`, where it was created or revalidated.

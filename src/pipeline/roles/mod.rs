@@ -28,12 +28,13 @@ mod tests;
 
 use super::{
     context::TurnContext,
-    replication::Replication,
+    options::LogDisk,
+    owners::Owners,
     sessions::{
         requests::LaterAnswer,
         served_clients::{ServedClients, send_readers},
     },
-    store::{ReplicatedStore, state::StateMachine},
+    store::ReplicatedStore,
 };
 use crate::runtime::messages::Delivery;
 use leader::LeaderRole;
@@ -97,24 +98,17 @@ impl ServingRole {
     pub(super) fn has_waiting(&self) -> bool {
         match self {
             Self::Leader(leader) => leader.has_waiting(),
-            Self::Learner(learner) => learner.has_waiting(),
+            Self::Learner(learner) => !learner.forwarded.is_empty(),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => false,
         }
     }
 
     /// Answers after all earlier requests to this server.
-    fn answer_in_turn(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        answer: LaterAnswer,
-    ) {
+    fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
+        let Owners { context, store, clients, .. } = owners;
         match self {
-            Self::Leader(leader) => {
-                leader.answer_in_turn(context, &store.state, &mut store.replication, answer)
-            }
-            Self::Learner(learner) => learner.answer_in_turn(context, store, clients, answer),
+            Self::Leader(leader) => leader.answer_in_turn(owners, answer),
+            Self::Learner(learner) => learner.with(owners).answer_in_turn(answer),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                 clients.answer_now(context, &store.state, answer)
             }
@@ -138,14 +132,8 @@ impl ServingRole {
     // Changes of role
 
     /// A role is established. Everything that clients will see is committed.
-    pub(super) fn serve(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        service: Service,
-        epoch: Epoch,
-    ) {
+    pub(super) fn serve<F: LogDisk>(&mut self, owners: &mut Owners<F>, service: Service, epoch: Epoch) {
+        let Owners { context, store, clients, .. } = owners;
         let (shown, committed) = (store.state.last_applied(), store.replication.node().committed());
         assert!(!self.is_established(), "a role ends before the next one begins");
         assert!(shown <= committed, "clients would see {shown}, and {committed} is committed");
@@ -186,7 +174,7 @@ impl ServingRole {
             }
         }
         let learner = if let Self::Suspended(suspension) = std::mem::replace(self, Self::Idle) {
-            suspension.resume(context, store, clients, leads)
+            suspension.resume(owners, leads)
         } else {
             store.show_members(context);
             if serves_clients {
@@ -195,6 +183,7 @@ impl ServingRole {
             LearnerRole::default()
         };
         *self = if leads { Self::Leader(LeaderRole::default()) } else { Self::Learner(learner) };
+        let Owners { context, store, clients, .. } = owners;
         context.set_serving(serves_clients);
         clients.fanout.note_view(shown);
         store.state.publish_metrics();
@@ -216,18 +205,14 @@ impl ServingRole {
     }
 
     /// Ends the role and disconnects its clients. Requests that are not yet in the log are dropped.
-    pub(super) fn stop(
-        &mut self,
-        context: &TurnContext,
-        state: &mut StateMachine,
-        clients: &mut ServedClients,
-    ) {
+    pub(super) fn stop<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let Owners { context, store, clients, .. } = owners;
         assert!(self.is_established(), "no client was served");
         // Deliver all committed transactions first.
-        clients.fanout.push_batch(state.tree());
-        state.clear_reply_addresses();
-        state.discard_prepared();
-        clients.fanout.note_view(state.last_applied());
+        clients.fanout.push_batch(store.state.tree());
+        store.state.clear_reply_addresses();
+        store.state.discard_prepared();
+        clients.fanout.note_view(store.state.last_applied());
         self.drop_clients(context, clients);
     }
 
@@ -239,21 +224,13 @@ impl ServingRole {
     }
 
     /// The role ends, and its clients wait for the next one.
-    pub(super) fn suspend(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-    ) {
+    pub(super) fn suspend<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let Owners { context, store, clients, .. } = owners;
         let learner = match self {
-            Self::Leader(_) if !context.leader_serves() => {
-                return self.stop(context, &mut store.state, clients);
-            }
+            Self::Leader(_) if !context.leader_serves() => return self.stop(owners),
             // A request that the last leader may have refused must not be resent: the next leader has no record of the
             // move.
-            Self::Learner(learner) if learner.is_in_doubt() => {
-                return self.stop(context, &mut store.state, clients);
-            }
+            Self::Learner(learner) if learner.forwarded.is_in_doubt() => return self.stop(owners),
             Self::Leader(leader) => {
                 clients.fanout.push_batch(store.state.tree());
                 leader.answer_waiting(context, store, clients);
@@ -287,15 +264,12 @@ impl ServingRole {
     }
 
     /// Ends a suspension that has lasted too long. Called at each tick of `zab`.
-    pub(super) fn watch_suspension(
-        &mut self,
-        context: &TurnContext,
-        replication: &Replication,
-        clients: &mut ServedClients,
-    ) {
-        let is_elected = replication.node().role() != Role::Looking;
+    pub(super) fn watch_suspension<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let Owners { context, store, clients, .. } = owners;
+        let node = store.replication.node();
+        let is_elected = node.role() != Role::Looking;
         if let Self::Suspended(suspension) = self
-            && suspension.is_overdue(context, is_elected, replication.node().extensions().leader_timeout_ms)
+            && suspension.is_overdue(context, is_elected, node.extensions().leader_timeout_ms)
         {
             let why = if is_elected {
                 "joining the leader takes too long"
@@ -308,13 +282,8 @@ impl ServingRole {
 
     /// Enters read-only mode (rows S16, S17; `ReadOnlyZooKeeperServer`). As with Apache's server, clients may see
     /// stale or uncommitted data.
-    pub(super) fn serve_reads(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        waited_ms: u64,
-    ) {
+    pub(super) fn serve_reads<F: LogDisk>(&mut self, owners: &mut Owners<F>, waited_ms: u64) {
+        let Owners { context, store, clients, .. } = owners;
         assert!(!self.is_established(), "a server that looks for a leader has no role");
         self.end_suspension(context, clients, "no leader was elected in time");
         *self = Self::ReadOnly;
@@ -330,13 +299,9 @@ impl ServingRole {
 
     /// Leaves read-only mode after an election, so that clients reconnect to a server that accepts writes.
     #[inline]
-    pub(super) fn watch_read_only(
-        &mut self,
-        context: &TurnContext,
-        replication: &Replication,
-        clients: &mut ServedClients,
-    ) {
-        if matches!(self, Self::ReadOnly) && replication.node().role() != Role::Looking {
+    pub(super) fn watch_read_only<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        let Owners { context, store, clients, .. } = owners;
+        if matches!(self, Self::ReadOnly) && store.replication.node().role() != Role::Looking {
             *self = Self::Idle;
             clients.disconnect_all(context);
             clients.publish_local_count(context);

@@ -9,7 +9,11 @@
 //! the leader record these [`moves`], which makes it safe for observers to keep their connections over a leader change.
 
 use super::{forwarded::Forwarded, learners::Owner, moves};
-use crate::pipeline::{context::TurnContext, replication::Replication, store::state::StateMachine};
+use crate::pipeline::{
+    context::TurnContext,
+    replication::Replication,
+    store::{ReplicatedStore, state::StateMachine},
+};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
 use zkfast_wire::{
@@ -52,15 +56,14 @@ impl ObserversClients {
     pub(super) fn own(
         &mut self,
         context: &TurnContext,
-        state: &StateMachine,
-        replication: &Replication,
+        store: &ReplicatedStore,
         session: SessionId,
         owner: Owner,
         timeout_ms: i32,
     ) {
-        if replication.node().has_observer_masters() {
+        if store.replication.node().has_observer_masters() {
             let home = Home { owner, is_resumed: true, timeout_ms, since_ms: context.now_ms };
-            self.insert(context, state, session, home);
+            self.insert(context, &store.state, session, home);
         }
     }
 
@@ -115,23 +118,8 @@ impl ObserversClients {
         true
     }
 
-    /// A client has come to an observer with its session. From now on nothing else of that session is relayed or forwarded.
-    pub(super) fn relay_revalidation(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        replication: &mut Replication,
-        link: LinkId,
-        session: SessionId,
-        timeout_ms: i32,
-    ) {
+    pub(super) const fn note_served(&mut self) {
         self.has_served = true;
-        self.own(context, state, replication, session, Owner::Learner(link), timeout_ms);
-        replication.queue(Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } });
-        let server = replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
-        if let Some(event) = self.record(replication, session, server) {
-            replication.queue(event);
-        }
     }
 
     /// An observer's touches go to the leader with this server's own. A session that has left it lives on by its present timeout.

@@ -7,7 +7,7 @@ use crate::{
         options::LogDisk,
         owners::Owners,
         replication::Replication,
-        sessions::{SessionTable, requests::LaterAnswer},
+        sessions::requests::LaterAnswer,
         store::{
             ReplicatedStore,
             state::{Proposal, StateMachine},
@@ -22,41 +22,37 @@ impl LeaderRole {
     /// [`order_write`](Self::order_write).
     #[inline]
     pub(super) fn batch_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &mut Write) -> bool {
-        let Owners { context, log, store, clients } = owners;
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let Some(draft) = draft.take_if(|draft| {
+            let Owners { context, log, store, .. } = owners;
             store.accepts(draft)
                 && !log.lacks_space(store.state.batch().bytes() + body.len(), context.now_ms)
-                && self.may_write(context, &store.state, &clients.local, session, Owner::Here)
+                && self.with(owners).may_write(session, Owner::Here)
         }) else {
             return false;
         };
+        let Owners { context, store, .. } = owners;
         store.add_to_batch(context, (session, reply_to.xid.0, op), draft, (body, identities), Some(reply_to));
         true
     }
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
-        let Owners { context, log, store, clients } = owners;
+        let Owners { context, log, store, .. } = owners;
         let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
         let closes = op == OpCode::CloseSession;
         if log.lacks_space(body.len(), context.now_ms)
             && !(closes && log.has_space_to_close(store.state.tree().ephemerals_of(session)))
         {
             context.counters.refused_for_space.increment();
-            return self.answer_after_own(
-                context,
-                log,
-                store,
-                clients,
-                session,
-                LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR },
-            );
+            let answer = LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR };
+            return self.answer_after_own(owners, session, answer);
         }
-        if !closes && !self.may_write(context, &store.state, &clients.local, session, Owner::Here) {
+        if !closes && !self.with(owners).may_write(session, Owner::Here) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
-            return clients.fanout.close(reply_to.connection, CloseReason::SessionMoved);
+            return owners.clients.fanout.close(reply_to.connection, CloseReason::SessionMoved);
         }
+        let Owners { context, log, store, clients } = owners;
         store.state.reserve(body.len());
         let request = Request::decode(op, &mut Decoder::new(body));
         // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
@@ -85,32 +81,7 @@ impl LeaderRole {
         }
         let session = clients.sessions.new_id(store.state.tree());
         clients.sessions.connect_only(session, connection);
-        self.create_session(
-            context,
-            store,
-            &mut clients.sessions,
-            session,
-            timeout_ms,
-            Some(ReplyAddress { connection, xid: Xid(0) }),
-        );
-    }
-
-    /// Proposes the createSession of a session that lives on this server.
-    pub(super) fn create_session(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        sessions: &mut SessionTable,
-        session: SessionId,
-        timeout_ms: i32,
-        reply_to: Option<ReplyAddress>,
-    ) {
-        sessions.track(session, timeout_ms, context.clock.now_ms());
-        self.own_here(context, session);
-        store.propose(
-            context,
-            &Proposal { reply_to, ..Proposal::internal(session, &Request::CreateSession(timeout_ms)) },
-        );
+        self.with(owners).create_session(session, timeout_ms, Some(ReplyAddress { connection, xid: Xid(0) }));
     }
 
     /// Proposes the deletion of an empty container, or of a TTL node whose time is over.

@@ -5,13 +5,12 @@ use crate::{
     metrics::{four_letter::Needs, snapshot::SessionsDump},
     pipeline::{
         context::TurnContext,
-        disk::log_writer::{END_BYTES, LogWriter},
+        disk::log_writer::END_BYTES,
         options::LogDisk,
         owners::Owners,
-        replication::{Replication, admission},
+        replication::admission,
         sessions::{
             SessionTable,
-            fanout::Fanout,
             local_sessions::creates_ephemerals,
             requests::{LaterAnswer, PendingRequest, request_of},
             served_clients::{ServedClients, may_be_of_later_epoch},
@@ -104,21 +103,11 @@ impl ServingRole {
         };
         match submission {
             Submission::Closed { connection } => owners.clients.sessions.note_closed(connection),
-            Submission::Gather(gather) => self.gather(
-                &owners.context,
-                &owners.store.state,
-                &mut owners.clients.fanout,
-                &owners.clients.sessions,
-                gather,
-            ),
+            Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
-            Submission::Lend(handle_request) => {
-                self.lend(&owners.log, &mut owners.store.state, &owners.store.replication, &handle_request)
-            }
+            Submission::Lend(handle_request) => self.lend(owners, &handle_request),
             Submission::Quiet => owners.clients.fanout.note_quiet(core),
-            Submission::StartedOver => {
-                self.readmit(&owners.context, &mut owners.store.state, &mut owners.clients, core)
-            }
+            Submission::StartedOver => self.readmit(owners, core),
             Submission::Touch(touched) => {
                 self.submit_touches(&owners.store.state, &mut owners.clients, core, touched)
             }
@@ -126,27 +115,16 @@ impl ServingRole {
 
             Submission::Write(write) => match self {
                 Self::Leader(leader) => leader.order_write(owners, &write),
-                Self::Learner(learner) => {
-                    learner.forward_write(&owners.context, &mut owners.store, &mut owners.clients, write)
-                }
+                Self::Learner(learner) => learner.with(owners).forward_write(write),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
-                    owners.clients.answer_now(
-                        &owners.context,
-                        &owners.store.state,
-                        LaterAnswer::Failed { reply_to: write.asker, code: ErrorCode::NOT_READ_ONLY },
-                    );
+                    let answer =
+                        LaterAnswer::Failed { reply_to: write.asker, code: ErrorCode::NOT_READ_ONLY };
+                    self.answer_in_turn(owners, answer);
                 }
             },
             Submission::OpenSession { connection, timeout_ms } => match self {
                 Self::Leader(leader) => leader.open_session(owners, connection, timeout_ms),
-                Self::Learner(learner) => learner.forward_open(
-                    &owners.context,
-                    &owners.store.state,
-                    &mut owners.store.replication,
-                    &mut owners.clients.sessions,
-                    connection,
-                    timeout_ms,
-                ),
+                Self::Learner(learner) => learner.with(owners).forward_open(connection, timeout_ms),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     owners.clients.fanout.send(connection, Delivery::NotReadOnly { connection });
                 }
@@ -155,31 +133,18 @@ impl ServingRole {
                 self.resume_session(owners, connection, session, timeout_ms);
             }
             Submission::Sync { .. } if !self.is_established() => {}
-            Submission::Sync { asker: reply_to, session } => self.answer_in_turn(
-                &owners.context,
-                &mut owners.store,
-                &mut owners.clients,
-                LaterAnswer::Synced { reply_to, session },
-            ),
+            Submission::Sync { asker: reply_to, session } => {
+                self.answer_in_turn(owners, LaterAnswer::Synced { reply_to, session })
+            }
             Submission::GetEphemerals { asker: reply_to, session, prefix } => {
                 if self.is_leader() {
                     owners.store.admission.admit(admission::list_bytes(owners.store.state.tree(), session));
                 }
-                self.answer_in_turn(
-                    &owners.context,
-                    &mut owners.store,
-                    &mut owners.clients,
-                    LaterAnswer::Ephemerals { reply_to, session, prefix },
-                );
+                self.answer_in_turn(owners, LaterAnswer::Ephemerals { reply_to, session, prefix });
             }
 
             Submission::Gone { connection, session, heard } => {
-                self.touch(
-                    &owners.store.state,
-                    &mut owners.clients.fanout,
-                    &mut owners.clients.sessions,
-                    heard.as_slice(),
-                );
+                self.touch(&owners.store.state, &mut owners.clients, heard.as_slice());
                 owners.clients.sessions.disconnect(session, connection);
             }
         }
@@ -236,13 +201,7 @@ impl ServingRole {
                     Submission::OpenSession { connection, timeout_ms },
                 );
             }
-            PendingRequest::Upgrade { session, timeout_ms } => self.make_global(
-                &owners.context,
-                &mut owners.store,
-                &mut owners.clients.sessions,
-                session,
-                timeout_ms,
-            ),
+            PendingRequest::Upgrade { session, timeout_ms } => self.make_global(owners, session, timeout_ms),
             PendingRequest::Resume { session, connection, timeout_ms } => {
                 // The password was verified before the request was forwarded.
                 let password = session::password(session);
@@ -252,9 +211,7 @@ impl ServingRole {
             // No client waits for it on an abandoned connection.
             PendingRequest::Later(answer)
                 if owners.clients.sessions.has_left(answer.reply_to().connection) => {}
-            PendingRequest::Later(answer) => {
-                self.answer_in_turn(&owners.context, &mut owners.store, &mut owners.clients, answer)
-            }
+            PendingRequest::Later(answer) => self.answer_in_turn(owners, answer),
         }
         true
     }
@@ -275,20 +232,14 @@ impl ServingRole {
         if let Some(local) = &mut clients.local {
             touched.retain(|touch| !is_stale(&clients.sessions, touch) && !local.touch(touch));
         }
-        self.touch(state, &mut clients.fanout, &mut clients.sessions, &touched);
+        self.touch(state, clients, &touched);
     }
 
-    fn touch(
-        &mut self,
-        state: &StateMachine,
-        fanout: &mut Fanout,
-        sessions: &mut SessionTable,
-        touched: &[Touched],
-    ) {
+    fn touch(&mut self, state: &StateMachine, clients: &mut ServedClients, touched: &[Touched]) {
         match self {
-            Self::Leader(leader) => leader.touch(state, fanout, sessions, touched),
-            Self::Learner(learner) => learner.touch(sessions, touched),
-            Self::Suspended(suspension) => suspension.learner.touch(sessions, touched),
+            Self::Leader(leader) => leader.touch(state, clients, touched),
+            Self::Learner(learner) => learner.touch(&clients.sessions, touched),
+            Self::Suspended(suspension) => suspension.learner.touch(&clients.sessions, touched),
             Self::ReadOnly | Self::Idle => {}
         }
     }
@@ -338,40 +289,29 @@ impl ServingRole {
 
     // Messages between the cores
 
-    fn gather(
-        &self,
-        context: &TurnContext,
-        state: &StateMachine,
-        fanout: &mut Fanout,
-        sessions: &SessionTable,
-        gather: Arc<Gather>,
-    ) {
+    fn gather<F: LogDisk>(&self, owners: &mut Owners<F>, gather: Arc<Gather>) {
+        let tree = owners.store.state.tree();
         match gather.word().needs() {
             Needs::Sessions => {
-                let dump = self.sessions_dump(context, state, sessions, &gather);
+                let dump = self.sessions_dump(owners, &gather);
                 let listed: usize = dump.ephemerals.iter().map(|(_, paths)| paths.len()).sum();
-                gather.set_omitted_ephemerals(state.tree().ephemerals_count() - listed);
+                gather.set_omitted_ephemerals(tree.ephemerals_count() - listed);
                 gather.add_sessions(dump);
             }
             Needs::Digests => {
-                let digests = state.tree().digest_log().map(|logged| (logged.zxid, logged.digest));
+                let digests = tree.digest_log().map(|logged| (logged.zxid, logged.digest));
                 gather.add_digests(digests.collect());
             }
             Needs::Numbers | Needs::Connections | Needs::Watches => {}
         }
-        fanout.gather(gather);
+        owners.clients.fanout.gather(gather);
     }
 
     /// Sessions by their deadlines, and their ephemerals: for the command `dump` (row O83). Copies names only; a hundred
     /// thousand sessions hold the pipeline up for some milliseconds. Paths beyond the memory budget are omitted.
-    fn sessions_dump(
-        &self,
-        context: &TurnContext,
-        state: &StateMachine,
-        sessions: &SessionTable,
-        gather: &Gather,
-    ) -> SessionsDump {
-        let tree = state.tree();
+    fn sessions_dump<F: LogDisk>(&self, owners: &Owners<F>, gather: &Gather) -> SessionsDump {
+        let Owners { context, store, clients: ServedClients { sessions, .. }, .. } = owners;
+        let tree = store.state.tree();
         // Where the server's clock begins, in milliseconds since 1970.
         let begin_ms = context.wall_ms - context.now_ms.cast_signed();
         let fits = |path: &&str| gather.take_bytes(path.len() + 2 * size_of::<String>());
@@ -396,13 +336,8 @@ impl ServingRole {
     }
 
     /// Hands out a read handle. The state of a member without a role may be taken back, and is shown only in read-only mode.
-    fn lend<F: LogDisk>(
-        &self,
-        log: &LogWriter<F>,
-        state: &mut StateMachine,
-        replication: &Replication,
-        handle_request: &ReadHandleRequest,
-    ) {
+    fn lend<F: LogDisk>(&self, owners: &mut Owners<F>, handle_request: &ReadHandleRequest) {
+        let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
         let may_be_uncommitted =
             matches!(handle_request.wanted(), ReadHandleKind::Reader | ReadHandleKind::Image);
         let may_lend = self.is_established() || may_be_uncommitted && matches!(self, Self::ReadOnly);
@@ -417,21 +352,16 @@ impl ServingRole {
     }
 
     /// An evicted client core runs again, and has closed its connections.
-    fn readmit(
-        &mut self,
-        context: &TurnContext,
-        state: &mut StateMachine,
-        clients: &mut ServedClients,
-        core: usize,
-    ) {
+    fn readmit<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
+        let Owners { context, store, clients, .. } = owners;
         // The new reader includes this turn's transactions, so they must not be delivered to the core again.
-        clients.fanout.push_batch(state.tree());
-        if !clients.fanout.readmit(core, state.applied_bytes()) {
+        clients.fanout.push_batch(store.state.tree());
+        if !clients.fanout.readmit(core, store.state.applied_bytes()) {
             return;
         }
         clients.sessions.forget_core(core);
         self.end_suspension(context, clients, "a client core starts over");
-        let reader = state.reader_of(core as u16);
+        let reader = store.state.reader_of(core as u16);
         let delivery = match self {
             Self::Leader(_) if !context.leader_serves() => Delivery::Tree(reader),
             Self::Leader(_) | Self::Learner(_) => Delivery::Serve(reader),
@@ -451,59 +381,34 @@ impl ServingRole {
         session: SessionId,
         timeout_ms: i32,
     ) {
+        let Owners { context, log, store, clients } = owners;
         match self {
-            Self::Leader(_) if !owners.clients.sessions.is_alive(session, owners.store.state.tree()) => {
+            Self::Leader(_) if !clients.sessions.is_alive(session, store.state.tree()) => {
                 self.refuse_session(owners, connection, session);
             }
             Self::Leader(leader) => {
-                if moves::are_recorded(&owners.store.replication)
-                    && leader.learners.would_move(session, Owner::Here)
+                if moves::are_recorded(&store.replication) && leader.learners.would_move(session, Owner::Here)
                 {
-                    if owners.log.lacks_space(0, owners.context.now_ms)
-                        && !owners.log.has_space_to_close(owners.store.state.tree().ephemerals_of(session))
+                    if log.lacks_space(0, context.now_ms)
+                        && !log.has_space_to_close(store.state.tree().ephemerals_of(session))
                     {
-                        return owners.clients.fanout.close(connection, CloseReason::NoSpace);
+                        return clients.fanout.close(connection, CloseReason::NoSpace);
                     }
-                    owners
-                        .store
-                        .propose(&owners.context, &moves::record(session, owners.context.options.server_id));
+                    store.propose(context, &moves::record(session, context.options.server_id));
                 }
-                owners.clients.leave_earlier(session, connection);
-                owners.clients.sessions.connect(
-                    session,
-                    connection,
-                    timeout_ms,
-                    owners.context.clock.now_ms(),
-                );
-                leader.own_here(&owners.context, session);
+                clients.leave_earlier(session, connection);
+                clients.sessions.track(session, timeout_ms, context.clock.now_ms());
+                clients.sessions.connect_resumed(session, connection, timeout_ms);
+                leader.with(owners).own_here(session);
                 leader.learners.note_timeout(session, timeout_ms);
-                leader.log_longer_timeout(
-                    &owners.context,
-                    &mut owners.log,
-                    &mut owners.store,
-                    &owners.clients.sessions,
-                    session,
-                );
-                self.confirm_resumed(
-                    &owners.context,
-                    &owners.log,
-                    &mut owners.store,
-                    &mut owners.clients,
-                    session,
-                    LaterAnswer::Resumed { connection, session, timeout_ms },
-                );
+                leader.with(owners).log_longer_timeout(session);
+                let answer = LaterAnswer::Resumed { connection, session, timeout_ms };
+                self.confirm_resumed(owners, session, answer);
             }
-            Self::Learner(learner) => learner.forward_resume(
-                &owners.context,
-                &mut owners.store,
-                &mut owners.clients,
-                connection,
-                session,
-                timeout_ms,
-            ),
+            Self::Learner(learner) => learner.with(owners).forward_resume(connection, session, timeout_ms),
             // Apache reports an unknown session as expired (`ReadOnlyZooKeeperServer.validateSession`). But the other
             // servers may have created it during the partition.
-            Self::ReadOnly => owners.clients.fanout.close(connection, CloseReason::ReadOnly),
+            Self::ReadOnly => clients.fanout.close(connection, CloseReason::ReadOnly),
             Self::Suspended(_) | Self::Idle => {}
         }
     }
@@ -528,31 +433,21 @@ impl ServingRole {
         owners.clients.sessions.connect_resumed(session, connection, timeout_ms);
         // The leader counts from its answer, the client from ours, and cannot send anything in between.
         learner.forwarded.touch(session, timeout_ms);
-        self.confirm_resumed(
-            &owners.context,
-            &owners.log,
-            &mut owners.store,
-            &mut owners.clients,
-            session,
-            LaterAnswer::Resumed { connection, session, timeout_ms },
-        );
+        self.confirm_resumed(owners, session, LaterAnswer::Resumed { connection, session, timeout_ms });
     }
 
     /// Confirms a resumption once the session's earlier requests are applied here. Clients rely on that: a lock recipe
     /// looks for the node that it may have created.
     fn confirm_resumed<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
+        owners: &mut Owners<F>,
         session: SessionId,
         answer: LaterAnswer,
     ) {
         if Mutation::WelcomedEarly.is_on() {
-            return clients.answer_now(context, &store.state, answer);
+            return owners.clients.answer_now(&owners.context, &owners.store.state, answer);
         }
-        self.answer_after_own(context, log, store, clients, session, answer);
+        self.answer_after_own(owners, session, answer);
     }
 
     /// Reports a session as expired, once its close is committed.
@@ -574,7 +469,7 @@ impl ServingRole {
                 return clients.fanout.close(connection, CloseReason::Undecided);
             }
             store.propose(context, &Proposal::refusal(SessionId(0), Xid(0), ErrorCode::UNIMPLEMENTED));
-            return self.answer_in_turn(context, store, clients, answer);
+            return self.answer_in_turn(owners, answer);
         }
         // A local session that is being upgraded is in no table for a moment.
         let is_certain =
@@ -582,24 +477,21 @@ impl ServingRole {
         if is_certain || Mutation::EndToldEarly.is_on() {
             clients.answer_now(context, &store.state, answer);
         } else {
-            self.answer_after_own(context, log, store, clients, session, answer);
+            self.answer_after_own(owners, session, answer);
         }
     }
 
     /// Answers after all earlier requests of this session, at least.
     fn answer_after_own<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
+        owners: &mut Owners<F>,
         session: SessionId,
         answer: LaterAnswer,
     ) {
         match self {
-            Self::Leader(leader) => leader.answer_after_own(context, log, store, clients, session, answer),
+            Self::Leader(leader) => leader.answer_after_own(owners, session, answer),
             Self::Learner(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
-                self.answer_in_turn(context, store, clients, answer)
+                self.answer_in_turn(owners, answer)
             }
         }
     }
@@ -628,14 +520,8 @@ impl ServingRole {
                 local.track(session, timeout_ms, context.clock.now_ms());
                 owners.clients.leave_earlier(session, connection);
                 owners.clients.sessions.connect_only(session, connection);
-                self.confirm_resumed(
-                    &owners.context,
-                    &owners.log,
-                    &mut owners.store,
-                    &mut owners.clients,
-                    session,
-                    LaterAnswer::Resumed { connection, session, timeout_ms },
-                );
+                let answer = LaterAnswer::Resumed { connection, session, timeout_ms };
+                self.confirm_resumed(owners, session, answer);
             }
             Submission::Write(Write { asker: reply_to, session, op: OpCode::CloseSession, .. })
                 if local.contains(session) =>
@@ -643,12 +529,7 @@ impl ServingRole {
                 local.remove(session);
                 sessions.forget(session);
                 owners.clients.publish_local_count(&owners.context);
-                self.answer_in_turn(
-                    &owners.context,
-                    &mut owners.store,
-                    &mut owners.clients,
-                    LaterAnswer::LocalClosed { reply_to, session },
-                );
+                self.answer_in_turn(owners, LaterAnswer::LocalClosed { reply_to, session });
             }
             // Without a role all writes are refused alike.
             Submission::Write(write)
@@ -660,12 +541,7 @@ impl ServingRole {
                     return self.upgrade_for(owners, write).map(Submission::Write);
                 }
                 let (reply_to, code) = (write.asker, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
-                self.answer_in_turn(
-                    &owners.context,
-                    &mut owners.store,
-                    &mut owners.clients,
-                    LaterAnswer::Failed { reply_to, code },
-                );
+                self.answer_in_turn(owners, LaterAnswer::Failed { reply_to, code });
             }
 
             Submission::Gone { session, heard: Some(touch), .. } if local.contains(session) => {
@@ -679,7 +555,7 @@ impl ServingRole {
 
     /// Makes the session of this write one of the whole ensemble. Hands the write back, unless it has to wait.
     fn upgrade_for<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: Write) -> Option<Write> {
-        let Owners { context, log, store, clients } = owners;
+        let Owners { context, log, clients, .. } = owners;
         // A leader with a full disk refuses the write itself. A learner forwards it whatever the state of its own
         // disk.
         if self.is_leader() && log.lacks_space(write.body.len() + END_BYTES, context.now_ms) {
@@ -689,34 +565,23 @@ impl ServingRole {
         if let Some(timeout_ms) = clients.local.as_mut().and_then(|local| local.remove(session)) {
             log::info!(target: "zkfast::pipeline::roles::local", "local session {session} becomes one of the whole ensemble");
             clients.publish_local_count(context);
-            self.make_global(context, store, &mut clients.sessions, session, timeout_ms);
+            self.make_global(owners, session, timeout_ms);
         }
-        if self.is_leader() && store.replication.node().next_zxid().is_none() {
+        if self.is_leader() && owners.store.replication.node().next_zxid().is_none() {
             // The session took the last zxid of this epoch: the request comes first in the next.
-            clients.held.push_back(PendingRequest::Write(write));
+            owners.clients.held.push_back(PendingRequest::Write(write));
             return None;
         }
         Some(write)
     }
 
     /// The createSession of an upgraded session, for which no client waits.
-    fn make_global(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        sessions: &mut SessionTable,
-        session: SessionId,
-        timeout_ms: i32,
-    ) {
+    fn make_global<F: LogDisk>(&mut self, owners: &mut Owners<F>, session: SessionId, timeout_ms: i32) {
         match self {
-            Self::Leader(leader) => {
-                leader.create_session(context, store, sessions, session, timeout_ms, None)
+            Self::Leader(leader) => leader.with(owners).create_session(session, timeout_ms, None),
+            Self::Learner(learner) => {
+                learner.with(owners).forward(PendingRequest::Upgrade { session, timeout_ms })
             }
-            Self::Learner(learner) => learner.forward(
-                context,
-                &mut store.replication,
-                PendingRequest::Upgrade { session, timeout_ms },
-            ),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => {}
         }
     }

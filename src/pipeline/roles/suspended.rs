@@ -17,8 +17,10 @@ use super::{forwarded::Forwarded, learner::LearnerRole, learners::Owner, observe
 use crate::{
     pipeline::{
         context::TurnContext,
-        sessions::{SessionTable, fanout::Fanout, requests::LaterAnswer, served_clients::ServedClients},
-        store::{ReplicatedStore, state::StateMachine},
+        options::LogDisk,
+        owners::Owners,
+        sessions::{requests::LaterAnswer, served_clients::ServedClients},
+        store::state::StateMachine,
     },
     runtime::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
 };
@@ -74,23 +76,17 @@ impl Suspension {
 
     /// Keeps an applied transaction for later. False if it is in doubt whose it is: then the suspension must end.
     #[must_use]
-    pub(super) fn keep(
-        &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        applied: Applied,
-    ) -> bool {
+    pub(super) fn keep<F: LogDisk>(&mut self, owners: &mut Owners<F>, applied: Applied) -> bool {
         // A sync ahead of a request that was ordered was answered ahead of it: the reads after it must not see more.
         while let Some(answer) = self.learner.forwarded.synced_before(&applied.header) {
-            self.keep_answer(context, &store.state, clients, answer);
+            self.keep_answer(owners, answer);
         }
         let is_claimed = !Mutation::ReplayedUnclaimed.is_on();
-        let reply_to =
-            is_claimed.then(|| self.learner.claim(context, store, clients, &applied, false)).flatten();
-        if self.learner.is_in_doubt() {
+        let reply_to = is_claimed.then(|| self.learner.with(owners).claim(&applied, false)).flatten();
+        if self.learner.forwarded.is_in_doubt() {
             return false;
         }
+        let Owners { context, clients, .. } = owners;
         // A leader that records no moves may have led meanwhile. Then only a write through another server shows one.
         let is_write = applied.header.kind != OpCode::CreateSession && !says_moved(&applied.answer);
         if reply_to.is_none() && is_write && is_claimed {
@@ -98,36 +94,22 @@ impl Suspension {
         }
         self.undelivered.push(Undelivered::Step(clients.step_of(context, reply_to, applied)));
         while let Some(answer) = self.learner.forwarded.take_ready() {
-            self.keep_answer(context, &store.state, clients, answer);
+            self.keep_answer(owners, answer);
         }
         true
     }
 
     /// Builds an answer from the current tree, and keeps it for delivery.
-    fn keep_answer(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &ServedClients,
-        answer: LaterAnswer,
-    ) {
+    fn keep_answer<F: LogDisk>(&mut self, owners: &Owners<F>, answer: LaterAnswer) {
         let connection = answer.reply_to().connection;
-        self.undelivered.extend(
-            clients
-                .delivery(context, state, answer)
-                .map(|delivery| Undelivered::Answer(connection, delivery)),
-        );
+        let delivery = owners.clients.delivery(&owners.context, &owners.store.state, answer);
+        self.undelivered.extend(delivery.map(|delivery| Undelivered::Answer(connection, delivery)));
     }
 
     /// Delivers the transactions applied during the suspension, and resubmits the unanswered requests. Returns the
     /// state for a learner role.
-    pub(super) fn resume(
-        self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        clients: &mut ServedClients,
-        leads: bool,
-    ) -> LearnerRole {
+    pub(super) fn resume<F: LogDisk>(self, owners: &mut Owners<F>, leads: bool) -> LearnerRole {
+        let Owners { store, clients, .. } = owners;
         let Self { since_ms, mut learner, undelivered, .. } = self;
         for undelivered in undelivered {
             match undelivered {
@@ -144,14 +126,8 @@ impl Suspension {
         clients.fanout.push_batch(store.state.tree());
         learner.observers = ObserversClients::default();
         let forwarded = &mut learner.forwarded;
-        carry_sessions_over(
-            context,
-            &store.state,
-            &mut clients.fanout,
-            &mut clients.sessions,
-            forwarded,
-            leads,
-        );
+        carry_sessions_over(owners, forwarded, leads);
+        let Owners { context, store, clients, .. } = owners;
         let resubmitted = if leads {
             clients.hold_first(
                 forwarded.take_unanswered().into_iter().chain(forwarded.take_revalidations()).collect(),
@@ -162,36 +138,23 @@ impl Suspension {
             let count = requests.len();
             requests.into_iter().for_each(|request| store.replication.queue(Event::Forward { request }));
             for (session, timeout_ms) in forwarded.awaited_revalidations() {
-                learner.observers.own(
-                    context,
-                    &store.state,
-                    &store.replication,
-                    session,
-                    Owner::Here,
-                    timeout_ms,
-                );
+                learner.observers.own(context, store, session, Owner::Here, timeout_ms);
                 store.replication.queue(Event::Revalidate { session, timeout_ms });
             }
-            learner.answer_ready(context, &store.state, clients);
+            learner.with(owners).answer_ready();
             count
         };
-        let waited_ms = context.clock.now_ms() - since_ms;
+        let waited_ms = owners.context.clock.now_ms() - since_ms;
         log::info!("clients waited {waited_ms} ms for this epoch; {resubmitted} requests are taken up again");
         learner
     }
 }
 
 /// Decides which connections go on in the new epoch, and makes their timeouts known to its leader.
-fn carry_sessions_over(
-    context: &TurnContext,
-    state: &StateMachine,
-    fanout: &mut Fanout,
-    sessions: &mut SessionTable,
-    forwarded: &mut Forwarded,
-    leads: bool,
-) {
+fn carry_sessions_over<F: LogDisk>(owners: &mut Owners<F>, forwarded: &mut Forwarded, leads: bool) {
+    let Owners { context, store, clients: ServedClients { fanout, sessions, .. }, .. } = owners;
     // The record of such a move may have been lost with the last leader, so the resumption begins again.
-    let resumptions = forwarded.take_resumptions(|session| state.tree().sessions().contains(session));
+    let resumptions = forwarded.take_resumptions(|session| store.state.tree().sessions().contains(session));
     for (session, connection, timeout_ms) in resumptions {
         if sessions.connection(session) == Some(connection) {
             sessions.forget(session);

@@ -64,18 +64,22 @@ pub(super) struct SessionTable {
 impl SessionTable {
     /// An empty table. Row S1 defines the first session id.
     pub(super) fn new(options: &PipelineOptions, machine_ms: i64) -> Self {
+        Self::empty(session::first_id(options.server_id, machine_ms), options.tick_ms.into())
+    }
+
+    fn empty(next_id: SessionId, tick_ms: i64) -> Self {
         Self {
             connections: HashMap::new(),
             moved: BTreeMap::new(),
             resumed_timeouts: BTreeMap::new(),
             left: HashSet::new(),
-            expiry: ExpiryQueue::new(i64::from(options.tick_ms)),
+            expiry: ExpiryQueue::new(tick_ms),
             spared: HashMap::new(),
             closing: HashSet::new(),
             ended: VecDeque::new(),
             reservations: Vec::new(),
-            next_id: session::first_id(options.server_id, machine_ms),
-            tick_ms: i64::from(options.tick_ms),
+            next_id,
+            tick_ms,
             expired_at_ms: 0,
             was_postponed: false,
             expire_until_ms: None,
@@ -84,22 +88,8 @@ impl SessionTable {
 
     /// Forgets everybody: this server has no role.
     pub(super) fn clear(&mut self) {
-        *self = Self {
-            connections: HashMap::new(),
-            moved: BTreeMap::new(),
-            resumed_timeouts: BTreeMap::new(),
-            left: HashSet::new(),
-            expiry: ExpiryQueue::new(self.tick_ms),
-            spared: HashMap::new(),
-            closing: HashSet::new(),
-            ended: std::mem::take(&mut self.ended),
-            reservations: std::mem::take(&mut self.reservations),
-            next_id: self.next_id,
-            expired_at_ms: 0,
-            was_postponed: false,
-            expire_until_ms: None,
-            tick_ms: self.tick_ms,
-        };
+        let old = std::mem::replace(self, Self::empty(self.next_id, self.tick_ms));
+        (self.ended, self.reservations) = (old.ended, old.reservations);
     }
 
     /// Forgets every deadline: this server does not expire sessions for the moment, and keeps their connections.
@@ -130,19 +120,7 @@ impl SessionTable {
         }
     }
 
-    /// Notes that a session lives on this connection. It has none here, or has [left](Self::leave) it.
-    pub(super) fn connect(
-        &mut self,
-        session: SessionId,
-        connection: ConnectionId,
-        timeout_ms: i32,
-        now_ms: u64,
-    ) {
-        self.track(session, timeout_ms, now_ms);
-        self.connect_resumed(session, connection, timeout_ms);
-    }
-
-    /// Attaches a resumed session on a learner, which tracks no deadlines.
+    /// Attaches a resumed session, without a deadline. It has no connection here, or has [left](Self::leave) it.
     pub(super) fn connect_resumed(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
         self.connect_only(session, connection);
         self.resumed_timeouts.insert(session, timeout_ms);

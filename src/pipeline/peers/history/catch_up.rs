@@ -5,7 +5,7 @@
 //! snapshots after the truncation point, truncate the log, rename the new snapshot into place, and then remove the
 //! older files.
 
-use super::divergence::{Candidate, Divergence};
+use super::divergence::Candidate;
 use crate::{
     peers::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
@@ -15,7 +15,6 @@ use crate::{
         options::LogDisk,
         owners::Owners,
         peers::{Peers, capacity::installed_bytes_max, name_of},
-        replication::Replication,
         roles::ServingRole,
         sessions::{fanout::Fanout, served_clients::send_readers},
         store::{ReplicatedStore, state::StateMachine},
@@ -181,14 +180,8 @@ pub(in crate::pipeline) fn free_tree(state: &mut StateMachine, fanout: &mut Fano
 
 impl<L: PeerLinks> Peers<L> {
     /// Truncates the log after `zxid`, and rebuilds the tree if it contains later transactions.
-    pub(in crate::pipeline) fn truncate<F: LogDisk>(
-        &mut self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        fanout: &mut Fanout,
-        zxid: Zxid,
-    ) {
+    pub(in crate::pipeline) fn truncate<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
+        let Owners { context, log, store, clients } = owners;
         log::info!(
             "truncating the log after {zxid}, as the leader asks; it ended at {}",
             store.replication.node().appended()
@@ -202,7 +195,7 @@ impl<L: PeerLinks> Peers<L> {
             store.state.truncate_pending(zxid);
             if store.state.last_applied() > zxid {
                 if store.state.tree().memory_bytes() > space_for_second_tree(context, &store.state) {
-                    free_tree(&mut store.state, fanout, self.options.tree.clone());
+                    free_tree(&mut store.state, &mut clients.fanout, self.options.tree.clone());
                 }
                 let recovered = recovery::recover(&dirs, &self.options.tree, &self.options.recovery)?;
                 if recovered.last != zxid {
@@ -210,7 +203,7 @@ impl<L: PeerLinks> Peers<L> {
                         format!("the log in {} ends at {}", dirs.logs.display(), recovered.last).into()
                     );
                 }
-                replace_tree(&mut store.state, fanout, recovered.tree);
+                replace_tree(&mut store.state, &mut clients.fanout, recovered.tree);
             }
             Ok(())
         };
@@ -288,14 +281,7 @@ impl<L: PeerLinks> Peers<L> {
         }
         let zxid = transfer.zxid;
         let installed = outcome.and_then(|(stored, contents, end)| {
-            let Some(kept) = examine(
-                &owners.store.state,
-                &owners.store.replication,
-                &mut self.divergence,
-                &contents,
-                zxid,
-            )?
-            else {
+            let Some(kept) = self.examine(&owners.store, &contents, zxid)? else {
                 owners.store.replication.queue_first(Event::Foreign { zxid });
                 return Ok(ReceivedSnapshot::Rejected(end));
             };
@@ -314,6 +300,30 @@ impl<L: PeerLinks> Peers<L> {
             );
             ReceivedSnapshot::Dropped
         }))
+    }
+
+    /// `None` if the snapshot fails the divergence rule. Else the zxid after which this server's transactions are worth a copy.
+    fn examine(
+        &mut self,
+        store: &ReplicatedStore,
+        contents: &Contents,
+        zxid: Zxid,
+    ) -> Result<Option<Zxid>, String> {
+        let ReplicatedStore { state, replication, .. } = store;
+        let own = state.tree();
+        let candidate = match contents {
+            Contents::Loaded(tree) => Candidate::Loaded(tree),
+            Contents::Mapped(file) => Candidate::Indexed(
+                SnapshotIndex::new(file.body(), zxid, own).map_err(|error| error.to_string())?,
+            ),
+        };
+        if !self.divergence.accepts_snapshot(state, replication, &candidate, zxid) {
+            return Ok(None);
+        }
+        // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
+        let (committed, applied) = (replication.node().proven(), own.last_applied());
+        let drops_writes = committed < applied && candidate.contradiction_of(own, applied).is_some();
+        Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
     }
 
     /// Lets the packets after a snapshot in.
@@ -377,30 +387,6 @@ impl<L: PeerLinks> Peers<L> {
             transfer.begun.elapsed().as_millis()
         );
     }
-}
-
-/// `None` if the snapshot fails the divergence rule. Else the zxid after which this server's transactions are worth a copy.
-fn examine(
-    state: &StateMachine,
-    replication: &Replication,
-    divergence: &mut Divergence,
-    contents: &Contents,
-    zxid: Zxid,
-) -> Result<Option<Zxid>, String> {
-    let own = state.tree();
-    let candidate = match contents {
-        Contents::Loaded(tree) => Candidate::Loaded(tree),
-        Contents::Mapped(file) => {
-            Candidate::Indexed(SnapshotIndex::new(file.body(), zxid, own).map_err(|error| error.to_string())?)
-        }
-    };
-    if !divergence.accepts_snapshot(state, replication, &candidate, zxid) {
-        return Ok(None);
-    }
-    // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
-    let (committed, applied) = (replication.node().proven(), own.last_applied());
-    let drops_writes = committed < applied && candidate.contradiction_of(own, applied).is_some();
-    Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
 }
 
 /// Reads a snapshot from a link into a temporary file, and makes it durable.

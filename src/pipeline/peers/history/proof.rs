@@ -2,8 +2,9 @@
 //! request waits for the write, because an outdated value is still a valid lower bound.
 
 use crate::{
-    pipeline::{context::TurnContext, replication::Replication},
-    runtime::background::{BackgroundTask, BackgroundTasks},
+    peers::PeerLinks,
+    pipeline::{options::LogDisk, owners::Owners, peers::Peers, replication::Replication},
+    runtime::background::BackgroundTask,
 };
 use std::path::Path;
 use zkfast_storage::proven;
@@ -22,27 +23,24 @@ pub(in crate::pipeline::peers) struct Proof {
     writer: Option<BackgroundTask>,
 }
 
-impl Proof {
+impl<L: PeerLinks> Peers<L> {
     /// Starts a background write if one is due. Called at each tick of `zab`.
-    pub(in crate::pipeline::peers) fn store_if_due(
-        &mut self,
-        context: &TurnContext,
-        committed: Zxid,
-        tasks: &BackgroundTasks,
-        has_role: bool,
-    ) {
+    pub(in crate::pipeline) fn store_proof_if_due<F: LogDisk>(&mut self, owners: &Owners<F>, has_role: bool) {
+        let (context, proof) = (&owners.context, &mut self.proof);
+        let committed = storable(&owners.store.replication, owners.log.durable());
         let now_ms = context.clock.now_ms();
-        if std::mem::replace(&mut self.was_idle, !has_role) == has_role {
-            self.next_ms = 0;
+        if std::mem::replace(&mut proof.was_idle, !has_role) == has_role {
+            proof.next_ms = 0;
         }
-        let is_writing = self.writer.as_ref().is_some_and(|writer| !writer.is_finished());
-        if self.stored == Some(committed) || committed == Zxid::ZERO || now_ms < self.next_ms || is_writing {
+        let is_writing = proof.writer.as_ref().is_some_and(|writer| !writer.is_finished());
+        if proof.stored == Some(committed) || committed == Zxid::ZERO || now_ms < proof.next_ms || is_writing
+        {
             return;
         }
-        self.next_ms = now_ms + WRITE_EVERY_MS;
+        proof.next_ms = now_ms + WRITE_EVERY_MS;
         let directory = context.options.dirs.snapshots.clone();
-        match tasks.start("proof", move || store_committed(&directory, committed)) {
-            Ok(writer) => (self.writer, self.stored) = (Some(writer), Some(committed)),
+        match self.tasks.start("proof", move || store_committed(&directory, committed)) {
+            Ok(writer) => (proof.writer, proof.stored) = (Some(writer), Some(committed)),
             Err(error) => {
                 log::warn!(
                     "cannot spawn a thread to write {}: {error}. Retrying; no data is affected. If this repeats, raise ulimit -u or TasksMax",
@@ -51,7 +49,9 @@ impl Proof {
             }
         }
     }
+}
 
+impl Proof {
     /// Stores the committed zxid synchronously.
     pub(in crate::pipeline::peers) fn store_now(&mut self, directory: &Path, committed: Zxid) {
         if let Some(writer) = self.writer.take() {

@@ -83,7 +83,8 @@ fn old_connection_closes_on_first_touch_after_move() {
     let (session, connection) = (SessionId(5), reply_address(1).connection);
     fixture.make_session(session, 4000);
     let now_ms = fixture.pipeline.owners.context.clock.now_ms();
-    fixture.pipeline.owners.clients.sessions.connect(session, connection, 4000, now_ms);
+    fixture.pipeline.owners.clients.sessions.track(session, 4000, now_ms);
+    fixture.pipeline.owners.clients.sessions.connect_resumed(session, connection, 4000);
     fixture.pipeline.carry_out(Effect::RevalidateAsked { link: LINK, session, timeout_ms: 4000 });
     let moved_ms = fixture.pipeline.owners.context.clock.now_ms();
     let touch = |at_ms| Touched { connection, session, timeout_ms: 4000, at_ms, is_copy: false };
@@ -107,24 +108,17 @@ fn live_session_has_one_owner_and_closed_session_has_none() {
     let (alive, over, starting) = (SessionId(5), SessionId(6), SessionId(7));
     fixture.make_session(alive, 4000);
     let (first, second) = (Owner::Learner(LinkId(1)), Owner::Learner(LinkId(2)));
-    let (role, owners) = (leader(&mut fixture.pipeline.role), &fixture.pipeline.owners);
+    let (role, owners) = (leader(&mut fixture.pipeline.role), &mut fixture.pipeline.owners);
+    assert!(role.with(owners).may_write(alive, first) && !role.with(owners).may_write(alive, second));
+    assert!(!role.with(owners).may_write(alive, Owner::Here));
     assert!(
-        role.may_write(&owners.context, &owners.store.state, &owners.clients.local, alive, first)
-            && !role.may_write(&owners.context, &owners.store.state, &owners.clients.local, alive, second)
-    );
-    assert!(!role.may_write(&owners.context, &owners.store.state, &owners.clients.local, alive, Owner::Here));
-    assert!(
-        role.may_write(&owners.context, &owners.store.state, &owners.clients.local, over, first)
-            && role.may_write(&owners.context, &owners.store.state, &owners.clients.local, over, second),
+        role.with(owners).may_write(over, first) && role.with(owners).may_write(over, second),
         "it is told by the order"
     );
     assert_eq!(role.learners.owners(), 1);
     // Its creation is not applied yet.
     role.learners.own(starting, first);
-    assert!(
-        role.may_write(&owners.context, &owners.store.state, &owners.clients.local, starting, first)
-            && !role.may_write(&owners.context, &owners.store.state, &owners.clients.local, starting, second)
-    );
+    assert!(role.with(owners).may_write(starting, first) && !role.with(owners).may_write(starting, second));
     for session in [alive, starting] {
         role.learners.closed(session);
     }
@@ -142,7 +136,7 @@ fn queued_learner_requests_are_bounded_in_bytes() {
     (0..100).for_each(|cxid| pipeline.carry_out(request(LINK, cxid, &body)));
     assert_eq!(queued(pipeline), [], "long requests do not cost the link");
     let learners = &mut leader(&mut pipeline.role).learners;
-    let kept = std::iter::from_fn(|| learners.pop()).filter(|queued| !queued.is_shed).count();
+    let kept = std::iter::from_fn(|| learners.requests.pop()).filter(|queued| !queued.is_shed).count();
     assert_eq!(kept * body.len(), budget.learner_request_bytes());
 
     let is_closed = |_: &usize| {
@@ -169,10 +163,10 @@ fn requests_of_disconnected_learner_are_dropped() {
         }
         let learners = &mut leader(&mut pipeline.role).learners;
         assert_eq!(
-            learners.pop().map(|forwarded| (forwarded.link, forwarded.request.cxid)),
+            learners.requests.pop().map(|forwarded| (forwarded.link, forwarded.request.cxid)),
             Some((other, 2))
         );
-        assert_eq!(learners.queued_bytes(), 0);
+        assert_eq!(learners.requests.bytes(), 0);
     }
 }
 
@@ -257,14 +251,7 @@ fn longer_timeout_is_not_logged_for_closing_session() {
         let (role, owners) = (leader(&mut fixture.pipeline.role), &mut fixture.pipeline.owners);
         owners.store.replication =
             Replication::new(Node::alone(owners.store.state.last_applied()), Vec::new());
-        assert!(role.revalidate(
-            &owners.context,
-            &owners.store,
-            &mut owners.clients.sessions,
-            LINK,
-            SESSION,
-            2 * TIMEOUT_MS
-        ));
+        assert!(role.with(owners).revalidate(LINK, SESSION, 2 * TIMEOUT_MS));
         if is_closing {
             owners.clients.sessions.closing(SESSION);
         }

@@ -14,7 +14,7 @@ const MOVED: Answer = Answer::Error(ErrorCode::SESSION_MOVED);
 
 fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Applied) -> Option<ReplyAddress> {
     let ServingRole::Learner(learner) = role else { panic!("{role:?} is no learner") };
-    learner.claim(&owners.context, &mut owners.store, &mut owners.clients, applied, true)
+    learner.with(owners).claim(applied, true)
 }
 
 /// The next epoch's role is established, with all that is applied. Returns the events that this leads to, but the heartbeat.
@@ -34,12 +34,7 @@ fn sync_is_answered_after_earlier_transactions() {
     fixture.append(1);
     fixture.follow();
     let sync = LaterAnswer::Synced { reply_to: reply_address(1), session: SessionId(1) };
-    fixture.pipeline.role.answer_in_turn(
-        &fixture.pipeline.owners.context,
-        &mut fixture.pipeline.owners.store,
-        &mut fixture.pipeline.owners.clients,
-        sync,
-    );
+    fixture.pipeline.role.answer_in_turn(&mut fixture.pipeline.owners, sync);
     let applied = fixture.apply_next();
     fixture.add_step(applied);
     fixture.pipeline.carry_out(Effect::SyncDone);
@@ -156,12 +151,7 @@ fn moved_session_gets_session_moved() {
     let (mut fixture, [(first, first_address), (second, second_address)]) = two_clients();
     let pipeline = &mut fixture.pipeline;
     let (reply_to, code) = (ReplyAddress { xid: Xid(2), ..second_address }, ErrorCode::MARSHALLING_ERROR);
-    pipeline.role.answer_in_turn(
-        &pipeline.owners.context,
-        &mut pipeline.owners.store,
-        &mut pipeline.owners.clients,
-        LaterAnswer::Failed { reply_to, code },
-    );
+    pipeline.role.answer_in_turn(&mut pipeline.owners, LaterAnswer::Failed { reply_to, code });
     assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, MOVED)), None);
     assert_eq!(
         claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, Answer::Empty)),
@@ -183,12 +173,7 @@ fn moved_session_gets_session_moved() {
         claim(&mut pipeline.role, &mut pipeline.owners, &applied(first, 1, Answer::Empty)),
         Some(first_address)
     );
-    pipeline.role.answer_in_turn(
-        &pipeline.owners.context,
-        &mut pipeline.owners.store,
-        &mut pipeline.owners.clients,
-        LaterAnswer::Failed { reply_to, code },
-    );
+    pipeline.role.answer_in_turn(&mut pipeline.owners, LaterAnswer::Failed { reply_to, code });
     assert_eq!(claim(&mut pipeline.role, &mut pipeline.owners, &applied(second, 1, MOVED)), None);
     assert!(fixture.take_deliveries().is_empty(), "it may have been another one's");
     fixture.pipeline.carry_out(Effect::SyncDone);
@@ -420,12 +405,7 @@ fn last_move_decides_whether_connection_is_kept() {
         pipeline.carry_out(Effect::Suspend);
         let ServingRole::Suspended(suspension) = &mut pipeline.role else { panic!("it waits") };
         for (cxid, answer) in history.clone() {
-            assert!(suspension.keep(
-                &pipeline.owners.context,
-                &mut pipeline.owners.store,
-                &mut pipeline.owners.clients,
-                applied(first, cxid, answer)
-            ));
+            assert!(suspension.keep(&mut pipeline.owners, applied(first, cxid, answer)));
         }
         assert_eq!(pipeline.owners.clients.sessions.leave_moved().is_empty(), is_kept, "{history:?}");
     }
