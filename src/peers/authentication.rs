@@ -56,6 +56,9 @@ impl Opened {
     }
 }
 
+/// An authenticated outgoing connection, or the address whose handshake failed.
+pub(super) type CallOutcome = Result<Opened, (SocketAddr, io::Error)>;
+
 /// The authentication result that is passed to the ports.
 pub(super) enum Proved {
     /// A caller on the election port.
@@ -63,7 +66,7 @@ pub(super) enum Proved {
     /// A caller on the quorum port, or on that for observers.
     Learner(Port, Opened),
     /// The result of an outgoing handshake.
-    Call(DialOwner, Result<Opened, (SocketAddr, io::Error)>),
+    Call(DialOwner, CallOutcome),
 }
 
 enum Task {

@@ -12,7 +12,7 @@ use super::{
 use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc, time::Instant};
 use zkfast_config::limits;
 use zkfast_wire::ServerId;
-use zkfast_zab::LinkId;
+use zkfast_zab::{Event, LinkId};
 
 /// The owner of a ready descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,6 +46,8 @@ pub(super) struct LinkContext {
     /// Whether the other servers can reach this one. Until they can, it neither opens nor accepts connections: they might elect
     /// it and then wait for an unreachable leader.
     pub(super) is_reachable: bool,
+    /// The events for the next `receive`, oldest first.
+    pub(super) events: Vec<Event>,
     /// Where sockets are read into.
     pub(super) scratch: Vec<u8>,
 }
@@ -58,7 +60,7 @@ impl LinkContext {
         let threads = Threads::like_this_one();
         Ok(Self {
             authenticator: PeerAuthenticator::new(Arc::clone(&options.security), threads, waker.clone()),
-            lookups: Lookups::new(options.names.clone()),
+            lookups: Lookups::new(options.names.clone(), threads, waker.clone()),
             options,
             poller,
             places: BTreeMap::from([(token, SocketOwner::Waker)]),
@@ -66,19 +68,15 @@ impl LinkContext {
             waker,
             now: Instant::now(),
             is_reachable: false,
+            events: Vec::new(),
             scratch: vec![0; limits::LINK_READ_BYTES],
         })
     }
 
-    /// Registers a descriptor.
-    pub(super) fn watch(
-        &mut self,
-        fd: impl AsFd,
-        place: SocketOwner,
-        readable: bool,
-        writable: bool,
-    ) -> io::Result<Token> {
-        let token = self.poller.add(fd, readable, writable)?;
+    /// Registers a descriptor: a connection attempt until it is writable, any other for reading.
+    pub(super) fn watch(&mut self, fd: impl AsFd, place: SocketOwner) -> io::Result<Token> {
+        let is_connecting = matches!(place, SocketOwner::Dial(_));
+        let token = self.poller.add(fd, !is_connecting, is_connecting)?;
         self.places.insert(token, place);
         Ok(token)
     }
@@ -96,10 +94,5 @@ impl LinkContext {
     /// The token's owner; `None` if its descriptor was closed meanwhile.
     pub(super) fn place(&self, token: Token) -> Option<SocketOwner> {
         self.places.get(&token).copied()
-    }
-
-    /// Asks for the addresses of a host.
-    pub(super) fn look_up(&mut self, host: &str) -> Option<super::names::Found> {
-        self.lookups.ask(host, &self.threads, &self.waker)
     }
 }

@@ -6,7 +6,7 @@
 //! at that interval, because the kernel repeats a SYN only after 1 s or more.
 
 use super::{
-    authentication::{HandshakeId, Opened},
+    authentication::{CallOutcome, HandshakeId, Opened},
     context::{LinkContext, SocketOwner},
     names::{Found, in_zone},
     poller::Token,
@@ -15,7 +15,7 @@ use super::{
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::VecDeque,
-    fmt, io,
+    io,
     net::{IpAddr, SocketAddr},
     time::{Duration, Instant},
 };
@@ -29,32 +29,23 @@ const STAGGER: Duration = Duration::from_millis(200);
 const LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// Why a server could not be reached, for one log line.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum DialFailure {
     /// A name has no address.
+    #[error("{0}")]
     Name(String),
     /// An address does not take connections.
-    Connect(SocketAddr, io::ErrorKind, String),
+    #[error("{0}: {1}")]
+    Connect(SocketAddr, String),
     /// Nothing answered in time.
+    #[error("nothing answered within {} ms", .0.as_millis())]
     Deadline(Duration),
     /// The connection was established, but its handshake timed out.
+    #[error("handshake and login did not end within {} ms", .0.as_millis())]
     Unproven(Duration),
     /// There is nothing to dial.
+    #[error("no address is known")]
     NoAddress,
-}
-
-impl fmt::Display for DialFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name(reason) => f.write_str(reason),
-            Self::Connect(address, _, reason) => write!(f, "{address}: {reason}"),
-            Self::Deadline(limit) => write!(f, "nothing answered within {} ms", limit.as_millis()),
-            Self::Unproven(limit) => {
-                write!(f, "handshake and login did not end within {} ms", limit.as_millis())
-            }
-            Self::NoAddress => f.write_str("no address is known"),
-        }
-    }
 }
 
 struct Attempt {
@@ -86,11 +77,14 @@ impl Dial {
     /// Begins to reach the server that listens at one of `hosts`. The caller asks for its [`progress`](Self::progress) next.
     pub(super) fn start(
         owner: DialOwner,
-        hosts: impl IntoIterator<Item = HostPort>,
+        hosts: Vec<HostPort>,
         errand: Errand,
-        limit: Duration,
         context: &mut LinkContext,
     ) -> Self {
+        let limit = match owner {
+            DialOwner::Peer(_) => context.options.election_dial_limit,
+            DialOwner::Learner => context.options.leader_dial_limit,
+        };
         let mut dial = Self {
             owner,
             limit,
@@ -107,7 +101,7 @@ impl Dial {
         };
         for host in hosts {
             dial.fallbacks.extend(context.lookups.last_good(&host.host).map(|last| (host.clone(), last)));
-            match context.look_up(&host.host) {
+            match context.lookups.ask(&host.host) {
                 Some(found) => dial.take_addresses(&host, found),
                 None => dial.unresolved.push(host),
             }
@@ -187,7 +181,7 @@ impl Dial {
     }
 
     /// Handles the handshake's result. After a failure the dial continues with the next address.
-    pub(super) fn proved(&mut self, outcome: Result<Opened, (SocketAddr, io::Error)>) -> Option<Opened> {
+    pub(super) fn proved(&mut self, outcome: CallOutcome) -> Option<Opened> {
         self.proof = None;
         outcome.map_err(|(address, error)| self.fail(address, &error)).ok()
     }
@@ -245,14 +239,14 @@ impl Dial {
             Err(error) => return Err(error),
         }
         // Whether it is connected already or not, the kernel reports it as writable.
-        let token = context.watch(&socket, SocketOwner::Dial(self.owner), false, true)?;
+        let token = context.watch(&socket, SocketOwner::Dial(self.owner))?;
         let is_repeat = self.attempts.iter().any(|attempt| attempt.address == address);
         self.attempts.push(Attempt { socket, token, address, is_repeat });
         Ok(())
     }
 
     fn fail(&mut self, address: SocketAddr, error: &io::Error) {
-        self.failure = Some(DialFailure::Connect(address, error.kind(), error.to_string()));
+        self.failure = Some(DialFailure::Connect(address, error.to_string()));
     }
 
     /// Cancels all attempts in progress.

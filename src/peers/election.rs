@@ -8,7 +8,7 @@
 //! message.
 
 use super::{
-    authentication::Opened,
+    authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
@@ -21,15 +21,14 @@ use crate::metrics::links::{LinkTroubles, PeerMetrics};
 use bytes::{BufMut, Bytes};
 use std::{
     collections::BTreeMap,
-    io::{self, Read, Write},
-    net::SocketAddr,
+    io::{Read, Write},
     time::{Duration, Instant},
 };
 use zkfast_config::{
     ensemble::{HostPort, PeerAddress},
     limits,
 };
-use zkfast_tls::{SharedStream, quorum::security::Errand};
+use zkfast_tls::quorum::security::Errand;
 use zkfast_wire::{Notification, ServerId, vote::Greeting};
 use zkfast_zab::Event;
 
@@ -96,8 +95,7 @@ impl ElectionPort {
         if peer.is_up() {
             self.mark_dirty(to);
         } else {
-            peer.hurry(context.now);
-            self.tend_peer(to, context);
+            self.call(to, context);
         }
     }
 
@@ -119,7 +117,7 @@ impl ElectionPort {
             self.troubles.refused += 1;
             self.hang_up(oldest, context);
         }
-        match context.watch(&opened.stream, SocketOwner::Caller, true, false) {
+        match context.watch(&opened.stream, SocketOwner::Caller) {
             Ok(token) => {
                 let deadline = context.now + context.options.greeting_limit;
                 self.callers.insert(token, Caller { opened, deadline });
@@ -137,7 +135,7 @@ impl ElectionPort {
         }
     }
 
-    pub(super) fn caller_ready(&mut self, token: Token, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn caller_ready(&mut self, token: Token, context: &mut LinkContext) {
         let Some(Caller { opened: caller, .. }) = self.callers.get_mut(&token) else { return };
         let read = match (&*caller.stream).read(&mut context.scratch[..GREETING_BYTES_MAX]) {
             Ok(0) => {
@@ -158,7 +156,7 @@ impl ElectionPort {
                 let mut caller = self.callers.remove(&token).expect("looked up above").opened;
                 caller.heard.drain(..taken);
                 context.unwatch(&caller.stream, token);
-                self.greeted(&greeting, caller, context, events);
+                self.greeted(&greeting, caller, context);
             }
             Err(error) => {
                 self.troubles.garbage += 1;
@@ -169,13 +167,7 @@ impl ElectionPort {
     }
 
     /// Row Q13.
-    pub(super) fn greeted(
-        &mut self,
-        greeting: &Greeting,
-        caller: Opened,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn greeted(&mut self, greeting: &Greeting, caller: Opened, context: &mut LinkContext) {
         let me = context.options.me;
         let id = greeting.server.unwrap_or_else(|| {
             self.nameless -= 1;
@@ -201,7 +193,7 @@ impl ElectionPort {
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
-            return self.adopt(id, caller, Vec::new(), context, events);
+            return self.adopt(id, caller, Vec::new(), context);
         }
         drop(caller);
         if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
@@ -209,26 +201,18 @@ impl ElectionPort {
         }
         // The peer dials only if it has no connection, so any existing connection on this side is dead.
         if peer.disconnect(context) {
-            events.push(Event::PeerDown { peer: id });
+            context.events.push(Event::PeerDown { peer: id });
         }
-        peer.hurry(context.now);
-        self.tend_peer(id, context);
+        self.call(id, context);
     }
 
     // Connections
 
     /// Adopts an established connection as the one to keep for this peer.
-    fn adopt(
-        &mut self,
-        id: ServerId,
-        opened: Opened,
-        first: Vec<u8>,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    fn adopt(&mut self, id: ServerId, mut opened: Opened, first: Vec<u8>, context: &mut LinkContext) {
         let peer = self.peers.get_mut(&id).expect("only known peers are adopted");
-        let Opened { stream, address, heard } = opened;
-        let token = match context.watch(&stream, SocketOwner::Peer(id), true, false) {
+        let (address, heard) = (opened.address, std::mem::take(&mut opened.heard));
+        let token = match context.watch(&opened.stream, SocketOwner::Peer(id)) {
             Ok(token) => token,
             Err(error) => {
                 log::warn!("the connection with server {id} at {address} cannot be used: {error}");
@@ -236,20 +220,14 @@ impl ElectionPort {
             }
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
-        peer.configured.iter().for_each(|address| _ = context.look_up(&address.host));
-        peer.connect(stream, token, address, first, context);
-        events.push(Event::PeerUp { peer: id });
+        peer.configured.iter().for_each(|address| _ = context.lookups.ask(&address.host));
+        peer.connect(opened, token, first, context);
+        context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
-        self.feed(id, &heard, context, events);
+        self.feed(id, &heard, context);
     }
 
-    pub(super) fn peer_ready(
-        &mut self,
-        id: ServerId,
-        ready: Ready,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn peer_ready(&mut self, id: ServerId, ready: Ready, context: &mut LinkContext) {
         if ready.writable {
             self.mark_dirty(id);
         }
@@ -258,27 +236,27 @@ impl ElectionPort {
             return;
         };
         match peer.read(&mut context.scratch) {
-            Ok(0) => self.fall(id, "the other side closed it", context, events),
+            Ok(0) => self.fall(id, "the other side closed it", context),
             Ok(read) => {
                 let scratch = std::mem::take(&mut context.scratch);
-                self.feed(id, &scratch[..read], context, events);
+                self.feed(id, &scratch[..read], context);
                 context.scratch = scratch;
             }
             Err(error) if is_transient(&error) => {}
-            Err(error) => self.fall(id, &error.to_string(), context, events),
+            Err(error) => self.fall(id, &error.to_string(), context),
         }
     }
 
-    fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext, events: &mut Vec<Event>) {
+    fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let fed = peer.feed(read, |message| match Notification::decode(&message) {
-            Ok(notification) => events.push(Event::Notification { from: id, notification }),
+            Ok(notification) => context.events.push(Event::Notification { from: id, notification }),
             // As in Apache: the message is dropped, the connection stays (Q19).
             Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
         });
         if let Err(length) = fed {
             self.troubles.garbage += 1;
-            self.fall(id, &format!("a vote of {length} bytes is impossible"), context, events);
+            self.fall(id, &format!("a vote of {length} bytes is impossible"), context);
         }
     }
 
@@ -289,19 +267,19 @@ impl ElectionPort {
     }
 
     /// Writes the queued messages.
-    pub(super) fn flush(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn flush(&mut self, context: &mut LinkContext) {
         for id in std::mem::take(&mut self.dirty) {
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             if let Err(error) = peer.flush(context) {
-                self.fall(id, &error.to_string(), context, events);
+                self.fall(id, &error.to_string(), context);
             }
         }
     }
 
-    fn fall(&mut self, id: ServerId, reason: &str, context: &mut LinkContext, events: &mut Vec<Event>) {
+    fn fall(&mut self, id: ServerId, reason: &str, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.disconnect(context) {
-            events.push(Event::PeerDown { peer: id });
+            context.events.push(Event::PeerDown { peer: id });
             peer.say(PeerState::Lost(reason.to_owned()));
         }
         self.rest(id, context);
@@ -322,29 +300,17 @@ impl ElectionPort {
 
     // Dials
 
-    pub(super) fn dial_ready(
-        &mut self,
-        id: ServerId,
-        ready: Ready,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn dial_ready(&mut self, id: ServerId, ready: Ready, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(opened) = peer.dial.as_mut().and_then(|dial| dial.ready(ready.token, context)) {
-            self.opened(id, opened, own_greeting(context), context, events);
+            self.opened(id, opened, own_greeting(context), context);
         }
     }
 
-    pub(super) fn dial_proved(
-        &mut self,
-        id: ServerId,
-        outcome: Result<Opened, (SocketAddr, io::Error)>,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn dial_proved(&mut self, id: ServerId, outcome: CallOutcome, context: &mut LinkContext) {
         let dial = self.peers.get_mut(&id).and_then(|peer| peer.dial.as_mut());
         if let Some(opened) = dial.and_then(|dial| dial.proved(outcome)) {
-            self.opened(id, opened, Vec::new(), context, events);
+            self.opened(id, opened, Vec::new(), context);
         }
     }
 
@@ -366,15 +332,9 @@ impl ElectionPort {
         for id in due {
             self.tend_peer(id, context);
         }
-        let silent: Vec<Token> = self
-            .callers
-            .iter()
-            .filter(|(_, caller)| context.now >= caller.deadline)
-            .map(|(token, _)| *token)
-            .collect();
-        for token in silent {
+        for (token, caller) in self.callers.extract_if(.., |_, caller| now >= caller.deadline) {
             self.troubles.silent += 1;
-            self.hang_up(token, context);
+            context.unwatch(&caller.opened.stream, token);
         }
     }
 
@@ -384,11 +344,10 @@ impl ElectionPort {
             if !context.is_reachable || !peer.is_dial_due(context.now) {
                 return;
             }
-            let limit = context.options.election_dial_limit;
             // Verify the peer against its configured hosts, if any, rather than those that it announced itself.
             let hosts = hosts_of(if peer.configured.is_empty() { &peer.announced } else { &peer.configured });
             let errand = Errand { hosts, greeting: own_greeting(context), is_knock: context.options.me < id };
-            peer.dial = Some(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, limit, context));
+            peer.dial = Some(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, context));
             peer.retry_at = None;
         }
         let Some(dial) = &mut peer.dial else { return };
@@ -405,14 +364,7 @@ impl ElectionPort {
     }
 
     /// `greeting` is empty if it was already sent during the handshake.
-    fn opened(
-        &mut self,
-        id: ServerId,
-        opened: Opened,
-        greeting: Vec<u8>,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    fn opened(&mut self, id: ServerId, opened: Opened, greeting: Vec<u8>, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(mut dial) = peer.dial.take() {
             dial.cancel(context);
@@ -422,16 +374,14 @@ impl ElectionPort {
             return;
         }
         if context.options.me > id {
-            return self.adopt(id, opened, greeting, context, events);
+            return self.adopt(id, opened, greeting, context);
         }
         // Only a knock: the server with the larger id dials back.
         let address = opened.address;
-        match knock(&opened.stream, &greeting) {
+        // A new socket accepts 2 KB without blocking; otherwise it is unusable.
+        match (&*opened.stream).write_all(&greeting) {
             Ok(()) => peer.knocked(context.now),
-            Err(error) => {
-                let failure = DialFailure::Connect(address, error.kind(), error.to_string());
-                self.dial_failed(id, &failure, context);
-            }
+            Err(error) => self.dial_failed(id, &DialFailure::Connect(address, error.to_string()), context),
         }
     }
 
@@ -457,9 +407,4 @@ fn own_greeting(context: &LinkContext) -> Vec<u8> {
     let mut bytes = Vec::new();
     Greeting { server: Some(me), addresses: addresses.collect() }.encode(&mut bytes);
     bytes
-}
-
-fn knock(mut stream: &SharedStream, greeting: &[u8]) -> io::Result<()> {
-    // A new socket accepts 2 KB without blocking; otherwise it is unusable.
-    stream.write_all(greeting)
 }

@@ -13,7 +13,7 @@ use super::{
 use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     time::{Duration, Instant},
 };
 use zkfast_config::{ensemble::HostPort, limits};
@@ -30,13 +30,6 @@ const NAME_REMINDER: Duration = Duration::from_secs(60);
 
 /// How long accepting pauses when the system is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Why a port is not bound yet.
-enum Failure {
-    /// This server's host name does not resolve yet, so there is nothing to bind. Its DNS record may be created later.
-    Name(String),
-    Bind(String),
-}
 
 enum State {
     /// Bound but refusing connections: the state of an election port until the quorum port is bound too.
@@ -92,7 +85,7 @@ impl Listener {
         let found = if listener.on_all {
             Ok(vec![Ipv6Addr::UNSPECIFIED.into()])
         } else {
-            context.lookups.ask_and_wait(&listener.address.host, OWN_NAME_LIMIT, &context.threads)
+            context.lookups.ask_and_wait(&listener.address.host, OWN_NAME_LIMIT)
         };
         listener.bind(&found, context)?;
         Ok(listener)
@@ -131,7 +124,7 @@ impl Listener {
         if self.on_all {
             return self.bind(&Ok(vec![Ipv6Addr::UNSPECIFIED.into()]), context);
         }
-        match context.look_up(&self.address.host) {
+        match context.lookups.ask(&self.address.host) {
             Some(found) => self.bind(&found, context),
             None => {
                 self.state = State::LookingUp;
@@ -154,7 +147,16 @@ impl Listener {
     }
 
     fn bind(&mut self, found: &Found, context: &mut LinkContext) -> Result<(), LinkError> {
-        match self.try_bind(found) {
+        let addresses = match found {
+            Ok(addresses) => addresses,
+            // Nothing can be bound yet. The DNS record of this server may be created later.
+            Err(reason) => {
+                self.tell_of_name(reason, context);
+                self.state = State::Waiting(context.now + BIND_RETRY);
+                return Ok(());
+            }
+        };
+        match self.try_bind(addresses) {
             Ok(socket) => {
                 self.state = State::Reserved(socket);
                 match self.port {
@@ -162,12 +164,7 @@ impl Listener {
                     Port::Quorum | Port::Observers => self.open_up(context),
                 }
             }
-            Err(Failure::Name(reason)) => {
-                self.tell_of_name(&reason, context);
-                self.state = State::Waiting(context.now + BIND_RETRY);
-                Ok(())
-            }
-            Err(Failure::Bind(reason)) => self.bind_failed(reason, context),
+            Err(reason) => self.bind_failed(reason, context),
         }
     }
 
@@ -186,9 +183,7 @@ impl Listener {
         };
         let listening = socket.listen(limits::LINK_BACKLOG).and_then(|()| {
             let socket = TcpListener::from(socket);
-            context
-                .watch(&socket, SocketOwner::Listener(self.index), true, false)
-                .map(|token| (socket, token))
+            context.watch(&socket, SocketOwner::Listener(self.index)).map(|token| (socket, token))
         });
         match listening {
             Ok((socket, token)) => {
@@ -255,16 +250,15 @@ impl Listener {
         );
     }
 
-    fn try_bind(&self, found: &Found) -> Result<Socket, Failure> {
-        let found = found.as_ref().map_err(|reason| Failure::Name(reason.clone()))?;
+    fn try_bind(&self, addresses: &[IpAddr]) -> Result<Socket, String> {
         let mut last = String::new();
-        for address in found {
+        for address in addresses {
             match reserve(in_zone(&self.address, *address)) {
                 Ok(socket) => return Ok(socket),
                 Err(error) => last = format!("{}: {error}", SocketAddr::new(*address, self.address.port)),
             }
         }
-        Err(Failure::Bind(last))
+        Err(last)
     }
 
     /// Accepts pending connections, a bounded number per turn.

@@ -82,8 +82,6 @@ pub struct Links {
     listeners: Vec<Listener>,
     election: ElectionPort,
     quorum: QuorumPort,
-    /// Events that occurred outside of `receive`.
-    pending: Vec<Event>,
     /// The last poll was skipped.
     has_skipped: bool,
     /// When [`Self::tend`] was called last.
@@ -123,7 +121,6 @@ impl Links {
             listeners,
             election,
             quorum: QuorumPort::default(),
-            pending: Vec::new(),
             has_skipped: false,
             tended: Instant::now(),
             observer_port: None,
@@ -185,7 +182,7 @@ impl Links {
     fn dial_at(&mut self, server: ServerId, observer_port: Option<u16>) {
         self.context.now = Instant::now();
         self.quorum.dial(server, observer_port, &mut self.context);
-        self.quorum.tend(&mut self.context, &mut self.pending);
+        self.quorum.tend(&mut self.context);
     }
 
     fn listen(own: &[PeerAddress], context: &mut LinkContext) -> Result<Vec<Listener>, LinkError> {
@@ -212,8 +209,39 @@ impl Links {
         listeners.chain(self.election.look_at(&self.context)).chain(self.quorum.look_at()).min()
     }
 
+    /// Handles the descriptors that the last sleep found ready.
+    fn handle_ready(&mut self) -> Result<(), LinkError> {
+        self.context.now = Instant::now();
+        let mut is_awaited = !self.context.poller.ready.is_empty();
+        for index in 0..self.context.poller.ready.len() {
+            let ready = self.context.poller.ready[index];
+            let Some(place) = self.context.place(ready.token) else { continue };
+            is_awaited &= matches!(place, SocketOwner::Bell | SocketOwner::Link(_));
+            let context = &mut self.context;
+            match place {
+                SocketOwner::Bell => {}
+                SocketOwner::Waker => {
+                    context.waker.silence();
+                    self.quorum.woken(context);
+                    self.take_proved();
+                }
+                SocketOwner::Listener(index) => self.accept(index),
+                SocketOwner::Caller => self.election.caller_ready(ready.token, context),
+                SocketOwner::Peer(id) => self.election.peer_ready(id, ready, context),
+                SocketOwner::Dial(DialOwner::Peer(id)) => self.election.dial_ready(id, ready, context),
+                SocketOwner::Dial(DialOwner::Learner) => self.quorum.dial_ready(ready, context),
+                SocketOwner::Link(id) => self.quorum.ready(id, ready, context),
+            }
+        }
+        self.context.poller.ready.clear();
+        if is_awaited && self.context.now < self.tended + UNTENDED {
+            return Ok(());
+        }
+        self.tend()
+    }
+
     /// Goes on with lookups, dials and listeners.
-    fn tend(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
+    fn tend(&mut self) -> Result<(), LinkError> {
         self.tended = self.context.now;
         for (host, found) in self.context.lookups.take_finished(|host| {
             self.context.options.addresses.values().flatten().any(|address| address.host == host)
@@ -225,7 +253,7 @@ impl Links {
             }
         }
         self.election.tend(&mut self.context);
-        self.quorum.tend(&mut self.context, events);
+        self.quorum.tend(&mut self.context);
         for listener in &mut self.listeners {
             listener.tend(&mut self.context)?;
         }
@@ -234,7 +262,7 @@ impl Links {
         Ok(())
     }
 
-    fn accept(&mut self, index: usize, events: &mut Vec<Event>) {
+    fn accept(&mut self, index: usize) {
         let Some(listener) = self.listeners.get_mut(index) else { return };
         let (context, election, quorum) = (&mut self.context, &mut self.election, &mut self.quorum);
         let port = listener.port;
@@ -248,24 +276,20 @@ impl Links {
                     context.authenticator.admit(port, opened, &context.options)
                 }
                 Port::Election => election.accepted(opened, context),
-                Port::Quorum | Port::Observers => quorum.accepted(port, opened, context, events),
+                Port::Quorum | Port::Observers => quorum.accepted(port, opened, context),
             }
         });
     }
 
     /// Passes connections whose handshakes have finished to their ports.
-    fn take_proved(&mut self, events: &mut Vec<Event>) {
+    fn take_proved(&mut self) {
         let context = &mut self.context;
         while let Some(proved) = context.authenticator.take_finished() {
             match proved {
-                Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context, events),
-                Proved::Learner(port, opened) => self.quorum.accepted(port, opened, context, events),
-                Proved::Call(DialOwner::Peer(id), outcome) => {
-                    self.election.dial_proved(id, outcome, context, events)
-                }
-                Proved::Call(DialOwner::Learner, outcome) => {
-                    self.quorum.dial_proved(outcome, context, events)
-                }
+                Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context),
+                Proved::Learner(port, opened) => self.quorum.accepted(port, opened, context),
+                Proved::Call(DialOwner::Peer(id), outcome) => self.election.dial_proved(id, outcome, context),
+                Proved::Call(DialOwner::Learner, outcome) => self.quorum.dial_proved(outcome, context),
             }
         }
     }
@@ -312,7 +336,7 @@ impl PeerLinks for Links {
         if self.has_skipped {
             return Ok(());
         }
-        let mut limit = if self.pending.is_empty() { limit } else { Duration::ZERO };
+        let mut limit = if self.context.events.is_empty() { limit } else { Duration::ZERO };
         if !limit.is_zero()
             && let Some(at) = self.look_at()
         {
@@ -322,36 +346,12 @@ impl PeerLinks for Links {
     }
 
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError> {
-        self.context.now = Instant::now();
-        events.append(&mut self.pending);
-        let mut is_awaited = self.context.poller.ready_count() > 0;
-        for index in 0..self.context.poller.ready_count() {
-            let ready = self.context.poller.ready(index);
-            let Some(place) = self.context.place(ready.token) else { continue };
-            is_awaited &= matches!(place, SocketOwner::Bell | SocketOwner::Link(_));
-            let context = &mut self.context;
-            match place {
-                SocketOwner::Bell => {}
-                SocketOwner::Waker => {
-                    context.waker.silence();
-                    self.quorum.woken(context, events);
-                    self.take_proved(events);
-                }
-                SocketOwner::Listener(index) => self.accept(index, events),
-                SocketOwner::Caller => self.election.caller_ready(ready.token, context, events),
-                SocketOwner::Peer(id) => self.election.peer_ready(id, ready, context, events),
-                SocketOwner::Dial(DialOwner::Peer(id)) => {
-                    self.election.dial_ready(id, ready, context, events)
-                }
-                SocketOwner::Dial(DialOwner::Learner) => self.quorum.dial_ready(ready, context, events),
-                SocketOwner::Link(id) => self.quorum.ready(id, ready, context, events),
-            }
-        }
-        self.context.poller.clear();
-        if is_awaited && self.context.now < self.tended + UNTENDED {
-            return Ok(());
-        }
-        self.tend(events)
+        events.append(&mut self.context.events);
+        // New events go straight into the caller's list, which saves a copy of each.
+        std::mem::swap(events, &mut self.context.events);
+        let outcome = self.handle_ready();
+        std::mem::swap(events, &mut self.context.events);
+        outcome
     }
 
     fn enable_batches(&mut self) {
@@ -393,7 +393,7 @@ impl PeerLinks for Links {
     fn notify(&mut self, to: ServerId, notification: Notification) {
         self.context.now = Instant::now();
         if to == self.context.options.me {
-            self.pending.push(Event::Notification { from: to, notification });
+            self.context.events.push(Event::Notification { from: to, notification });
         } else {
             self.election.notify(to, &notification, &mut self.context);
         }
@@ -439,7 +439,7 @@ impl PeerLinks for Links {
         self.quorum.put(link, count, &self.context, |outbox| {
             outbox.put(count, |out| wire::encode_commits(first, last, out));
         });
-        self.quorum.committed(link, count, &mut self.context, &mut self.pending);
+        self.quorum.committed(link, count, &mut self.context);
     }
 
     fn stream(&mut self, link: LinkId, through: Zxid, source: Source) -> io::Result<()> {
@@ -455,14 +455,14 @@ impl PeerLinks for Links {
     }
 
     fn resume(&mut self, end: SnapshotEnd) {
-        self.quorum.resume(end, &mut self.context, &mut self.pending);
+        self.quorum.resume(end, &mut self.context);
     }
 
     fn flush(&mut self) {
-        self.election.flush(&mut self.context, &mut self.pending);
-        self.quorum.flush(&mut self.context, &mut self.pending);
+        self.election.flush(&mut self.context);
+        self.quorum.flush(&mut self.context);
         if self.observer_port.is_some() {
-            self.quorum.pace_observers(&mut self.context, &mut self.pending);
+            self.quorum.pace_observers(&mut self.context);
         }
     }
 

@@ -43,18 +43,21 @@ pub(super) type Found = Result<Vec<IpAddr>, String>;
 
 pub(super) struct Lookups {
     names: Arc<dyn Names>,
+    threads: Threads,
+    waker: Waker,
     running: BTreeSet<String>,
     last_good: BTreeMap<String, Vec<IpAddr>>,
     finished: Arc<Mutex<Vec<(String, Found)>>>,
 }
 
 impl Lookups {
-    pub(super) fn new(names: Arc<dyn Names>) -> Self {
-        Self { names, running: BTreeSet::new(), last_good: BTreeMap::new(), finished: Arc::default() }
+    pub(super) fn new(names: Arc<dyn Names>, threads: Threads, waker: Waker) -> Self {
+        let (running, last_good, finished) = Default::default();
+        Self { names, threads, waker, running, last_good, finished }
     }
 
     /// Starts a lookup. Returns `Some` if the result is immediate: the host is an IP address, or the lookup cannot be started.
-    pub(super) fn ask(&mut self, host: &str, threads: &Threads, waker: &Waker) -> Option<Found> {
+    pub(super) fn ask(&mut self, host: &str) -> Option<Found> {
         if let Ok(address) = host.parse() {
             return Some(Ok(vec![address]));
         }
@@ -64,9 +67,10 @@ impl Lookups {
         if self.running.len() >= limits::LOOKUPS_MAX {
             return Some(Err("too many lookups hang".to_owned()));
         }
-        let (names, finished, waker) = (Arc::clone(&self.names), Arc::clone(&self.finished), waker.clone());
+        let (names, finished, waker) =
+            (Arc::clone(&self.names), Arc::clone(&self.finished), self.waker.clone());
         let name = host.to_owned();
-        let started = threads.start("lookup", move || {
+        let started = self.threads.start("lookup", move || {
             let found = look_up(&*names, &name);
             finished.lock().unwrap_or_else(PoisonError::into_inner).push((name, found));
             waker.wake();
@@ -81,13 +85,13 @@ impl Lookups {
     }
 
     /// A blocking lookup, for server startup.
-    pub(super) fn ask_and_wait(&self, host: &str, limit: Duration, threads: &Threads) -> Found {
+    pub(super) fn ask_and_wait(&self, host: &str, limit: Duration) -> Found {
         if let Ok(address) = host.parse() {
             return Ok(vec![address]);
         }
         let (sender, receiver) = mpsc::channel();
         let (names, name) = (Arc::clone(&self.names), host.to_owned());
-        threads
+        self.threads
             .start("lookup", move || {
                 let _ = sender.send(look_up(&*names, &name));
             })

@@ -227,28 +227,20 @@ impl Outbox {
             match part {
                 Part::Run { bytes, sent, .. } if *sent < bytes.len() => return Ok(false),
                 Part::Shared(bytes) if !bytes.is_empty() => return Ok(false),
-                Part::Run { .. } | Part::Shared(_) => {
-                    self.parts.pop_front();
-                }
-                Part::Mark(through) => {
-                    done.push(*through);
-                    self.parts.pop_front();
-                }
-                Part::Sample(queued) => {
-                    self.samples.push(*queued);
-                    self.parts.pop_front();
-                }
+                Part::Run { .. } | Part::Shared(_) => {}
+                Part::Mark(through) => done.push(*through),
+                Part::Sample(queued) => self.samples.push(*queued),
                 Part::Stream(stream) => match stream.next().map_err(WriteError::Source)? {
                     Produced::Piece(piece) => {
                         self.piece_bytes += piece.len();
                         self.parts.push_front(Part::Shared(piece));
+                        continue;
                     }
                     Produced::NotYet => return Ok(true),
-                    Produced::End => {
-                        self.parts.pop_front();
-                    }
+                    Produced::End => {}
                 },
             }
+            self.parts.pop_front();
         }
         Ok(false)
     }
@@ -269,12 +261,9 @@ impl Outbox {
                         return;
                     }
                     self.waiting_packets -= *packets;
-                    let Some(Part::Run { mut bytes, .. }) = self.parts.pop_front() else {
-                        unreachable!("the head is a run")
-                    };
                     if bytes.capacity() <= 2 * RUN_BYTES {
                         bytes.clear();
-                        self.spare = bytes;
+                        self.spare = std::mem::take(bytes);
                     }
                 }
                 Part::Shared(bytes) => {
@@ -284,18 +273,12 @@ impl Outbox {
                     if !bytes.is_empty() {
                         return;
                     }
-                    self.parts.pop_front();
                 }
-                Part::Mark(through) => {
-                    done.push(*through);
-                    self.parts.pop_front();
-                }
-                Part::Sample(queued) => {
-                    self.samples.push(*queued);
-                    self.parts.pop_front();
-                }
+                Part::Mark(through) => done.push(*through),
+                Part::Sample(queued) => self.samples.push(*queued),
                 Part::Stream(_) => unreachable!("nothing behind a stream was written"),
             }
+            self.parts.pop_front();
         }
     }
 

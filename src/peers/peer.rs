@@ -1,6 +1,6 @@
 //! One server on the election port: its connection, the one message that waits for it, and when to dial it again.
 
-use super::{context::LinkContext, dial::Dial, poller::Token};
+use super::{authentication::Opened, context::LinkContext, dial::Dial, poller::Token};
 use crate::metrics::links::{PeerMetrics, Traffic};
 use bytes::Bytes;
 use std::{
@@ -30,8 +30,9 @@ const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_millis(500);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The state of a peer as reported to operators. Each change is one log line.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) enum PeerState {
+    #[default]
     Unknown,
     Up(SocketAddr),
     Lost(String),
@@ -50,6 +51,7 @@ struct Connection {
     wants_write: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Peer {
     pub(super) id: ServerId,
     /// The peer's configured addresses; empty if it is not in the configuration.
@@ -70,20 +72,7 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn new(id: ServerId) -> Self {
-        Self {
-            id,
-            configured: Vec::new(),
-            announced: Vec::new(),
-            queued: None,
-            connection: None,
-            dial: None,
-            retry_at: None,
-            dialled_at: None,
-            pause: DIAL_PAUSE_MIN,
-            standing: PeerState::Unknown,
-            connects: 0,
-            traffic: Traffic::default(),
-        }
+        Self { id, pause: DIAL_PAUSE_MIN, ..Self::default() }
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -138,12 +127,12 @@ impl Peer {
     /// Installs a connection, replacing any existing one. `first` is sent before anything else.
     pub(super) fn connect(
         &mut self,
-        stream: Arc<SharedStream>,
+        opened: Opened,
         token: Token,
-        address: SocketAddr,
         first: Vec<u8>,
         context: &mut LinkContext,
     ) {
+        let Opened { stream, address, .. } = opened;
         self.disconnect(context);
         if let Some(mut dial) = self.dial.take() {
             dial.cancel(context);
@@ -252,11 +241,8 @@ impl Peer {
         self.retry_at = Some(self.retry_at.map_or(earliest, |at| at.min(earliest)));
     }
 
-    /// Dials again after a pause that grows.
+    /// Dials again after a pause that grows. Only for a peer without a connection and without a dial.
     pub(super) fn dial_again(&mut self, context: &LinkContext) {
-        if self.is_up() || self.dial.is_some() {
-            return;
-        }
         // The one with the larger id opens the connection; the other one leaves it a little time to do so.
         let pause = if context.options.me > self.id { self.pause } else { self.pause.max(ANSWER_PAUSE) };
         self.retry_at = Some(context.now + pause);

@@ -32,7 +32,8 @@ pub(super) struct Ready {
 
 pub(super) struct Poller {
     epoll: OwnedFd,
-    ready: Vec<Ready>,
+    /// The reports of the last wait, until they are handled.
+    pub(super) ready: Vec<Ready>,
     token_next: u64,
 }
 
@@ -96,21 +97,6 @@ impl Poller {
             Err(error) => Err(error.into()),
         }
     }
-
-    /// Number of reports of the last wait.
-    pub(super) fn ready_count(&self) -> usize {
-        self.ready.len()
-    }
-
-    /// One report of the last wait.
-    pub(super) fn ready(&self, index: usize) -> Ready {
-        self.ready[index]
-    }
-
-    /// Clears the events of the last wait once they have been handled.
-    pub(super) fn clear(&mut self) {
-        self.ready.clear();
-    }
 }
 
 impl Ready {
@@ -127,12 +113,8 @@ impl Ready {
 
 fn flags(readable: bool, writable: bool) -> epoll::EventFlags {
     let mut flags = epoll::EventFlags::empty();
-    if readable {
-        flags |= epoll::EventFlags::IN;
-    }
-    if writable {
-        flags |= epoll::EventFlags::OUT;
-    }
+    flags.set(epoll::EventFlags::IN, readable);
+    flags.set(epoll::EventFlags::OUT, writable);
     flags
 }
 

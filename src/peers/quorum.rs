@@ -3,7 +3,7 @@
 //! `zab` decides which packets are sent and when. This module only decodes and encodes them, within limits.
 
 use super::{
-    authentication::Opened,
+    authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, hosts_of},
     inbox::{Decoded, Garbage, Inbox},
@@ -154,13 +154,7 @@ impl QuorumPort {
     // Connection setup
 
     /// Adds a connection that was accepted on a learner port and has passed any required authentication.
-    pub(super) fn accepted(
-        &mut self,
-        port: Port,
-        opened: Opened,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn accepted(&mut self, port: Port, opened: Opened, context: &mut LinkContext) {
         if self.links.len() >= context.options.links_max {
             self.troubles.refused += 1;
             if !std::mem::replace(&mut self.refusal_told, true) {
@@ -170,7 +164,7 @@ impl QuorumPort {
         }
         self.refusal_told = false;
         let address = opened.address;
-        if let Err(error) = self.up(opened, None, port, context, events) {
+        if let Err(error) = self.up(opened, None, port, context) {
             log::warn!("a learner at {address} cannot be served: {error}");
         }
     }
@@ -181,7 +175,6 @@ impl QuorumPort {
         dialled: Option<ServerId>,
         port: Port,
         context: &mut LinkContext,
-        events: &mut Vec<Event>,
     ) -> io::Result<()> {
         let Opened { stream, address, heard } = opened;
         if let Err(error) = tune(stream.socket(), context) {
@@ -189,7 +182,7 @@ impl QuorumPort {
             log::debug!("{address} refuses a socket option: {error}");
         }
         let id = LinkId(self.next);
-        let token = context.watch(&stream, SocketOwner::Link(id), true, false)?;
+        let token = context.watch(&stream, SocketOwner::Link(id))?;
         self.next += 1;
         let direction = if dialled.is_some() { Direction::ToLearner } else { Direction::ToLeader };
         let link = Link {
@@ -210,11 +203,11 @@ impl QuorumPort {
             traffic: Traffic { bytes_received: heard.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
-        events.push(match port {
+        context.events.push(match port {
             Port::Observers => Event::ObserverUp { link: id },
             Port::Quorum | Port::Election => Event::Up { link: id, dialled },
         });
-        self.feed(id, &heard, context, events);
+        self.feed(id, &heard, context);
         Ok(())
     }
 
@@ -231,29 +224,21 @@ impl QuorumPort {
                 port: observer_port.unwrap_or(address.quorum_port),
             })
             .collect();
-        let limit = context.options.leader_dial_limit;
         let errand = Errand { hosts: hosts_of(&hosts), ..Errand::default() };
-        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, limit, context)));
+        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, context)));
     }
 
-    pub(super) fn dial_ready(&mut self, ready: Ready, context: &mut LinkContext, events: &mut Vec<Event>) {
-        let Some((leader, dial)) = &mut self.dial else { return };
-        let leader = *leader;
+    pub(super) fn dial_ready(&mut self, ready: Ready, context: &mut LinkContext) {
+        let Some((leader, ref mut dial)) = self.dial else { return };
         if let Some(opened) = dial.ready(ready.token, context) {
-            self.opened(leader, opened, context, events);
+            self.opened(leader, opened, context);
         }
     }
 
-    pub(super) fn dial_proved(
-        &mut self,
-        outcome: Result<Opened, (SocketAddr, io::Error)>,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
-        let Some((leader, dial)) = &mut self.dial else { return };
-        let leader = *leader;
+    pub(super) fn dial_proved(&mut self, outcome: CallOutcome, context: &mut LinkContext) {
+        let Some((leader, ref mut dial)) = self.dial else { return };
         if let Some(opened) = dial.proved(outcome) {
-            self.opened(leader, opened, context, events);
+            self.opened(leader, opened, context);
         }
     }
 
@@ -264,36 +249,29 @@ impl QuorumPort {
     }
 
     /// Advances the connection attempt.
-    pub(super) fn tend(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
-        let Some((leader, dial)) = &mut self.dial else { return };
-        let leader = *leader;
+    pub(super) fn tend(&mut self, context: &mut LinkContext) {
+        let Some((leader, ref mut dial)) = self.dial else { return };
         if let Err(failure) = dial.progress(context) {
-            self.dial_failed(leader, &failure, events);
+            self.dial_failed(leader, &failure, context);
         }
     }
 
-    fn opened(
-        &mut self,
-        leader: ServerId,
-        opened: Opened,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    fn opened(&mut self, leader: ServerId, opened: Opened, context: &mut LinkContext) {
         if let Some((_, mut dial)) = self.dial.take() {
             dial.cancel(context);
         }
         let address = opened.address;
-        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context, events) {
-            let failure = DialFailure::Connect(address, error.kind(), error.to_string());
-            self.dial_failed(leader, &failure, events);
+        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context) {
+            let failure = DialFailure::Connect(address, error.to_string());
+            self.dial_failed(leader, &failure, context);
         }
     }
 
-    fn dial_failed(&mut self, leader: ServerId, failure: &DialFailure, events: &mut Vec<Event>) {
+    fn dial_failed(&mut self, leader: ServerId, failure: &DialFailure, context: &mut LinkContext) {
         self.dial = None;
         let role = if self.dials_master { "an observer master" } else { "the elected leader" };
         log::info!("server {leader}, {role}, cannot be reached yet: {failure}");
-        events.push(Event::DialFailed { leader });
+        context.events.push(Event::DialFailed { leader });
     }
 
     pub(super) fn look_at(&self) -> Option<Instant> {
@@ -302,13 +280,7 @@ impl QuorumPort {
 
     // Bytes in
 
-    pub(super) fn ready(
-        &mut self,
-        id: LinkId,
-        ready: Ready,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn ready(&mut self, id: LinkId, ready: Ready, context: &mut LinkContext) {
         if ready.writable {
             self.mark_dirty(id);
         }
@@ -322,19 +294,19 @@ impl QuorumPort {
             false => (&*link.stream).read(&mut context.scratch),
         };
         let read = match read {
-            Ok(0) => return self.fall(id, &LinkTrouble::Ended, context, events),
+            Ok(0) => return self.fall(id, &LinkTrouble::Ended, context),
             Ok(read) => read,
             Err(error) if is_transient(&error) => return,
-            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context, events),
+            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context),
         };
         link.traffic.bytes_received += read as u64;
         link.read_bytes = (7 * link.read_bytes + read) / 8;
         let scratch = std::mem::take(&mut context.scratch);
-        self.feed(id, if is_in_place { &[] } else { &scratch[..read] }, context, events);
+        self.feed(id, if is_in_place { &[] } else { &scratch[..read] }, context);
         context.scratch = scratch;
     }
 
-    fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext, events: &mut Vec<Event>) {
+    fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let (traffic, introduced, asker) = (&mut link.traffic, &mut link.introduced, &mut self.asker);
         let fed = link.inbox.feed(read, |decoded| {
@@ -345,7 +317,7 @@ impl QuorumPort {
                     if matches!(batch, Batch::Requests(_)) {
                         *asker = Some(id);
                     }
-                    events.push(Event::Batch { link: id, batch });
+                    context.events.push(Event::Batch { link: id, batch });
                     return true;
                 }
             };
@@ -356,13 +328,13 @@ impl QuorumPort {
                 Packet::Request(_) => *asker = Some(id),
                 _ => {}
             }
-            events.push(Event::Packet { link: id, packet });
+            context.events.push(Event::Packet { link: id, packet });
             !is_snap
         });
         match fed {
             Ok(None) if link.inbox.is_long() => {
                 if let Some((largest, all)) = self.crowding(context.options.kept_bytes_max) {
-                    self.fall(largest, &LinkTrouble::Crowded(all), context, events);
+                    self.fall(largest, &LinkTrouble::Crowded(all), context);
                 }
             }
             Ok(None) => {}
@@ -372,7 +344,7 @@ impl QuorumPort {
                 link.wants_write = false;
                 context.poller.remove(&*link.stream);
             }
-            Err(garbage) => self.fall(id, &LinkTrouble::Garbage(garbage), context, events),
+            Err(garbage) => self.fall(id, &LinkTrouble::Garbage(garbage), context),
         }
     }
 
@@ -446,24 +418,24 @@ impl QuorumPort {
     }
 
     /// Handles a wake-up from a thread that has produced data for a link or aborted a transfer.
-    pub(super) fn woken(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn woken(&mut self, context: &mut LinkContext) {
         for id in std::mem::take(&mut self.starved) {
             self.mark_dirty(id);
         }
         let given_up = std::mem::take(&mut *self.given_up.lock().unwrap_or_else(PoisonError::into_inner));
         for (id, reason) in given_up {
-            self.fall(id, &LinkTrouble::Image(reason), context, events);
+            self.fall(id, &LinkTrouble::Image(reason), context);
         }
     }
 
     /// Writes what waits: one call for each link.
-    pub(super) fn flush(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn flush(&mut self, context: &mut LinkContext) {
         let mut dirty = std::mem::take(&mut self.dirty);
         if let Some(at) = dirty.iter().position(|id| Some(*id) == self.asker) {
             dirty.swap(0, at);
         }
         for id in dirty.drain(..) {
-            self.flush_link(id, context, events);
+            self.flush_link(id, context);
         }
         // Links that could not be registered for write readiness stay dirty.
         dirty.append(&mut self.dirty);
@@ -472,14 +444,14 @@ impl QuorumPort {
             // What the socket has just taken does not count.
             let waiting = self.links.get(&id).map_or(0, |link| link.outbox.waiting_bytes());
             if waiting > context.options.queue_bytes_max {
-                self.fall(id, &LinkTrouble::Overflow(waiting), context, events);
+                self.fall(id, &LinkTrouble::Overflow(waiting), context);
             }
         }
     }
 
     /// Observers together may send more than the link to the leader carries. That link must not overflow, and this server's
     /// acknowledgements wait in it too.
-    pub(super) fn pace_observers(&mut self, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn pace_observers(&mut self, context: &mut LinkContext) {
         let is_long = |link: &Link| link.dialled.is_some() && link.outbox.waiting_bytes() > RELAYED_BYTES_MAX;
         let pauses = self.links.values().any(is_long);
         let mut broken = Vec::new();
@@ -492,38 +464,28 @@ impl QuorumPort {
             }
         }
         for (id, error) in broken {
-            self.fall(id, &LinkTrouble::Broken(error), context, events);
+            self.fall(id, &LinkTrouble::Broken(error), context);
         }
     }
 
     /// Called after COMMITs were queued. A single COMMIT for the learner that forwarded the request is sent at once, so both
     /// servers apply it in parallel. Several COMMITs share a send with the proposals that follow in the same turn.
-    pub(super) fn committed(
-        &mut self,
-        id: LinkId,
-        count: u64,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    pub(super) fn committed(&mut self, id: LinkId, count: u64, context: &mut LinkContext) {
         if self.asker.take_if(|asker| *asker == id).is_some() && count == 1 {
             self.dirty.retain(|dirty| *dirty != id);
-            self.flush_link(id, context, events);
+            self.flush_link(id, context);
         }
     }
 
-    fn flush_link(&mut self, id: LinkId, context: &mut LinkContext, events: &mut Vec<Event>) {
+    fn flush_link(&mut self, id: LinkId, context: &mut LinkContext) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.is_dirty = false;
         let outcome = link.outbox.write(&link.stream, &mut self.marks);
-        events.extend(self.marks.drain(..).map(|through| Event::Transferred { link: id, through }));
+        context.events.extend(self.marks.drain(..).map(|through| Event::Transferred { link: id, through }));
         let (written, bytes) = match outcome {
             Ok(outcome) => outcome,
-            Err(WriteError::Socket(error)) => {
-                return self.fall(id, &LinkTrouble::Broken(error), context, events);
-            }
-            Err(WriteError::Source(error)) => {
-                return self.fall(id, &LinkTrouble::Transfer(error), context, events);
-            }
+            Err(WriteError::Socket(error)) => return self.fall(id, &LinkTrouble::Broken(error), context),
+            Err(WriteError::Source(error)) => return self.fall(id, &LinkTrouble::Transfer(error), context),
         };
         link.traffic.bytes_sent += bytes as u64;
         if let Some(server) = link.introduced {
@@ -545,7 +507,7 @@ impl QuorumPort {
         // The TLS layer may still buffer the last bytes written.
         let wants_write = match link.stream.push() {
             Ok(is_held) => wants_write || is_held,
-            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context, events),
+            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context),
         };
         if !link.is_watched() {
             if wants_write {
@@ -557,7 +519,7 @@ impl QuorumPort {
             link.wants_write = wants_write;
             if let Err(error) = context.poller.change(&*link.stream, link.token, !link.is_paused, wants_write)
             {
-                self.fall(id, &LinkTrouble::Broken(error), context, events);
+                self.fall(id, &LinkTrouble::Broken(error), context);
             }
         }
     }
@@ -567,34 +529,24 @@ impl QuorumPort {
     /// Hands the incoming side of a link to the reader of the snapshot that follows SNAP.
     pub(super) fn take_image(&mut self, id: LinkId, context: &LinkContext) -> Option<SnapshotReader> {
         let link = self.links.get_mut(&id)?;
-        if !matches!(link.incoming, Incoming::SnapshotDue(_)) {
-            return None;
-        }
-        let Incoming::SnapshotDue(behind) = std::mem::replace(&mut link.incoming, Incoming::ImageTaken)
-        else {
-            unreachable!("looked at above")
-        };
-        Some(SnapshotReader::new(
-            id,
-            Arc::clone(&link.stream),
-            behind,
-            context.options.image_silence_limit,
-            Arc::clone(&self.given_up),
-            context.waker.clone(),
-        ))
+        let Incoming::SnapshotDue(behind) = &mut link.incoming else { return None };
+        let (given_up, waker) = (Arc::clone(&self.given_up), context.waker.clone());
+        let reader = SnapshotReader::of_bytes(id, std::mem::take(behind), given_up, waker);
+        link.incoming = Incoming::ImageTaken;
+        Some(reader.followed_by(Arc::clone(&link.stream), context.options.image_silence_limit))
     }
 
     /// Resumes reading packets after a snapshot.
-    pub(super) fn resume(&mut self, end: SnapshotEnd, context: &mut LinkContext, events: &mut Vec<Event>) {
+    pub(super) fn resume(&mut self, end: SnapshotEnd, context: &mut LinkContext) {
         let id = end.link();
         let behind = end.release();
         let Some(link) = self.links.get_mut(&id) else { return };
         if let Err(error) = context.poller.add_again(&*link.stream, link.token, false) {
-            return self.fall(id, &LinkTrouble::Broken(error), context, events);
+            return self.fall(id, &LinkTrouble::Broken(error), context);
         }
         link.incoming = Incoming::Packets;
         self.mark_dirty(id);
-        self.feed(id, &behind, context, events);
+        self.feed(id, &behind, context);
     }
 
     // Connection teardown
@@ -609,13 +561,7 @@ impl QuorumPort {
         }
     }
 
-    fn fall(
-        &mut self,
-        id: LinkId,
-        trouble: &LinkTrouble,
-        context: &mut LinkContext,
-        events: &mut Vec<Event>,
-    ) {
+    fn fall(&mut self, id: LinkId, trouble: &LinkTrouble, context: &mut LinkContext) {
         let Some(link) = self.links.get(&id) else { return };
         let who = link.server().map_or_else(|| "a server".to_owned(), |server| format!("server {server}"));
         let (address, kept) = (link.address, link.inbox.kept_bytes());
@@ -639,7 +585,7 @@ impl QuorumPort {
             }
         }
         self.close(id, context);
-        events.push(Event::Down { link: id });
+        context.events.push(Event::Down { link: id });
     }
 
     /// Closes all, so that no thread goes on reading for a server that has ended.

@@ -79,40 +79,24 @@ pub struct SnapshotEnd {
 }
 
 impl SnapshotReader {
-    pub(super) fn new(
-        link: LinkId,
-        stream: Arc<SharedStream>,
-        read_already: Bytes,
-        silence_limit: Duration,
-        given_up: GivenUp,
-        waker: Waker,
-    ) -> Self {
-        Self::begin(link, Some(stream), read_already, silence_limit, given_up, waker)
-    }
-
     /// Reads a complete in-memory snapshot, including its signature, for links without sockets. The link is added to `given_up`
     /// if the snapshot is not read to its end.
     pub fn of_bytes(link: LinkId, bytes: Bytes, given_up: GivenUp, waker: Waker) -> Self {
-        Self::begin(link, None, bytes, Duration::ZERO, given_up, waker)
-    }
-
-    fn begin(
-        link: LinkId,
-        stream: Option<Arc<SharedStream>>,
-        read_already: Bytes,
-        silence_limit: Duration,
-        given_up: GivenUp,
-        waker: Waker,
-    ) -> Self {
         let reason = "its reader was dropped".to_owned();
         Self {
-            hold: Hold { link, stream, given_up, waker, reason, released: false },
-            silence_limit,
+            hold: Hold { link, stream: None, given_up, waker, reason, released: false },
+            silence_limit: Duration::ZERO,
             extent: SnapshotExtent::default(),
-            buffer: read_already.into(),
+            buffer: bytes.into(),
             given: 0,
             signed: false,
         }
+    }
+
+    /// Reads the rest of the snapshot from `stream`.
+    pub(super) fn followed_by(mut self, stream: Arc<SharedStream>, silence_limit: Duration) -> Self {
+        (self.hold.stream, self.silence_limit) = (Some(stream), silence_limit);
+        self
     }
 
     /// The link that the snapshot came from.

@@ -20,12 +20,6 @@ pub type Source = Box<dyn FnMut(&mut Vec<u8>) -> io::Result<bool> + Send>;
 /// The scheduler gives it 110 shares; the pipeline has 1024.
 const STREAM_NICE: i32 = 10;
 
-enum Item {
-    Piece(Bytes),
-    Failed(io::Error),
-    End,
-}
-
 /// The output currently available from a stream.
 pub(super) enum Produced {
     Piece(Bytes),
@@ -35,7 +29,7 @@ pub(super) enum Produced {
 
 /// The link's end of a stream. Dropping it ends the thread at its next piece.
 pub(super) struct StreamEnd {
-    items: Receiver<Item>,
+    items: Receiver<io::Result<Produced>>,
     /// Set while the link waits for a piece: the thread then wakes the pipeline.
     starved: Arc<AtomicBool>,
 }
@@ -68,9 +62,7 @@ impl StreamEnd {
 
     fn take(&mut self) -> io::Result<Option<Produced>> {
         match self.items.try_recv() {
-            Ok(Item::Piece(piece)) => Ok(Some(Produced::Piece(piece))),
-            Ok(Item::End) => Ok(Some(Produced::End)),
-            Ok(Item::Failed(error)) => Err(error),
+            Ok(item) => item.map(Some),
             Err(TryRecvError::Empty) => Ok(None),
             Err(TryRecvError::Disconnected) => Err(io::Error::other("its thread ended before its work")),
         }
@@ -79,7 +71,7 @@ impl StreamEnd {
 
 /// Fields are dropped in this order, so the channel is already closed when the other thread is woken.
 struct Producer {
-    sender: SyncSender<Item>,
+    sender: SyncSender<io::Result<Produced>>,
     starved: Arc<AtomicBool>,
     waker: WakeAtEnd,
 }
@@ -94,22 +86,22 @@ impl Producer {
             let more = match source(&mut piece) {
                 Ok(more) => more,
                 Err(error) => {
-                    self.send(Item::Failed(error));
+                    self.send(Err(error));
                     return;
                 }
             };
-            if !piece.is_empty() && !self.send(Item::Piece(piece.into())) {
+            if !piece.is_empty() && !self.send(Ok(Produced::Piece(piece.into()))) {
                 return;
             }
             if !more {
-                self.send(Item::End);
+                self.send(Ok(Produced::End));
                 return;
             }
         }
     }
 
     /// Returns false if the receiver was dropped.
-    fn send(&self, item: Item) -> bool {
+    fn send(&self, item: io::Result<Produced>) -> bool {
         let sent = self.sender.send(item).is_ok();
         fence(Ordering::SeqCst);
         if self.starved.swap(false, Ordering::Relaxed) {
