@@ -7,7 +7,7 @@
 use super::{
     Service, commands,
     content::{Answer, BodyReader, Content, json, stream},
-    guard::{HttpCaller, RateLimit},
+    guard::{HttpCall, HttpCaller, RateLimit},
     restore::{self, Restored},
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 };
 use http_body_util::BodyExt;
 use hyper::{
-    Request, StatusCode,
+    StatusCode,
     body::{Body, Incoming},
     header::{CONNECTION, HeaderMap, HeaderValue, RETRY_AFTER},
 };
@@ -189,14 +189,11 @@ pub(super) async fn detach(name: &str, command: impl Future<Output = Answer> + S
     })
 }
 
-/// Writes a snapshot now, and sends it unless `streaming` is false.
-pub(super) async fn snapshot(
-    service: &Arc<Service>,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    streaming: bool,
-) -> Answer {
+/// Writes a snapshot now, and sends it unless the parameter `streaming` is false.
+pub(super) async fn snapshot(call: HttpCall<'_>) -> Answer {
     const NAME: &str = "snapshot";
+    let HttpCall { service, headers, caller, query } = call;
+    let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
     let job = match Job::admit(service, Audited::Snapshot, headers, caller).await {
         Ok(job) => job,
         Err(answer) => return *answer,
@@ -253,13 +250,10 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
 }
 
 /// Takes a snapshot in, and has the process start over with it.
-pub(super) async fn restore(
-    service: &Arc<Service>,
-    request: Request<Incoming>,
-    caller: &HttpCaller,
-) -> Answer {
+pub(super) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
     const NAME: &str = "restore";
-    let job = match Job::admit(service, Audited::Restore, request.headers(), caller).await {
+    let HttpCall { service, headers, caller, .. } = call;
+    let job = match Job::admit(service, Audited::Restore, headers, caller).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -269,7 +263,7 @@ pub(super) async fn restore(
         let words = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
         Some((StatusCode::SERVICE_UNAVAILABLE, words))
-    } else if request.body().is_end_stream() {
+    } else if body.is_end_stream() {
         Some((StatusCode::BAD_REQUEST, "there is no snapshot in the request"))
     } else {
         None
@@ -289,7 +283,7 @@ pub(super) async fn restore(
     };
     detach(NAME, async move {
         let (service, begun) = (&job.service, Instant::now());
-        let restored = match install(service, request.into_body()).await {
+        let restored = match install(service, body).await {
             Ok(restored) => restored,
             Err(error) => {
                 service.sources.board.backup().restore_errors.increment();

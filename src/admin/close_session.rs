@@ -4,17 +4,17 @@
 //! under any leader, Apache's too, and the pipeline has no second way to end a session.
 
 use super::{
-    HttpCaller, Service, TIMEOUT,
+    TIMEOUT,
     backup::{Job, detach},
     content::Answer,
     edit,
-    query::Query,
+    guard::HttpCall,
 };
 use crate::runtime::{
     audit::Audited,
     session_scan::{OperatorTask, SessionReservation},
 };
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use serde_json::json;
 use std::{
     io::{self, Read, Write},
@@ -45,12 +45,8 @@ enum CloseAttempt {
 }
 
 /// `POST /commands/close_session?session=0x100000a`. Answers when the close is committed, and applied on this server.
-pub(super) async fn answer(
-    service: &Arc<Service>,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    let HttpCall { service, headers, caller, query } = call;
     let session = parse_session(query.get("session").unwrap_or_default());
     let target = session.as_ref().ok().copied();
     let job = match Job::admit_for(service, Audited::CloseSession, target, headers, caller).await {

@@ -7,8 +7,7 @@ use super::{
     Inquire, Service, TIMEOUT,
     commands::{NOT_SERVING, refusal, success},
     content::{Answer, json},
-    guard::{Denial, HttpCaller},
-    query::Query,
+    guard::{Denial, HttpCall},
     tree::DATA_BYTES_MAX,
 };
 use crate::runtime::{
@@ -40,35 +39,25 @@ const LOCKS_OUT: Denial = (
 );
 
 /// `POST /console/tree?path=/a&do=create|set|delete|acl&version=N`, with the data, or the ACL as JSON, as its body.
-pub(super) async fn answer(
-    service: &Service,
-    request: hyper::Request<Incoming>,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
-    match change(service, request, caller, query).await {
+pub(super) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
+    match change(call, body).await {
         Ok(()) => json(StatusCode::OK, &success("edit")),
         Err((status, words)) => json(status, &refusal("edit", words.to_owned())),
     }
 }
 
-async fn change(
-    service: &Service,
-    request: hyper::Request<Incoming>,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Result<(), Denial> {
-    let (head, body) = request.into_parts();
+async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
+    let HttpCall { service, headers, caller, query } = call;
     if !service.keys.is_writable {
         return Err((
             StatusCode::FORBIDDEN,
             "The console only reads, unless zoo.cfg has admin.console.writable=true.",
         ));
     }
-    if !head.headers.contains_key(PROOF_OF_ORIGIN) {
+    if !headers.contains_key(PROOF_OF_ORIGIN) {
         return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
     }
-    let identities = service.as_client(&head.headers, caller)?;
+    let identities = service.as_client(headers, caller)?;
     let Ok(Ok(data)) = tokio::time::timeout(TIMEOUT, Limited::new(body, DATA_BYTES_MAX).collect()).await
     else {
         return Err((StatusCode::PAYLOAD_TOO_LARGE, "The console takes 64 KiB of data, within 5 seconds."));
@@ -94,7 +83,7 @@ async fn change(
             ));
         }
     };
-    let digest = head.headers.get(AUTHORIZATION).and_then(|text| text.as_bytes().strip_prefix(b"digest "));
+    let digest = headers.get(AUTHORIZATION).and_then(|text| text.as_bytes().strip_prefix(b"digest "));
     let (digest, op, mut body) = (digest.map(<[u8]>::to_vec), change.op(), Vec::new());
     change.encode(&mut body);
     let socket =

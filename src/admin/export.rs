@@ -4,16 +4,14 @@
 //! byte. Hence a limit on its size, and one export at a time.
 
 use super::{
-    Service,
     commands::refusal,
     content::{Answer, Content, json, stream, whole_with},
-    guard::HttpCaller,
-    query::Query,
+    guard::HttpCall,
     tree::{Visitor, visitor},
 };
 use crate::{metrics::four_letter::Word, runtime::memory};
 use hyper::{
-    HeaderMap, StatusCode,
+    StatusCode,
     header::{CACHE_CONTROL, HeaderValue},
 };
 use serde_json::Value;
@@ -28,13 +26,8 @@ const BYTES_MAX: usize = 32 << 20;
 const LINE_BYTES_MIN: usize = 64;
 
 /// `/console/export?path=/a`.
-pub(super) async fn answer(
-    service: &Service,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
-    match export_file(service, headers, caller, query).await {
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    match export_file(call).await {
         Ok(file) => {
             let mut answer = stream(file);
             answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -44,13 +37,9 @@ pub(super) async fn answer(
     }
 }
 
-async fn export_file(
-    service: &Service,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Result<Content, (StatusCode, String)> {
-    let mut visitor = visitor(service, headers, caller).await?;
+async fn export_file(call: HttpCall<'_>) -> Result<Content, (StatusCode, String)> {
+    let HttpCall { service, query, .. } = call;
+    let mut visitor = visitor(call).await?;
     let turn = Arc::clone(&service.export_turn).try_acquire_owned().map_err(|_| {
         (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.".to_owned())
     })?;

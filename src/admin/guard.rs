@@ -1,7 +1,7 @@
 //! Authentication, authorization and rate limiting: checks Apache's `Authorization: SCHEME DATA` against the ACL of a node
 //! (O102, O103).
 
-use super::{Service, commands::NOT_SERVING};
+use super::{Service, commands::NOT_SERVING, query::Query};
 use crate::runtime::{
     audit::Audited,
     read_handle::{ReadHandle, ReadHandleKind},
@@ -25,6 +25,15 @@ pub struct HttpCaller {
     pub is_secure: bool,
     /// The subject of the peer's certificate, if it presented one.
     pub subject: Option<String>,
+}
+
+/// A request without its body, with its caller and the service that answers it.
+#[derive(Clone, Copy)]
+pub(super) struct HttpCall<'a> {
+    pub(super) service: &'a Arc<Service>,
+    pub(super) headers: &'a HeaderMap,
+    pub(super) caller: &'a HttpCaller,
+    pub(super) query: &'a Query,
 }
 
 /// Authenticates a caller from a scheme and its data; `None` if that fails.

@@ -6,7 +6,7 @@ use super::{
     console,
     content::{Answer, json, text},
     edit, export, feed,
-    guard::HttpCaller,
+    guard::{HttpCall, HttpCaller},
     handover, listings, origin, page,
     query::Query,
     seats::{Merit, Seats},
@@ -79,7 +79,8 @@ async fn serve(
     // An answer may be several records of TLS; the last must not wait for the acknowledgement of the others.
     let _ = stream.set_nodelay(true);
     let Ok((local, port)) = stream.local_addr().map(|address| (address.ip(), address.port())) else { return };
-    let plain = HttpCaller { peer, is_secure: false, subject: None };
+    let caller = HttpCaller { peer, is_secure: false, subject: None };
+    let mut connection = HttpConnection { service: &service, offer, caller, local, idle, merit };
     let (tls, second_trust, name, rule) = match offer {
         Offer::Everything => {
             let tls = service.sources.credentials.as_ref().map(|own| (own, service.keys.https));
@@ -92,7 +93,7 @@ async fn serve(
         }
     };
     let Some((credentials, https)) = tls else {
-        return converse(stream, &plain, local, offer, &service, idle, &merit).await;
+        return connection.converse(stream).await;
     };
     let mut first = [0];
     let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
@@ -103,7 +104,7 @@ async fn serve(
         ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(config()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
-        (_, Https::Offered) => return converse(stream, &plain, local, offer, &service, idle, &merit).await,
+        (_, Https::Offered) => return connection.converse(stream).await,
         _ => Err(io::Error::other(format!("it speaks no TLS, and {rule}"))),
     };
     match shaken {
@@ -112,16 +113,8 @@ async fn serve(
                 !service.context.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
             let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
-            converse(
-                stream,
-                &HttpCaller { peer, is_secure: true, subject },
-                local,
-                offer,
-                &service,
-                idle,
-                &merit,
-            )
-            .await;
+            connection.caller = HttpCaller { peer, is_secure: true, subject };
+            connection.converse(stream).await;
         }
         Err(error) if service.stranger_lines.allows(Instant::now()) => {
             log::warn!(
@@ -133,96 +126,91 @@ async fn serve(
     }
 }
 
-async fn converse(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    caller: &HttpCaller,
-    local: IpAddr,
+/// A connection after its TLS handshake, if it has one.
+struct HttpConnection<'a> {
+    service: &'a Arc<Service>,
     offer: Offer,
-    service: &Arc<Service>,
+    caller: HttpCaller,
+    local: IpAddr,
     idle: Duration,
-    merit: &Merit,
-) {
-    let answer = service_fn(|request: Request<Incoming>| async move {
-        merit.note(request.headers());
-        if offer == Offer::Everything
-            && let Some(words) = misuse_of_browser(&request, caller, local, service)
-        {
-            return Ok(text(StatusCode::FORBIDDEN, "text/plain", words.to_owned()));
-        }
-        Ok::<_, Infallible>(answer_sparingly(request, caller, offer, service).await)
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        // `printf ... | nc` closes its sending side and then waits for the response.
-        .half_close(true)
-        .header_read_timeout(idle)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), answer);
-    if let Err(error) = connection.await {
-        log::debug!("a connection over HTTP ended: {error}");
-    }
+    merit: Merit,
 }
 
-/// The reason to suspect a cross-site request, if there is one.
-fn misuse_of_browser(
-    request: &Request<Incoming>,
-    caller: &HttpCaller,
-    local: IpAddr,
-    service: &Service,
-) -> Option<&'static str> {
-    let (path, headers) = (request.uri().path(), request.headers());
-    let is_browser = origin::is_browser(headers);
-    let is_checked = path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
-    // With TLS the certificate tells a browser that the name is wrong.
-    if is_checked && !caller.is_secure && service.hosts.is_rebound(headers, caller.peer.ip(), local) {
-        return Some(
-            "This server does not know the host name in this URL. Use localhost or an IP address, or add the name to \
-             admin.allowedHosts in zoo.cfg.\n",
-        );
+impl HttpConnection<'_> {
+    async fn converse(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
+        let answer = service_fn(|request: Request<Incoming>| async move {
+            self.merit.note(request.headers());
+            if self.offer == Offer::Everything
+                && let Some(words) = self.misuse_of_browser(&request)
+            {
+                return Ok(text(StatusCode::FORBIDDEN, "text/plain", words.to_owned()));
+            }
+            Ok::<_, Infallible>(self.answer_sparingly(request).await)
+        });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            // `printf ... | nc` closes its sending side and then waits for the response.
+            .half_close(true)
+            .header_read_timeout(self.idle)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), answer);
+        if let Err(error) = connection.await {
+            log::debug!("a connection over HTTP ended: {error}");
+        }
     }
-    // Backups and edits need a header that another site's page cannot send.
-    let command = command_of(path, &service.commands).and_then(Command::find);
-    let changes = command.is_some_and(|command| command.act() != Act::Tell);
-    (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
+
+    /// The reason to suspect a cross-site request, if there is one.
+    fn misuse_of_browser(&self, request: &Request<Incoming>) -> Option<&'static str> {
+        let Self { service, ref caller, local, .. } = *self;
+        let (path, headers) = (request.uri().path(), request.headers());
+        let is_browser = origin::is_browser(headers);
+        let is_checked =
+            path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
+        // With TLS the certificate tells a browser that the name is wrong.
+        if is_checked && !caller.is_secure && service.hosts.is_rebound(headers, caller.peer.ip(), local) {
+            return Some(
+                "This server does not know the host name in this URL. Use localhost or an IP address, or add the name to \
+             admin.allowedHosts in zoo.cfg.\n",
+            );
+        }
+        // Backups and edits need a header that another site's page cannot send.
+        let command = command_of(path, &service.commands).and_then(Command::find);
+        let changes = command.is_some_and(|command| command.act() != Act::Tell);
+        (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
          use curl.\n",
     )
+    }
+
+    /// Metrics responses are the same for all callers, so a recently cached one may be served.
+    async fn answer_sparingly(&self, request: Request<Incoming>) -> Answer {
+        let Self { service, offer, .. } = *self;
+        let (uri, now) = (request.uri().clone(), Instant::now());
+        let command = command_of(uri.path(), &service.commands).filter(|_| offer == Offer::Everything);
+        let is_numbers = uri.path() == "/metrics"
+            || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
+        if !is_numbers || request.method() != Method::GET {
+            return answer(self, request).await;
+        }
+        if let Some(page) = service.recent.lock().await.find(&uri, now) {
+            return page;
+        }
+        let page = answer(self, request).await;
+        service.recent.lock().await.keep(uri, now, &page);
+        page
+    }
 }
 
-/// Metrics responses are the same for all callers, so a recently cached one may be served.
-async fn answer_sparingly(
-    request: Request<Incoming>,
-    caller: &HttpCaller,
-    offer: Offer,
-    service: &Arc<Service>,
-) -> Answer {
-    let (uri, now) = (request.uri().clone(), Instant::now());
-    let command = command_of(uri.path(), &service.commands).filter(|_| offer == Offer::Everything);
-    let is_numbers = uri.path() == "/metrics"
-        || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
-    if !is_numbers || request.method() != Method::GET {
-        return answer(request, caller, offer, service).await;
-    }
-    if let Some(page) = service.recent.lock().await.find(&uri, now) {
-        return page;
-    }
-    let page = answer(request, caller, offer, service).await;
-    service.recent.lock().await.keep(uri, now, &page);
-    page
-}
-
-async fn answer(
-    request: Request<Incoming>,
-    caller: &HttpCaller,
-    offer: Offer,
-    service: &Arc<Service>,
-) -> Answer {
+async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> Answer {
+    let HttpConnection { service, offer, ref caller, .. } = *connection;
+    let (query, (head, body)) = (Query::of(&request), request.into_parts());
+    let (method, path, headers) = (&head.method, head.uri.path(), &head.headers);
     let command = match offer {
-        Offer::Everything => command_of(request.uri().path(), &service.commands),
+        Offer::Everything => command_of(path, &service.commands),
         Offer::Metrics => None,
     };
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
-    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let is_read = [Method::GET, Method::HEAD].contains(method);
     let is_backup = is_restore || matches!(command, Some("snapshot" | "snap"));
     let action = match command {
         Some(name) if shed::NAMES.contains(&name) => Some(shed::NAMES[0]),
@@ -231,10 +219,8 @@ async fn answer(
     let needs_identity = is_backup
         || action.is_some()
         || command == Some(routes::SESSIONS)
-        || ["/console/tree", "/console/export", routes::SNAPSHOT_PATH, routes::LOG_PATH]
-            .contains(&request.uri().path());
-    let forwarded =
-        (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(request.headers()));
+        || ["/console/tree", "/console/export", routes::SNAPSHOT_PATH, routes::LOG_PATH].contains(&path);
+    let forwarded = (needs_identity && service.keys.uses_forwarded_for).then(|| caller.forwarded(headers));
     let caller = match &forwarded {
         None => caller,
         Some(Ok(caller)) => caller,
@@ -242,33 +228,28 @@ async fn answer(
             return json(*status, &refusal(command.unwrap_or("tree"), (*words).to_owned()));
         }
     };
-    if is_restore && (request.method() == Method::POST || is_read) {
-        return backup::restore(service, request, caller).await;
+    let call = HttpCall { service, headers, caller, query: &query };
+    if is_restore && (method == Method::POST || is_read) {
+        return backup::restore(call, body).await;
     }
-    if let (Some(name), &Method::POST) = (action, request.method()) {
+    if let (Some(name), &Method::POST) = (action, method) {
         return match name {
-            routes::HANDOVER => handover::answer(service, request.headers(), caller).await,
-            routes::CLOSE_SESSION => {
-                close_session::answer(service, request.headers(), caller, &Query::of(&request)).await
-            }
-            _ => shed::answer(service, request, caller).await,
+            routes::HANDOVER => handover::answer(service, headers, caller).await,
+            routes::CLOSE_SESSION => close_session::answer(call).await,
+            _ => shed::answer(call, body).await,
         };
     } else if let Some(name) = action {
         let mut answer = json(StatusCode::METHOD_NOT_ALLOWED, &refusal(name, "use POST".to_owned()));
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
         return answer;
     }
-    let is_edit = offer == Offer::Everything
-        && request.method() == Method::POST
-        && request.uri().path() == "/console/tree";
+    let is_edit = offer == Offer::Everything && method == Method::POST && path == "/console/tree";
     if !is_read && !is_edit {
         let mut answer =
             text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET is answered\n".to_owned());
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return answer;
     }
-    let path = request.uri().path();
-    let query = Query::of(&request);
     if path == "/metrics" {
         return match service.metrics(query.get("names") == Some("prometheus")).await {
             Ok(page) => text(StatusCode::OK, crate::metrics::prometheus::CONTENT_TYPE, page),
@@ -286,12 +267,12 @@ async fn answer(
                 Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
             };
         }
-        "/console/tree" if is_edit => return edit::answer(service, request, caller, &query).await,
-        "/console/tree" => return tree::answer(service, request.headers(), caller, &query).await,
+        "/console/tree" if is_edit => return edit::answer(call, body).await,
+        "/console/tree" => return tree::answer(call).await,
         routes::SNAPSHOT_PATH | routes::LOG_PATH => {
-            return feed::answer(service, path, request.headers(), caller, &query).await;
+            return feed::answer(service, path, headers, caller, &query).await;
         }
-        "/console/export" => return export::answer(service, request.headers(), caller, &query).await,
+        "/console/export" => return export::answer(call).await,
         "/console/busiest" => return console::busiest(&service.sources.board),
         "/console/status" => return console::status(service).await,
         _ => {}
@@ -301,11 +282,8 @@ async fn answer(
     }
     match command {
         Some("") => text(StatusCode::OK, "text/html;charset=utf-8", page::links(&service.commands)),
-        Some(routes::SESSIONS) => sessions::answer(service, request.headers(), caller, &query).await,
-        Some("snapshot" | "snap") => {
-            let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
-            backup::snapshot(service, request.headers(), caller, streaming).await
-        }
+        Some(routes::SESSIONS) => sessions::answer(call).await,
+        Some("snapshot" | "snap") => backup::snapshot(call).await,
         Some(name) => match Command::find(name).filter(|command| command.is_listing()) {
             Some(command) => listings::answer(service, command).await,
             None => json(StatusCode::OK, &service.command(name, &query).await),

@@ -7,16 +7,16 @@
 //! connection and twice the requested rows, and one listing runs at a time.
 
 use super::{
-    HttpCaller, Service,
+    Service,
     commands::{NOT_SERVING, refusal},
     content::{Answer, json, text},
-    query::Query,
+    guard::HttpCall,
 };
 use crate::{
     metrics::four_letter::Word,
     runtime::session_scan::{OperatorTask, ScanPiece, ScannedSession},
 };
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -36,12 +36,8 @@ const IDENTITIES_MAX: usize = 8;
 const IDENTITY_CHARS_MAX: usize = 128;
 
 /// `GET /commands/sessions?sort=rate&limit=100`. Identities are not public, so the caller needs all permissions on `/`.
-pub(super) async fn answer(
-    service: &Service,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    let HttpCall { service, headers, caller, query } = call;
     let refuse = |status, words: String| json(status, &refusal(SESSIONS, words));
     if let Err((status, words)) = service.check_root_access(headers, caller).await {
         return refuse(status, words.to_owned());

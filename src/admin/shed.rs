@@ -2,13 +2,14 @@
 //! that the clients spread over the ensemble. Their sessions stay.
 
 use super::{
-    HttpCaller, Service, TIMEOUT,
+    TIMEOUT,
     backup::{Job, detach},
     content::Answer,
+    guard::HttpCall,
 };
 use crate::runtime::{audit::Audited, session_scan::OperatorTask};
 use http_body_util::{BodyExt, Limited};
-use hyper::{Request, StatusCode, body::Incoming};
+use hyper::{StatusCode, body::Incoming};
 use serde_json::{Value, json};
 use std::sync::{
     Arc,
@@ -21,13 +22,9 @@ pub(super) const NAMES: [&str; 2] = [Audited::ShedConnections.name(), "shed"];
 const BODY_BYTES_MAX: usize = 4096;
 
 /// `POST /commands/shed_connections` with the body `{"percentage": 25}`.
-pub(super) async fn answer(
-    service: &Arc<Service>,
-    request: Request<Incoming>,
-    caller: &HttpCaller,
-) -> Answer {
-    let (head, body) = request.into_parts();
-    let job = match Job::admit(service, Audited::ShedConnections, &head.headers, caller).await {
+pub(super) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
+    let HttpCall { service, headers, caller, .. } = call;
+    let job = match Job::admit(service, Audited::ShedConnections, headers, caller).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };

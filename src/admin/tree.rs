@@ -4,15 +4,13 @@
 //! a thread of its own, at one moment, so that 100,000 children cost no client a turn.
 
 use super::{
-    Service,
     commands::{Fields, refusal, success},
     content::{Answer, json},
-    guard::{Denial, HttpCaller},
-    query::Query,
+    guard::{Denial, HttpCall},
 };
 use crate::runtime::read_handle::{ReadHandle, ReadHandleKind};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use serde_json::{Value, json as value};
 use std::{
     collections::BinaryHeap,
@@ -53,11 +51,8 @@ pub(super) struct Visitor {
 }
 
 /// The tree as the caller may see it.
-pub(super) async fn visitor(
-    service: &Service,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-) -> Result<Visitor, (StatusCode, String)> {
+pub(super) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (StatusCode, String)> {
+    let HttpCall { service, headers, caller, .. } = call;
     let identities =
         service.as_client(headers, caller).map_err(|(status, words)| (status, words.to_owned()))?;
     match service.handle(ReadHandleKind::Reader).await {
@@ -72,14 +67,10 @@ pub(super) async fn visitor(
 }
 
 /// `/console/tree?path=/a&after=NAME&find=TEXT&deep=true`.
-pub(super) async fn answer(
-    service: &Service,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    let HttpCall { service, query, .. } = call;
     const NAME: &str = "tree";
-    let mut visitor = match visitor(service, headers, caller).await {
+    let mut visitor = match visitor(call).await {
         Ok(visitor) => visitor,
         Err((status, words)) => return json(status, &refusal(NAME, words)),
     };
