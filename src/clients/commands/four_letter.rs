@@ -19,9 +19,10 @@ use crate::{
     runtime::{
         gather::{Gather, Inquirer, Rows},
         messages::{ConnectionId, Submission},
+        session_scan::OperatorTask,
     },
 };
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 use zkfast_tree::{Reader, quota::NamespaceQuota};
 use zkfast_wire::{OpCode, SessionId};
 
@@ -149,7 +150,13 @@ impl CommandRunner<'_> {
     pub(crate) fn add_rows(&mut self, gather: Arc<Gather>) {
         let mut rows = Rows::default();
         if let Some(task) = gather.task() {
-            operator::run_task(self.connections, self.watches, self.replies, task);
+            match task {
+                OperatorTask::Scan(piece) => operator::scan(self.connections, self.watches, piece),
+                OperatorTask::Shed { percentage, count } => {
+                    count.fetch_add(operator::shed(self.connections, self.replies, *percentage), Relaxed);
+                }
+                OperatorTask::Reserve(_) => {}
+            }
             return self.complete_rows(gather, rows);
         }
         if gather.word().act() == Act::ResetConnections {

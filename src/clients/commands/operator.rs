@@ -6,27 +6,12 @@ use crate::{
         session::connection::{Connections, Phase},
         watches::registry::WatchRegistry,
     },
-    runtime::session_scan::{OperatorTask, ScanPiece, ScannedConnection, ScannedSession},
+    runtime::session_scan::{ScanPiece, ScannedConnection, ScannedSession},
 };
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 #[cold]
-pub(crate) fn run_task(
-    connections: &mut Connections,
-    watches: &WatchRegistry,
-    replies: &mut ReplyWriter,
-    task: &OperatorTask,
-) {
-    match task {
-        OperatorTask::Scan(piece) => scan(connections, watches, piece),
-        OperatorTask::Shed { percentage, count } => {
-            count.fetch_add(shed(connections, replies, *percentage), Relaxed);
-        }
-        OperatorTask::Reserve(_) => {}
-    }
-}
-
-fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiece) {
+pub(super) fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiece) {
     let slots = piece.claim_range(connections.slot_count());
     let row = |slot: usize| {
         let connection = connections.at(slot as u32).filter(|found| found.phase == Phase::Serving)?;
@@ -48,7 +33,8 @@ fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiec
 }
 
 /// Decides for each connection by itself, as Apache does (`ServerCnxnFactory.shedConnections`). The sessions stay.
-fn shed(connections: &mut Connections, replies: &mut ReplyWriter, percentage: u8) -> usize {
+#[cold]
+pub(super) fn shed(connections: &mut Connections, replies: &mut ReplyWriter, percentage: u8) -> usize {
     let mut count = 0;
     for connection in connections.iter().filter(|connection| !connection.is_ending()) {
         if fastrand::u8(..100) < percentage {

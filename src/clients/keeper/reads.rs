@@ -1,6 +1,6 @@
 //! Keeper's lists (operations 500, 506 and 507) and its form of multiRead, answered at the core's view.
 //!
-//! A request that exceeds its [`Budget`] fails as a whole with MarshallingError, as Apache's form of multiRead does here. A list
+//! A request that exceeds its budget fails as a whole with MarshallingError, as Apache's form of multiRead does here. A list
 //! that was cut short would look complete to the client.
 
 use crate::clients::{
@@ -30,19 +30,13 @@ pub(super) const NODES_MAX: usize = READ_PARTS_MAX;
 /// A longer reply is measured in advance, because a buffer that grows by doubling takes up to three times the memory.
 const DOUBLED_BYTES_MAX: usize = 1 << 20;
 
-/// What a request may still use.
-struct Budget<'a, 'c> {
+/// One request: the tree as its client may see it, and the budget that is left.
+struct KeeperRead<'a, 'c> {
+    view: &'a ClientView<'a, 'a>,
     nodes: usize,
     /// In plain lists, which examine no znode.
     names: usize,
     bytes: &'a mut ReplyBudget<'c>,
-}
-
-impl Budget<'_, '_> {
-    fn take(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
-        self.nodes = self.nodes.checked_sub(nodes).ok_or(TOO_LARGE)?;
-        self.bytes.take(bytes)
-    }
 }
 
 /// The node that a read names, and the kind of watch that it may set.
@@ -97,19 +91,19 @@ pub(super) fn answer(
     }
     let mut codes = Vec::new();
     let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
-        let budget = &mut Budget { nodes: NODES_MAX, names: NAMES_MAX, bytes };
+        let mut read = KeeperRead { view, nodes: NODES_MAX, names: NAMES_MAX, bytes };
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
-            return put_result(view, budget, out, operation);
+            return read.put_result(out, operation);
         }
         let mut has_reserved = false;
         for (index, operation) in request.operations().iter().enumerate() {
             if out.len() >= DOUBLED_BYTES_MAX && !std::mem::replace(&mut has_reserved, true) {
-                reserve(view, budget, out, &request.operations()[index..])?;
+                read.reserve(out, &request.operations()[index..])?;
             }
             let (start, header) = (out.len(), MultiHeader { kind: operation.number(), done: false, err: 0 });
             header.encode(out);
-            let code = put_result(view, budget, out, operation).err().unwrap_or(ErrorCode::OK);
+            let code = read.put_result(out, operation).err().unwrap_or(ErrorCode::OK);
             if code == TOO_LARGE {
                 return Err(code);
             }
@@ -135,120 +129,109 @@ pub(super) fn answer(
     outcome != Some(TOO_LARGE)
 }
 
-/// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
-fn reserve(
-    view: &ClientView<'_, '_>,
-    budget: &mut Budget<'_, '_>,
-    out: &mut Vec<u8>,
-    operations: &[KeeperOperation<'_>],
-) -> Result<(), ErrorCode> {
-    let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
-    let nodes = gets.flat_map(|get| view.node(&target(get).0.path, Perms::READ));
-    let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
-    // The headers and lengths are shorter than a second stat.
-    let bytes = data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES;
-    budget.bytes.reserve(bytes)?;
-    out.reserve(bytes);
-    Ok(())
-}
+impl<'a> KeeperRead<'a, '_> {
+    fn take(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
+        self.nodes = self.nodes.checked_sub(nodes).ok_or(TOO_LARGE)?;
+        self.bytes.take(bytes)
+    }
 
-fn put_result(
-    view: &ClientView<'_, '_>,
-    budget: &mut Budget<'_, '_>,
-    out: &mut Vec<u8>,
-    operation: &KeeperOperation<'_>,
-) -> Result<(), ErrorCode> {
-    let node = view.node(&target(operation).0.path, Perms::READ)?;
-    budget.take(0, Stat::ENCODED_BYTES)?;
-    match (operation.extension, &operation.request) {
-        (Extension::ListRecursive { limit }, _) => {
-            let nodes = descendants(view, budget, node, limit as usize)?;
-            reply::put_names(out, nodes.iter().map(NodeRef::path));
-        }
-        (Extension::ListWithData { filter, stats, data }, _) => {
-            let nodes = children(view, budget, node, filter)?;
-            let (with_stat, with_data) =
-                (&nodes[..if stats { nodes.len() } else { 0 }], &nodes[..if data { nodes.len() } else { 0 }]);
-            let data_bytes: usize = with_data.iter().map(|child| 4 + child.data_bytes()).sum();
-            budget.take(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
-            reply::put_names(out, nodes.iter().map(NodeRef::name));
-            out.reserve((with_stat.len() + 2) * Stat::ENCODED_BYTES + data_bytes);
-            node.stat().encode(out);
-            jute::put_count(out, with_stat.len());
-            with_stat.iter().for_each(|child| child.stat().encode(out));
-            jute::put_count(out, with_data.len());
-            with_data.iter().for_each(|child| put_data(out, child));
-        }
-        (Extension::FilteredList(filter), _) if filter != Filter::All => {
-            reply::put_names(out, children(view, budget, node, filter)?.iter().map(NodeRef::name));
-            node.stat().encode(out);
-        }
-        (_, Request::Exists(_)) => node.stat().encode(out),
-        (_, Request::GetData(_)) => {
-            budget.take(0, node.data_bytes())?;
-            put_data(out, &node);
-            node.stat().encode(out);
-        }
-        (_, request) => {
-            budget.names =
-                budget.names.checked_sub(node.num_children().unsigned_abs() as usize).ok_or(TOO_LARGE)?;
-            budget.take(0, node.children().map(|name| 4 + name.len()).sum())?;
-            reply::put_names(out, node.children());
-            if matches!(request, Request::GetChildren2(_)) {
+    /// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
+    fn reserve(&mut self, out: &mut Vec<u8>, operations: &[KeeperOperation<'_>]) -> Result<(), ErrorCode> {
+        let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
+        let nodes = gets.flat_map(|get| self.view.node(&target(get).0.path, Perms::READ));
+        let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
+        // The headers and lengths are shorter than a second stat.
+        let bytes = data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES;
+        self.bytes.reserve(bytes)?;
+        out.reserve(bytes);
+        Ok(())
+    }
+
+    fn put_result(&mut self, out: &mut Vec<u8>, operation: &KeeperOperation<'_>) -> Result<(), ErrorCode> {
+        let node = self.view.node(&target(operation).0.path, Perms::READ)?;
+        self.take(0, Stat::ENCODED_BYTES)?;
+        match (operation.extension, &operation.request) {
+            (Extension::ListRecursive { limit }, _) => {
+                let nodes = self.descendants(node, limit as usize)?;
+                reply::put_names(out, nodes.iter().map(NodeRef::path));
+            }
+            (Extension::ListWithData { filter, stats, data }, _) => {
+                let nodes = self.children(node, filter)?;
+                let (with_stat, with_data) = (
+                    &nodes[..if stats { nodes.len() } else { 0 }],
+                    &nodes[..if data { nodes.len() } else { 0 }],
+                );
+                let data_bytes: usize = with_data.iter().map(|child| 4 + child.data_bytes()).sum();
+                self.take(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
+                reply::put_names(out, nodes.iter().map(NodeRef::name));
+                out.reserve((with_stat.len() + 2) * Stat::ENCODED_BYTES + data_bytes);
+                node.stat().encode(out);
+                jute::put_count(out, with_stat.len());
+                with_stat.iter().for_each(|child| child.stat().encode(out));
+                jute::put_count(out, with_data.len());
+                with_data.iter().for_each(|child| put_data(out, child));
+            }
+            (Extension::FilteredList(filter), _) if filter != Filter::All => {
+                reply::put_names(out, self.children(node, filter)?.iter().map(NodeRef::name));
                 node.stat().encode(out);
             }
+            (_, Request::Exists(_)) => node.stat().encode(out),
+            (_, Request::GetData(_)) => {
+                self.take(0, node.data_bytes())?;
+                put_data(out, &node);
+                node.stat().encode(out);
+            }
+            (_, request) => {
+                self.names =
+                    self.names.checked_sub(node.num_children().unsigned_abs() as usize).ok_or(TOO_LARGE)?;
+                self.take(0, node.children().map(|name| 4 + name.len()).sum())?;
+                reply::put_names(out, node.children());
+                if matches!(request, Request::GetChildren2(_)) {
+                    node.stat().encode(out);
+                }
+            }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// The children that pass the filter. The filter and the reply reveal something of each child, so all must be readable.
+    fn children(&mut self, parent: NodeRef<'a>, filter: Filter) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
+        self.take(parent.num_children().unsigned_abs() as usize, 0)?;
+        let mut nodes = Vec::new();
+        for child in parent.child_nodes() {
+            if !self.view.may(&child, Perms::READ) {
+                return Err(ErrorCode::NO_AUTH);
+            }
+            if filter == Filter::All
+                || (filter == Filter::Ephemeral) == matches!(child.owner(), Owner::Session(_))
+            {
+                self.take(0, 4 + child.name().len())?;
+                nodes.push(child);
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// The first `limit` descendants, breadth first, without unreadable subtrees.
+    fn descendants(&mut self, top: NodeRef<'a>, limit: usize) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
+        let (mut nodes, mut parents) = (Vec::new(), VecDeque::from([top]));
+        while let Some(parent) = parents.pop_front() {
+            for child in parent.child_nodes() {
+                if nodes.len() == limit {
+                    return Ok(nodes);
+                }
+                self.take(1, 4 + child.path().len())?;
+                if self.view.may(&child, Perms::READ) {
+                    nodes.push(child);
+                    parents.push_back(child);
+                }
+            }
+        }
+        Ok(nodes)
+    }
 }
 
 /// Keeper has no null data, so that is sent as empty.
 fn put_data(out: &mut impl BufMut, node: &NodeRef<'_>) {
     jute::put_buffer(out, Some(node.data().unwrap_or_default()));
-}
-
-/// The children that pass the filter. The filter and the reply reveal something of each child, so all must be readable.
-fn children<'a>(
-    view: &ClientView<'a, '_>,
-    budget: &mut Budget<'_, '_>,
-    parent: NodeRef<'a>,
-    filter: Filter,
-) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
-    budget.take(parent.num_children().unsigned_abs() as usize, 0)?;
-    let mut nodes = Vec::new();
-    for child in parent.child_nodes() {
-        if !view.may(&child, Perms::READ) {
-            return Err(ErrorCode::NO_AUTH);
-        }
-        if filter == Filter::All
-            || (filter == Filter::Ephemeral) == matches!(child.owner(), Owner::Session(_))
-        {
-            budget.take(0, 4 + child.name().len())?;
-            nodes.push(child);
-        }
-    }
-    Ok(nodes)
-}
-
-/// The first `limit` descendants, breadth first, without unreadable subtrees.
-fn descendants<'a>(
-    view: &ClientView<'a, '_>,
-    budget: &mut Budget<'_, '_>,
-    top: NodeRef<'a>,
-    limit: usize,
-) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
-    let (mut nodes, mut parents) = (Vec::new(), VecDeque::from([top]));
-    while let Some(parent) = parents.pop_front() {
-        for child in parent.child_nodes() {
-            if nodes.len() == limit {
-                return Ok(nodes);
-            }
-            budget.take(1, 4 + child.path().len())?;
-            if view.may(&child, Perms::READ) {
-                nodes.push(child);
-                parents.push_back(child);
-            }
-        }
-    }
-    Ok(nodes)
 }

@@ -11,8 +11,8 @@ use zkfast_wire::{Acl, EventKind, Perms, Zxid};
 type Readers<'a> = Option<&'a [Acl<'static>]>;
 
 /// The properties shared by the events of the current run.
-#[derive(Default)]
 struct RunScope<'a> {
+    zxid: Zxid,
     acl: Readers<'a>,
     /// Its watchers are exactly those that watch the children of this path recursively.
     parent: Option<&'a str>,
@@ -30,36 +30,23 @@ pub(crate) struct EventFanout<'a> {
 impl EventFanout<'_> {
     /// Fires the events of one transaction. For each change, the node's own event precedes its parent's (W15).
     pub(crate) fn fire_changes<'a>(&mut self, changes: impl Iterator<Item = &'a Change>, zxid: Zxid) {
-        let mut scope = RunScope::default();
+        let mut scope = RunScope { zxid, acl: None, parent: None };
         for change in changes {
             let (own, changes_children) = match change.kind {
                 ChangeKind::Created => (EventKind::NodeCreated, true),
                 ChangeKind::Deleted => (EventKind::NodeDeleted, true),
                 ChangeKind::DataChanged => (EventKind::NodeDataChanged, false),
             };
-            self.fire(&change.path, own, zxid, change.acl.as_deref(), &mut scope);
+            self.fire(&change.path, own, change.acl.as_deref(), &mut scope);
             if changes_children && let Some(parent) = parent_of(&change.path) {
-                self.fire(
-                    parent,
-                    EventKind::NodeChildrenChanged,
-                    zxid,
-                    change.parent_acl.as_deref(),
-                    &mut scope,
-                );
+                self.fire(parent, EventKind::NodeChildrenChanged, change.parent_acl.as_deref(), &mut scope);
             }
         }
         self.deliver_run(scope.acl);
     }
 
     /// Adds one event to the present run, or to a new one. It is encoded once.
-    fn fire<'a>(
-        &mut self,
-        path: &'a str,
-        kind: EventKind,
-        zxid: Zxid,
-        acl: Readers<'a>,
-        scope: &mut RunScope<'a>,
-    ) {
+    fn fire<'a>(&mut self, path: &'a str, kind: EventKind, acl: Readers<'a>, scope: &mut RunScope<'a>) {
         // Equal ACLs usually share one allocation. If they do not, the runs are only shorter.
         let may_join = self.watches.has_open_run() && acl.map(<[_]>::as_ptr) == scope.acl.map(<[_]>::as_ptr);
         // Siblings without watches of their own have the same watchers, which need not be found again for each of a million.
@@ -74,9 +61,9 @@ impl EventFanout<'_> {
                 self.deliver_run(scope.acl);
                 self.watches.begin_run();
             }
-            *scope = RunScope { acl, parent };
+            (scope.acl, scope.parent) = (acl, parent);
         }
-        self.watches.add_to_run(path, kind, zxid);
+        self.watches.add_to_run(path, kind, scope.zxid);
     }
 
     /// Writes the run to each of its watchers that may read the nodes (W10).
