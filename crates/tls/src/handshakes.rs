@@ -34,6 +34,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
+    task::Poll,
     time::{Duration, Instant},
 };
 
@@ -228,14 +229,6 @@ struct Caller<G> {
     said_bytes: usize,
 }
 
-/// The result of one handshake step.
-enum Outcome {
-    /// More data from the client is needed.
-    Awaited,
-    /// The handshake has succeeded or failed.
-    Over(Result<(), HandshakeError>),
-}
-
 /// One thread.
 struct HandshakeThread<G> {
     queue: Arc<WorkQueue<G>>,
@@ -325,8 +318,8 @@ impl<G: Send + 'static> HandshakeThread<G> {
     fn step(&mut self, name: u64) {
         let Some(caller) = self.callers.get_mut(&name) else { return };
         match caller.step(&self.credentials, &mut self.buffer) {
-            Outcome::Awaited => caller.awaited = Some(Instant::now()),
-            Outcome::Over(result) => self.part(name, result),
+            Ok(Poll::Pending) => caller.awaited = Some(Instant::now()),
+            result => self.part(name, result.map(drop)),
         }
     }
 
@@ -428,52 +421,45 @@ fn host_check(socket: impl AsFd, credentials: &Credentials) -> Option<HostCheck>
 }
 
 impl<G> Caller<G> {
-    /// Processes the client's input and sends the response.
-    fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Outcome {
-        let gone = || Outcome::Over(Err(HandshakeError::Gone));
+    /// Processes the client's input and sends the response. Pending while the handshake needs more input.
+    fn step(&mut self, credentials: &Credentials, buffer: &mut [u8]) -> Result<Poll<()>, HandshakeError> {
         if self.channel.is_none() && self.tag.is_some() {
             let mut first = [0];
             match recv(&self.socket, &mut first, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
                 Ok((1, _)) => {}
-                Err(Errno::AGAIN | Errno::INTR) => return Outcome::Awaited,
-                _ => return gone(),
+                Err(Errno::AGAIN | Errno::INTR) => return Ok(Poll::Pending),
+                _ => return Err(HandshakeError::Gone),
             }
             match (first, self.opening) {
                 ([HANDSHAKE], _) => {}
-                (_, Opening::Either) => return Outcome::Over(Ok(())),
-                (_, Opening::Secure) => return Outcome::Over(Err(HandshakeError::Plain)),
+                (_, Opening::Either) => return Ok(Poll::Ready(())),
+                (_, Opening::Secure) => return Err(HandshakeError::Plain),
             }
             // In a reconnect storm, many clients disconnect before their turn.
             if self.is_gone {
-                return gone();
+                return Err(HandshakeError::Gone);
             }
             // With a lookup the host is checked after the handshake, for this thread must not wait.
             let checks = credentials.keys().hosts;
-            let host = match (checks.of_callers && !checks.looks_up)
-                .then(|| host_check(&self.socket, credentials))
-            {
-                Some(None) => return gone(),
-                host => host.flatten(),
-            };
+            let check = || host_check(&self.socket, credentials).ok_or(HandshakeError::Gone);
+            let host = (checks.of_callers && !checks.looks_up).then(check).transpose()?;
             let (config, verifier) = credentials.for_caller(host);
-            match Channel::accept(config, verifier) {
-                Ok(channel) => self.channel = Some(Box::new(channel)),
-                Err(error) => return Outcome::Over(Err(HandshakeError::Refused(error))),
-            }
+            let channel = Channel::accept(config, verifier).map_err(HandshakeError::Refused)?;
+            self.channel = Some(Box::new(channel));
             self.timeout = TIMEOUT;
         }
         loop {
             let count = match recv(&self.socket, &mut *buffer, RecvFlags::DONTWAIT) {
-                Ok((0, _)) => return gone(),
+                Ok((0, _)) => return Err(HandshakeError::Gone),
                 Ok((count, _)) => count,
-                Err(Errno::AGAIN) => return if self.push() { Outcome::Awaited } else { gone() },
+                Err(Errno::AGAIN) if self.push() => return Ok(Poll::Pending),
                 Err(Errno::INTR) => continue,
-                Err(_) => return gone(),
+                Err(_) => return Err(HandshakeError::Gone),
             };
             // Limit the input: while a client keeps sending, its timeout is paused and no other client is served.
             self.said_bytes += count;
             if self.said_bytes > SAID_BYTES_MAX {
-                return Outcome::Over(Err(HandshakeError::Slow));
+                return Err(HandshakeError::Slow);
             }
             let Some(channel) = self.channel.as_mut().filter(|_| self.tag.is_some()) else {
                 // The client was rejected; discard its input.
@@ -482,9 +468,9 @@ impl<G> Caller<G> {
             let state = channel.shake(&buffer[..count]);
             let is_told = self.push();
             match state {
-                Err(error) => return Outcome::Over(Err(HandshakeError::Refused(error))),
-                Ok(_) if !is_told => return gone(),
-                Ok(ChannelState::Open | ChannelState::Over) => return Outcome::Over(Ok(())),
+                Err(error) => return Err(HandshakeError::Refused(error)),
+                Ok(_) if !is_told => return Err(HandshakeError::Gone),
+                Ok(ChannelState::Open | ChannelState::Over) => return Ok(Poll::Ready(())),
                 Ok(ChannelState::Shaking) => {}
             }
         }
