@@ -109,26 +109,23 @@ impl<F: Flusher> SegmentWriter<F> {
         let lacks_space = matches!(&outcome, Err(error) if is_full(error));
         let LogWrite { offset, length, .. } = write;
         let failure = match outcome {
-            Ok(written) if written == length => None,
-            Ok(written) => Some(LogFailure::Short { file: file(), offset, length, written }),
-            Err(source) => Some(LogFailure::Write { file: file(), offset, length, source: Arc::new(source) }),
-        };
-        match failure {
-            None => {
+            Ok(written) if written == length => {
                 gauges.end_write();
                 self.lacks_space = false;
                 self.completed += 1;
-                Ok(Some((self.in_flight.take().expect("the write was started"), write.half)))
+                return Ok(Some((self.in_flight.take().expect("the write was started"), write.half)));
             }
-            Some(failure) if lacks_space => {
-                gauges.starve();
-                self.lacks_space = true;
-                self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
-                self.starved = Some((write, failure));
-                Ok(None)
-            }
-            Some(failure) => Err(failure),
+            Ok(written) => LogFailure::Short { file: file(), offset, length, written },
+            Err(source) => LogFailure::Write { file: file(), offset, length, source: Arc::new(source) },
+        };
+        if !lacks_space {
+            return Err(failure);
         }
+        gauges.starve();
+        self.lacks_space = true;
+        self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
+        self.starved = Some((write, failure));
+        Ok(None)
     }
 
     /// Makes the next retry due at once.
