@@ -26,6 +26,7 @@ fn the_log_after_the_snapshot_is_not_purged() {
     grows_linearly("a slow snapshot", 500, 10_000, |snap_count| {
         let lines = [
             format!("snapCount={snap_count}"),
+            "historyRetention=0".to_owned(),
             "forceSnapshotSync=true".to_owned(),
             format!("initLimit={UNREACHED_TICKS}"),
         ];

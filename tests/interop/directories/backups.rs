@@ -144,7 +144,7 @@ fn a_backup_follows_through_purges_and_restarts_and_knows_its_gap() {
     let home = support::directory();
     let home = home.path();
     let port = format!("admin.serverPort={}", server::free_port());
-    let lines = [&*port, "snapCount=60"];
+    let lines = [&*port, "snapCount=60", "historyRetention=0"];
     let (mut server, url) = serve(home, &lines);
     let follower = Follower::start(home, &url);
     let mut before_gap = 0;

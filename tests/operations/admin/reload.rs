@@ -77,7 +77,7 @@ fn reloaded_settings_take_effect() {
     client.ping();
     let log = support::server::log_path(home.path(), server.address.port());
     server.stop();
-    assert!(!fs::read_to_string(log).unwrap().contains("Refusing"));
+    assert!(!fs::read_to_string(log).unwrap().contains("Refusing 127."));
     assert!(reload(&config, "", 1).contains("cannot reach a server"));
 }
 

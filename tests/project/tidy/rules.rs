@@ -29,6 +29,8 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/startup/serve/data.rs", "a seed, and times of the node that holds the configuration"),
     ("src/startup/logger.rs", "dates of lines"),
     ("src/admin/audit.rs", "dates of lines"),
+    ("src/clients/reporting/session_log.rs", "dates of lines"),
+    ("src/metrics/registry.rs", "when a backup was taken"),
     ("src/admin/feed.rs", "until when a backup is current"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),
     ("src/admin/mod.rs", "since when an observer is linked, as a date"),

@@ -93,7 +93,11 @@ fn default_purge_keeps_foreign_and_explicitly_retained_files() {
         let home = support::directory();
         let directory = home.path().join("data/version-2");
         // Many snapshots, each with a log behind it.
-        let settings = Settings { snap_count: 10, lines: vec![line.to_owned()], ..Settings::default() };
+        let settings = Settings {
+            snap_count: 10,
+            lines: vec![line.to_owned(), "historyRetention=0".to_owned()],
+            ..Settings::default()
+        };
         let mut kind = first;
         for _ in 0..2 {
             let server = Server::start(kind, home.path(), &settings);
