@@ -10,18 +10,19 @@ use crate::runtime::messages::{ConnectionId, Step};
 pub(crate) const OWN_REQUESTS: usize = 16;
 
 /// The window with a fast disk and network: the pipeline flushes so few small writes itself, without waking a log thread.
-/// 256 would double both a bulk writer's rate and the other clients' latency (tuning.md, "One client beside heavy writers").
+/// It costs a bulk writer most of its rate, so it applies only for [`CONTENDED_NS`] after another client's write.
 pub(crate) const WINDOW_MIN: usize = 64;
+pub(crate) const CONTENDED_NS: u64 = 20_000_000;
 
 /// Slow commits need more writes in flight for the same rate. Far fewer are added than the pipeline orders in a millisecond,
 /// so the window's own delay does not open it further.
 const WINDOW_PER_MS: usize = 64;
 
-/// The largest window, about Apache's default `globalOutstandingLimit`.
+/// The largest window, about Apache's default `globalOutstandingLimit`. It applies while the other clients write rarely.
 pub(crate) const WINDOW_MAX: usize = 1024;
 
-/// The window applies for at least this long, and at most twice as long, after two clients have written.
-pub(crate) const SHARED_NS: u64 = 5_000_000_000;
+/// How long there is a window after two clients have written.
+pub(crate) const SHARED_NS: u64 = 10_000_000_000;
 
 /// The window of one client core.
 #[derive(Debug, Default)]
@@ -43,14 +44,14 @@ impl FairShare {
 
     /// Finds out from committed transactions whether several clients write, through any core or server.
     pub(crate) fn note_commits(&mut self, steps: &[Step], now_ns: u64) {
-        if self.shared_until_ns > now_ns + SHARED_NS {
+        if self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS / 2 {
             return;
         }
         for step in steps.iter().filter(|step| !step.changes.is_empty()) {
             let writer = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
             let before = std::mem::replace(&mut self.last_writer, writer);
             if writer.is_none() || before.is_some() && before != writer {
-                self.shared_until_ns = now_ns + 2 * SHARED_NS;
+                self.shared_until_ns = now_ns + SHARED_NS;
             }
         }
     }
@@ -67,8 +68,9 @@ impl FairShare {
     ) -> bool {
         in_flight < OWN_REQUESTS || now_ns >= self.shared_until_ns || {
             let latency_ms = (latency_ns / 1_000_000) as usize;
-            self.writes
-                < (WINDOW_MIN + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16))
+            let is_contended = self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS;
+            let base = if is_contended { WINDOW_MIN } else { WINDOW_MAX };
+            self.writes < (base + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16))
         }
     }
 }

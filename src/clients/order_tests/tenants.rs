@@ -1,7 +1,7 @@
 //! Tests that one client's load, leak or long read does not harm the others.
 
 use super::*;
-use crate::clients::limits::fair_share::{OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
+use crate::clients::limits::fair_share::{CONTENDED_NS, OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
 use std::num::NonZeroU32;
 
 const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
@@ -35,7 +35,18 @@ fn window_of_writes_applies_while_several_clients_write() {
     assert_eq!(in_flight(&mut story, bulk), 2000);
     story.ask(bystander, 1, &write);
     story.commit();
-    for (latency_ms, window) in [(0, WINDOW_MIN), (2, WINDOW_MIN + 128), (500, WINDOW_MAX)] {
+    for (pause_ns, latency_ms, window) in
+        [(0, 0, WINDOW_MIN), (0, 2, WINDOW_MIN + 128), (CONTENDED_NS, 0, WINDOW_MAX), (0, 500, WINDOW_MAX)]
+    {
+        story
+            .core
+            .context
+            .config
+            .clock
+            .manual_time()
+            .unwrap()
+            .pass(std::time::Duration::from_nanos(pause_ns));
+        story.core.context.clock.refresh();
         story.core.connections.get(bulk).unwrap().stats.last_latency_ns = latency_ms * 1_000_000;
         send_many(&mut story, bulk, &write, 2000);
         assert_eq!(in_flight(&mut story, bulk), window);
@@ -44,7 +55,7 @@ fn window_of_writes_applies_while_several_clients_write() {
     usual.iter().for_each(|id| send_many(&mut story, *id, &write, 16));
     story.ask(bystander, 2, &write);
     assert_eq!([second, usual[63], bystander].map(|id| in_flight(&mut story, id)), [OWN_REQUESTS, 16, 1]);
-    let later_ns = story.core.context.clock.now_ns() + 2 * SHARED_NS;
+    let later_ns = story.core.context.clock.now_ns() + SHARED_NS;
     let requests = in_flight(&mut story, bulk);
     assert!(story.core.backpressure.share.admits(requests, 0, later_ns, 1), "the window ends");
     while story.core.backpressure.requests() > 0 || story.core.has_held() {
