@@ -29,6 +29,7 @@ pub mod member_lines;
 pub mod member_state;
 pub mod misnamed;
 pub mod origin;
+mod paced_removal;
 pub mod preparer;
 pub mod proven;
 pub mod purge;

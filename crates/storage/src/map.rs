@@ -7,7 +7,13 @@
 
 use memmap2::{Advice, Mmap};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
-use std::{fs::File, io, ops::Deref, os::unix::fs::FileExt, path::Path};
+use std::{
+    fs::File,
+    io,
+    ops::Deref,
+    os::{fd::AsRawFd, unix::fs::FileExt},
+    path::Path,
+};
 
 /// Stands for each byte of an unreadable block of a log. Zeros would pass for the log's end.
 pub(crate) const UNREADABLE: u8 = 0xff;
@@ -95,4 +101,16 @@ pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: usize) -> io::Resu
         let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
         file.read_at(buffer, offset as u64)
     })
+}
+
+/// Whether no other descriptor or map of this file exists in any process. Only then does the kernel grant a write lease.
+pub(crate) fn is_only_descriptor(file: &File) -> bool {
+    // The libc crate lacks it for glibc. If another process opens the file during the lease, SIGIO would end this one.
+    const F_SETSIG: libc::c_int = 10;
+    [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK), (libc::F_SETLEASE, libc::F_UNLCK)]
+        .into_iter()
+        .all(|(command, value)| {
+            // SAFETY: the descriptor is open, and these commands take an integer.
+            unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 }
+        })
 }

@@ -10,7 +10,7 @@ use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
     rebuild::COPY_PREFIX,
     snapshot::SUPERSEDED_PREFIX,
-    snapshot_scan::is_whole,
+    snapshot_scan::is_whole_uncached,
     watched::locked,
 };
 use std::{
@@ -182,7 +182,7 @@ impl Purger {
     fn keep(&mut self, kept: usize, history: Duration) -> Result<Purged, PurgeError> {
         let whole = &mut self.whole;
         let purged = purge_by(&self.dirs, (kept, history), &self.mark, |path| {
-            whole.contains(path) || is_whole(path) && whole.insert(path.to_owned())
+            whole.contains(path) || is_whole_uncached(path) && whole.insert(path.to_owned())
         })?;
         self.whole.retain(|path| !purged.removed.contains(path));
         Ok(purged)
@@ -197,7 +197,7 @@ impl Purger {
 /// [`PurgeError`].
 pub fn purge(dirs: &DataDirs, kept: usize, mark: &PurgeMark) -> Result<Purged, PurgeError> {
     let history = locked(&mark.rule).1;
-    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, is_whole)
+    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, is_whole_uncached)
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
@@ -254,7 +254,7 @@ fn purge_by(
     let old_snapshots = snapshots.iter().filter(|snapshot| snapshot.zxid < oldest_kept);
     let needed_from = first_log_after(&logs, floor);
     for file in old_snapshots.chain(&logs[..needed_from]) {
-        match fs::remove_file(&file.path) {
+        match crate::paced_removal::remove_file(&file.path) {
             // A snapshot from the leader has just replaced all files.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             removed => removed.map_err(failed("remove", &file.path))?,

@@ -10,11 +10,13 @@ use crate::{
         last_zxid_trailer,
     },
 };
+use rustix::fs::{Advice, fadvise};
 use simd_adler32::Adler32;
 use std::{
     collections::{HashMap, HashSet},
     fs::File,
     io::{self, BufRead, BufReader, Read},
+    num::NonZeroU64,
     path::Path,
     sync::Arc,
 };
@@ -26,6 +28,9 @@ const OPEN_ACL: i64 = -1;
 
 /// More than the two trailers take.
 const TRAILER_BYTES_MAX: u64 = 1024;
+
+/// One read of [`is_whole_uncached`].
+const PIECE_BYTES: usize = 256 << 10;
 
 /// An entry of a snapshot, in file order: sessions, then znodes, each after its parent.
 pub enum SnapshotEntry<'a> {
@@ -66,6 +71,28 @@ pub fn is_whole(path: &Path) -> bool {
         Compression::Plain => SnapshotFile::open(path).is_ok(),
         packed => File::open(path).is_ok_and(|file| check(packed.unpacker(BufReader::new(file))).is_ok()),
     }
+}
+
+/// As [`is_whole`], beside a busy log: read-ahead would delay its flushes, and fresh pages for the whole file would cost a third of
+/// a snapshot's CPU time.
+pub(crate) fn is_whole_uncached(path: &Path) -> bool {
+    let is_sealed = || {
+        let mut file = File::open(path).ok()?;
+        let end = file.metadata().ok()?.len().checked_sub(SEAL_BYTES as u64)?;
+        let (mut buffer, mut sum) = (vec![0; PIECE_BYTES], Adler32::new());
+        // Only hints.
+        let _ = fadvise(&file, 0, None, Advice::Random);
+        for offset in (0..end).step_by(PIECE_BYTES) {
+            let piece = &mut buffer[..PIECE_BYTES.min((end - offset) as usize)];
+            file.read_exact(piece).ok().filter(|()| offset > 0 || piece.starts_with(b"ZKSN"))?;
+            sum.write(piece);
+            let _ = fadvise(&file, offset, NonZeroU64::new(PIECE_BYTES as u64), Advice::DontNeed);
+        }
+        let seal = &mut buffer[..SEAL_BYTES];
+        file.read_exact(seal).ok()?;
+        Some(end >= SNAPSHOT_HEADER.len() as u64 && compare_seal(seal, sum.finish()).is_ok())
+    };
+    if Compression::of(path) == Compression::Plain { is_sealed() == Some(true) } else { is_whole(path) }
 }
 
 /// The memory that the tree of a snapshot file would take, as [`zkfast_tree::Tree::memory_bytes`] estimates it. `None` if the file
@@ -219,5 +246,29 @@ impl<R: Read> Input<R> {
             self.count(last);
         }
         Ok(trailers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a purge counts a damaged snapshot among those that it keeps, or never purges beside a large one.
+    #[test]
+    fn uncached_check_finds_damage_in_any_piece() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let passes = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            is_whole_uncached(file.path())
+        };
+        for length in [0, PIECE_BYTES - SNAPSHOT_HEADER.len(), 2 * PIECE_BYTES + 1] {
+            let whole = crate::snapshot::sealed(vec![7; length]);
+            assert!(passes(&whole));
+            for at in [0, whole.len() / 2, whole.len() - SEAL_BYTES - 1, whole.len() - 1] {
+                let mut damaged = whole.clone();
+                damaged[at] ^= 1;
+                assert!(!passes(&damaged) && !passes(&whole[..at]), "{length} {at}");
+            }
+        }
     }
 }
