@@ -1,6 +1,6 @@
 //! Records are fetched into the caches ahead of their use.
 
-use crate::{Bookmark, Shared, Znodes};
+use crate::{Bookmark, NodeRef, Shared, Znodes};
 
 /// Look-ups prepared side by side: about as many misses as a core can have under way.
 const PREFETCH_MAX: usize = 32;
@@ -52,6 +52,17 @@ impl Znodes {
             // SAFETY: a slot in the table is valid.
             prefetch(unsafe { slot.as_ref() }.head());
         }
+    }
+}
+
+impl NodeRef<'_> {
+    /// Prefetches the newest versions of the next siblings, for a walk. Returns their number.
+    #[doc(hidden)]
+    #[inline]
+    pub fn prefetch_siblings(&self) -> usize {
+        // SAFETY: what a reader reaches between two quiescent points is valid until the second.
+        let slots = std::iter::successors(Some(self.slot()), |slot| unsafe { slot.next().as_ref() });
+        slots.skip(1).take(PREFETCH_MAX / 2).inspect(|slot| prefetch_record(slot.head())).count()
     }
 }
 

@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_tree::{ApplyError, EphemeralParent, Tree, TreeConfig};
-use zkfast_wire::Zxid;
+use zkfast_wire::{TxnHeader, Zxid, jute::leading_buffer};
 
 /// Snapshots tried, newest first (P29).
 pub const SNAPSHOTS_TRIED_MAX: usize = 100;
@@ -280,8 +280,8 @@ fn recover_from_newest(
     {
         (floor, history) = told;
     }
-    let mut upkeep = crate::upkeep::Upkeep::default();
-    let mut replayed = replay::replay::<RecoveryError>(dirs, after, |place| {
+    let mut group = ReplayGroup::default();
+    let replayed = replay::replay::<RecoveryError>(dirs, after, |place| {
         if place.is_behind_hole {
             // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
             history.clear();
@@ -289,16 +289,10 @@ fn recover_from_newest(
         } else {
             history::add_to_runs(&mut history, place.zxid);
         }
-        // Copied: the tree may keep parts of a record, and must not keep the whole log mapped by them.
-        let record = Bytes::copy_from_slice(place.transaction);
-        upkeep.note(&mut tree, record.len());
-        tree.apply(&record).map(drop).map_err(|source| RecoveryError::Transaction {
-            path: place.path.to_owned(),
-            offset: place.offset,
-            zxid: place.zxid,
-            source,
-        })
-    })?;
+        group.push(&mut tree, &place)
+    });
+    group.apply(&mut tree)?;
+    let mut replayed = replayed?;
     if let Some((index, before)) = first_lost(&skipped, &replayed) {
         let SkippedSnapshot { path, zxid, reason } = skipped.swap_remove(index);
         return Err(RecoveryError::SnapshotLost { path, reason, zxid, before });
@@ -317,6 +311,46 @@ fn recover_from_newest(
     let last = replayed.last;
     let elapsed = started.elapsed();
     Ok((Recovered { tree, last, floor, history, snapshot, skipped, replayed, elapsed }, is_suspect))
+}
+
+/// Records of one log that are applied together, so that their cache misses overlap.
+#[derive(Default)]
+struct ReplayGroup {
+    path: PathBuf,
+    /// Each with its offset.
+    records: Vec<(Zxid, u64, Bytes)>,
+    upkeep: crate::upkeep::Upkeep,
+}
+
+impl ReplayGroup {
+    const RECORDS_MAX: usize = 32;
+    /// A longer record ends its group, which bounds the memory.
+    const RECORD_BYTES_MAX: usize = 16 << 10;
+
+    fn push(&mut self, tree: &mut Tree, place: &replay::Place<'_>) -> Result<(), RecoveryError> {
+        if self.path.as_os_str() != place.path.as_os_str() {
+            self.apply(tree)?;
+            self.path = place.path.to_owned();
+        }
+        self.records.push((place.zxid, place.offset, Bytes::copy_from_slice(place.transaction)));
+        let is_full =
+            self.records.len() == Self::RECORDS_MAX || place.transaction.len() > Self::RECORD_BYTES_MAX;
+        if is_full { self.apply(tree) } else { Ok(()) }
+    }
+
+    fn apply(&mut self, tree: &mut Tree) -> Result<(), RecoveryError> {
+        tree.prefetch(
+            self.records
+                .iter()
+                .filter_map(|(.., record)| leading_buffer(record.get(TxnHeader::ENCODED_BYTES..)?)),
+        );
+        self.records.drain(..).try_for_each(|(zxid, offset, record)| {
+            self.upkeep.note(tree, record.len());
+            let failed =
+                |source| RecoveryError::Transaction { path: self.path.clone(), offset, zxid, source };
+            tree.apply(&record).map(drop).map_err(failed)
+        })
+    }
 }
 
 /// A snapshot that was passed over and whose state the logs do not lead to, with the last transaction before it.

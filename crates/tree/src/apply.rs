@@ -9,6 +9,7 @@ use crate::{
     Tree,
     acl::NodeAcl,
     digest::PlannedCrc,
+    draft::PARTS_PREFETCHED,
     owned::Owner,
     path,
     quota::Difference,
@@ -20,6 +21,7 @@ use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use zkfast_wire::{
     Acl, DecodeError, Decoder, ErrorCode, OpCode, SessionId, Stat, Txn, TxnHeader, Zxid,
+    jute::leading_buffer,
     txn::{CreateTxn, CreateTxnMode, SetDataTxn, TxnDigest},
 };
 
@@ -125,6 +127,9 @@ pub enum ApplyError {
 
 /// Beyond any epoch that an ensemble will see; the numbers above have a meaning of their own in the version store.
 const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
+
+/// In a tree of so few znodes, hashing the paths of a multi twice costs more than the cache misses that it saves.
+const CACHED_ZNODES_MAX: usize = 1 << 14;
 
 /// The context shared by all changes of one transaction.
 #[derive(Clone, Copy)]
@@ -319,6 +324,11 @@ impl Tree {
             ahead.buffer("Txn.data")?;
         }
         let mut parts = std::mem::replace(decoder, ahead);
+        if self.znodes.count() > CACHED_ZNODES_MAX {
+            let mut ahead = parts.clone();
+            let next_path = |_| leading_buffer(Txn::next_part(&mut ahead).ok()?.1.rest());
+            self.znodes.prefetch((0..count.min(PARTS_PREFETCHED)).filter_map(next_path));
+        }
         changes.reserve_exact(if has_failed { 0 } else { count });
         let Some(answer) = answer else {
             for _ in 0..if has_failed { 0 } else { count } {

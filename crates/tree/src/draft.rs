@@ -28,6 +28,9 @@ const SHARED_BODY_BYTES_MAX: usize = 16 << 10;
 /// A draft may take twice the memory of its body, and this much more. Queues of writes are bounded by the bytes of their bodies.
 const EXTRA_BYTES_MAX: usize = 2048;
 
+/// The parts of a multi whose znodes are fetched into the caches before the first is prepared or applied.
+pub(crate) const PARTS_PREFETCHED: usize = 64;
+
 /// A create, delete, setData or multi, ready for [`Tree::prepare_draft`](crate::Tree::prepare_draft).
 #[derive(Clone, Debug)]
 pub struct Draft {

@@ -11,7 +11,7 @@ use crate::{
     Tree,
     acl::{self},
     digest::DIGEST_VERSION,
-    draft::{self, Draft, Drafter, PartData, Parts},
+    draft::{self, Draft, Drafter, PARTS_PREFETCHED, PartData, Parts},
     overlay::{Overlay, PendingZnode},
     owned::Owner,
     path,
@@ -54,9 +54,6 @@ pub struct Prepared {
 
 /// Enough for most records.
 const RECORD_BYTES_USUAL: usize = 256;
-
-/// The parts of a multi whose znodes are fetched into the caches before the first is prepared.
-const PARTS_PREFETCHED: usize = 64;
 
 /// A node as a request finds it: prepared changes win over the applied state.
 enum Seen<'t> {

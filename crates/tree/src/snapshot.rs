@@ -165,7 +165,11 @@ impl SnapshotWriter {
         let (mut count, mut sum) = (0, 0_u64);
         let root = self.reading.root();
         let mut node = self.node(at);
+        let mut prefetched = 0;
         let stage = loop {
+            if count >= prefetched {
+                prefetched = count + node.prefetch_siblings();
+            }
             put_node(&node, out);
             count += 1;
             sum = sum.wrapping_add(node_digest(&node));
