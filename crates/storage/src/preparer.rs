@@ -23,7 +23,7 @@ use std::{
     os::fd::OwnedFd,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering, fence},
+        atomic::{AtomicBool, AtomicU64, Ordering, fence},
         mpsc::{Receiver, RecvTimeoutError},
     },
     time::{Duration, Instant},
@@ -143,6 +143,8 @@ pub struct Shared<F> {
     /// The next segment has its space and the disk more ([`GROWTH_BYTES`]), or it is not for lack of space that there is none:
     /// the one in use may grow past its end until it comes.
     may_grow: AtomicBool,
+    /// The size to which segments may grow beside a large tree, bytes.
+    pub(crate) large_bytes: AtomicU64,
     /// The writer may sleep: wake it with the next answer.
     wake_wanted: AtomicBool,
     wake: Option<Arc<OwnedFd>>,
@@ -160,6 +162,7 @@ impl<F> Shared<F> {
             wrote_long: AtomicBool::new(false),
             space_is_low: AtomicBool::new(false),
             may_grow: AtomicBool::new(false),
+            large_bytes: AtomicU64::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
             #[cfg(feature = "test-hooks")]
@@ -432,9 +435,7 @@ impl<D: Directory> Preparer<D> {
         match request {
             Request::Name { sequence, first, before_bytes } => {
                 if let Some(most) = self.grows_to.filter(|_| before_bytes > 0) {
-                    let wanted =
-                        before_bytes.saturating_mul(GROWTH_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST);
-                    self.segment_bytes = wanted.min(most);
+                    self.segment_bytes = self.next_size(before_bytes, most);
                 }
                 self.name(Unnamed { sequence, first, is_renamed: false, not_before: None });
                 if matches!(self.stage, Stage::HandedOver { sequence: ready } if ready == sequence) {
@@ -468,6 +469,18 @@ impl<D: Directory> Preparer<D> {
                 false
             }
         }
+    }
+
+    /// The size of the next segment, after a log of `before_bytes`. `most` is the limit beside a small tree.
+    fn next_size(&self, before_bytes: u64, most: u64) -> u64 {
+        let wanted = before_bytes.saturating_mul(GROWTH_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST);
+        let large = self.shared.large_bytes.load(Ordering::Relaxed);
+        if wanted.min(large) <= most {
+            return wanted.min(most);
+        }
+        // Three snapshots need six logs, and two more are in use.
+        let share = self.directory.free_bytes().unwrap_or(0) / 16;
+        wanted.min(large).min(share).next_multiple_of(SEGMENT_BYTES_FIRST).max(most)
     }
 
     /// Gives a segment its name, durably; or notes that there was no space for it. Its records wait for that.

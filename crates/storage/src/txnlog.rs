@@ -120,6 +120,12 @@ impl<F: Flusher> TxnLog<F> {
         self.rotation.take_begun()
     }
 
+    /// Lets files that grow with use reach this size, if it is above their usual limit.
+    #[doc(hidden)]
+    pub fn let_files_grow_to(&self, bytes: u64) {
+        self.helper.shared().large_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Whether `txnLogSizeLimitInKb` is set.
     pub fn has_size_limit(&self) -> bool {
         self.rotation.has_size_limit()

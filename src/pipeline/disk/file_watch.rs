@@ -110,6 +110,7 @@ impl FileWatch {
     ) {
         self.next_poll_ms = now_ms + POLL_MS;
         state.snapshots_mut().collect();
+        log.let_files_grow_to(state.snapshots().log_file_bytes());
         match self.running.as_ref().map(Receiver::try_recv) {
             Some(Ok(findings)) => self.note(findings, log, state),
             Some(Err(TryRecvError::Disconnected)) => self.running = None,

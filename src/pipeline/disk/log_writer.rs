@@ -182,6 +182,10 @@ impl<F: LogDisk> LogWriter<F> {
         &mut self.files
     }
 
+    pub(in crate::pipeline) fn let_files_grow_to(&self, bytes: u64) {
+        self.log.let_files_grow_to(bytes);
+    }
+
     pub(in crate::pipeline) fn has_size_limit(&self) -> bool {
         self.log.has_size_limit()
     }

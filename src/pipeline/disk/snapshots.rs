@@ -25,7 +25,7 @@ pub struct SnapshotPolicy {
     pub transactions: u64,
     /// `snapSizeLimitInKb` in bytes: after between half and all of this many bytes of log; 0 is no limit.
     pub log_bytes: u64,
-    /// Both limits are defaults: it also waits until the log has grown by the size of the last one.
+    /// Both limits are defaults: it also waits until the log has outgrown the last one.
     pub awaits_growth: bool,
     /// How it is written.
     pub snapshot: SnapshotOptions,
@@ -39,15 +39,15 @@ pub struct SnapshotPolicy {
     pub purges: Option<Arc<PurgeMark>>,
 }
 
-/// The most transactions that a restart replays, unless `snapCount` is set. Two busy CPUs replay about 500,000 sets of
+/// The most transactions that a restart with a small tree replays, unless `snapCount` is set. Two busy CPUs replay about 500,000 sets of
 /// 100 bytes a second.
 pub const REPLAYED_TRANSACTIONS: u64 = 2_000_000;
 
-/// The most bytes of log that a restart replays, unless `snapSizeLimitInKb` is set.
+/// The most bytes of log that a restart with a small tree replays, unless `snapSizeLimitInKb` is set.
 pub const REPLAYED_BYTES: u64 = 1 << 30;
 
-/// How many times as many transactions there may be before a snapshot of a large tree is taken whatever it costs.
-const SNAPSHOT_DELAY_FACTOR: u64 = 2;
+/// A large tree is written again when the log is up to this many times as large.
+const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
 /// Pause before a failed snapshot is retried, if it found no file descriptor (R6) or replaces a missing file.
 const RETRY_MS: u64 = 5000;
@@ -90,6 +90,8 @@ pub(in crate::pipeline) struct Snapshots {
     /// Thresholds of this round: half plus a random part, so that the servers of an ensemble do not all snapshot at once.
     transactions_due: u64,
     log_bytes_due: u64,
+    /// The size of a log file in this round, in percent of the last snapshot.
+    log_file_percent: u64,
     random: fastrand::Rng,
     /// The newest complete snapshot on disk; `None` if it was deleted.
     newest: Option<Zxid>,
@@ -130,6 +132,7 @@ impl Snapshots {
             log_bytes: 0,
             transactions_due: 0,
             log_bytes_due: 0,
+            log_file_percent: 0,
             random: fastrand::Rng::with_seed(clock.seed()),
             newest: Some(policy.loaded_zxid.min(last)),
             stale_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
@@ -152,6 +155,7 @@ impl Snapshots {
 
     /// Draws the thresholds of the next round.
     fn draw(&mut self) {
+        self.log_file_percent = self.random.u64(75..125);
         let half = (self.policy.transactions / 2).max(1);
         self.transactions_due = half + self.random.u64(..half);
         self.log_bytes_due = match self.policy.log_bytes / 2 {
@@ -171,16 +175,19 @@ impl Snapshots {
     /// Whether the log should roll and a snapshot begin.
     ///
     /// Either limit bounds the replay of a restart. On a large tree under heavy load they alone would have the server write the
-    /// whole tree every few seconds; so where nobody has set them a snapshot also waits until the log has grown by the size of
-    /// the last one (a tree that only grows is written once for each doubling), but for no more than [`SNAPSHOT_DELAY_FACTOR`]
-    /// times as many transactions.
+    /// whole tree every few seconds; so where nobody has set them a snapshot also waits until the log has outgrown
+    /// the last one. Usually the third log file starts a snapshot before that: see [`Self::log_file_bytes`].
     pub(in crate::pipeline) fn is_due(&self) -> bool {
         if self.transactions <= self.transactions_due && self.log_bytes <= self.log_bytes_due {
             return false;
         }
-        !self.policy.awaits_growth
-            || self.log_bytes >= self.last_bytes()
-            || self.transactions > self.transactions_due.saturating_mul(SNAPSHOT_DELAY_FACTOR)
+        !self.policy.awaits_growth || self.log_bytes / LOG_PER_SNAPSHOT_MAX >= self.last_bytes()
+    }
+
+    /// The size to which log files may grow. A snapshot follows every second file, so with a fixed size the cost of a write would
+    /// grow with the tree. The size is random, so that the members do not all write a snapshot at once.
+    pub(in crate::pipeline) fn log_file_bytes(&self) -> u64 {
+        if self.policy.awaits_growth { self.last_bytes() / 100 * self.log_file_percent } else { 0 }
     }
 
     /// Whether to make up for one that found no file descriptor.
@@ -487,8 +494,8 @@ mod tests {
         };
         check(0, 1000, 200, true);
         check(0, 400, 200, false);
-        check(300_000, 1000, 200, false);
-        check(300_000, 1500, 200, true);
-        check(u64::MAX, 5000, 200, true);
+        check(100_000, 1000, 200, false);
+        check(100_000, 1500, 200, true);
+        check(u64::MAX, 5000, 200, false);
     }
 }

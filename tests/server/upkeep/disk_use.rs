@@ -119,6 +119,29 @@ fn default_purge_keeps_foreign_and_explicitly_retained_files() {
     }
 }
 
+/// Danger: a large tree is written again for every two logs of 64 MiB.
+#[test]
+fn logs_grow_with_the_tree() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &defaults());
+    let mut client = server.client(40_000);
+    client.create("/often", b"", 0).expect("create");
+    for _ in 0..110 {
+        client.create("/large", &vec![7; 1_000_000], 2).expect("create");
+    }
+    server.stop();
+    let server = Server::start(Kind::Zkfast, home.path(), &defaults());
+    let mut client = server.client(40_000);
+    let is_large = |file: fs::DirEntry| {
+        file.file_name().to_string_lossy().starts_with("prepared-")
+            && file.metadata().is_ok_and(|facts| facts.len() > 75 * MEBIBYTE)
+    };
+    assert!((0..40).any(|_| {
+        write(&mut client, 8 * MEBIBYTE);
+        fs::read_dir(home.path().join("data/version-2")).expect("version-2").flatten().any(is_large)
+    }));
+}
+
 /// P13. Danger: a server that was killed replays the same log at each start from then on, though it was stopped in order since.
 #[test]
 fn a_stop_leaves_nothing_to_replay() {

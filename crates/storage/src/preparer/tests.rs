@@ -183,6 +183,23 @@ fn segments_grow_with_use() {
     assert_eq!(reserved, [4, 4, 4, 16, 16, 64, 64, 64, 20, 4, 4]);
 }
 
+/// Danger: a large tree is written again for every 128 MB of log; or its large logs fill a small disk.
+#[test]
+fn segments_grow_with_the_tree_as_far_as_the_disk_allows() {
+    for (disk_mib, tree_mib, before_mib, expected_mib) in [
+        (9000, 10, 64, 64),
+        (9000, 400, 64, 256),
+        (9000, 400, 256, 400),
+        (9000, 400, 1, 4),
+        (1600, 400, 256, 100),
+        (200, 400, 256, 64),
+    ] {
+        let (shared, preparer) = preparer(&Disk::new(disk_mib << 20), SEGMENT_BYTES_FIRST);
+        shared.large_bytes.store(tree_mib << 20, Ordering::Relaxed);
+        assert_eq!(preparer.next_size(before_mib << 20, 64 << 20) >> 20, expected_mib);
+    }
+}
+
 /// Danger: the server ends because a full disk has no block for a longer directory.
 #[test]
 fn naming_a_segment_waits_for_disk_space() {
