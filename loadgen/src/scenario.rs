@@ -50,7 +50,7 @@ pub struct Scenario {
     pub name: &'static str,
     /// What it reproduces.
     pub about: &'static str,
-    /// Sessions if the user names no number.
+    /// Sessions if the user names no number; 0 if the runs have fixed numbers.
     sessions: usize,
     kind: Kind,
 }
@@ -199,6 +199,17 @@ pub const SCENARIOS: &[Scenario] = &[
         ]),
     },
     Scenario {
+        name: "production",
+        about: "A large installation: a million znodes of 10 to 1,000 bytes in 5 levels, chosen by Zipf; 1,000 sessions with \
+                one request at a time, watches and ephemeral znodes",
+        sessions: 1000,
+        kind: Kind::Runs(&[(
+            "mix",
+            "--closed -c 1000 --znodes 1M --depth 5 --value 10..1k --keys zipf --multi-parts 4 --list-children 20 \
+             --mix get=55,exists=10,children=5,set=13,multi=3,create=2,delete=2,ephemeral=5,watch=5",
+        )]),
+    },
+    Scenario {
         name: "reconnect-storm",
         about: "Every session loses its connection at the same moment and comes back with its id and password, as after \
                 the loss of a server",
@@ -253,6 +264,7 @@ pub fn run(
             if stop.load(Ordering::Relaxed) {
                 break;
             }
+            let line = &line.replace(&format!("-c {} ", scenario.sessions), &format!("-c {sessions} "));
             watcher.step(&format!("{label}: loadgen {line}"));
             outcome.run(label, plain_run(line, arguments, stop, watcher)?);
         }

@@ -280,6 +280,30 @@ fn scenarios_go_on_without_the_events_that_never_come_and_name_them() {
     assert!(missing > 1, "it has gone on after the first one: {election}");
 }
 
+/// Danger: `production` cannot be scaled down, or `-c` changes a published mix.
+#[test]
+fn production_scales_down_and_published_mixes_keep_their_sessions() {
+    for (name, connections) in [("production", 6), ("keeper-production", 50)] {
+        let line = format!("{name} -c 6 --znodes 40 -d 50ms --warmup 0s");
+        let json =
+            serde_json::to_string(&scenario_with(&line, &Fake::start(Manner::Honest).address)).unwrap();
+        assert!(json.contains(&format!("\"connections\":{connections},")), "{json}");
+        assert!(json.contains("\"znodes\":40,"), "{json}");
+    }
+}
+
+/// Danger: `production` loses its watches or ephemerals, or reads keys that were not created.
+#[test]
+fn production_fires_watches_and_creates_ephemerals() {
+    let line = scenario::find("production").unwrap().arguments_of("mix").unwrap();
+    let line = line.replace("-c 1000 --znodes 1M", "-c 6 --znodes 300 --warmup 0s");
+    let report = load_until(&line, &Fake::start(Manner::Honest).address, successes(500));
+    for name in ["get", "set", "event", "ephemeral"] {
+        let result = &report.operations[name];
+        assert!(result.succeeded > 0 && result.failed == 0, "{name}: {:?}", report.failures);
+    }
+}
+
 /// Danger: a length that is asked for is not kept.
 #[test]
 fn fan_out_runs_for_the_requested_duration() {

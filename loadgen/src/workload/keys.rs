@@ -1,7 +1,5 @@
 //! Which znodes a load works on, what they are called and how often each is chosen.
 
-use std::io::Write;
-
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Popularity {
@@ -60,8 +58,8 @@ impl KeySpace {
         out.extend_from_slice(self.root.as_bytes());
         let mut rest = key;
         for level in 1..self.depth {
-            write!(out, "/{}{:x}", char::from(b'a' + level as u8 - 1), rest % FANOUT)
-                .expect("a Vec takes all");
+            let digit = b"0123456789abcdef"[(rest % FANOUT) as usize];
+            out.extend_from_slice(&[b'/', b'a' + level as u8 - 1, digit]);
             rest /= FANOUT;
         }
         out.extend_from_slice(b"/k");
@@ -209,6 +207,7 @@ mod tests {
         assert_eq!(flat.path(7), "/loadgen/keys/k000000007");
         assert_eq!(flat.directories(), ["/loadgen", "/loadgen/keys"]);
         let deep = KeySpace { root: "/r".into(), count: 1000, depth: 3 };
+        assert_eq!(deep.path(0x1af), "/r/af/ba/k000000431");
         let directories = deep.directories();
         for key in 0..deep.count {
             let path = deep.path(key);

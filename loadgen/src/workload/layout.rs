@@ -72,9 +72,7 @@ pub fn prepare(
     stop: &AtomicBool,
 ) -> anyhow::Result<()> {
     own(client, &plan.root)?;
-    for path in plan.keys.directories() {
-        client.ensure_node(&path)?;
-    }
+    ensure_all(client, &plan.keys.directories())?;
     let values = Values::new(plan.values, plan.seed).renewing(plan.verify);
     let uses = |operations: &[Operation]| operations.iter().any(|operation| plan.pace.has(*operation));
     if uses(&[Operation::Set, Operation::Get, Operation::Exists, Operation::Multi]) {
@@ -107,6 +105,24 @@ pub fn prepare(
         create_all(client, list_children, path, &values, stop)?;
     }
     Ok(())
+}
+
+/// Creates the missing ones of `paths`, in order. The requests are pipelined, because a tree of depth 5 has 70,000 directories.
+fn ensure_all(client: &mut Client, paths: &[String]) -> anyhow::Result<()> {
+    let mut refused = None;
+    client.pipeline(
+        paths.len() as u64,
+        OpCode::Create,
+        |at, out| {
+            put_create(out, |out| out.extend_from_slice(paths[at as usize].as_bytes()), b"", Mode::Persistent)
+        },
+        |at, code, _| {
+            if !code.is_ok() && code != ErrorCode::NODE_EXISTS {
+                refused.get_or_insert((&paths[at as usize], code));
+            }
+        },
+    )?;
+    refused.map_or(Ok(()), |(path, code)| bail!("the server refuses to create {path}: {code}"))
 }
 
 /// What the first values are made of.
