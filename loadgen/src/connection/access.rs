@@ -1,5 +1,6 @@
 //! How a secured server is reached: TLS with a certificate, and a SASL login on each connection.
 
+use crate::connection::transport::Transport;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use rustls::{
@@ -10,6 +11,7 @@ use rustls::{
 };
 use std::{
     fs,
+    net::TcpStream,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -48,9 +50,16 @@ pub struct AccessArgs {
 /// What each connection to one server begins with; by default nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<TlsAccess>,
     /// As whom, and to which principal.
     sasl: Option<(Initiator, String)>,
+}
+
+#[derive(Clone, Debug)]
+struct TlsAccess {
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+    record_per_message: bool,
 }
 
 impl AccessArgs {
@@ -65,7 +74,11 @@ impl AccessArgs {
             let name = ServerName::try_from(name.to_owned()).with_context(|| {
                 format!("no certificate can be for `{name}`; give its host name with --tls-name")
             })?;
-            access.tls = Some((self.tls_config(authorities)?.into(), name));
+            access.tls = Some(TlsAccess {
+                config: self.tls_config(authorities)?.into(),
+                name,
+                record_per_message: false,
+            });
         }
         if let Some(file) = &self.jaas {
             let initiator = self.initiator(file).with_context(|| format!("--jaas {}", file.display()))?;
@@ -146,9 +159,22 @@ fn certificates(option: &str, file: &Path) -> anyhow::Result<Vec<CertificateDer<
 }
 
 impl Access {
+    /// Makes a load start a TLS record for each request. By default, requests that are sent together share a record.
+    #[doc(hidden)]
+    pub fn use_record_per_message(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.record_per_message = true;
+        }
+    }
+
+    /// The byte stream of one connection of a load.
+    pub(crate) fn transport(&self, socket: TcpStream) -> Result<Transport, rustls::Error> {
+        Ok(Transport::new(socket, self.tls()?, self.tls.as_ref().is_some_and(|tls| tls.record_per_message)))
+    }
+
     /// TLS for one connection, if it is spoken.
     pub(crate) fn tls(&self) -> Result<Option<ClientConnection>, rustls::Error> {
-        self.tls.clone().map(|(config, name)| ClientConnection::new(config, name)).transpose()
+        self.tls.clone().map(|tls| ClientConnection::new(tls.config, tls.name)).transpose()
     }
 
     /// The login of one connection and its first token, if there is to be one.
@@ -158,7 +184,8 @@ impl Access {
 
     /// The same settings for a blocking client.
     pub(crate) fn client_options(&self, session: SessionOptions) -> ClientOptions {
-        let ((tls, tls_name), (sasl, sasl_service)) = (self.tls.clone().unzip(), self.sasl.clone().unzip());
+        let (tls, tls_name) = self.tls.clone().map(|tls| (tls.config, tls.name)).unzip();
+        let (sasl, sasl_service) = self.sasl.clone().unzip();
         ClientOptions { session, tls, tls_name, sasl, sasl_service, ..ClientOptions::default() }
     }
 

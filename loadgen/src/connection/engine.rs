@@ -23,7 +23,6 @@ use rustix::{
 use std::{
     borrow::Cow, collections::VecDeque, io, ops::RangeTo, os::fd::OwnedFd, sync::Arc, thread, time::Duration,
 };
-use zkfast_client::ClientStream;
 use zkfast_wire::{
     SessionId, Xid, Zxid, frame, handshake::ConnectResponse, jute::Decoder, watch::WatcherEvent,
 };
@@ -297,7 +296,7 @@ impl<L: Load> Engine<L> {
                 Ok(()) | Err(Errno::INPROGRESS) => None,
                 Err(error) => Some(io::Error::from(error)),
             };
-            link.open(ClientStream::new(socket.into(), host.access.tls()?), self.timeout_ms, now);
+            link.open(host.access.transport(socket.into())?, self.timeout_ms, now);
             self.connecting += 1;
             if let Some(error) = refused {
                 self.lose(index, &Loss::Io(error.kind()));
@@ -307,7 +306,7 @@ impl<L: Load> Engine<L> {
             let data = u64::from(link.generation) << 32 | index as u64;
             link.wants_writable = true;
             let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT;
-            epoll::add(&self.epoll, &stream.socket, epoll::EventData::new_u64(data), flags)
+            epoll::add(&self.epoll, stream.socket(), epoll::EventData::new_u64(data), flags)
                 .context("epoll_ctl failed")?;
         }
         Ok(())
@@ -335,7 +334,7 @@ impl<L: Load> Engine<L> {
                         // The descriptor was added when the link was opened; a failure shows at its next use.
                         let _ = epoll::modify(
                             &self.epoll,
-                            &stream.socket,
+                            stream.socket(),
                             epoll::EventData::new_u64(data),
                             flags,
                         );
@@ -351,7 +350,7 @@ impl<L: Load> Engine<L> {
         let link = &mut self.links.all[index];
         if link.phase == Phase::Connecting {
             let Some(stream) = &link.stream else { return };
-            match sockopt::socket_error(&stream.socket) {
+            match sockopt::socket_error(stream.socket()) {
                 Ok(Ok(())) => link.phase = Phase::Handshaking,
                 Ok(Err(error)) | Err(error) => {
                     return self.lose(index, &Loss::Io(io::Error::from(error).kind()));

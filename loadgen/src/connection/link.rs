@@ -6,6 +6,7 @@
 //! unfinished frame is kept here. It knows nothing of what the load means.
 
 use crate::{
+    connection::transport::Transport,
     measure::clock::Nanos,
     workload::{
         claim::Claim,
@@ -17,7 +18,7 @@ use std::{
     collections::VecDeque,
     io::{self, Read, Write},
 };
-use zkfast_client::{ClientStream, SaslLogin};
+use zkfast_client::SaslLogin;
 use zkfast_wire::{OpCode, SessionId, Xid, Zxid, frame, handshake::ConnectRequest};
 
 /// A request that is not yet answered.
@@ -108,7 +109,7 @@ pub struct Link {
     pub last_heard: Nanos,
     /// The node by which this session holds a root for the run.
     pub claim: Option<Claim>,
-    pub(crate) stream: Option<ClientStream>,
+    pub(crate) stream: Option<Transport>,
     pub(crate) login: Option<SaslLogin>,
     pub(crate) partial: Vec<u8>,
     pub(crate) dirty: bool,
@@ -215,7 +216,7 @@ impl Link {
     }
 
     /// Starts a life on a new socket: forgets the bytes of the old one, greets the server.
-    pub(crate) fn open(&mut self, stream: ClientStream, timeout_ms: i32, now: Nanos) {
+    pub(crate) fn open(&mut self, stream: Transport, timeout_ms: i32, now: Nanos) {
         self.forget();
         self.stream = Some(stream);
         self.phase = Phase::Connecting;

@@ -8,3 +8,4 @@ pub mod link;
 pub mod presence;
 pub mod reply;
 pub mod startup;
+mod transport;
