@@ -10,6 +10,8 @@ use std::ops::Range;
 
 /// Size of a chart in pixels; it is scaled to the page.
 const SIZE: (u32, u32) = (920, 320);
+/// Height of the title and legend above a panel, in pixels.
+const HEADING: u32 = 30;
 /// Colours that can be told apart, also without colour vision (Okabe and Ito).
 const COLOURS: [RGBColor; 7] = [
     RGBColor(0, 114, 178),
@@ -175,6 +177,39 @@ pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
         @if series.len() > 1 { (legend(series)) }
         div.chart { (PreEscaped(svg)) }
     })
+}
+
+/// A chart with a title and a legend, as SVG elements for [`stack`].
+#[doc(hidden)]
+pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
+    let x_max = series.iter().flat_map(|line| &line.points).map(|(x, _)| *x).fold(1.0, f64::max);
+    let mut svg = String::new();
+    draw_in(&mut svg, series, axes, x_max).expect("writing to memory succeeds");
+    let panel = html! {
+        text x="90" y=(HEADING) font-family="sans-serif" font-size="16" {
+            (title)
+            @for (line, RGBColor(red, green, blue)) in series.iter().zip(COLOURS) {
+                tspan dx="24" font-weight="bold" fill={ "rgb(" (red) "," (green) "," (blue) ")" } { "— " (line.name) }
+            }
+        }
+        g transform={ "translate(0 " (HEADING) ")" } { (PreEscaped(svg)) }
+    };
+    panel.into_string()
+}
+
+/// An SVG file with the panels from top to bottom. Its white background keeps it legible on a dark page.
+#[doc(hidden)]
+pub fn stack(panels: &[String]) -> String {
+    let top = |index: usize| index as u32 * (HEADING + SIZE.1);
+    let file = html! {
+        svg xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (SIZE.0) " " (top(panels.len())) } {
+            rect width="100%" height="100%" fill="white" {}
+            @for (index, panel) in panels.iter().enumerate() {
+                g transform={ "translate(0 " (top(index)) ")" } { (PreEscaped(panel)) }
+            }
+        }
+    };
+    file.into_string()
 }
 
 fn draw_in(

@@ -14,7 +14,7 @@ use loadgen::{
 use std::{
     cell::Cell,
     fmt::Write,
-    path::Path,
+    path::{Path, PathBuf},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -48,13 +48,18 @@ impl Group {
     /// # Errors
     /// If one does not; the end of its log is in the error.
     pub fn start(make: &Make, directory: &Path, count: usize) -> anyhow::Result<Self> {
+        Self::start_with(make, directory, count, "")
+    }
+
+    /// As [`Self::start`], with further lines of `zoo.cfg`.
+    pub fn start_with(make: &Make, directory: &Path, count: usize, lines: &str) -> anyhow::Result<Self> {
         let mut ports = free_ports(3 * count)?;
         let peer_ports = ports.split_off(count);
         let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let hosts = Hosts::parse(&hosts.join(","))?;
         let mut members = Vec::new();
         if let [port] = ports[..] {
-            members.push(Server::start(make, directory, port)?);
+            members.push(Server::start_with(make, directory, port, lines.to_owned())?);
             return Ok(Self::new(make.clone(), hosts, members));
         }
         let mut server_lines = String::new();
@@ -66,13 +71,31 @@ impl Group {
             let member = Some(EnsembleMember { id, server_lines: server_lines.clone() });
             members.push(Server::spawn(
                 make,
-                Place { directory: directory.join(id.to_string()), port, member, lines: String::new() },
+                Place { directory: directory.join(id.to_string()), port, member, lines: lines.to_owned() },
             )?);
         }
         for member in &mut members {
             member.wait()?;
         }
         Ok(Self::new(make.clone(), hosts, members))
+    }
+
+    /// Kills all members and starts them on their data, each with its further lines of `zoo.cfg`.
+    ///
+    /// # Errors
+    /// If one does not serve again.
+    pub fn restart_with(&mut self, lines: &[String]) -> anyhow::Result<()> {
+        assert_eq!(lines.len(), self.members.len());
+        self.members.iter_mut().for_each(Server::kill);
+        for (member, lines) in std::mem::take(&mut self.members).into_iter().zip(lines) {
+            self.members.push(member.spawn_again_with(lines)?);
+        }
+        self.members.iter_mut().try_for_each(Server::wait)
+    }
+
+    /// The directories of the members' snapshots and transaction logs.
+    pub fn data_directories(&self) -> Vec<PathBuf> {
+        self.members.iter().map(Server::data_directory).collect()
     }
 
     /// A server alone, which is loaded through `hosts`.

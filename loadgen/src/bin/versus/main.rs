@@ -15,8 +15,12 @@ use std::{
 
 mod admin;
 mod bystander;
+mod curve;
 mod faults;
+mod files;
 mod group;
+mod long;
+mod metered;
 mod rows;
 mod scale;
 mod secure;
@@ -33,11 +37,16 @@ use table::Spread;
 const OTHER_ROWS: [&str; 6] =
     ["admin", "bystander", "znodes", "sessions", "three-leader-kill", "three-follower-kill"];
 
+/// The default length of a measurement.
+const SHORT: Duration = Duration::from_secs(2);
+/// The same in the rows that must include snapshots and garbage collections.
+const LONG: Duration = Duration::from_secs(20);
+
 /// Compare zkfast with Apache ZooKeeper
 #[derive(Debug, Parser)]
 #[command(name = "versus", version, max_term_width = 110)]
 struct Arguments {
-    /// Rows to measure, separated by commas: an id or the beginning of one; all of them by default
+    /// Rows to measure, separated by commas: an id or the beginning of one [default: all but long-*, growth-* and p99-*]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// List the rows
@@ -46,9 +55,9 @@ struct Arguments {
     /// Measurements of each server and load row
     #[arg(long, default_value_t = 5)]
     pairs: usize,
-    /// Length of a measurement in seconds
-    #[arg(long, default_value = "2s", value_parser = duration)]
-    seconds: Duration,
+    /// Length of a measurement in seconds [default: 2s; 20s for long-*, growth-* and p99-*]
+    #[arg(long, value_parser = duration)]
+    seconds: Option<Duration>,
     /// Shortest warm-up of Apache for each load; both servers are warmed until their rates are flat
     #[arg(long, default_value = "10s", value_parser = duration)]
     warmup: Duration,
@@ -71,7 +80,7 @@ struct Arguments {
     /// Another zkfast binary that takes Apache's place: how a change does beside the state before it
     #[arg(long, value_name = "ZKFAST", conflicts_with = "self_test")]
     before: Option<PathBuf>,
-    /// Nodes of the row `znodes`
+    /// Nodes of the row `znodes` and of the large trees of long-*; growth-* have 0.1, 1 and 10 times as many
     #[arg(long, default_value_t = 1_000_000)]
     znodes: u64,
     /// Sessions of the row `sessions`
@@ -93,6 +102,9 @@ struct Arguments {
     /// Where the servers keep their data: a directory on the disk that is meant
     #[arg(long, default_value = "/tmp")]
     directory: PathBuf,
+    /// Where the rows p99-* draw their plot
+    #[arg(long, value_name = "FILE", default_value = "p99.svg")]
+    svg: PathBuf,
 }
 
 fn main() -> ExitCode {
@@ -106,9 +118,13 @@ fn main() -> ExitCode {
     }
 }
 
+fn ids() -> impl Iterator<Item = String> {
+    let short = ROWS.iter().map(|row| row.id).chain(OTHER_ROWS).map(String::from);
+    short.chain(long::ids()).chain(curve::CURVES.map(|(id, ..)| id.to_owned()))
+}
+
 /// `false` if a goal is missed.
 fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
-    let ids = || ROWS.iter().map(|row| row.id).chain(OTHER_ROWS);
     if arguments.list {
         ids().for_each(|id| println!("{id}"));
         return Ok(true);
@@ -120,26 +136,28 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         );
     }
     ensure!(arguments.pairs > 0 && arguments.scale_pairs > 0, "at least one pair is needed");
-    let wanted =
-        |id: &str| arguments.rows.is_empty() || arguments.rows.iter().any(|row| id.starts_with(row.as_str()));
+    let named = |id: &str| arguments.rows.iter().any(|row| id.starts_with(row.as_str()));
+    let wanted = |id: &str| arguments.rows.is_empty() || named(id);
     let zkfast = |binary: &Path| -> anyhow::Result<Make> {
         Ok(Make::Zkfast { binary: std::path::absolute(binary)?, cores: arguments.cores })
     };
     let downloaded = Some(Path::new(servers::DOWNLOADED_JARS)).filter(|jars| jars.exists());
     let apache = Make::Apache {
         jars: arguments.apache.as_deref().or(downloaded).map(std::path::absolute).transpose()?,
+        heap_mb: None,
     };
     let (makes, names) = match (&arguments.before, arguments.self_test) {
         (Some(before), _) => ([zkfast(before)?, zkfast(&arguments.zkfast)?], ["before", "zkfast"]),
         (None, true) => ([apache.clone(), apache], ["Apache", "Apache again"]),
         (None, false) => ([apache, zkfast(&arguments.zkfast)?], ["Apache", "zkfast"]),
     };
-    for make in &makes {
-        make.check()?;
+    if ids().any(|id| wanted(&id) && long::GROWTH.iter().all(|(alone, _)| id != *alone)) {
+        makes[0].check()?;
     }
+    makes[1].check()?;
     let lengths = Lengths {
         pairs: arguments.pairs,
-        measure: arguments.seconds,
+        measure: arguments.seconds.unwrap_or(SHORT),
         warmup_min: arguments.warmup,
         warmup_max: arguments.max_warmup,
     };
@@ -162,7 +180,8 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             head = true;
         }
         let goal = if arguments.before.is_some() { rows::NO_SLOWER } else { row.goal };
-        let (lines, row_reached) = table::show_row(&Row { goal, ..*row }, names, &compared);
+        let (lines, row_reached) =
+            table::show_row(&table::title(row), &Row { goal, ..*row }, names, &compared);
         print!("{lines}");
         reached &= row_reached;
     }
@@ -186,6 +205,17 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     if wanted("three-follower-kill") {
         reached &= follower_kills(arguments, &makes, names)?;
     }
+    let long = long::LongRun {
+        makes: &makes,
+        names,
+        lengths: Lengths { measure: arguments.seconds.unwrap_or(LONG), ..lengths },
+        znodes: arguments.znodes,
+        wanted: &named,
+        scratch: &|| scratch(arguments),
+    };
+    reached &= long.compare();
+    reached &= long.growth()?;
+    reached &= curve::measure(&long, &arguments.svg)?;
     Ok(reached)
 }
 

@@ -35,7 +35,7 @@ pub struct Row {
     pub id: &'static str,
     /// On each side.
     pub servers: usize,
-    /// Whether clients speak TLS; only with one server.
+    /// Whether clients speak TLS; in [`ROWS`] only with one server.
     pub tls: bool,
     /// What is sent.
     pub load: RowLoad,
@@ -313,7 +313,7 @@ fn lay_out(settings: &Settings, group: &Group) -> anyhow::Result<()> {
 }
 
 /// Deletes the znodes that a mix leaves behind, which would otherwise enlarge the snapshots of all later loads.
-fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
+pub fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
     if settings.plan.pace.has(Operation::Delete) || settings.plan.pace.has(Operation::Children) {
         let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
         client.delete_tree(&settings.plan.root)?;
@@ -338,15 +338,28 @@ pub fn load(
 
 /// As [`load`], with parsed arguments.
 pub fn run_load(
-    mut settings: Settings,
+    settings: Settings,
     group: &Group,
     pair: usize,
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
+    let settings = prepare(settings, group, pair, warmup, measure)?;
+    let sample = run_prepared(&settings, group)?;
+    remove_leftovers(&settings)?;
+    Ok(sample)
+}
+
+/// Completes the settings for one measurement of `group`, and creates its znodes.
+pub fn prepare(
+    mut settings: Settings,
+    group: &Group,
+    pair: usize,
+    warmup: Duration,
+    measure: Duration,
+) -> anyhow::Result<Settings> {
     loadgen::measure::process::raise_open_files_limit();
     let plan = Arc::make_mut(&mut settings.plan);
-    let is_open = matches!(plan.pace, Pace::Open { .. });
     // The znodes of a load may stay, so each load has a root of its own.
     plan.root = format!("/loadgen{}", group.loads.replace(group.loads.get() + 1));
     plan.keys = KeySpace { root: "/loadgen/keys".to_owned(), ..plan.keys };
@@ -355,9 +368,15 @@ pub fn run_load(
     (settings.phases.warmup, settings.phases.duration) =
         (loadgen::measure::clock::nanos(warmup), loadgen::measure::clock::nanos(measure));
     lay_out(&settings, group)?;
+    Ok(settings)
+}
+
+/// Runs the measurement that [`prepare`] returned.
+pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample> {
+    let is_open = matches!(settings.plan.pace, Pace::Open { .. });
     let (mut warmed_up, before_mb) = (WarmedUp(group, group.cpu()), group.resident_mb()?);
-    let outcome = run::run_laid_out(&settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
-    let report = Report::new(&settings, &outcome);
+    let outcome = run::run_laid_out(settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
+    let report = Report::new(settings, &outcome);
     // A server that cannot keep up with an open loop has not failed: its rate says so.
     if let Some(failure) =
         report.failures.iter().find(|failure| !(is_open && failure.name.ends_with("in time")))
@@ -368,10 +387,13 @@ pub fn run_load(
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
     let (before, after) = (warmed_up.1?, group.cpu()?);
     let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
-    remove_leftovers(&settings)?;
+    let writes = Operation::ALL.iter().filter(|operation| operation.is_write());
+    let writes = writes.filter_map(|operation| report.operations.get(operation.name()));
     Ok(Sample {
         rate: report.total.rate,
         cpu_us,
+        cpu_ns: outcome.spent.server_cpu.unwrap_or(0),
+        writes: writes.map(|result| result.succeeded).sum(),
         threads_us: [pipeline, clients, all.saturating_sub(pipeline + clients)]
             .map(|part| cpu_us * part as f64 / all.max(1) as f64),
         p50_ms: latency.p50 as f64 / 1e6,

@@ -22,6 +22,27 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// If there is no `openssl`, or the server opens no session over TLS.
 pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
+    let ports = free_ports(2)?;
+    let (lines, hosts) = configure(directory, &ports[1..])?;
+    let server = Server::start_with(make, &std::path::absolute(directory)?, ports[0], lines.concat())?;
+    wait(&hosts)?;
+    Ok(Group::of(server, hosts))
+}
+
+/// Restarts a group with secure client ports. Its later loads send one TLS record for each message.
+///
+/// # Errors
+/// As [`start`].
+pub fn restart(group: &mut Group, directory: &Path) -> anyhow::Result<()> {
+    let (lines, mut hosts) = configure(directory, &free_ports(group.hosts.list.len())?)?;
+    hosts.list.iter_mut().for_each(|host| host.access.use_record_per_message());
+    group.restart_with(&lines)?;
+    group.hosts = hosts;
+    wait(&group.hosts)
+}
+
+/// Creates certificates. Returns the lines of `zoo.cfg` for each secure port, and the hosts for clients.
+fn configure(directory: &Path, ports: &[u16]) -> anyhow::Result<(Vec<String>, Hosts)> {
     fs::create_dir_all(directory)?;
     let directory = &std::path::absolute(directory)?;
     certify(directory, "ca", "")?;
@@ -32,26 +53,32 @@ pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
     )?;
     let (authority, own) = (directory.join("ca.crt"), directory.join("own.pem"));
     fs::write(&own, [fs::read(directory.join("own.key"))?, fs::read(directory.join("own.crt"))?].concat())?;
-    let ports = free_ports(2)?;
-    let lines = format!(
-        "secureClientPort={}\nsecureClientPortAddress=127.0.0.1\n\
+    let lines = ports.iter().map(|port| {
+        format!(
+            "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
          ssl.keyStore.location={}\nssl.trustStore.location={}\nssl.trustStore.type=PEM\n\
          ssl.protocol=TLSv1.3\nssl.ciphersuites=TLS_AES_128_GCM_SHA256\n",
-        ports[1],
-        own.display(),
-        authority.display()
-    );
-    let server = Server::start_with(make, directory, ports[0], lines)?;
+            own.display(),
+            authority.display()
+        )
+    });
+    let lines = lines.collect();
     let options =
         AccessArgs { tls: true, tls_ca: Some(authority), tls_cert: Some(own), ..AccessArgs::default() };
-    let hosts = Hosts::parse(&format!("127.0.0.1:{}", ports[1]))?.secured(&options)?;
-    let began = Instant::now();
-    while let Err(error) = Client::connect(&hosts.list[0], 30_000).map(Client::close) {
-        ensure!(began.elapsed() < TIMEOUT, error);
-        thread::sleep(Duration::from_millis(50));
+    let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    Ok((lines, Hosts::parse(&hosts.join(","))?.secured(&options)?))
+}
+
+fn wait(hosts: &Hosts) -> anyhow::Result<()> {
+    for host in &hosts.list {
+        let began = Instant::now();
+        while let Err(error) = Client::connect(host, 30_000).map(Client::close) {
+            ensure!(began.elapsed() < TIMEOUT, error);
+            thread::sleep(Duration::from_millis(50));
+        }
     }
-    Ok(Group::of(server, hosts))
+    Ok(())
 }
 
 /// Makes `NAME.key` and `NAME.crt`.

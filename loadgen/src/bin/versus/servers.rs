@@ -33,6 +33,8 @@ pub enum Make {
     Apache {
         /// The directory of its jars, unless it is Debian's package `zookeeper`.
         jars: Option<PathBuf>,
+        /// The Java heap of each server, in place of the default.
+        heap_mb: Option<u64>,
     },
     /// A zkfast binary and how many cores it gets.
     Zkfast {
@@ -58,10 +60,10 @@ impl Make {
     /// That say what to install or build.
     pub fn check(&self) -> anyhow::Result<()> {
         match self {
-            Self::Apache { jars: Some(jars) } if !has_zookeeper_jar(jars) => {
+            Self::Apache { jars: Some(jars), .. } if !has_zookeeper_jar(jars) => {
                 bail!("{} has no zookeeper*.jar; name the directory lib/ of a release", jars.display())
             }
-            Self::Apache { jars: None } if !Path::new("/usr/share/java/zookeeper.jar").exists() => {
+            Self::Apache { jars: None, .. } if !Path::new("/usr/share/java/zookeeper.jar").exists() => {
                 bail!("Apache ZooKeeper is not installed; run: tests/run --install")
             }
             Self::Zkfast { binary, .. } if !binary.exists() => {
@@ -77,7 +79,7 @@ impl Make {
         fs::create_dir_all(&data)?;
         let mut text = format!(
             "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nmaxClientCnxns=0\n\
-             admin.enableServer=false\n4lw.commands.whitelist=*\n{lines}",
+             admin.enableServer=false\n4lw.commands.whitelist=*\n",
             data.display()
         );
         if let Some(member) = member {
@@ -86,14 +88,15 @@ impl Make {
             text += &member.server_lines;
         }
         let config = directory.join("zoo.cfg");
-        fs::write(&config, text)?;
+        fs::write(&config, text + lines)?;
         match self {
-            Self::Apache { jars } => {
+            Self::Apache { jars, heap_mb } => {
                 let class_path = match jars {
                     Some(jars) => jars.join("*"),
                     None => "/usr/share/java/zookeeper.jar:/usr/share/java/*".into(),
                 };
                 let heap = if member.is_some() { JAVA_HEAP_OF_MEMBER } else { JAVA_HEAP };
+                let heap = heap_mb.map_or(heap.to_owned(), |mb| format!("{mb}m"));
                 let mut command =
                     Command::new(fs::canonicalize(DOWNLOADED_JAVA).unwrap_or_else(|_| "java".into()));
                 command
@@ -255,6 +258,20 @@ impl Server {
         let mut again = Self::spawn(&self.make.clone(), self.place.clone())?;
         again.wait()?;
         Ok(again)
+    }
+
+    /// Starts a stopped server on its data with further lines of `zoo.cfg`, and does not wait for it.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn spawn_again_with(mut self, lines: &str) -> anyhow::Result<Self> {
+        self.place.lines += lines;
+        self.spawn_again()
+    }
+
+    /// The directory of its snapshots and transaction logs.
+    pub fn data_directory(&self) -> PathBuf {
+        self.place.directory.join("data/version-2")
     }
 
     /// Halts the process, so that it takes no CPU time while the other is measured.

@@ -11,7 +11,11 @@ pub struct Sample {
     pub rate: f64,
     /// Server CPU per operation, microseconds.
     pub cpu_us: f64,
-    /// Of that: zkfast's pipeline, its client cores, and all other threads.
+    /// Server CPU in total, nanoseconds.
+    pub cpu_ns: u64,
+    /// Successful writes; a multi is one.
+    pub writes: u64,
+    /// Of `cpu_us`: zkfast's pipeline, its client cores, and all other threads.
     pub threads_us: [f64; 3],
     /// Median latency, milliseconds.
     pub p50_ms: f64,
@@ -67,13 +71,22 @@ pub const HEAD: &str = "\
 | load (connections x in flight) | server | ops/s | CPU us/op | p50 ms | p99 ms | p99.9 ms | max ms | generator us/op | MB at start | MB at end |
 |---|---|---|---|---|---|---|---|---|---|---|";
 
-/// The lines of one row: each server's medians, then the ratios and the goal.
-pub fn show_row(row: &Row, names: [&str; 2], compared: &Compared<Sample>) -> (String, bool) {
-    let Compared { samples, warmups } = compared;
-    let mut out = String::new();
+/// Whether a goal is reached, for a table.
+pub fn verdict(holds: bool) -> &'static str {
+    if holds { "pass" } else { "**FAIL**" }
+}
+
+/// The servers, the transport and the load of a row.
+pub fn title(row: &Row) -> String {
     let servers = if row.servers == 1 { String::new() } else { format!("{} servers, ", row.servers) };
     let tls = if row.tls { "TLS, " } else { "" };
-    let title = format!("{servers}{tls}{}", row.load.title());
+    format!("{servers}{tls}{}", row.load.title())
+}
+
+/// The lines of one row: each server's medians, then the ratios and the goal.
+pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sample>) -> (String, bool) {
+    let Compared { samples, warmups } = compared;
+    let mut out = String::new();
     for (name, samples) in names.iter().zip(samples) {
         let median = |of: fn(&Sample) -> f64| Spread::of(samples.iter().map(of)).median;
         let _ = writeln!(

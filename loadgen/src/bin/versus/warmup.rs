@@ -73,7 +73,8 @@ pub fn warm_both(
     Ok(ends)
 }
 
-fn warm(group: &Group, arguments: &str, mut lengths: Lengths) -> anyhow::Result<WarmupEnd> {
+/// Warms one side, which must be running.
+pub fn warm(group: &Group, arguments: &str, mut lengths: Lengths) -> anyhow::Result<WarmupEnd> {
     if matches!(group.make, Make::Zkfast { .. }) {
         // The minimum is for the plateaus of a JIT compiler.
         lengths.warmup_min = Duration::ZERO;

@@ -1,0 +1,205 @@
+//! The servers of one side of a long measurement, and the cost of their writes.
+//!
+//! They are never suspended, because an ensemble that stops for 20 s loses its leader. Instead each load ends with a wait until the
+//! servers are idle. A snapshot in progress thus counts for the load that caused it, and does not disturb the other side.
+
+use crate::{
+    files::FileMeter,
+    group::Group,
+    rows::{self, Lengths},
+    secure,
+    servers::Make,
+    table::Sample,
+    warmup::{self, WarmupEnd},
+};
+use anyhow::{Context, ensure};
+use loadgen::units::three_digits;
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
+use tempfile::TempDir;
+
+/// Servers are idle if they stay below both of the following limits for this long.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+/// 10 % of one CPU.
+const IDLE_CPU_NS: u64 = 100_000_000;
+/// Enough for log messages, and far less than a snapshot.
+const IDLE_DISK_BYTES: u64 = 1 << 20;
+/// Enough for a snapshot of several GB.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// With fewer snapshots per server, one more changes their bytes by more than 33 %.
+const SNAPSHOTS_MIN: f64 = 3.0;
+/// Members that share CPUs need longer to load a large tree and to collect garbage.
+const LIMITS: &str = "initLimit=60\nsyncLimit=15\n";
+
+/// Sums over measurements and over all servers of a side.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteCost {
+    writes: u64,
+    cpu_ns: u64,
+    disk_bytes: u64,
+    snapshot_bytes: u64,
+    log_bytes: u64,
+    snapshots: u64,
+    servers: usize,
+}
+
+impl WriteCost {
+    /// Heading of the lines of [`Self::show`].
+    pub const HEAD: &str = "\
+| load | server | CPU us/write | disk bytes/write | log bytes/write | snapshot bytes/log byte | snapshots/server |
+|---|---|---|---|---|---|---|";
+
+    /// CPU microseconds, disk bytes and log bytes.
+    pub fn per_write(&self) -> [f64; 3] {
+        [self.cpu_ns / 1000, self.disk_bytes, self.log_bytes].map(|sum| sum as f64 / self.writes as f64)
+    }
+
+    /// Snapshot bytes per log byte.
+    pub fn snapshot_ratio(&self) -> f64 {
+        self.snapshot_bytes as f64 / self.log_bytes as f64
+    }
+
+    /// Whether the measurements were long enough to show the cost of snapshots.
+    pub fn has_enough_snapshots(&self) -> bool {
+        self.snapshots_per_server() >= SNAPSHOTS_MIN
+    }
+
+    fn snapshots_per_server(&self) -> f64 {
+        self.snapshots as f64 / self.servers as f64
+    }
+
+    /// One line of the table.
+    pub fn show(&self, title: &str, name: &str) -> String {
+        format!(
+            "| {title} | {name} | {} | {} | {:.1}{} |",
+            self.per_write().map(three_digits).join(" | "),
+            three_digits(self.snapshot_ratio()),
+            self.snapshots_per_server(),
+            if self.has_enough_snapshots() { "" } else { " **TOO FEW** (raise --seconds)" }
+        )
+    }
+}
+
+/// Running servers with a filled tree. All methods fail if a server does, and return when the servers are idle.
+pub struct MeteredGroup {
+    group: Group,
+    files: FileMeter,
+    is_secure: bool,
+    /// Dropped after the servers.
+    directory: TempDir,
+}
+
+impl MeteredGroup {
+    /// Starts `count` servers and creates the znodes for loadgen's `arguments`.
+    pub fn start(make: &Make, directory: TempDir, count: usize, arguments: &str) -> anyhow::Result<Self> {
+        let (settings, mut make) = (rows::settings_of(arguments)?, make.clone());
+        let (znodes, values) = (settings.plan.keys.count, settings.plan.values);
+        if let Make::Apache { heap_mb, .. } = &mut make {
+            // Twice the tree at 600 bytes of overhead per znode, and room for requests in flight.
+            *heap_mb =
+                Some(1500 + 2 * znodes * (600 + values.least.midpoint(values.most) as u64) / 1_000_000);
+        }
+        // The servers inherit the limit.
+        loadgen::measure::process::raise_open_files_limit();
+        let group = Group::start_with(&make, directory.path(), count, LIMITS)?;
+        let files = FileMeter::start(group.data_directories(), matches!(make, Make::Apache { .. }));
+        let side = Self { group, files, is_secure: false, directory };
+        rows::remove_leftovers(&rows::prepare(settings, &side.group, 0, Duration::ZERO, Duration::ZERO)?)?;
+        side.wait_until_idle()?;
+        Ok(side)
+    }
+
+    /// Switches to TLS, unless that is done. It takes a restart, because Apache needs Netty for TLS and uses NIO otherwise.
+    pub fn secure(&mut self) -> anyhow::Result<()> {
+        if !std::mem::replace(&mut self.is_secure, true) {
+            secure::restart(&mut self.group, self.directory.path())?;
+        }
+        self.wait_until_idle()
+    }
+
+    /// Warms the servers for loadgen's `arguments`.
+    pub fn warm(&self, arguments: &str, lengths: Lengths) -> anyhow::Result<WarmupEnd> {
+        let end = warmup::warm(&self.group, arguments, lengths)?;
+        self.wait_until_idle().map(|()| end)
+    }
+
+    /// One measurement without costs, after the usual uncounted load.
+    pub fn load(&self, arguments: &str, pair: usize, length: Duration) -> anyhow::Result<Sample> {
+        let sample = rows::load(arguments, &self.group, pair, rows::WARMUP.min(length), length);
+        self.wait_until_idle().and(sample)
+    }
+
+    /// One measurement, which is added to `cost`. No uncounted load precedes it, because its bytes would count.
+    pub fn measure(
+        &self,
+        arguments: &str,
+        pair: usize,
+        length: Duration,
+        cost: &mut WriteCost,
+    ) -> anyhow::Result<Sample> {
+        let settings =
+            rows::prepare(rows::settings_of(arguments)?, &self.group, pair, Duration::ZERO, length)?;
+        let (files_before, (_, disk_before)) = (self.files.totals()?, self.usage()?);
+        let sample = rows::run_prepared(&settings, &self.group)?;
+        let (cpu_at_end, _) = self.usage()?;
+        self.wait_until_idle()?;
+        let (files, (cpu, disk)) = (self.files.totals()?, self.usage()?);
+        rows::remove_leftovers(&settings)?;
+        cost.writes += sample.writes;
+        cost.cpu_ns += sample.cpu_ns + cpu - cpu_at_end;
+        cost.disk_bytes += disk - disk_before;
+        cost.snapshot_bytes += files.snapshot_bytes - files_before.snapshot_bytes;
+        cost.log_bytes += files.log_bytes - files_before.log_bytes;
+        cost.snapshots += files.snapshots - files_before.snapshots;
+        cost.servers = self.group.pids().len();
+        Ok(sample)
+    }
+
+    /// CPU nanoseconds so far, and bytes written to storage (`write_bytes` in proc_pid_io(5)).
+    fn usage(&self) -> anyhow::Result<(u64, u64)> {
+        let written = |pid: u32| {
+            let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+            let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
+            bytes.with_context(|| format!("cannot read write_bytes from /proc/{pid}/io"))
+        };
+        let [.., cpu] = self.group.cpu()?;
+        Ok((cpu, self.group.pids().into_iter().map(written).sum::<anyhow::Result<_>>()?))
+    }
+
+    fn wait_until_idle(&self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        loop {
+            let (cpu_before, disk_before) = self.usage()?;
+            thread::sleep(IDLE_PERIOD);
+            let (cpu, disk) = self.usage()?;
+            if cpu - cpu_before < IDLE_CPU_NS && disk - disk_before < IDLE_DISK_BYTES {
+                return Ok(());
+            }
+            let name = self.group.make.name();
+            ensure!(began.elapsed() < IDLE_TIMEOUT, "{name} is still busy {IDLE_TIMEOUT:?} after a load");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a wrong unit, or a run that looks cheap because it ended before its snapshots.
+    #[test]
+    fn cost_is_per_write_and_needs_snapshots_on_each_server() {
+        let cost = WriteCost {
+            writes: 10,
+            cpu_ns: 50_000,
+            disk_bytes: 9000,
+            snapshot_bytes: 6000,
+            log_bytes: 2000,
+            snapshots: 9,
+            servers: 3,
+        };
+        assert_eq!(cost.show("set", "a"), "| set | a | 5.00 | 900 | 200 | 3.00 | 3.0 |");
+        assert!(WriteCost { snapshots: 8, ..cost }.show("set", "a").contains("TOO FEW"));
+    }
+}
