@@ -35,6 +35,8 @@ use zkfast_wire::{
 /// The pause after a round over all servers has failed doubles from the first of these to the second.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Reads in one [`Client::upkeep`], so that a flood of events cannot keep the caller from its client.
+const UPKEEP_READS_MAX: usize = 64;
 
 /// How a [`Client`] connects.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +64,7 @@ impl<S: Read + Write + AsFd + Send + fmt::Debug> Duplex for S {}
 /// Nothing happens between calls: a caller that is idle for a third of the session timeout must call [`Client::next_event`] or
 /// [`Client::keep_alive`]. After a lost connection the next call connects again, with the same session, credentials and watches.
 /// No request is ever sent twice. Dropping the client leaves the session to expire; [`Client::close`] ends it.
+/// [`crate::LiveClient`] pings and closes by itself.
 pub struct Client {
     session: ClientSession,
     options: ClientOptions,
@@ -258,6 +261,18 @@ impl Client {
         let _ = self.send();
     }
 
+    /// Pings, queues the events that have arrived, and reconnects if an attempt is due. Failures show as events.
+    pub(crate) fn upkeep(&mut self) {
+        for _ in 0..UPKEEP_READS_MAX {
+            if self.stream.is_none() || self.turn(Duration::ZERO) != Ok(true) {
+                break;
+            }
+        }
+        if self.stream.is_none() && Instant::now() >= self.retry_at {
+            let _ = self.try_servers();
+        }
+    }
+
     /// Forgets watches without telling a server, so that the next connection does not set them. Returns whether there were any.
     pub fn forget_watches(&mut self, path: &str, kind: WatcherKind) -> bool {
         self.session.forget_watches(kind, &path::under(&self.chroot, path))
@@ -337,29 +352,29 @@ impl Client {
         Ok(())
     }
 
-    /// Moves bytes once, waiting up to `timeout` for some to arrive. After an error the connection is gone.
-    fn turn(&mut self, timeout: Duration) -> Result<(), ConnectionError> {
+    /// Moves bytes once, waiting up to `timeout` for some to arrive; whether any were read. After an error the connection is gone.
+    fn turn(&mut self, timeout: Duration) -> Result<bool, ConnectionError> {
         self.exchange(timeout).inspect_err(|error| {
             self.stream = None;
             self.session.disconnect(error);
         })
     }
 
-    fn exchange(&mut self, timeout: Duration) -> Result<(), ConnectionError> {
+    fn exchange(&mut self, timeout: Duration) -> Result<bool, ConnectionError> {
         self.session.ping_if_due(Instant::now());
         let sending = self.send();
         // Before a failure to send is reported: the server may have said why it closed the connection.
         if self.receive()? {
-            return Ok(());
+            return Ok(true);
         }
         let is_all_sent = sending?;
         let now = Instant::now();
         let timeout = timeout.min(self.session.tick(now)?.saturating_duration_since(now));
-        let Some(stream) = &self.stream else { return Ok(()) };
+        let Some(stream) = &self.stream else { return Ok(false) };
         let wants_write = !is_all_sent || !self.session.output().is_empty();
         let flags = if wants_write { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
         match poll(&mut [PollFd::new(&stream.socket, flags)], Timespec::try_from(timeout).ok().as_ref()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
+            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(false),
             Err(error) => Err(io::Error::from(error).into()),
         }
     }

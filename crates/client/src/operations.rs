@@ -52,7 +52,7 @@ impl CreateMode {
     }
 }
 
-fn unexpected() -> ClientError {
+pub(crate) fn unexpected() -> ClientError {
     ClientError::Connection(ConnectionError::Protocol("the reply does not fit the request".to_owned()))
 }
 
