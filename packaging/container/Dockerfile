@@ -29,9 +29,10 @@ ENV ZOO_CONF_DIR=/conf \
     ZOO_AUTOPURGE_PURGEINTERVAL=0 \
     ZOO_AUTOPURGE_SNAPRETAINCOUNT=3
 
-# The library is for Kerberos. Health checks and hooks that were written for the official image call nc, ps or wget.
+# The library is for Kerberos. Health checks and hooks that were written for the official image call curl, nc, ps or wget.
+# The update job of the Helm chart calls curl and jq.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends libgssapi-krb5-2 netcat-openbsd procps wget \
+    && apt-get install -y --no-install-recommends curl jq libgssapi-krb5-2 netcat-openbsd procps wget \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 1000 zookeeper \
     && useradd --uid 1000 --gid zookeeper --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper \
