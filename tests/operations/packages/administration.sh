@@ -7,7 +7,6 @@ set -euxo pipefail
 . "${0%/*}/pod-network.sh"
 
 ln -s "$program" zkfast
-retry() { for _ in $(seq 100); do if "$@"; then return; fi; sleep 0.2; done; false; }
 members() { zkfast members "$@" --server zkfast-0:2181; }
 line() { echo "$1=zkfast-$(($1 - 1)).$service:2888:3888:observer;2181"; }
 job() { (cd backups && KEEP=2 sh -ec "$backup"); }

@@ -1,6 +1,6 @@
 //! The image's entry point with the variables of its Dockerfile, and the pods of the StatefulSet. No container engine is needed.
 
-use super::{isolated, packaging};
+use super::{isolated, manifest, packaging};
 use serde_json::Value;
 use std::{fs, path::Path, process::Command};
 use support::script;
@@ -74,9 +74,7 @@ fn the_pods_of_the_stateful_set_form_an_ensemble() {
     let validator = support::tools::require("python/bin/kubernetes-validate");
     let validated = script::transcript(Command::new(validator).arg("--strict").arg(&manifest));
     assert_eq!(validated.matches(" passed for resource ").count(), 4, "{validated}");
-    let as_json = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))";
-    let text = script::transcript(Command::new(script::python()).args(["-c", as_json]).arg(&manifest));
-    let resources: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+    let resources = manifest::read(&manifest);
     let set = resources.iter().find(|resource| resource["kind"] == "StatefulSet").expect("a StatefulSet");
     let service =
         resources.iter().find(|resource| resource["metadata"]["name"] == set["spec"]["serviceName"]);
@@ -102,4 +100,24 @@ fn the_pods_of_the_stateful_set_form_an_ensemble() {
         .env("entry_point", entry_point)
         .args(list("command").map(|word| text(word).replace("/docker-entrypoint.sh", "./entry-point")));
     script::transcript(pods.current_dir(home.path()));
+}
+
+/// Danger: Compose refuses the file, its servers form no ensemble, or they are open to other hosts.
+#[test]
+fn compose_services_form_an_ensemble() {
+    let mut compose = Command::new(support::tools::require("conda/bin/docker-compose"));
+    compose.arg("--file").arg(packaging("container/compose.yaml")).args(["config", "--format", "json"]);
+    let text = script::transcript(&mut compose);
+    let project: Value = serde_json::from_str(&text).expect("JSON");
+    for service in project["services"].as_object().expect("services").values() {
+        assert!(manifest::list(&service["ports"]).all(|port| port["host_ip"] == "127.0.0.1"));
+    }
+    let Some(mut services) = isolated("compose.sh") else { return };
+    let home = support::directory();
+    fs::write(home.path().join("compose.json"), text).expect("a file");
+    services
+        .envs(image_variables(&home.path().join("volumes")))
+        .env("program", support::program())
+        .env("entry_point", packaging("container/docker-entrypoint.sh"));
+    script::transcript(services.current_dir(home.path()));
 }

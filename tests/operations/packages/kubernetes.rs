@@ -1,30 +1,22 @@
 //! Kubernetes after the installation: updates, the NetworkPolicy, backups and scaling. No cluster is needed.
 
-use super::{container::image_variables, isolated, packaging};
+use super::{
+    container::image_variables,
+    isolated,
+    manifest::{self, list, text},
+    packaging,
+};
 use serde_json::{Value, json};
 use std::process::Command;
 use support::script;
 
 /// The specification of the resource of this kind in a manifest.
 fn spec(file: &str, kind: &str) -> Value {
-    let as_json = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(open(sys.argv[1])))))";
-    let text = script::transcript(
-        Command::new(script::python()).args(["-c", as_json]).arg(packaging("kubernetes").join(file)),
-    );
-    let resources: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-    resources.iter().find(|resource| resource["kind"] == kind).expect(kind)["spec"].clone()
+    manifest::spec(&manifest::read(&packaging("kubernetes").join(file)), kind).clone()
 }
 
 fn backup_pod() -> Value {
     spec("backup.yaml", "CronJob")["jobTemplate"]["spec"]["template"].clone()
-}
-
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().expect("a list").iter()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().expect("text")
 }
 
 /// Danger: the policy cuts off members or backups, or admits other pods to the ports that hand out all data.

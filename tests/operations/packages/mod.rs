@@ -1,9 +1,11 @@
-//! What `packaging/` has: the .deb with its service, the container's entry point, and the StatefulSet.
+//! What `packaging/` has: the .deb with its service, the container's entry point, and the Helm chart.
 
+mod chart;
 mod container;
 mod deb;
 mod image;
 mod kubernetes;
+mod manifest;
 mod readiness;
 
 use std::{path::PathBuf, process::Command};

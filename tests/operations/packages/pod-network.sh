@@ -12,8 +12,8 @@ ip link add bridge0 type bridge
 ip address add 10.0.0.254/24 dev bridge0
 ip link set bridge0 up
 
-# Starts pod $1 with the command that follows. Its name resolves only from now on.
-start() {
+# Creates the network of pod $1. Its name resolves only from now on.
+connect() {
     local pod=$set-$1
     ip netns add "$pod"
     ip link add "veth$1" type veth peer name eth0 netns "$pod"
@@ -22,6 +22,12 @@ start() {
     ip -n "$pod" link set eth0 up
     ip -n "$pod" link set lo up
     echo "10.0.0.1$1 $pod.$service $pod" >> hosts
+}
+
+# Starts pod $1 with the command that follows.
+start() {
+    local pod=$set-$1
+    connect "$1"
     cp -R volumes "$pod"
     chown -R 1000:1000 "$pod"
     # shellcheck disable=SC2016  # for the inner shell
@@ -31,4 +37,5 @@ start() {
 
 passes() { curl --silent --fail --noproxy '*' --max-time 5 --output /dev/null "http://10.0.0.1$1:$2"; }
 # Polled, as probes are.
+retry() { for _ in $(seq 100); do if "$@"; then return; fi; sleep 0.2; done; false; }
 await() { for _ in $(seq 600); do if passes "$@"; then return; fi; sleep 0.05; done; echo "pod $1 fails $2" >&2; false; }

@@ -1,0 +1,63 @@
+{{- if .Values.backup.enabled }}
+{{- $name := include "zkfast.name" . -}}
+# Scheduled, verified backups. The jobs fail until you have followed docs/kubernetes.md, "Create an administrator".
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}-backups
+  labels: {app.kubernetes.io/name: {{ $name }}-backup}
+  annotations: {helm.sh/resource-policy: keep}
+spec:
+  {{- include "zkfast.claim" .Values.backup.storage | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}-backup
+  labels: {app.kubernetes.io/name: {{ $name }}-backup}
+spec:
+  schedule: {{ quote .Values.backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      # A job that hangs would block all later ones.
+      activeDeadlineSeconds: 3000
+      template:
+        metadata:
+          # Not the members' label, by which the services and the disruption budget select pods.
+          labels: {app.kubernetes.io/name: {{ $name }}-backup}
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          {{- include "zkfast.pod" . | nindent 10 }}
+          containers:
+            - name: backup
+              image: {{ include "zkfast.image" . }}
+              workingDir: /backups
+              # Old backups are deleted only after the new one is verified.
+              command:
+                - sh
+                - -ec
+                - |
+                  zkfast backup unverified --force --server "$MEMBERS"
+                  zkfast verify unverified
+                  mv unverified "zkfast-`date -u +%Y%m%dT%H%M%SZ`.backup"
+                  ls zkfast-*.backup | head -n "-$KEEP" | xargs -r rm
+              envFrom:
+                - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
+              env:
+                - name: MEMBERS
+                  value: {{ range until (int .Values.replicas) }}{{ if . }},{{ end }}http://{{ $name }}-{{ . }}.{{ $name }}-members:8080{{ end }}
+                - {name: KEEP, value: "{{ int .Values.backup.keep }}"}
+              resources:
+                {{- toYaml .Values.backup.resources | nindent 16 }}
+              {{- include "zkfast.container" . | nindent 14 }}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+                - {name: tmp, mountPath: /tmp}
+          volumes:
+            - {name: tmp, emptyDir: {}}
+            - name: backups
+              persistentVolumeClaim: {claimName: {{ $name }}-backups}
+{{- end }}

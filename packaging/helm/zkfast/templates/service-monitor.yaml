@@ -1,0 +1,17 @@
+{{- if .Values.serviceMonitor.enabled }}
+{{- $name := include "zkfast.name" . -}}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ merge (dict) .Values.serviceMonitor.labels (dict "app.kubernetes.io/name" $name) | toJson }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+  endpoints:
+    - port: metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      # The bundled alerts select this job.
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: zookeeper}
+{{- end }}
