@@ -92,7 +92,7 @@ fn what_commands_name_exists() {
 #[test]
 fn links_lead_somewhere() {
     let mut pages = pages();
-    pages.extend(["ARCHITECTURE.md", "crates/zab/PROTOCOL.md"].map(Page::read));
+    pages.extend(["ARCHITECTURE.md", "SECURITY.md", "crates/zab/PROTOCOL.md"].map(Page::read));
     let mut wrong = Vec::new();
     for page in &pages {
         for (number, link) in page.links().filter(|(_, link)| !link.contains("://")) {
