@@ -80,6 +80,11 @@ impl Reloader {
                     .cfg
                     .warnings
                     .push(format!("cannot start the purge thread: {error}. Restart the server."));
+            } else if self.purging.is_none() {
+                self.current
+                    .cfg
+                    .warnings
+                    .push("nothing is purged now. Set autopurge.purgeInterval=1.".to_owned());
             }
         }
         let [applied, pending] = [false, true].map(|needs_restart| -> Value {

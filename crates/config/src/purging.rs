@@ -33,12 +33,17 @@ pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
 /// `historyRetention`: the age up to which a purge keeps snapshots and logs. An operator who has set `autopurge.*` gets no default.
 pub(crate) fn history(set: &mut Settings, has_autopurge: bool) -> Duration {
     let default_ms = if has_autopurge { 0 } else { 24 * HOUR_MS };
-    Duration::from_millis(interval_ms(set, "historyRetention", default_ms).unwrap_or_else(
-        |ConfigError { what, cure, .. }| {
-            set.warn(format!("{what}; the line has no effect. {cure}"));
-            default_ms
-        },
-    ))
+    // Elsewhere -1 often means "for ever", so it must not erase the history.
+    let ms = match set.text("historyRetention").filter(|text| text.starts_with('-')) {
+        Some(text) => {
+            Err(ConfigError::new(format!("historyRetention={text} is negative"), "Write an age, such as 7d."))
+        }
+        None => interval_ms(set, "historyRetention", default_ms),
+    };
+    Duration::from_millis(ms.unwrap_or_else(|ConfigError { what, cure, .. }| {
+        set.warn(format!("{what}; the line has no effect. {cure}"));
+        default_ms
+    }))
 }
 
 fn interval_ms(set: &Settings, key: &str, default: u64) -> Result<u64, ConfigError> {

@@ -79,7 +79,7 @@ impl LiveConfig {
     /// about changed keys.
     ///
     /// # Errors
-    /// A changed key has a typo, or a value that would be replaced by a default.
+    /// A changed key has a typo, or a value that would be replaced by a default; or history would be lost as a side effect.
     pub fn changes_from(&mut self, running: &Self) -> Result<Vec<SettingChange>, ConfigError> {
         let is_rewritten =
             running.cfg.member.reconfig_enabled && self.values.contains_key("dynamicConfigFile");
@@ -98,8 +98,8 @@ impl LiveConfig {
                 let is_typo =
                     self.cfg.typos.iter().any(|(Typo::Key(text) | Typo::Value(text))| text == warning);
                 if is_typo || !needs_restart && !self.repeats.contains(warning) {
-                    let what = format!("a start would warn: {}", warning.trim_end_matches('.'));
-                    return Err(ConfigError::new(what, "").at(self.cfg.file.as_deref(), None));
+                    let what = "a start would warn about a changed line";
+                    return Err(ConfigError::new(what, warning.as_str()).at(self.cfg.file.as_deref(), None));
                 }
                 warnings.push(warning.clone());
             }
@@ -110,6 +110,14 @@ impl LiveConfig {
                 new,
                 needs_restart,
             });
+        }
+        if self.history < running.history
+            && !self.values.contains_key("historyRetention")
+            && self.history.is_zero()
+        {
+            let what = "with an autopurge key, the history for 'zkfast history' would be deleted";
+            return Err(ConfigError::new(what, "Also set historyRetention, to 24h or to 0.")
+                .at(self.cfg.file.as_deref(), None));
         }
         self.cfg.warnings = warnings;
         // The other keys keep their values from the start, so each reload reports them again.

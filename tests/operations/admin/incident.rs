@@ -179,3 +179,40 @@ fn deletes_are_grouped_by_what_one_command_restores() {
         );
     }
 }
+
+/// Danger: writes during a recursive delete are lost, consumed items return, or a sequence number is issued again.
+#[test]
+fn undo_keeps_the_writes_between_the_deletes() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let (mut culprit, mut app) = (server.client(30_000), server.client(30_000));
+    for path in ["/q", "/q/a", "/q/b", "/q/done"] {
+        app.create(path, b"old", 0).unwrap();
+    }
+    for _ in 0..20 {
+        let item = culprit.create("/q/", b"", 2).unwrap().0;
+        culprit.delete(&item, -1).unwrap();
+    }
+    culprit.create("/q/c", b"", 0).unwrap();
+    culprit.delete("/q/a", -1).unwrap();
+    app.set("/q/b", b"new", -1).unwrap();
+    app.create("/q/d", b"", 0).unwrap();
+    let issued = app.create("/q/", b"", 2).unwrap().0;
+    [&issued, "/q/done"].iter().for_each(|path| app.delete(path, -1).unwrap());
+    ["/q/b", "/q/c", "/q/d", "/q"].iter().for_each(|path| culprit.delete(path, -1).unwrap());
+    assert_eq!(deletes("/q", &home.path().join("data"))[..2], ["delete /q 20 true", "deleteall /q 5 true"]);
+
+    std::fs::write(
+        home.path().join("relative.cfg"),
+        format!("dataDir=data\nclientPort={}\nclientPortAddress=127.0.0.1", server.address.port()),
+    )
+    .unwrap();
+    let output = zkfast(&format!("cd {} && zkfast history /q ./relative.cfg", home.path().display()), 0);
+    let undo = output.lines().skip_while(|line| !line.contains("deleteall")).nth(1).unwrap();
+    zkfast(undo.strip_prefix("  undo: ").unwrap(), 0);
+    let mut names = app.children("/q", false).unwrap().0;
+    names.sort();
+    assert_eq!(names, ["a", "b", "c", "d"]);
+    assert_eq!(app.get("/q/b", false).unwrap().0.unwrap(), b"new");
+    assert!(app.create("/q/", b"", 2).unwrap().0 > issued);
+}

@@ -57,9 +57,14 @@ fn reloaded_settings_take_effect() {
             && server.monitor("zk_request_threshold_exceed_count").unwrap() != "0"
     });
 
-    for invalid in
-        ["tickTime=soon", "maxClientCnxns=many", "maxClientCnxn=5", "logLevel=loud", "historyRetention=1y"]
-    {
+    for invalid in [
+        "tickTime=soon",
+        "maxClientCnxns=many",
+        "maxClientCnxn=5",
+        "logLevel=loud",
+        "historyRetention=1y",
+        "historyRetention=-1",
+    ] {
         let output = reload(&config, &format!("4lw.commands.whitelist=conf\n{invalid}"), 1);
         assert!(output.contains("nothing was changed") && output.contains(invalid), "{output}");
         assert_eq!(server.four_letter("ruok").unwrap(), "imok");
@@ -88,10 +93,11 @@ fn purging_follows_a_reload() {
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { snap_count: 4, ..Settings::default() });
     let (config, mut client) = (config_path(home.path(), server.address.port()), server.client(40_000));
     let count = || zkfast_storage::DataDirs::new(&home.path().join("data"), None).snapshots().unwrap().len();
+    assert!(reload(&config, "autopurge.purgeInterval=24", 1).contains("Also set historyRetention"));
     for (keep, purge, left) in
         [("", "historyRetention=0", 3), ("autopurge.snapRetainCount=5", "autopurge.purgeInterval=50ms", 5)]
     {
-        reload(&config, keep, 0);
+        assert_eq!(reload(&config, keep, 0).contains("nothing is purged"), !keep.is_empty());
         await_that("snapshots are kept", || client.set("/", b"", -1).is_ok() && count() >= 8);
         reload(&config, purge, 0);
         await_that("they are purged", || count() == left);

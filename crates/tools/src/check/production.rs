@@ -23,7 +23,7 @@ pub(super) fn examine(cfg: &ZooCfg, is_purged: bool) -> Vec<Diagnosis> {
         (is_purged, "old snapshots and logs are purged", "Set autopurge.purgeInterval=1."),
         (
             !cfg.create_database,
-            "empty servers cannot form a new ensemble",
+            "an empty dataDir counts as lost data",
             "Set db.autocreate=false once the ensemble has formed.",
         ),
         (

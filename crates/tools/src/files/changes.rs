@@ -2,9 +2,10 @@
 //!
 //! A *run* is what one session does in the same way to the children of one parent, without a long pause. A long run is one line.
 //! The delete of a parent takes over the run that deleted its children, so a recursive delete is one line in any order.
+//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's consumer.
 
 use super::log::{has_failed, path_of};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use zkfast_client::path::relative;
 use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid, txn::CreateTxnMode};
 
@@ -15,6 +16,12 @@ const PAUSE_MS_MAX: i64 = 60_000;
 const LISTED_MAX: usize = 16;
 
 pub(super) const DELETE: &str = "delete";
+
+/// The key of a run of deletes that no delete of the parent takes over.
+const EARLIER_DELETES: &str = "earlier";
+
+/// Parent, session and action.
+type RunKey = (String, SessionId, &'static str);
 
 /// One line.
 #[derive(Clone, Debug)]
@@ -30,25 +37,24 @@ pub(super) struct GroupedChange {
     pub(super) last: (Zxid, i64),
     /// All its znodes are known to be ephemeral.
     pub(super) is_ephemeral: bool,
-    /// For deletes: the newest known creation of one of the znodes.
-    created: Zxid,
+    /// The position of its first change, which also orders the parts of a multi.
+    order: u64,
+    has_descendants: bool,
     is_wanted: bool,
 }
 
 impl GroupedChange {
     pub(super) fn is_recursive_delete(&self) -> bool {
-        self.action == DELETE && self.count > 1 && !self.is_children
+        self.has_descendants && !self.is_children
     }
 
-    /// Adds `other`, unless it is far away in time, or no single state has all the znodes that both have deleted.
+    /// Adds `other`, unless it is far away in time.
     fn absorb(&mut self, other: &Self) -> bool {
-        let (first, created) = (self.first.min(other.first), self.created.max(other.created));
-        if created >= first.0
-            || self.first.1.max(other.first.1) > self.last.1.min(other.last.1).saturating_add(PAUSE_MS_MAX)
-        {
+        if self.first.1.max(other.first.1) > self.last.1.min(other.last.1).saturating_add(PAUSE_MS_MAX) {
             return false;
         }
-        (self.first, self.last, self.created) = (first, self.last.max(other.last), created);
+        (self.first, self.last) = (self.first.min(other.first), self.last.max(other.last));
+        self.order = self.order.min(other.order);
         self.count += other.count;
         self.is_ephemeral &= other.is_ephemeral;
         self.is_wanted |= other.is_wanted;
@@ -67,10 +73,10 @@ struct ChangeRun {
 pub(super) struct ChangeList {
     root: String,
     limit: usize,
-    /// By session, action and parent.
-    runs: HashMap<(SessionId, &'static str, String), ChangeRun>,
-    /// The creation of each existing znode that the logs show, and whether it is ephemeral.
-    created: HashMap<String, (Zxid, bool)>,
+    runs: BTreeMap<RunKey, ChangeRun>,
+    /// The existing ephemerals whose creation the logs show.
+    ephemerals: HashSet<String>,
+    change_count: u64,
     /// In the order in which lines beyond the limit are dropped: oldest first, and recursive deletes last.
     lines: BTreeMap<(bool, Zxid, usize), GroupedChange>,
     line_count: usize,
@@ -112,26 +118,18 @@ impl ChangeList {
         if self.root != "/" && path.split('/').nth(1) != self.root.split('/').nth(1) {
             return;
         }
-        let deleted = match txn {
+        let is_ephemeral = match txn {
             Txn::Create(create) => {
-                let is_ephemeral = matches!(
+                matches!(
                     create.mode,
                     CreateTxnMode::Create { ephemeral: true } | CreateTxnMode::Create2 { ephemeral: true }
-                );
-                self.created.insert(path.to_owned(), (header.zxid, is_ephemeral));
-                None
+                ) && self.ephemerals.insert(path.to_owned())
             }
-            Txn::Delete { .. } | Txn::DeleteContainer { .. } | Txn::CloseSession { .. } => {
-                self.created.remove(path)
-            }
-            _ => None,
+            Txn::Delete { .. } | Txn::CloseSession { .. } => self.ephemerals.remove(path),
+            _ => false,
         };
-        let is_wanted = self.root == "/" || relative(&self.root, path).is_some();
-        if !is_wanted && action != DELETE {
-            return;
-        }
-        let (session, at, (created, is_ephemeral)) =
-            (header.session, (header.zxid, header.time_ms), deleted.unwrap_or_default());
+        self.change_count += 1;
+        let (session, at) = (header.session, (header.zxid, header.time_ms));
         let mut change = GroupedChange {
             action,
             session,
@@ -141,28 +139,39 @@ impl ChangeList {
             first: at,
             last: at,
             is_ephemeral,
-            created,
-            is_wanted,
+            order: self.change_count,
+            has_descendants: false,
+            is_wanted: self.root == "/" || relative(&self.root, path).is_some(),
         };
-        if action == DELETE
-            && let Some(children) = self.runs.remove(&(session, action, path.to_owned()))
-            && !change.absorb(&children.sum)
-        {
-            self.end_run(children);
-        }
         let parent = path.rfind('/').map_or("/", |end| &path[..end.max(1)]);
-        let key = (session, action, parent.to_owned());
-        if let Some(run) = self.runs.get_mut(&key)
-            && run.sum.absorb(&change)
-        {
-            if !run.sum.is_children && run.sum.path != path {
-                (run.sum.path, run.sum.is_children) = (key.2, true);
+        if action == DELETE {
+            let children =
+                (path.to_owned(), SessionId(i64::MIN), "")..(format!("{path}\0"), SessionId(i64::MIN), "");
+            for ((_, by, kind), run) in self.runs.extract_if(children, |_, _| true).collect::<Vec<_>>() {
+                if (by, kind) != (session, DELETE) || !change.absorb(&run.sum) {
+                    self.end_run(run);
+                }
             }
-            run.listed.extend((change.is_wanted && run.listed.len() <= LISTED_MAX).then_some(change));
-            return;
+            change.has_descendants = change.count > 1;
+        } else if let Some(run) = self.runs.remove(&(parent.to_owned(), session, DELETE)) {
+            self.extend_run((parent.to_owned(), session, EARLIER_DELETES), run);
         }
-        let listed = Vec::from_iter(change.is_wanted.then(|| change.clone()));
-        if let Some(earlier) = self.runs.insert(key, ChangeRun { sum: change, listed }) {
+        if change.is_wanted || action == DELETE {
+            let listed = Vec::from_iter(change.is_wanted.then(|| change.clone()));
+            self.extend_run((parent.to_owned(), session, action), ChangeRun { sum: change, listed });
+        }
+    }
+
+    fn extend_run(&mut self, key: RunKey, more: ChangeRun) {
+        if let Some(run) = self.runs.get_mut(&key)
+            && run.sum.absorb(&more.sum)
+        {
+            if run.sum.path != more.sum.path {
+                (run.sum.path, run.sum.is_children) = (key.0, true);
+            }
+            run.listed.extend(more.listed);
+            run.listed.truncate(LISTED_MAX + 1);
+        } else if let Some(earlier) = self.runs.insert(key, more) {
             self.end_run(earlier);
         }
     }
@@ -179,7 +188,7 @@ impl ChangeList {
 
     /// Ends the runs that have had no change after `time_ms`.
     pub(super) fn end_runs(&mut self, time_ms: i64) {
-        for (_, run) in self.runs.extract_if(|_, run| run.sum.last.1 <= time_ms).collect::<Vec<_>>() {
+        for (_, run) in self.runs.extract_if(.., |_, run| run.sum.last.1 <= time_ms).collect::<Vec<_>>() {
             self.end_run(run);
         }
     }
@@ -188,7 +197,7 @@ impl ChangeList {
     pub(super) fn finish(self) -> (Vec<GroupedChange>, usize) {
         let dropped = self.line_count - self.lines.len();
         let mut lines = Vec::from_iter(self.lines.into_values());
-        lines.sort_by(|one, other| (one.first, &one.path).cmp(&(other.first, &other.path)));
+        lines.sort_by_key(|line| line.order);
         (lines, dropped)
     }
 }

@@ -12,7 +12,7 @@ use crate::{error::ToolError, installation::scripts, secure::shell_word};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 use zkfast_config::{ZooCfg, ensemble::HostPort, zoo_cfg::is_any};
@@ -30,8 +30,8 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         clients.extend(session_log::read(file).map_err(ToolError::at(file))?);
     }
     let mut undo = Undo {
-        source,
-        arguments,
+        source: source.to_owned(),
+        log_dir: arguments.data_log_dir.clone(),
         server: arguments.server.clone(),
         committed: proven::ALL,
         states: Vec::new(),
@@ -43,6 +43,11 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
             clients.extend(
                 session_log::read(&dirs.snapshots.join("..").join(session_log::NAME)).unwrap_or_default(),
             );
+            // A relative path in zoo.cfg would tie the command to this working directory.
+            if source.is_file() && (dirs.snapshots.is_relative() || dirs.logs.is_relative()) {
+                undo.source = dirs.snapshots.with_file_name("");
+                undo.log_dir = (dirs.logs != dirs.snapshots).then(|| dirs.logs.with_file_name(""));
+            }
             undo.committed = proven::read(&dirs.snapshots);
             undo.server = undo.server.or_else(|| client_address(source));
             for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs]) {
@@ -93,11 +98,11 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
             .then(|| format!("{dropped} older lines are left out. Use --limit, --since or --until.")),
     );
     text.extend(servers.iter().map(|server| {
-        format!("For the clients of server {server}, run this there, or name a copy of its dataDir/{} with --sessions.", session_log::NAME)
+        format!("For the clients of server {server}, run this there, or name a copy of its dataDir/{} with --sessions. Apache writes no such file; search its audit log.", session_log::NAME)
     }));
     text.extend(spans.iter().map(|span| format!("Searched {span}.")));
     text.extend(spans.is_empty().then(|| {
-        "There are no transactions here. If the server has a dataLogDir, name its zoo.cfg.".to_owned()
+        "There are no transactions here. If the server has a dataLogDir, name its zoo.cfg. A backup needs --follow or --history.".to_owned()
     }));
     let searched = |LogSpan { first, last }: &LogSpan| json!({ "firstZxid": first.0.to_string(), "firstTime": time_text(first.1), "lastZxid": last.0.to_string(), "lastTime": time_text(last.1) });
     let fields = json!({ "changes": rows, "leftOut": dropped, "searched": spans.iter().map(searched).collect::<Value>() });
@@ -146,9 +151,9 @@ fn client_address(config: &Path) -> Option<String> {
 }
 
 /// Writes the commands that restore deleted znodes.
-struct Undo<'a> {
-    source: &'a Path,
-    arguments: &'a HistoryArguments,
+struct Undo {
+    source: PathBuf,
+    log_dir: Option<PathBuf>,
     server: Option<String>,
     /// The source marks the transactions through this one as committed.
     committed: Zxid,
@@ -156,7 +161,7 @@ struct Undo<'a> {
     states: Vec<std::ops::Range<Zxid>>,
 }
 
-impl Undo<'_> {
+impl Undo {
     fn command(&self, line: &GroupedChange) -> Option<String> {
         let zxid = line.first.0;
         if line.action != DELETE
@@ -169,12 +174,13 @@ impl Undo<'_> {
             |path: &Path| shell_word(&std::path::absolute(path).unwrap_or(path.to_owned()).to_string_lossy());
         let mut words = vec!["zkfast cli".to_owned()];
         words.extend(self.server.iter().map(|server| format!("-server {}", shell_word(server))));
+        let last = if line.last.0 > zxid { format!("..{}", line.last.0) } else { String::new() };
         words.push(format!(
-            "restore --missing {} {} --before {zxid}",
+            "restore --missing {} {} --undo {zxid}{last}",
             shell_word(&line.path),
-            file(self.source)
+            file(&self.source)
         ));
-        words.extend(self.arguments.data_log_dir.iter().map(|dir| format!("--data-log-dir {}", file(dir))));
+        words.extend(self.log_dir.iter().map(|dir| format!("--data-log-dir {}", file(dir))));
         words.extend((zxid > self.committed).then(|| "--whole-log".to_owned()));
         Some(words.join(" "))
     }

@@ -11,6 +11,7 @@ pub(crate) mod output;
 pub(crate) mod place;
 pub(crate) mod point;
 pub(crate) mod snapshot;
+pub(crate) mod undo;
 pub(crate) mod verify;
 
 use zkfast_tree::TreeConfig;

@@ -73,7 +73,7 @@ pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Resul
     let socket = connect().map_err(|error| {
         ToolError::Failed(format!(
             "cannot reach a server with dataDir {data_dir:?}: {error}. Run this on its host or in its container, as its user or \
-             root. Apache and older releases need a restart"
+             root, and in its working directory if dataDir is relative. A changed dataDir, Apache and older releases need a restart"
         ))
     })?;
     let reply: Value = serde_json::from_reader(io::BufReader::new(socket))

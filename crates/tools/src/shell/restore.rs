@@ -30,6 +30,7 @@ pub(super) const OPTIONS_HELP: &str = "
  -n                  Print the changes and write nothing
  -until point        The last zxid or time to include, such as 0x100000007 or 2026-03-01T14:05:00Z
  -before zxid        The first zxid to leave out
+ -undo first[..last] The state after these zxids, without the deletes of the first one's session
  -missing            Only create missing nodes, and list the existing ones that differ
  -delete             Also delete nodes that the source does not have, except ephemeral ones
  -from path          The subtree's path in the source, if it differs
@@ -37,19 +38,27 @@ pub(super) const OPTIONS_HELP: &str = "
  -data-log-dir dir   The dataLogDir of a data directory
  -whole-log          Also use transactions that a data directory does not mark as committed";
 
-fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, CommandError> {
-    let point = match (invocation.value("until"), invocation.value("before")) {
-        (None, None) => return Ok(None),
-        (Some(text), None) => point::parse(text),
-        (None, Some(text)) => point::zxid(text).map(|zxid| HistoryPoint::Zxid(Zxid(zxid.0 - 1))),
-        (Some(_), Some(_)) => Err("use either -until or -before"),
-    };
-    point.map(Some).map_err(|hint| CommandError::invalid(format!("Invalid point in time: {hint}.")))
+/// The point to load, and the last zxid of `-undo`.
+fn history_point(invocation: &Invocation) -> Result<(Option<HistoryPoint>, Option<Zxid>), &'static str> {
+    let before = |text| point::zxid(text).map(|zxid| Some(HistoryPoint::Zxid(Zxid(zxid.0 - 1))));
+    match ["until", "before", "undo"].map(|name| invocation.value(name)) {
+        [None, None, None] => Ok((None, None)),
+        [Some(text), None, None] => Ok((Some(point::parse(text)?), None)),
+        [None, Some(text), None] => Ok((before(text)?, None)),
+        [None, None, Some(text)] => {
+            let (first, last) = text.split_once("..").unwrap_or((text, text));
+            Ok((before(first)?, Some(point::zxid(last)?)))
+        }
+        [.., None] => Err("use either -until or -before"),
+        [.., Some(_)] => Err("use -undo without -until and -before"),
+    }
 }
 
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, source) = (invocation.path(), invocation.operand(1).unwrap_or_default());
-    let (until, counter_max) = (history_point(invocation)?, sequence::limit(invocation)?);
+    let (until, undone_through) = history_point(invocation)
+        .map_err(|hint| CommandError::invalid(format!("Invalid point in time: {hint}.")))?;
+    let counter_max = sequence::limit(invocation)?;
     let rules = RestoreRules { only_missing: invocation.has("missing"), counter_max };
     if rules.only_missing && invocation.has("delete") {
         return Err(CommandError::invalid("Use either -missing or -delete."));
@@ -64,7 +73,9 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let log_dir = invocation.value("data-log-dir").map(Path::new);
     shell.check_input(source)?;
     let loaded = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))
-        .and_then(|file| saved_state::load(file, log_dir, until, invocation.has("whole-log")));
+        .and_then(|file| {
+            saved_state::load(file, log_dir, until, undone_through, invocation.has("whole-log"))
+        });
     let (tree, time_ms) = loaded.map_err(|error| match error {
         ToolError::Failed(message) | ToolError::Usage(message) => CommandError::Invalid(message),
         ToolError::Output(error) => CommandError::Output(error),
