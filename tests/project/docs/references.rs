@@ -3,21 +3,8 @@
 use super::page::{Page, anchor, files, root};
 use std::fs;
 
-/// Released pages whose content has moved. Each remains as a pointer to the new pages.
-const MOVED: [&str; 12] = [
-    "configuration",
-    "connecting",
-    "design-decisions",
-    "differences",
-    "ensemble",
-    "files",
-    "load-generator",
-    "operations",
-    "packages",
-    "security-ensemble",
-    "shell",
-    "testing",
-];
+/// Moved pages that a released message or file names. Each remains as a pointer to the new pages.
+const MOVED: [&str; 5] = ["configuration", "ensemble", "operations", "packages", "security-ensemble"];
 /// Released pages that kept their content.
 const KEPT: [&str; 6] = ["backup", "internals/server", "kubernetes", "migration", "monitoring", "security"];
 
