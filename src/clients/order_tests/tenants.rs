@@ -61,7 +61,7 @@ fn window_of_writes_applies_while_several_clients_write() {
     while story.core.backpressure.requests() > 0 || story.core.has_held() {
         story.commit();
     }
-    assert_eq!([bulk, second].map(|id| story.got(id).len()), [8000, 2000]);
+    assert_eq!([bulk, second].map(|id| story.got(id).len()), [10_000, 2000]);
 }
 
 /// Danger: a limit on watches fails reads that set none, or loses the watches that a client has.

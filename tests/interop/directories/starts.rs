@@ -10,7 +10,10 @@ fn snapshots_are_compressed_as_the_key_says() {
     for method in ["gz", "snappy"] {
         let home = support::directory();
         let home = home.path();
-        let (server, url) = serve(home, &[&format!("snapshot.compression.method={method}"), "snapCount=20"]);
+        let (server, url) = serve(
+            home,
+            &[&format!("snapshot.compression.method={method}"), "snapCount=20", "historyRetention=0"],
+        );
         let mut client = server.client(10_000);
         (0..100)
             .for_each(|index| drop(client.create(&format!("/{index}"), &[b'x'; 1000], 0).expect("a znode")));
