@@ -1,8 +1,15 @@
 //! A ZooKeeper server to embed in a Rust program or in its tests. It is the same server as the `zkfast` command, and needs Linux.
 //!
+//! The crates are not in a registry. Depend on your clone of zkfast:
+//!
+//! ```toml
+//! [dev-dependencies]
+//! zkfast = { path = "../zkfast" }
+//! zkfast-client = { path = "../zkfast/crates/client" }
 //! ```
-//! use zkfast_client::{Client, ClientOptions, CreateMode};
-//! use zkfast_wire::Acl;
+//!
+//! ```
+//! use zkfast_client::{Acl, Client, ClientOptions, CreateMode};
 //!
 //! let server = zkfast::EmbeddedServer::temporary()?;
 //! let mut client = Client::connect(server.address().to_string().parse()?, ClientOptions::default())?;
