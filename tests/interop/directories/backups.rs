@@ -44,7 +44,7 @@ fn a_restored_server_has_the_tree_no_sessions_and_higher_zxids() {
             .json();
         assert_eq!((zxid(&report["restored"]), &report["sessionsClosed"]), (0x35, &1.into()));
         zkfast(home, &format!("verify data/version-2/before-restore-{round} --data-log-dir logs/version-2/before-restore-{round}")).expect(0, &[]);
-        let (server, _) = serve(home, &[&log_dir, "snapCount=20"]);
+        let (server, _) = serve(home, &[&log_dir, "snapCount=20", "historyRetention=0"]);
         assert_eq!(client.again(server.address).err(), Some(Refusal::Expired));
         client = server.client(10_000);
         tree::assert_equal(&expected, &tree::read(&mut client, "/app"), backup);
