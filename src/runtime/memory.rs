@@ -43,6 +43,9 @@ const KEPT_MS: std::ffi::c_long = 1000;
 /// `mi_option_purge_delay` of mimalloc 2, for which libmimalloc-sys has no name: the option behind this one.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_eager_commit_delay + 1;
 
+/// `mi_option_generic_collect` of mimalloc 2: after so many slow allocations, a thread visits all its pages.
+const COLLECT_INTERVAL: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_max_segment_reclaim + 15;
+
 /// Whether another program owns the process, and with it the allocator and the heap.
 static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
 
@@ -227,7 +230,13 @@ pub(crate) fn fit_into(limit_bytes: Option<u64>) {
     // them back; without an owner, `give_back` frees them once they are empty.
     // SAFETY: as in `keep_freed`.
     unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
-    if limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN) {
+    let is_small = limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN);
+    // At the default of 10,000, the visits take 8 % of the CPU time of sets among 10 million znodes. With much memory, it is enough
+    // that the pipeline calls `give_back`.
+    // SAFETY: as in `keep_freed`.
+    unsafe { libmimalloc_sys::mi_option_set(COLLECT_INTERVAL, if is_small { 10_000 } else { 1_000_000 }) }
+    // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
+    if is_small || rustix::param::page_size() > 4096 {
         // Where the kernel refuses, the limit is reached a little sooner.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }
@@ -280,6 +289,15 @@ mod tests {
         assert_eq!(kept_ms(), 10, "mimalloc's default");
         keep_freed();
         assert_eq!(kept_ms(), KEPT_MS);
+    }
+
+    #[test]
+    fn a_large_server_visits_its_pages_rarely() {
+        // SAFETY: it reads one aligned word of the allocator's, which nobody else writes meanwhile.
+        let interval = || unsafe { libmimalloc_sys::mi_option_get(COLLECT_INTERVAL) };
+        assert_eq!(interval(), 10_000, "mimalloc's default");
+        fit_into(None);
+        assert_eq!(interval(), 1_000_000);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{fmt, ptr::NonNull, sync::Arc};
 pub struct GrowthListener(Arc<dyn Fn(usize) + Send + Sync>);
 
 impl GrowthListener {
-    /// Bytes of a stretch, which begins at a multiple of it: a huge page.
+    /// Bytes of a stretch, which begins at a multiple of it: a huge page, where base pages have 4 KiB.
     pub const STRETCH_BYTES: usize = 2 << 20;
 
     /// Calls `listen` with the number of the stretch: its address divided by its length.
