@@ -41,7 +41,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: zkfast:0.1.0
+              image: zkfast:0.2.0
               workingDir: /backups
               # Old backups are deleted only after the new one is verified.
               command:

@@ -79,7 +79,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: zkfast
-          image: zkfast:0.1.0
+          image: zkfast:0.2.0
           # The pod zkfast-0 is server 1.
           command:
             - sh
