@@ -1,4 +1,5 @@
-//! A program that was written against a release keeps compiling: each name in `released.txt` resolves.
+//! A program that was written against a release keeps compiling: each name in `released.txt` resolves, and each pattern in
+//! `released_patterns.txt` is exhaustive.
 //!
 //! The names are compiled when the test runs, against the libraries that cargo built for it. A generic method cannot be
 //! named without its types, so the errors that ask for types are ignored: they show that the method exists.
@@ -6,6 +7,7 @@
 use std::{collections::BTreeSet, env, fs, path::Path, process::Command};
 
 const RELEASED: &str = include_str!("released.txt");
+const PATTERNS: &str = include_str!("released_patterns.txt");
 const NEEDS_TYPES: [&str; 3] = ["E0282", "E0283", "E0284"];
 
 /// Names that must be reported, to prove that the check can fail.
@@ -31,6 +33,11 @@ fn unresolved<'a>(names: &[(&str, &'a str)]) -> BTreeSet<&'a str> {
     let line = |(index, (kind, path)): (usize, &(&str, &str))| match *kind {
         "item" => format!("mod m{index} {{ use {path} as _; }}\n"),
         "method" => format!("fn f{index}() {{ let _ = {path}; }}\n"),
+        "pattern" => {
+            let (of, pattern) = path.split_once(' ').expect("a type and a pattern");
+            let name = of.split('<').next().unwrap_or(of);
+            format!("fn f{index}(value: &{of}) {{ use {name} as T; match value {{ {pattern} => {{}} }} }}\n")
+        }
         _ => panic!("released.txt: '{kind}' is neither 'item' nor 'method'"),
     };
     let source: String = names.iter().enumerate().map(line).collect();
@@ -72,4 +79,15 @@ fn released_names_resolve() {
         assert!(lost.remove(path), "{path} was not reported: the check does not work");
     }
     assert!(lost.is_empty(), "keep these in the crate's compat module: {lost:#?}");
+}
+
+/// Danger: a new field breaks users' struct literals, and a new variant breaks their matches.
+#[test]
+fn released_types_keep_their_fields_and_variants() {
+    let incomplete = ["zkfast_wire::OpCode T::Create", "zkfast_wire::Stat T { czxid: _ }"];
+    let listed = PATTERNS.lines().filter(|line| !line.starts_with('#'));
+    let mut changed = unresolved(&listed.chain(incomplete).map(|line| ("pattern", line)).collect::<Vec<_>>());
+    let is_reported = incomplete.map(|line| changed.remove(line));
+    assert!(changed.is_empty(), "put the new data into a new type: {changed:#?}");
+    assert_eq!(is_reported, [true; 2], "the check does not work");
 }
