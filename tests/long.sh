@@ -4,7 +4,7 @@
 # The last release, from which the part `upgrade` starts.
 released=2aae038
 # The part `docs` takes hours, and runs only when it is named.
-default_parts=(seeds faults soak sizes timing upgrade applications vm install)
+default_parts=(seeds faults soak sizes timing upgrade applications vm install release)
 
 # Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
 with() (
@@ -97,6 +97,11 @@ part_vm() {
 
 part_install() {
     cargo install --locked --force --git "file://$PWD" zkfast --root "$target/installed" && "$target/installed/bin/zkfast" --version
+}
+
+part_release() {
+    [ "$EUID" = 0 ] && [ "$may_download" = yes ] || return 127
+    packaging/release && tests/operations/packages/release.sh
 }
 
 part_docs() {

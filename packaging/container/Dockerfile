@@ -8,10 +8,11 @@
 FROM rust:1.95-bookworm AS compiler
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked && strip target/dist/zkfast
+RUN CARGO_PROFILE_DIST_DEBUG=0 CARGO_PROFILE_DIST_STRIP=symbols \
+    cargo build --profile dist --locked -p zkfast -p loadgen --bin zkfast --bin loadgen
 
 FROM scratch AS program
-COPY --from=compiler /source/target/dist/zkfast /zkfast
+COPY --from=compiler /source/target/dist/zkfast /source/target/dist/loadgen /
 
 FROM debian:bookworm-slim
 
@@ -38,7 +39,11 @@ RUN apt-get update \
     && useradd --uid 1000 --gid zookeeper --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper \
     && install -d -o zookeeper -g zookeeper /conf /data /datalog /logs
 
-COPY --from=program /zkfast /usr/local/bin/zkfast
+COPY LICENSE /usr/local/LICENSE
+RUN --mount=type=bind,from=program,target=/program \
+    cp /program/zkfast /usr/local/bin \
+    && if [ -f /program/loadgen ]; then cp /program/loadgen /usr/local/bin; fi \
+    && if [ -f /program/THIRD-PARTY-LICENSES.txt ]; then cp /program/THIRD-PARTY-LICENSES.txt /usr/local; fi
 COPY packaging/container/docker-entrypoint.sh /docker-entrypoint.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkServer.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkServer-initialize.sh

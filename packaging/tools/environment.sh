@@ -1,0 +1,50 @@
+# shellcheck shell=bash disable=SC2016,SC2034  # variables for hooks, and for the scripts that source this file
+# The tools that build and test a release. Source it in the root of the repository.
+
+release_tools=$(pwd -P)/target/release-tools
+version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+# That of RHEL 8.
+glibc=2.28
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || date +%s)}
+PATH=$release_tools/bin:$release_tools/python/bin:$release_tools/conda/bin:$PATH:/usr/sbin:/sbin
+export SOURCE_DATE_EPOCH XDG_CACHE_HOME=$release_tools/cache
+
+# Sets $work to a directory outside the checkout, which is removed at the end.
+make_work_directory() {
+    work=$(mktemp -d -p "${TMPDIR:-/var/tmp}" zkfast-release.XXXXXX)
+    chmod 755 "$work"
+    trap 'rm -rf --one-file-system "$work"' EXIT
+}
+
+# Runs the subcommand $2... of cargo for the architecture $1. Zig links against the old glibc.
+cross_cargo() (
+    local triple=$1-unknown-linux-gnu
+    # Debian's compiler serves for a target that was not added with `rustup target add`.
+    [ -d "$(rustc --print target-libdir --target "$triple")" ] || export RUSTC=$release_tools/rustc/rustc
+    cargo-zigbuild "$2" --locked --target "$triple.$glibc" --target-dir target/cross "${@:3}"
+)
+
+compile_release() {
+    CARGO_PROFILE_DIST_DEBUG=0 CARGO_PROFILE_DIST_STRIP=symbols \
+        cross_cargo "$1" zigbuild --profile dist -p zkfast -p loadgen --bin zkfast --bin loadgen
+}
+
+# Buildah, with a store in $work. It needs no daemon and no registry.
+images() {
+    BUILDAH_ISOLATION=chroot buildah --root "$work/images" --runroot "$work/images-run" --storage-driver vfs "$@"
+}
+
+# Stores a minimal Debian 12 under the name $1 of an official image. Options of mmdebstrap may follow.
+bootstrap_image() {
+    local container
+    mmdebstrap --quiet --variant=apt --dpkgopt='path-exclude=/usr/share/'{locale,man,info}'/*' \
+        --customize-hook='truncate --size 0 "$1"/etc/hostname "$1"/etc/resolv.conf' "${@:2}" bookworm "$work/base.tar" < /dev/null
+    container=$(images from scratch)
+    images add --quiet "$container" "$work/base.tar" /
+    images commit --quiet --rm "$container" "docker.io/library/$1" > /dev/null
+    rm "$work/base.tar"
+}
+
+build_dockerfile() {
+    images build --pull-never --file packaging/container/Dockerfile --ignorefile packaging/container/Dockerfile.dockerignore "$@" .
+}
