@@ -67,7 +67,7 @@ if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now zkfa
 %config(noreplace) /etc/logrotate.d/zkfast
 /usr/bin/*
 /usr/lib/systemd/system/zkfast.service
-/usr/share/man/man1/*
+%doc /usr/share/man/man1/*
 /usr/share/bash-completion/completions/*
 /usr/share/zsh/site-functions/*
 /usr/share/fish/vendor_completions.d/*
