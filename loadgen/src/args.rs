@@ -224,7 +224,7 @@ pub struct RunArgs {
 }
 
 /// Connections that may be asked for; each needs a descriptor.
-const CONNECTIONS_LIMIT: u64 = 1_000_000;
+pub(crate) const CONNECTIONS_LIMIT: u64 = 1_000_000;
 
 /// Threads that may be asked for: each core of the generator takes part in the stamps of values.
 const CORES_LIMIT: usize = 256;

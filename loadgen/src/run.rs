@@ -14,7 +14,7 @@ use crate::{
     workload::{
         claim::Claim,
         layout,
-        mix::{Pace, Plan},
+        mix::{Mix, Pace, Plan},
         operation::{Operation, put_path},
         stamp::Expectation,
         traffic::{Phases, Shared, Traffic},
@@ -36,6 +36,12 @@ use zkfast_wire::OpCode;
 
 /// Seconds of lines, of all cores, that the collector may lag behind; a quarter of a megabyte each.
 const LINES_LIMIT: usize = 64;
+
+/// A tree of this many nodes takes long enough to create that the sessions are tried first.
+const LARGE_TREE: u64 = 100_000;
+
+/// The default of the servers' `maxClientCnxns`.
+const DEFAULT_CONNECTIONS_MAX: usize = 60;
 
 /// What a run is to do.
 #[derive(Clone, Debug)]
@@ -131,12 +137,48 @@ pub trait Watcher {
 pub fn run(settings: &Settings, stop: Arc<AtomicBool>, watcher: &mut dyn Watcher) -> anyhow::Result<Outcome> {
     process::raise_open_files_limit();
     process::usage_of_all(&settings.pids)?;
-    let plan = &settings.plan;
     let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
+    layout::own(&mut client, &settings.plan.root)?;
+    lay_out_and_run(client, settings, stop, watcher).map_err(|error| {
+        match settings.keep || remove(settings).is_ok() {
+            true => error,
+            false => anyhow!("{error:#}\nThe nodes under {} are left on the server.", settings.plan.root),
+        }
+    })
+}
+
+fn lay_out_and_run(
+    mut client: Client,
+    settings: &Settings,
+    stop: Arc<AtomicBool>,
+    watcher: &mut dyn Watcher,
+) -> anyhow::Result<Outcome> {
+    if settings.plan.keys.count >= LARGE_TREE && settings.plan.connections > DEFAULT_CONNECTIONS_MAX {
+        client.close();
+        watcher.step("checking that the servers accept all sessions");
+        run_laid_out(&trial(settings), stop.clone(), &mut Unwatched)?;
+        client = connect_any(&settings.hosts, settings.timeout_ms)?;
+    }
     watcher.step("laying out the nodes");
-    layout::prepare(&mut client, plan, settings.list_children, &stop)?;
+    layout::prepare(&mut client, &settings.plan, settings.list_children, &stop)?;
     client.close();
     run_laid_out(settings, stop, watcher)
+}
+
+/// A moment of pings from the same sessions, which needs no tree.
+fn trial(settings: &Settings) -> Settings {
+    let mut plan = Plan::clone(&settings.plan);
+    plan.pace = Pace::Closed { mix: Mix::only(Operation::Ping), in_flight: 1 };
+    plan.verify = false;
+    let phases = Phases { warmup: 0, duration: SECOND / 100, ..settings.phases };
+    Settings { plan: Arc::new(plan), phases, keep: true, ..settings.clone() }
+}
+
+struct Unwatched;
+
+impl Watcher for Unwatched {
+    fn second(&mut self, _second: &timeline::Second) {}
+    fn step(&mut self, _text: &str) {}
 }
 
 /// The same where [`layout::prepare`] has made the nodes.

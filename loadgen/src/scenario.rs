@@ -3,7 +3,7 @@
 #[doc(hidden)]
 pub use crate::compat::scenario::*;
 use crate::{
-    args::ScenarioArgs,
+    args::{CONNECTIONS_LIMIT, ScenarioArgs},
     connection::hosts::Hosts,
     measure::process,
     run::{self, Watcher},
@@ -200,8 +200,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "production",
-        about: "A large installation: a million znodes of 10 to 1,000 bytes in 5 levels, chosen by Zipf; 1,000 sessions with \
-                one request at a time, watches and ephemeral znodes",
+        about: "A large installation: znodes of 10 to 1,000 bytes in 5 levels (default: a million), chosen by Zipf; sessions \
+                (default: 1,000) with one request at a time, watches and ephemeral znodes",
         sessions: 1000,
         kind: Kind::Runs(&[(
             "mix",
@@ -244,6 +244,15 @@ pub fn find(name: &str) -> anyhow::Result<&'static Scenario> {
     })
 }
 
+/// The arguments `line`, with `count` as their `--znodes`.
+fn with_znodes(line: &str, count: u64) -> String {
+    let mut words: Vec<&str> = line.split(' ').collect();
+    if let Some(at) = words.iter().position(|word| *word == "--znodes") {
+        words.drain(at..at + 2);
+    }
+    format!("{} --znodes {count}", words.join(" "))
+}
+
 /// Runs one.
 ///
 /// # Errors
@@ -257,6 +266,11 @@ pub fn run(
     process::raise_open_files_limit();
     let hosts = Arc::new(Hosts::parse(&arguments.hosts)?.secured(&arguments.access)?);
     let sessions = arguments.sessions.map_or(Ok(scenario.sessions), usize::try_from)?;
+    if arguments.sessions.is_some_and(|count| !(1..=CONNECTIONS_LIMIT).contains(&count))
+        && scenario.sessions > 0
+    {
+        bail!("--sessions must be between 1 and {CONNECTIONS_LIMIT}");
+    }
     let named = if matches!(scenario.kind, Kind::Runs(_)) { 0 } else { sessions };
     let mut outcome = ScenarioOutcome::new(scenario.name, scenario.about, named);
     if let Kind::Runs(runs) = scenario.kind {
@@ -265,6 +279,7 @@ pub fn run(
                 break;
             }
             let line = &line.replace(&format!("-c {} ", scenario.sessions), &format!("-c {sessions} "));
+            let line = &arguments.znodes.map_or(line.clone(), |count| with_znodes(line, count));
             watcher.step(&format!("{label}: loadgen {line}"));
             outcome.run(label, plain_run(line, arguments, stop, watcher)?);
         }

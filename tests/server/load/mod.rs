@@ -118,6 +118,20 @@ fn the_defaults_fit_a_stock_server() {
     assert_eq!(report.total.succeeded, 5_000, "rate x time: {:?}", report.failures);
 }
 
+/// Danger: a million znodes are created for a run that cannot start, and stay on the server.
+#[test]
+fn refused_sessions_end_a_large_run_before_it_creates_its_tree() {
+    let home = support::directory();
+    let settings = Settings { lines: vec!["maxClientCnxns=60".into()], ..Settings::default() };
+    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let settings = parse("--writes 1k/s -c 70 --znodes 1M", &server).run.settings().expect("settings");
+    let error = run_until(&settings, |_| true).expect_err("too many sessions");
+    assert!(error.contains("maxClientCnxns") && !error.contains("are left"), "{error}");
+    let (_, root) = server.client(30_000).get("/", false).expect("the root");
+    assert_eq!(root.num_children, 1);
+    assert!(root.pzxid.0 < 1000, "{root:?}");
+}
+
 /// What a user types by name must run to its end and find nothing wrong.
 #[test]
 fn every_scenario_runs_without_an_error() {
