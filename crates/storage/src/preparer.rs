@@ -52,6 +52,9 @@ const GROWTH_FACTOR: u64 = 4;
 /// segment tells nothing: a small one (`preAllocSize`) fits into the last corner of a disk.
 const GROWTH_BYTES: u64 = 64 << 20;
 
+/// A large segment takes at most this fraction of the free disk space. Three snapshots need six logs, and two more are in use.
+const DISK_SHARE: u64 = 16;
+
 /// The zeros under a batch of so many bytes take the disk longer than the write of an inode, which is all that they spare without a
 /// journal.
 const LONG_BATCH_BYTES: u64 = 32 * 1024;
@@ -145,6 +148,8 @@ pub struct Shared<F> {
     may_grow: AtomicBool,
     /// The size to which segments may grow beside a large tree, bytes.
     pub(crate) large_bytes: AtomicU64,
+    /// How far the segment in use may grow past its end although the next one is ready, bytes.
+    pub(crate) spare_bytes: AtomicU64,
     /// The writer may sleep: wake it with the next answer.
     wake_wanted: AtomicBool,
     wake: Option<Arc<OwnedFd>>,
@@ -163,6 +168,7 @@ impl<F> Shared<F> {
             space_is_low: AtomicBool::new(false),
             may_grow: AtomicBool::new(false),
             large_bytes: AtomicU64::new(0),
+            spare_bytes: AtomicU64::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
             #[cfg(feature = "test-hooks")]
@@ -478,8 +484,7 @@ impl<D: Directory> Preparer<D> {
         if wanted.min(large) <= most {
             return wanted.min(most);
         }
-        // Three snapshots need six logs, and two more are in use.
-        let share = self.directory.free_bytes().unwrap_or(0) / 16;
+        let share = self.directory.free_bytes().unwrap_or(0) / DISK_SHARE;
         wanted.min(large).min(share).next_multiple_of(SEGMENT_BYTES_FIRST).max(most)
     }
 
@@ -562,7 +567,10 @@ impl<D: Directory> Preparer<D> {
             }
             Stage::Absent { .. } => match self.create() {
                 Ok(segment) => {
-                    self.has_free_space = self.directory.free_bytes().is_ok_and(|free| free >= GROWTH_BYTES);
+                    let free = self.directory.free_bytes().unwrap_or(0);
+                    let spare = Some(free / DISK_SHARE).filter(|spare| *spare >= GROWTH_BYTES);
+                    self.shared.spare_bytes.store(spare.unwrap_or(0), Ordering::Relaxed);
+                    self.has_free_space = free >= GROWTH_BYTES;
                     self.shared.may_grow.store(self.has_free_space, Ordering::Relaxed);
                     let is_low = !self.has_free_space && !self.directory.overwrites_in_place();
                     self.shared.space_is_low.store(is_low, Ordering::Relaxed);

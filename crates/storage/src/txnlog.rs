@@ -40,7 +40,7 @@ use helper::HelperLink;
 use rotation::FileRotation;
 use std::{
     io,
-    sync::{Arc, mpsc::SyncSender},
+    sync::{Arc, atomic::Ordering, mpsc::SyncSender},
     time::{Duration, Instant},
 };
 use watermarks::Watermarks;
@@ -123,7 +123,20 @@ impl<F: Flusher> TxnLog<F> {
     /// Lets files that grow with use reach this size, if it is above their usual limit.
     #[doc(hidden)]
     pub fn let_files_grow_to(&self, bytes: u64) {
-        self.helper.shared().large_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+        self.helper.shared().large_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// After `count` more files, the last one grows past its reserved size, as far as the disk allows. A [`roll`](Self::roll) and
+    /// `txnLogSizeLimitInKb` still end it.
+    #[doc(hidden)]
+    pub fn limit_new_files(&mut self, count: usize) {
+        self.rotation.limit_new_files(count);
+    }
+
+    /// How far that file may grow. It is 0 on a disk with little free space.
+    #[doc(hidden)]
+    pub fn spare_bytes(&self) -> u64 {
+        self.helper.shared().spare_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether `txnLogSizeLimitInKb` is set.
@@ -255,6 +268,9 @@ impl<F: Flusher> TxnLog<F> {
         let is_due = self.rotation.is_due(&self.current, batch_bytes);
         if !self.rotation.has_next() {
             self.take_answers();
+        }
+        if self.rotation.is_held(&self.current, self.spare_bytes()) {
+            return false;
         }
         if is_due && !self.rotation.has_next() {
             // Meanwhile the old file grows past its reserved size, which is slower but correct.

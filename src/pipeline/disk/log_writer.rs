@@ -186,6 +186,15 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.let_files_grow_to(bytes);
     }
 
+    pub(in crate::pipeline) fn limit_new_files(&mut self, count: usize) {
+        self.log.limit_new_files(count);
+    }
+
+    /// Whether the disk lets a file grow past its reserved size.
+    pub(in crate::pipeline) fn can_grow(&self) -> bool {
+        self.log.spare_bytes() > 0
+    }
+
     pub(in crate::pipeline) fn has_size_limit(&self) -> bool {
         self.log.has_size_limit()
     }

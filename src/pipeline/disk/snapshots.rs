@@ -46,7 +46,7 @@ pub const REPLAYED_TRANSACTIONS: u64 = 2_000_000;
 /// The most bytes of log that a restart with a small tree replays, unless `snapSizeLimitInKb` is set.
 pub const REPLAYED_BYTES: u64 = 1 << 30;
 
-/// A large tree is written again when the log is up to this many times as large.
+/// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
 /// Pause before a failed snapshot is retried, if it found no file descriptor (R6) or replaces a missing file.
@@ -68,8 +68,8 @@ pub(in crate::pipeline) enum SnapshotReason {
     Missing,
     /// The newest snapshot is a day old.
     Age,
-    /// The newest snapshot needs too many logs.
-    LogCount,
+    /// The newest snapshot needs its last allowed log, or more. `since_ms` is when that log began, if it can grow during a delay.
+    LogCount { since_ms: Option<u64> },
 }
 
 /// How an attempt ended.
@@ -92,6 +92,8 @@ pub(in crate::pipeline) struct Snapshots {
     log_bytes_due: u64,
     /// The size of a log file in this round, in percent of the last snapshot.
     log_file_percent: u64,
+    /// The delay of a snapshot for the third log in this round, in percent of the pause between two snapshots.
+    delay_percent: u64,
     random: fastrand::Rng,
     /// The newest complete snapshot on disk; `None` if it was deleted.
     newest: Option<Zxid>,
@@ -133,6 +135,7 @@ impl Snapshots {
             transactions_due: 0,
             log_bytes_due: 0,
             log_file_percent: 0,
+            delay_percent: 0,
             random: fastrand::Rng::with_seed(clock.seed()),
             newest: Some(policy.loaded_zxid.min(last)),
             stale_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
@@ -156,6 +159,7 @@ impl Snapshots {
     /// Draws the thresholds of the next round.
     fn draw(&mut self) {
         self.log_file_percent = self.random.u64(75..125);
+        self.delay_percent = self.random.u64(..100);
         let half = (self.policy.transactions / 2).max(1);
         self.transactions_due = half + self.random.u64(..half);
         self.log_bytes_due = match self.policy.log_bytes / 2 {
@@ -181,13 +185,22 @@ impl Snapshots {
         if self.transactions <= self.transactions_due && self.log_bytes <= self.log_bytes_due {
             return false;
         }
-        !self.policy.awaits_growth || self.log_bytes / LOG_PER_SNAPSHOT_MAX >= self.last_bytes()
+        self.log_bytes / LOG_PER_SNAPSHOT_MAX >= self.log_file_bytes().min(self.last_bytes())
+    }
+
+    /// Whether `zoo.cfg` sets the schedule.
+    pub(in crate::pipeline) const fn is_configured(&self) -> bool {
+        !self.policy.awaits_growth
     }
 
     /// The size to which log files may grow. A snapshot follows every second file, so with a fixed size the cost of a write would
     /// grow with the tree. The size is random, so that the members do not all write a snapshot at once.
     pub(in crate::pipeline) fn log_file_bytes(&self) -> u64 {
-        if self.policy.awaits_growth { self.last_bytes() / 100 * self.log_file_percent } else { 0 }
+        if self.policy.awaits_growth {
+            self.last_bytes().saturating_mul(self.log_file_percent) / 100
+        } else {
+            0
+        }
     }
 
     /// Whether to make up for one that found no file descriptor.
@@ -195,9 +208,14 @@ impl Snapshots {
         self.outcome.get() == Some(&Outcome::NoDescriptor) && self.clock.now_ms() >= self.begun_ms + RETRY_MS
     }
 
+    /// Whether the last attempt failed.
+    pub(in crate::pipeline) fn has_failed(&self) -> bool {
+        matches!(self.outcome.get(), Some(Outcome::NoDescriptor | Outcome::Failed))
+    }
+
     /// Whether a snapshot may start now for this reason.
     pub(in crate::pipeline) fn may_start(&self, reason: SnapshotReason) -> bool {
-        let has_failed = matches!(self.outcome.get(), Some(Outcome::NoDescriptor | Outcome::Failed));
+        let has_failed = self.has_failed();
         let paced_ms = self.ended_ms.saturating_sub(self.begun_ms) * PAUSE_FACTOR;
         let long_ms = paced_ms.max(LONG_PAUSE_MS);
         let from_ms = match reason {
@@ -205,8 +223,14 @@ impl Snapshots {
             SnapshotReason::Missing => 0,
             SnapshotReason::Age if has_failed => self.stale_ms.max(self.ended_ms + long_ms),
             SnapshotReason::Age => self.stale_ms,
-            SnapshotReason::LogCount if has_failed || !self.policy.awaits_growth => self.ended_ms + long_ms,
-            SnapshotReason::LogCount => self.ended_ms + paced_ms,
+            SnapshotReason::LogCount { .. } if has_failed || !self.policy.awaits_growth => {
+                self.ended_ms + long_ms
+            }
+            SnapshotReason::LogCount { since_ms: None } => self.ended_ms + paced_ms,
+            // Small logs end at the same moment on all members, so each member adds a random delay.
+            SnapshotReason::LogCount { since_ms: Some(since_ms) } => {
+                (self.ended_ms + paced_ms).max(since_ms) + paced_ms * self.delay_percent / 100
+            }
         };
         self.running.is_none() && self.clock.now_ms() >= from_ms
     }
@@ -462,6 +486,24 @@ mod tests {
             snapshots.collect();
             assert_eq!(snapshots.newest(), newest);
             dirs.prepare(true).unwrap();
+        }
+    }
+
+    /// Danger: all members begin their third log together, and then write their snapshots together.
+    #[test]
+    fn snapshot_for_the_third_log_starts_after_a_random_delay() {
+        let (data, time) = (tempfile::tempdir().unwrap(), crate::runtime::clock::ManualTime::begin());
+        let policy = SnapshotPolicy { awaits_growth: true, ..SnapshotPolicy::default() };
+        let (dirs, clock) = (DataDirs::new(data.path(), None), Clock::manual(time));
+        let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), clock);
+        snapshots.ended_ms += 1000;
+        time.pass(std::time::Duration::from_secs(100));
+        for (waited_ms, expected) in [(0, 0..=50), (4500, 350..=650), (9000, 1000..=1000)] {
+            let started = (0..1000).filter(|_| {
+                snapshots.draw();
+                snapshots.may_start(SnapshotReason::LogCount { since_ms: Some(clock.now_ms() - waited_ms) })
+            });
+            assert!(expected.contains(&started.count()), "{waited_ms}");
         }
     }
 

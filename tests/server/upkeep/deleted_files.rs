@@ -121,17 +121,31 @@ fn newest_snapshot_needs_at_most_three_logs() {
     let home = support::directory();
     let (server, dirs) = start(home.path());
     let (logs, mut version) = (|| dirs.logs().expect("version-2"), 0);
-    while logs().len() < 4 && version < 400 {
+    while logs().len() < 4 {
+        assert!(version < 4000, "the third log never ends");
         write(&server, version + 1..=version + 4);
         version += 4;
     }
-    until("a recent snapshot", || {
-        let (newest, logs) = (dirs.snapshots().expect("version-2").pop().expect("a snapshot"), logs());
-        logs.len() - first_log_for(&logs, Zxid(newest.zxid.0 + 1)) <= 3
-    });
+    let needed_from = Zxid(dirs.snapshots().expect("version-2").pop().expect("a snapshot").zxid.0 + 1);
+    assert!(first_log_for(&logs(), needed_from) > 0, "the fourth log began before the snapshot was complete");
     server.kill();
     logs().iter().rev().skip(3).for_each(|log| fs::remove_file(&log.path).expect("a log"));
     assert_recovers(home.path(), version);
+}
+
+/// Danger: further logs begin while a snapshot is slow, and the same job deletes the first of them.
+#[test]
+fn third_log_grows_while_its_snapshot_is_outstanding() {
+    let home = support::directory();
+    // With a schedule of its own, the server delays the snapshot for a minute.
+    let lines = vec!["snapCount=1000000".into()];
+    let settings = Settings { has_default_files: true, tick_ms: 3000, lines, ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    write(&server, 1..=200);
+    server.kill();
+    let logs = DataDirs::new(&home.path().join("data"), None).logs().expect("version-2");
+    logs.iter().rev().skip(3).for_each(|log| fs::remove_file(&log.path).expect("a log"));
+    assert_recovers(home.path(), 200);
 }
 
 /// Danger: `find -mtime +7 -delete` removes the only snapshot of an idle server.

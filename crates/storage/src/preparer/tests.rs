@@ -200,6 +200,16 @@ fn segments_grow_with_the_tree_as_far_as_the_disk_allows() {
     }
 }
 
+/// Danger: a log that waits for a snapshot grows until the disk is full.
+#[test]
+fn waiting_log_gets_a_share_of_a_large_disk_only() {
+    for (free_mib, spare_mib) in [(1000, 0), (1600, 100)] {
+        let (shared, mut preparer) = preparer(&Disk::new(free_mib << 20), SEGMENT_BYTES_MIN);
+        preparer.step(Instant::now());
+        assert_eq!(shared.spare_bytes.load(Ordering::Relaxed) >> 20, spare_mib);
+    }
+}
+
 /// Danger: the server ends because a full disk has no block for a longer directory.
 #[test]
 fn naming_a_segment_waits_for_disk_space() {

@@ -23,6 +23,8 @@ pub(super) struct FileRotation<F> {
     named_below: u64,
     is_requested: bool,
     size_limit_bytes: u64,
+    /// After this many more files, the current one grows instead of ending.
+    files_left: usize,
     /// The files begun since [`Self::take_begun`].
     begun: Vec<LogStart>,
 }
@@ -35,6 +37,7 @@ impl<F: Clone> FileRotation<F> {
             named_below: first_sequence,
             is_requested: false,
             size_limit_bytes: size_limit_kib.map_or(u64::MAX, |kib| kib.saturating_mul(1024)),
+            files_left: usize::MAX,
             begun: Vec::new(),
         }
     }
@@ -62,6 +65,19 @@ impl<F: Clone> FileRotation<F> {
 
     pub(super) fn note_begun(&mut self, start: LogStart) {
         self.begun.push(start);
+        self.files_left = self.files_left.saturating_sub(1);
+    }
+
+    pub(super) fn limit_new_files(&mut self, count: usize) {
+        self.files_left = count;
+    }
+
+    /// Whether the current file is the last one allowed, and has not yet grown by `spare_bytes`.
+    pub(super) fn is_held(&self, current: &CurrentFile<F>, spare_bytes: u64) -> bool {
+        self.files_left == 0
+            && !self.is_requested
+            && !self.has_size_limit()
+            && current.written().saturating_sub(current.segment().reserved_bytes) < spare_bytes
     }
 
     pub(super) fn take_begun(&mut self) -> Vec<LogStart> {
