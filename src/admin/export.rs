@@ -49,7 +49,10 @@ async fn export_file(call: HttpCall<'_>) -> Result<Content, (StatusCode, String)
     let made = tokio::task::spawn_blocking(move || {
         // Frees the last file, if this thread made it.
         memory::note_handed_over(bytes_max);
-        Ok(whole_with(lines(&mut visitor, &root, bytes_max)?, turn))
+        let file = lines(&mut visitor, &root, bytes_max);
+        // An idle thread would keep the pending paths, and the buffer of a refused export.
+        memory::give_back();
+        Ok(whole_with(file?, turn))
     });
     made.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }

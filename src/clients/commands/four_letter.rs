@@ -123,7 +123,7 @@ impl CommandRunner<'_> {
             |gather: &Arc<Gather>| self.context.shared.begin_listing(gather, self.context.clock.now_ms());
         if let Some(gather) = self.listings.begin_next(may_begin) {
             memory.report();
-            gather.set_bytes_max(memory.left_bytes().max(memory.margin_bytes() as isize / 2));
+            gather.set_bytes_max(memory.listing_bytes_max());
             self.uplink.send(Submission::Gather(gather));
         }
         let complete = self.listings.collect_piece(|collection| {

@@ -26,6 +26,8 @@ struct Holder {
     weight: usize,
     /// The part of `bytes` that is in `Core::measured_bytes`.
     measured_bytes: usize,
+    /// The part that will not be freed soon: its watches, or everything if its client has stalled.
+    lasting_bytes: usize,
     age_ms: u64,
 }
 
@@ -70,6 +72,16 @@ impl Core {
                     break;
                 }
             }
+        } else if is_sweep
+            && !self.watches.has_closing()
+            && let Some(bytes_max) = self.context.memory.lasting_bytes_max()
+            && let Some(index) = (0..holders.len()).max_by_key(|index| holders[*index].lasting_bytes)
+            && holders[index].lasting_bytes > bytes_max
+        {
+            // One for each sweep, because the size of the process shows the effect only later.
+            let holder = holders.swap_remove(index);
+            evicted.push(holder.id);
+            self.evict(&holder);
         }
         let largest = holders.iter().map(|holder| holder.weight).max().unwrap_or(0);
         self.context.memory.end_review(if self.watches.has_closing() { usize::MAX } else { largest });
@@ -84,10 +96,11 @@ impl Core {
             let base_bytes = if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
             let measured_bytes = base_bytes + socket_bytes + connection.buffered_bytes();
             buffered_bytes += measured_bytes - base_bytes;
+            let watch_bytes = self.watches.table().bytes_of(connection.id.slot);
             let bytes = measured_bytes
                 + connection.request_bytes()
                 + connection.output.held_bytes(self.replies.blocks())
-                + self.watches.table().bytes_of(connection.id.slot)
+                + watch_bytes
                 // A huge request does not displace clients that hold less than it needs.
                 + memory.overdue_bytes(connection).saturating_sub(memory.margin_bytes());
             let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
@@ -98,7 +111,8 @@ impl Core {
             // The reply to `mntr`, for example, is about to leave.
             let is_leaving = connection.phase == Phase::Finishing && !is_full && bytes < GATHER_BYTES;
             let weight = if is_leaving { 0 } else { bytes * (stalled_ms as usize / 1000).max(1) };
-            Holder { id: connection.id, bytes, weight, measured_bytes, age_ms }
+            let lasting_bytes = if weight > bytes { bytes } else { watch_bytes };
+            Holder { id: connection.id, bytes, weight, measured_bytes, lasting_bytes, age_ms }
         }));
         self.measured_bytes = holders.iter().map(|holder| holder.measured_bytes).sum();
         let counters = &self.context.counters;

@@ -8,12 +8,13 @@
 //! | above 80 % | low | large requests and replies wait, and few new connections are accepted |
 //! | above 85 % | exhausted | `eviction` closes the largest holders |
 //!
-//! The remaining 15 % are for replication, fragmentation, and growth between two measurements.
+//! The remaining 15 % are for replication, fragmentation, and growth between two measurements. Where that is not enough and the
+//! process itself passes 90 %, `eviction` also closes a connection that holds much memory for long.
 
 use crate::{
     clients::{output::out_buffer::GATHER_BYTES, session::connection::Connection},
     metrics::MetricsRegistry,
-    runtime::{clock::Clock, lanes::Doorbell},
+    runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
 };
 use std::{
     cell::Cell,
@@ -164,6 +165,31 @@ impl MemoryAccount {
     /// The bytes that are left before memory is exhausted. Negative while it is exhausted.
     pub(crate) fn left_bytes(&self) -> isize {
         self.free.get() + self.margin_bytes() as isize
+    }
+
+    /// The limit less the measured size of the process. `None` if there is no limit, or the process belongs to another program.
+    fn unused_bytes(&self) -> Option<usize> {
+        let limit = self.budget.limit_bytes().filter(|_| !is_left_to_host())?;
+        Some(limit.saturating_sub(self.ledger.registry.pipeline().memory.used_bytes.get()) as usize)
+    }
+
+    /// While the process is above 90 % of its limit: the most that one connection may keep, which is half of the unused memory.
+    pub(crate) fn lasting_bytes_max(&self) -> Option<usize> {
+        let margin = self.margin_bytes();
+        self.unused_bytes().filter(|unused| *unused < 2 * margin).map(|unused| (unused / 2).max(margin / 4))
+    }
+
+    /// The memory for a listing of watches or ephemerals. A short one always fits.
+    pub(crate) fn listing_bytes_max(&self) -> isize {
+        let margin = self.margin_bytes() as isize;
+        let measured = self.unused_bytes().map_or(isize::MAX, |unused| unused as isize - margin);
+        self.left_bytes().max(margin / 2).min(measured.max(margin / 8))
+    }
+
+    /// Sets the measured size of the process.
+    #[cfg(test)]
+    pub(crate) fn set_used_bytes(&self, bytes: u64) {
+        self.ledger.registry.pipeline().memory.used_bytes.set(bytes);
     }
 
     /// Whether memory is exhausted by more than the margin, which is 90 % of the limit.

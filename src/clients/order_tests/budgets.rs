@@ -291,3 +291,22 @@ fn shared_value_is_never_stale() {
     }
     assert!(matches!(story.got(slow)[0].body(OpCode::GetData), Reply::Data(Some([7, .., 7]), _)));
 }
+
+/// Danger: fragmentation and leaked watches together get the process killed, while the ledger still shows free memory.
+#[test]
+fn process_near_its_limit_closes_a_watch_leak_and_shortens_listings() {
+    let mut story = Story::with_free_memory(20 << 20);
+    let [leaker, modest] = [(); 2].map(|()| story.client());
+    for (id, count) in [(leaker, 300), (modest, 10)] {
+        for number in 0..count {
+            story.ask(id, 1, &exists(&format!("/{number:010000}"), true));
+            story.got(id);
+        }
+    }
+    // The limit is 64 MiB.
+    for (used_mib, evicted, listing_mib) in [(55, vec![], 5), (59, vec![leaker], 1), (70, vec![], 0)] {
+        story.core.context.memory.set_used_bytes(used_mib << 20);
+        assert_eq!(story.review_after(100), evicted, "{used_mib}");
+        assert_eq!(story.core.context.memory.listing_bytes_max() >> 20, listing_mib);
+    }
+}
