@@ -8,10 +8,13 @@ use crate::{
 use bytes::Bytes;
 use std::{fs, io};
 use zkfast_tree::{SnapshotWriter, Tree, TreeConfig};
-use zkfast_wire::{Txn, Zxid};
+use zkfast_wire::{OpCode, Txn, Zxid};
 
 /// Older snapshots that a start tries in place of a wrong one. Each costs a whole recovery.
 const OLDER_TRIED_MAX: usize = 3;
+
+/// Failed transactions in a row that the search for a digest passes.
+const FAILED_SKIPPED_MAX: u32 = 100_000;
 
 /// Prefix of a folder with the files that a repair replaced. The last zxid follows, in hex.
 pub const COPY_PREFIX: &str = "before-repair-";
@@ -65,11 +68,25 @@ pub fn contradicts_log(dirs: &DataDirs, tree: &Tree, loaded: Zxid) -> bool {
     logged_digest(dirs, loaded).is_some_and(|digest| !tree.has_digest(digest))
 }
 
-/// `None` if the log lacks this transaction, or the transaction has no digest.
+/// The digest that the log gives the tree at `zxid`, if any.
+///
+/// A failed transaction changes nothing and has no digest, so an earlier one counts. The search stays within the epoch, because
+/// Apache's logs do not show whether transactions are missing between two epochs.
 fn logged_digest(dirs: &DataDirs, zxid: Zxid) -> Option<i64> {
-    let mut log = LogReader::new(dirs, Zxid(zxid.0.checked_sub(1)?), zxid).ok()?;
-    let (.., digest) = Txn::decode_record(log.next_record().ok()??.1).ok()?;
-    digest.filter(|digest| digest.version == SnapshotWriter::DIGEST_VERSION).map(|digest| digest.digest)
+    last_digest(dirs, zxid, zxid).or_else(|| {
+        let first = Zxid::new(zxid.epoch(), zxid.counter().saturating_sub(FAILED_SKIPPED_MAX).max(1));
+        last_digest(dirs, first.max(dirs.logs().ok()?.first()?.zxid), zxid)
+    })
+}
+
+/// The digest of the last transaction from `first` through `last` that has not failed.
+fn last_digest(dirs: &DataDirs, first: Zxid, last: Zxid) -> Option<i64> {
+    let (mut log, mut found) = (LogReader::new(dirs, Zxid(first.0.checked_sub(1)?), last).ok()?, None);
+    while let Some((_, record)) = log.next_record().ok()? {
+        let (header, _, digest) = Txn::decode_record(record).ok()?;
+        found = digest.or(found.filter(|_| header.kind == OpCode::Error));
+    }
+    found.filter(|digest| digest.version == SnapshotWriter::DIGEST_VERSION).map(|digest| digest.digest)
 }
 
 /// The snapshots that may replace one that contradicts the log.

@@ -177,7 +177,8 @@ fn data_stays_intact_with_all_features_at_once() {
 #[test]
 fn damaged_servers_return_by_themselves() {
     let (mut total, mut failed) = (Figures::default(), Vec::new());
-    for seed in seeds(3) {
+    // In the added seeds, a wrong snapshot ends with a failed transaction, which has no digest.
+    for seed in seeds(3).chain([747_217_080, 747_217_081]) {
         let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).with_damage() };
         match try_run(&plan) {
             Ok(figures) => total.add(figures),

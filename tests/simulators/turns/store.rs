@@ -22,7 +22,9 @@ use std::{
 };
 use zkfast::pipeline::LogDisk;
 use zkfast_storage::{
-    DataDirs, LogConfig, LogError, LogFailure, TxnLog, proven,
+    DataDirs, LogConfig, LogError, LogFailure, TxnLog,
+    history::LogReader,
+    proven,
     records::Records,
     recovery::{Recovered, RecoveryOptions, recover},
     replay, snapshot,
@@ -189,7 +191,9 @@ impl FileDamage {
                 remove_snapshots_above(kept);
                 replay::truncate(dirs, kept).expect("files of ours");
             }
-            (Self::WrongSnapshot, Some(_)) if floor == Zxid::ZERO && tree.holds_data() => {
+            (Self::WrongSnapshot, Some(_))
+                if floor == Zxid::ZERO && tree.holds_data() && epoch_has_digest(dirs, last) =>
+            {
                 remove_snapshots_above(Zxid::ZERO);
                 let name = |zxid: Zxid| dirs.snapshots.join(format!("snapshot.{:x}", zxid.0));
                 fs::rename(name(Zxid::ZERO), name(last)).expect("the first snapshot");
@@ -208,6 +212,17 @@ impl FileDamage {
             }
         }
     }
+}
+
+/// Whether a start can check a snapshot at `last`.
+fn epoch_has_digest(dirs: &DataDirs, last: Zxid) -> bool {
+    let mut log = LogReader::new(dirs, Zxid::new(last.epoch(), 0), last).expect("files of ours");
+    while let Ok(Some((_, record))) = log.next_record() {
+        if zkfast_wire::Txn::decode_record(record).expect("a record").2.is_some() {
+            return true;
+        }
+    }
+    false
 }
 
 impl LogDisk for SimulatedFlusher {
