@@ -346,6 +346,7 @@ fn collect(
 ) -> anyhow::Result<(Timeline, Spent)> {
     // The measured part begins with a whole second: what is less than one of the warm-up comes first.
     let first_counted = settings.phases.warmup.div_ceil(SECOND);
+    let end = first_counted + settings.phases.duration.div_ceil(SECOND);
     let mut timeline = Timeline::new(first_counted);
     let mut open: BTreeMap<u64, timeline::Second> = BTreeMap::new();
     // The next second of each core: what all of them have left behind is complete, also if one has skipped it.
@@ -389,7 +390,10 @@ fn collect(
                 let complete = next_of_core.iter().copied().min().unwrap_or(0);
                 while let Some(entry) = open.first_entry().filter(|entry| *entry.key() < complete) {
                     let second = entry.remove();
-                    watcher.second(&second);
+                    // The last replies arrive just after the end, and would look like a second in which the rate collapsed.
+                    if second.index < end || second.in_flight > 0 || second.failed > 0 {
+                        watcher.second(&second);
+                    }
                     timeline.push(&second)?;
                 }
             }

@@ -63,7 +63,7 @@ impl Search {
         let shown: Vec<String> = places.iter().map(|place| place.display().to_string()).collect();
         Err(StartError::new(
             format!("there is no configuration file {}", shown.join(", ")),
-            "Name one: zkfast start /path/to/zoo.cfg.",
+            "Add the path of your zoo.cfg to the command.",
         ))
     }
 }

@@ -12,9 +12,10 @@ use zkfast_storage::{disk::has_prepared, preparer::is_full};
 
 /// Whether a server with this many cores can start under a limit of `files`.
 pub fn enough_files(files: u64, cores: usize) -> Result<(), StartError> {
-    if files < limits::FILES_RESERVED * 2 + limits::FILES_PER_CORE * cores as u64 {
+    let needed = limits::FILES_RESERVED * 2 + limits::FILES_PER_CORE * cores as u64;
+    if files < needed {
         return Err(StartError::new(
-            format!("only {files} open files are allowed"),
+            format!("only {files} open files are allowed, and the server needs at least {needed}"),
             "Raise the limit (ulimit -n, or LimitNOFILE= of its service): each client needs one.",
         ));
     }
