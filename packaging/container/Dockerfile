@@ -34,6 +34,7 @@ ENV ZOO_CONF_DIR=/conf \
 # The update job of the Helm chart calls curl and jq.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends curl jq libgssapi-krb5-2 netcat-openbsd procps wget \
+    && apt-get clean \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 1000 zookeeper \
     && useradd --uid 1000 --gid zookeeper --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper \

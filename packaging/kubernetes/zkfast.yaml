@@ -105,6 +105,7 @@ spec:
                 quorumListenOnAllIPs=true
                 admin.snapshot.enabled=false
                 admin.restore.enabled=false
+                historyRetention=24h
                 reconfigEnabled=false
                 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
           ports:

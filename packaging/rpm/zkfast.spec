@@ -18,6 +18,7 @@ License: Apache-2.0 AND BSD-3-Clause AND ISC AND MIT AND Unicode-3.0 AND Zlib
 Source0: zkfast-%{version}-linux-%{_target_cpu}.tar.gz
 Source1: zkfast.default
 Source2: zkfast.logrotate
+Source3: zoo.cfg
 Requires(pre): /usr/sbin/useradd
 Recommends: logrotate
 Suggests: krb5-libs
@@ -36,7 +37,7 @@ The service is not started on installation.
 
 %install
 install -D -t %{buildroot}/usr/bin bin/zkfast bin/loadgen
-install -D -m 644 conf/zoo_sample.cfg %{buildroot}/etc/zkfast/zoo.cfg
+install -D -m 644 %{SOURCE3} %{buildroot}/etc/zkfast/zoo.cfg
 install -D -m 644 %{SOURCE1} %{buildroot}/etc/default/zkfast
 install -D -m 644 %{SOURCE2} %{buildroot}/etc/logrotate.d/zkfast
 install -D -m 644 -t %{buildroot}/usr/lib/systemd/system zkfast.service

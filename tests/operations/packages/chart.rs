@@ -88,6 +88,8 @@ fn unsafe_values_are_refused() {
         ("observers=2", "3 voters"),
         ("replicas=4,disruptionBudget.maxUnavailable=2", "less than half"),
         ("backup.enabled=true", "admin.enabled"),
+        ("env[0].name=ZOO_CFG_EXTRA,env[0].value=a", "into config"),
+        ("storage.size=20GB", "size"),
         ("backup.keep=0", "keep"),
         ("tls.quorum=require", "tls.secretName"),
         ("tls.secretname=keys", "secretname"),

@@ -18,6 +18,11 @@
 {{- if and (not .Values.tls.secretName) (or (ne .Values.tls.quorum "none") (not .Values.tls.plainClients)) }}
   {{- fail "tls.quorum and tls.plainClients need tls.secretName." }}
 {{- end }}
+{{- range .Values.env }}
+  {{- if has .name (list "ZOO_SERVERS" "ZOO_MY_ID" "ZOO_INIT_LIMIT" "ZOO_SYNC_LIMIT" "ZOO_AUTOPURGE_PURGEINTERVAL" "ZOO_CFG_EXTRA") }}
+    {{- fail (printf "The chart sets %s itself. Remove it from env, and put lines of zoo.cfg into config." .name) }}
+  {{- end }}
+{{- end }}
 
 {{- /* From 3 voters to 5, servers 1 and 2 could form a quorum by the old list while 3, 4 and 5 form one by the new list. */}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}

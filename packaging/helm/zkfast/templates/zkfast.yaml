@@ -110,6 +110,9 @@ spec:
                 quorumListenOnAllIPs=true
                 admin.snapshot.enabled={{ .Values.admin.enabled }}
                 admin.restore.enabled=false
+                {{- if not (regexMatch "(^|[ .])historyRetention=" (join " " .Values.config)) }}
+                historyRetention=24h
+                {{- end }}
                 reconfigEnabled={{ .Values.admin.enabled }}
                 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
                 {{- if $tls.secretName }}
