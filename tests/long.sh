@@ -4,7 +4,7 @@
 # The last release, from which the part `upgrade` starts.
 released=2aae038
 # The part `docs` takes hours, and runs only when it is named.
-default_parts=(seeds faults soak sizes timing upgrade applications vm install release)
+default_parts=(seeds faults soak sizes timing upgrade applications vm install release aarch64 dockerfile)
 
 # Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
 with() (
@@ -96,12 +96,28 @@ part_vm() {
 }
 
 part_install() {
-    cargo install --locked --force --git "file://$PWD" zkfast --root "$target/installed" && "$target/installed/bin/zkfast" --version
+    local root=$target/installed serve=$PWD/tests/operations/packages/serve.sh home status=0
+    cargo install --locked --force --git "file://$PWD" zkfast loadgen --root "$root" --target-dir "$target" || return
+    home=$(mktemp -d)
+    PATH=$root/bin:$PATH timeout 300 unshare --map-root-user --net --pid --mount-proc --fork --kill-child --wd "$home" \
+        bash -ec 'ip link set lo up; bash "$@"' - "$serve" zkfast || status=1
+    rm -rf "$home"
+    return $status
 }
 
 part_release() {
     [ "$EUID" = 0 ] && [ "$may_download" = yes ] || return 127
     packaging/release && tests/operations/packages/release.sh
+}
+
+part_aarch64() {
+    compgen -G 'target/packages/*-aarch64.tar.gz' > /dev/null || { echo "Run the part 'release' first."; return 127; }
+    tests/operations/packages/aarch64.sh
+}
+
+part_dockerfile() {
+    [ "$EUID" = 0 ] && [ "$may_download" = yes ] || return 127
+    tests/operations/packages/dockerfile.sh
 }
 
 part_docs() {

@@ -3,39 +3,17 @@
 set -euo pipefail
 
 cd "$(dirname "$0")/../../.."
-# shellcheck source=packaging/tools/environment.sh
-. packaging/tools/environment.sh
-packages=$PWD/target/packages
-make_work_directory
-cp tests/operations/packages/serve.sh "$work"
-
-# Runs a command with a network and a process tree of its own.
-isolated() {
-    export -f images
-    work=$work timeout 300 unshare --net --pid --mount-proc --fork --kill-child bash -ec 'ip link set lo up; "$@"' - "$@"
-}
-
-# Runs the command $2... in the container $1.
-inside() { isolated images run --volume "$work/serve.sh:/serve.sh:ro" "$1" -- "${@:2}"; }
-
-test_image() {
-    local container command
-    container=$(images from --quiet "$1")
-    read -ra command < <(images inspect --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}{{range .OCIv1.Config.Cmd}}{{.}} {{end}}' "$container"; echo)
-    inside "$container" env 'PROBE=curl -fs --noproxy * http://127.0.0.1:8080/commands/ruok' bash /serve.sh "${command[@]}"
-}
+# shellcheck source=tests/operations/packages/harness.sh
+. tests/operations/packages/harness.sh
 
 # Runs the programs for the architecture $1 on the oldest supported glibc.
 test_tarball() {
-    local tree=$work/zkfast-$version-linux-$1 root=$release_tools/conda/$1-conda-linux-gnu/sysroot program emulator=""
+    local tree=$work/zkfast-$version-linux-$1 program
     tar -C "$work" -xf "$packages/${tree##*/}.tar.gz"
     grep -q '^==== rustls ' "$tree/THIRD-PARTY-LICENSES.txt"
-    [ "$1" = "$HOSTTYPE" ] || emulator=qemu-$1
-    mkdir "$tree/old"
     for program in zkfast loadgen; do
         [[ $(readelf --sections "$tree/bin/$program") != *.symtab* ]]
-        printf '#!/bin/sh\nexec %s "%s" --library-path "%s" "%s" "$@"\n' \
-            "$emulator" "$root/lib64/ld-$glibc.so" "$root/lib64" "$tree/bin/$program" | install /dev/stdin "$tree/old/$program"
+        write_loader "$1" "$tree/old/$program" "$tree/bin/$program"
     done
     (cd "$tree" && PATH=$tree/old:$PATH isolated bash "$work/serve.sh" zkfast)
 }
