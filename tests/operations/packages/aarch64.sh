@@ -12,5 +12,7 @@ write_loader aarch64 "$work/loader"
 write_loader aarch64 "$work/zkfast" "$work/bin/zkfast"
 status=0
 CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=$work/loader cross_cargo aarch64 test --no-fail-fast --lib -p zkfast-wire -p zkfast-storage || status=1
+# The tests of unreadable blocks cannot run under emulation, and the summary lists them.
+[ "$HOSTTYPE" = aarch64 ] || export ZKFAST_EMULATED=1 CI=false
 ZKFAST_PROGRAM=$work/zkfast tests/run --no-install server::{protocol,storage}:: || status=1
 exit $status

@@ -29,6 +29,10 @@ struct DamagedSite {
 impl DamagedSite {
     fn new(damage: Damage) -> Option<Self> {
         let home = support::directory();
+        if damage == Damage::Unreadable && std::env::var_os("ZKFAST_EMULATED").is_some() {
+            support::skip::because("qemu-user ignores MADV_POPULATE_READ, which finds unreadable blocks");
+            return None;
+        }
         let disk = if damage == Damage::Unreadable { Some(failing_disk(home.path())?) } else { None };
         let data = disk.as_ref().map_or(home.path().join("data"), |disk| disk.file(""));
         let launcher = disk.as_ref().map(SmallDisk::launcher).unwrap_or_default();
