@@ -119,6 +119,7 @@ impl FileWatch {
     ) {
         self.next_poll_ms = now_ms + POLL_MS;
         state.snapshots_mut().collect();
+        state.snapshots_mut().note_spare_bytes(log.spare_bytes());
         log.let_files_grow_to(state.snapshots().log_file_bytes());
         let left = logs_left(log, state);
         // After a failure the disk may be full, so the log keeps to its reserved space.

@@ -190,6 +190,10 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.limit_new_files(count);
     }
 
+    pub(in crate::pipeline) fn spare_bytes(&self) -> u64 {
+        self.log.spare_bytes()
+    }
+
     /// Whether the disk lets a file grow past its reserved size.
     pub(in crate::pipeline) fn can_grow(&self) -> bool {
         self.log.spare_bytes() > 0

@@ -94,6 +94,8 @@ pub(in crate::pipeline) struct Snapshots {
     log_file_percent: u64,
     /// The delay of a snapshot for the third log in this round, in percent of the pause between two snapshots.
     delay_percent: u64,
+    /// How far the log may outgrow the last snapshot. No log can be purged until the next snapshot is on the disk, too.
+    room_bytes: u64,
     random: fastrand::Rng,
     /// The newest complete snapshot on disk; `None` if it was deleted.
     newest: Option<Zxid>,
@@ -136,6 +138,7 @@ impl Snapshots {
             log_bytes_due: 0,
             log_file_percent: 0,
             delay_percent: 0,
+            room_bytes: 0,
             random: fastrand::Rng::with_seed(clock.seed()),
             newest: Some(policy.loaded_zxid.min(last)),
             stale_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
@@ -185,7 +188,14 @@ impl Snapshots {
         if self.transactions <= self.transactions_due && self.log_bytes <= self.log_bytes_due {
             return false;
         }
-        self.log_bytes / LOG_PER_SNAPSHOT_MAX >= self.log_file_bytes().min(self.last_bytes())
+        let least = self.log_file_bytes().min(self.last_bytes());
+        self.log_bytes
+            >= least.saturating_mul(LOG_PER_SNAPSHOT_MAX).min(least.saturating_add(self.room_bytes))
+    }
+
+    /// Notes how far the disk lets one log file grow.
+    pub(in crate::pipeline) const fn note_spare_bytes(&mut self, bytes: u64) {
+        self.room_bytes = bytes.saturating_mul(LOG_PER_SNAPSHOT_MAX - 1);
     }
 
     /// Whether `zoo.cfg` sets the schedule.
@@ -518,11 +528,12 @@ mod tests {
         assert!(snapshots.is_due());
     }
 
-    /// Danger: the first snapshot after a restart writes a large tree again for the sake of a short log.
+    /// Danger: the first snapshot after a restart writes a large tree again for the sake of a short log. Or the log
+    /// takes the disk space that the next snapshot needs.
     #[test]
     fn next_snapshot_waits_for_log_to_outgrow_loaded_snapshot() {
         let data = tempfile::tempdir().unwrap();
-        let check = |loaded_bytes, transactions, record_bytes, is_due| {
+        let check = |loaded_bytes, transactions, spare_bytes, is_due| {
             let policy = SnapshotPolicy {
                 transactions: 1000,
                 awaits_growth: true,
@@ -531,13 +542,17 @@ mod tests {
             };
             let dirs = DataDirs::new(data.path(), None);
             let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), Clock::start());
-            (0..transactions).for_each(|_| snapshots.count(1, record_bytes));
-            assert_eq!(snapshots.is_due(), is_due, "{loaded_bytes} {transactions} {record_bytes}");
+            snapshots.note_spare_bytes(spare_bytes);
+            (0..transactions).for_each(|_| snapshots.count(1, 200));
+            assert_eq!(snapshots.is_due(), is_due, "{loaded_bytes} {transactions} {spare_bytes}");
         };
-        check(0, 1000, 200, true);
-        check(0, 400, 200, false);
-        check(100_000, 1000, 200, false);
-        check(100_000, 1500, 200, true);
-        check(u64::MAX, 5000, 200, false);
+        check(0, 1000, u64::MAX, true);
+        check(0, 400, u64::MAX, false);
+        check(100_000, 1000, u64::MAX, false);
+        check(100_000, 1500, u64::MAX, true);
+        check(u64::MAX, 5000, u64::MAX, false);
+        check(100_000, 1000, 50_000, true);
+        check(200_000, 1000, 0, true);
+        check(300_000, 1000, 0, false);
     }
 }
