@@ -251,7 +251,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         ticket: "Apache gathers the results of a multiRead without a bound",
         until: None,
         avoided: true,
-        what: "more than 16 MiB, or four times jute.maxbuffer, are -5 (docs/reference/differences.md)",
+        what: "a result that does not fit into the memory limit is -5 (docs/reference/differences.md)",
     },
     Exception {
         id: "late-null",
