@@ -7,7 +7,7 @@
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
-      <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.9.7</version>
+      <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.10.0</version>
       <exclusions>
         <!-- slf4j-simple starts faster, and needs no configuration file. -->
         <exclusion><groupId>ch.qos.logback</groupId><artifactId>*</artifactId></exclusion>
@@ -24,7 +24,7 @@
       <groupId>commons-cli</groupId><artifactId>commons-cli</artifactId><version>1.5.0</version>
     </dependency>
     <dependency>
-      <groupId>org.eclipse.jetty</groupId><artifactId>jetty-servlet</artifactId><version>9.4.58.v20250814</version>
+      <groupId>org.eclipse.jetty.ee10</groupId><artifactId>jetty-ee10-servlet</artifactId><version>12.1.12</version>
     </dependency>
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.22.3</version>

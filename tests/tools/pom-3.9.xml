@@ -1,0 +1,29 @@
+<!-- The previous version of Apache's server. tests/tools/install copies it to target/tools/apache/3.9. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>zkfast</groupId>
+  <artifactId>previous-server</artifactId>
+  <version>0</version>
+  <packaging>pom</packaging>
+  <!-- Only the libraries that differ from those of pom.xml, which follow them on the class path. -->
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.9.7</version>
+      <exclusions>
+        <exclusion><groupId>ch.qos.logback</groupId><artifactId>*</artifactId></exclusion>
+        <exclusion><groupId>io.netty</groupId><artifactId>*</artifactId></exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>org.eclipse.jetty</groupId><artifactId>jetty-servlet</artifactId><version>9.4.58.v20250814</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.6.1</version>
+      </plugin>
+    </plugins>
+  </build>
+</project>
