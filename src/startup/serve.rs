@@ -224,6 +224,7 @@ impl Authentication {
     fn report_expiry(&self, registry: &Arc<MetricsRegistry>) {
         expiry::report(registry, "client", self.credentials.as_ref());
         expiry::report(registry, "quorum", self.between_servers.credentials());
+        expiry::report(registry, "outgoing", self.between_servers.separate_credentials());
     }
 }
 

@@ -78,7 +78,7 @@ impl ClientKeys {
 }
 
 fn tls(set: &mut Settings) -> Result<TlsKeys, ConfigError> {
-    let mut keys = TlsKeys::read(set, "ssl.");
+    let mut keys = TlsKeys::read(set, "ssl.").outgoing(set);
     keys.check_wishes(set)?;
     // Servers before 3.9 speak TLS 1.2 alone by default.
     keys.speaks_1_2 |= set.text("ssl.enabledProtocols").is_none();

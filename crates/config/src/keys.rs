@@ -1,4 +1,4 @@
-//! Every key of ZooKeeper 3.9, and how zkfast treats it.
+//! Every key of ZooKeeper 3.10, and how zkfast treats it.
 //!
 //! Apache never rejects a key: an unknown key becomes a Java system property, so a misspelt key is silently ignored (row
 //! O2). Here each key has a treatment, and a key that will not have its intended effect causes a warning at startup. Each
@@ -41,7 +41,7 @@ const fn absent(harmless: &'static str, feature: &'static str) -> Treatment {
 const REVOCATION: &str = "OCSP";
 
 /// Keys that Apache's parser reads and a flag does not set. Names are as written in `zoo.cfg`. In all three tables, a name that
-/// ends in `*` matches by prefix, and the first match wins.
+/// ends in `*` matches by prefix, and the first match wins. No such name is `Moot`: it would hide the keys of later versions.
 const FILE_KEYS: &[(&str, Treatment)] = &[
     ("dataDir", Obeyed),
     ("dataLogDir", Obeyed),
@@ -91,16 +91,23 @@ const FILE_KEYS: &[(&str, Treatment)] = &[
     ("metricsProvider.ssl.want.client.auth", Obeyed),
     ("metricsProvider.ssl.enabledProtocols", Obeyed),
     ("metricsProvider.ssl.ciphersuites", Obeyed),
-    ("metricsProvider.*", Moot),
+    ("metricsProvider.exportJvmInfo", Moot),
+    ("metricsProvider.httpVersion", Moot),
+    ("metricsProvider.maxQueueSize", Moot),
+    ("metricsProvider.numWorkerThreads", Moot),
+    ("metricsProvider.prometheusMetricsSummaryRotateIntervalSeconds", Moot),
+    ("metricsProvider.workerShutdownTimeoutMs", Moot),
     ("oraclePath", absent("", "quorum oracle")),
-    ("jvm.pause.*", Moot),
+    ("jvm.pause.info-threshold.ms", Moot),
+    ("jvm.pause.monitor", Moot),
+    ("jvm.pause.sleep.time.ms", Moot),
+    ("jvm.pause.warn-threshold.ms", Moot),
     ("quorum.auth.enableSasl", Obeyed),
     ("quorum.auth.serverRequireSasl", Obeyed),
     ("quorum.auth.learnerRequireSasl", Obeyed),
     ("quorum.auth.kerberos.servicePrincipal", Obeyed),
     ("quorum.auth.learner.saslLoginContext", Obeyed),
     ("quorum.auth.server.saslLoginContext", Obeyed),
-    ("quorum.auth.*", Moot),
     ("quorum.cnxn.threads.size", Moot),
 ];
 
@@ -182,17 +189,25 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("observer.reconnectDelayMs", Obeyed),
     ("observer.election.DelayMs", Obeyed),
     ("observerMaster.sizeLimit", Moot),
-    ("commitProcessor.*", Moot),
+    ("commitProcessor.maxCommitBatchSize", Moot),
+    ("commitProcessor.maxReadBatchSize", Moot),
+    ("commitProcessor.numWorkerThreads", Moot),
+    ("commitProcessor.shutdownTimeout", Moot),
     ("nio.sessionlessCnxnTimeout", Obeyed),
-    ("nio.*", Moot),
+    ("nio.directBufferBytes", Moot),
+    ("nio.numSelectorThreads", Moot),
+    ("nio.numWorkerThreads", Moot),
+    ("nio.shutdownTimeout", Moot),
     ("serverCnxnFactory", Moot),
-    ("netty.*", Moot),
+    ("netty.advancedFlowControl.enabled", Moot),
+    ("netty.server.earlyDropSecureConnectionHandshakes", Moot),
+    ("netty.server.outstandingHandshake.limit", Moot),
     ("clientTcpKeepAlive", Moot),
     ("intBufferStartingSizeBytes", Moot),
     ("request_throttle_max_requests", Obeyed),
     ("throttled_op_wait_time", Obeyed),
     ("request_throttle_drop_stale", Obeyed),
-    ("request_throttle_*", Moot),
+    ("request_throttle_stall_time", Moot),
     ("request_stale_latency_check", Obeyed),
     // A closed connection's requests are dropped regardless of this key.
     ("request_stale_connection_check", Moot),
@@ -240,7 +255,8 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("kerberos.removeHostFromPrincipal", Obeyed),
     ("kerberos.removeRealmFromPrincipal", Obeyed),
     ("kerberos.canonicalizeHostNames", Obeyed),
-    ("kerberos.*", Moot),
+    ("kerberos.minReLoginTimeMs", Moot),
+    ("kerberos.shutdownTimeoutMs", Moot),
     ("security.auth_to_local", Obeyed),
     ("requireKerberosConfig", Obeyed),
     ("kinit", Moot),
@@ -256,6 +272,14 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("ssl.trustStore.password", Obeyed),
     ("ssl.trustStore.passwordPath", Obeyed),
     ("ssl.trustStore.type", Obeyed),
+    ("ssl.client.keyStore.location", Obeyed),
+    ("ssl.client.keyStore.password", Obeyed),
+    ("ssl.client.keyStore.passwordPath", Obeyed),
+    ("ssl.client.keyStore.type", Obeyed),
+    ("ssl.server.trustStore.location", Obeyed),
+    ("ssl.server.trustStore.password", Obeyed),
+    ("ssl.server.trustStore.passwordPath", Obeyed),
+    ("ssl.server.trustStore.type", Obeyed),
     ("ssl.handshakeDetectionTimeoutMillis", Obeyed),
     ("ssl.authProvider", absent("x509", "other way to verify certificates")),
     ("ssl.crl", Obeyed),
@@ -278,6 +302,14 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("ssl.quorum.trustStore.password", Obeyed),
     ("ssl.quorum.trustStore.passwordPath", Obeyed),
     ("ssl.quorum.trustStore.type", Obeyed),
+    ("ssl.quorum.client.keyStore.location", Obeyed),
+    ("ssl.quorum.client.keyStore.password", Obeyed),
+    ("ssl.quorum.client.keyStore.passwordPath", Obeyed),
+    ("ssl.quorum.client.keyStore.type", Obeyed),
+    ("ssl.quorum.server.trustStore.location", Obeyed),
+    ("ssl.quorum.server.trustStore.password", Obeyed),
+    ("ssl.quorum.server.trustStore.passwordPath", Obeyed),
+    ("ssl.quorum.server.trustStore.type", Obeyed),
     ("ssl.quorum.crl", Obeyed),
     ("ssl.quorum.crl.location", Obeyed),
     ("ssl.quorum.hostnameVerification", Obeyed),
@@ -285,8 +317,8 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("ssl.quorum.allowReverseDnsLookup", Obeyed),
     ("ssl.quorum.ocsp", absent("false", REVOCATION)),
     ("ssl.quorum.context.supplier.class", absent("", "way to load a class of Java")),
-    // The remaining keys configure Java's TLS implementation.
-    ("ssl.*", Moot),
+    ("ssl.sslProvider", Moot),
+    ("ssl.quorum.sslProvider", Moot),
     ("client.portUnification", Obeyed),
     ("client.certReload", Moot),
     ("fips-mode", Obeyed),
@@ -304,32 +336,50 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("admin.snapshot.enabled", Obeyed),
     ("admin.restore.enabled", Obeyed),
     ("admin.rateLimiterIntervalInMS", Obeyed),
-    ("admin.*", Moot),
+    ("admin.httpVersion", Moot),
     ("audit.enable", Obeyed),
     ("audit.impl.class", Moot),
-    ("messageTracker.*", Moot),
-    ("pathStats.*", Moot),
+    ("messageTracker.BufferSize", Moot),
+    ("messageTracker.Enabled", Moot),
+    ("pathStats.delay", Moot),
+    ("pathStats.enabled", Moot),
+    ("pathStats.initialDelay", Moot),
+    ("pathStats.maxDepth", Moot),
+    ("pathStats.sampleRate", Moot),
+    ("pathStats.slotCapacity", Moot),
+    ("pathStats.slotDuration", Moot),
+    ("pathStats.topPathMax", Moot),
     ("jmx.log4j.disable", Moot),
     ("controllerPort", Moot),
     ("testingonly.initialZxid", Obeyed),
     ("test.allowDiscontinuousProposals", Moot),
     // Of Apache's logging, and of its clients and shells, which are started with the same JVMFLAGS.
-    ("log.*", Moot),
+    ("log.dir", Moot),
+    ("log.file", Moot),
+    ("log.maxbackupindex", Moot),
+    ("log.maxfilesize", Moot),
+    ("log.threshold", Moot),
     ("root.logger", Moot),
     ("console.threshold", Moot),
-    ("tracelog.*", Moot),
+    ("tracelog.dir", Moot),
+    ("tracelog.file", Moot),
     ("auditlog.file", Obeyed),
-    ("auditlog.*", Moot),
-    ("jmx.*", Moot),
-    ("sasl.*", Moot),
+    ("auditlog.threshold", Moot),
+    ("jmx.log4j.mbean", Moot),
+    ("sasl.client", Moot),
+    ("sasl.client.allowReverseDnsLookup", Moot),
+    ("sasl.client.canonicalize.hostname", Moot),
+    ("sasl.client.username", Moot),
+    ("sasl.clientconfig", Moot),
     ("server.principal", Moot),
     ("server.realm", Moot),
-    ("client.*", Moot),
+    ("client.secure", Moot),
     ("clientCnxnSocket", Moot),
     ("config.path", Moot),
     ("disableAutoWatchReset", Moot),
     ("request.timeout", Moot),
     ("shuffleDnsResponse", Moot),
+    ("hostProvider.dnsSrvRefreshIntervalSeconds", Moot),
 ];
 
 /// Java properties with a name of their own.
@@ -350,6 +400,7 @@ const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
         absent("", "default stores of Java's; see ssl.keyStore.location and ssl.trustStore.location"),
     ),
     ("jdk.tls.server.*", absent("", "such setting; see ssl.enabledProtocols and ssl.ciphersuites")),
+    ("jdk.tls.client.*", absent("", "such setting; see ssl.quorum.enabledProtocols")),
     ("jdk.tls.namedGroups", absent("", "choice of groups for the key exchange")),
     (
         "java.security.properties",
@@ -457,6 +508,12 @@ mod tests {
                 assert!(!earlier && found == Some(*wanted), "{name} is shadowed");
             }
         }
+    }
+
+    /// Danger: a later version of Apache adds a key that restricts access, and zkfast ignores it without a warning.
+    #[test]
+    fn no_wildcard_is_accepted_in_silence() {
+        assert_eq!(all().find(|(name, treatment, _)| name.ends_with('*') && *treatment == Moot), None);
     }
 
     #[test]

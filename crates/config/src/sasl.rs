@@ -75,6 +75,12 @@ impl SaslKeys {
                 ));
             }
         }
+        if set.is_true("fips-mode") && matches!(&keys.jaas, Some((_, Ok(jaas))) if jaas.has_passwords()) {
+            set.warn(
+                "fips-mode=true does not disable DIGEST-MD5 here, as it does in Apache: the users in the JAAS file can log in with \
+                 their passwords. Remove those users, or remove fips-mode.",
+            );
+        }
         keys
     }
 

@@ -3,19 +3,13 @@
 //! A misspelt key is just the kind that gets logged, so a list of the secret keys is not enough: the value of a key that nobody knows
 //! is shown only if the key is close to one that holds no secret.
 
-use crate::keys::{self, Treatment};
+use crate::keys;
 use std::borrow::Cow;
 
 /// `value`, unless it may be a password or its digest.
 pub(crate) fn without_secret<'a>(key: &str, value: &'a str) -> &'a str {
-    let is_secret = match (keys::in_file(key), keys::likely_meant(key)) {
-        (Some((Treatment::Obeyed | Treatment::Absent { .. }, _)), _) => names_secret(key),
-        _ if names_secret(key) => true,
-        (_, Some(meant)) => names_secret(meant),
-        // Families that are accepted whole, and hold passwords.
-        (Some((Treatment::Moot, _)), None) => key.starts_with("ssl.") || key.starts_with("sasl."),
-        (None, None) => true,
-    };
+    let is_secret =
+        names_secret(key) || keys::in_file(key).is_none() && keys::likely_meant(key).is_none_or(names_secret);
     if is_secret && !["", "true", "false"].contains(&value) { "***" } else { value }
 }
 

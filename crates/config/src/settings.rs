@@ -160,7 +160,11 @@ impl Settings {
     }
 
     pub(crate) fn warn(&mut self, warning: impl Into<String>) {
-        self.warnings.push(warning.into());
+        // Some keys are read for several purposes.
+        let warning = warning.into();
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
     }
 
     /// Where a key is set.
@@ -294,6 +298,11 @@ impl Settings {
     /// `property_number`, up to the largest value of a Java `int`.
     pub(crate) fn property_u32(&mut self, key: &str, default: i64, least: u32) -> u32 {
         self.property_number(key, default, least.into(), i32::MAX.into()) as u32
+    }
+
+    /// Whether a switch is explicitly `true`, whatever its default.
+    pub(crate) fn is_true(&self, key: &str) -> bool {
+        self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
     /// `Boolean.getBoolean`: anything but `true` is false (row O4).

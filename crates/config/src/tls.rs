@@ -64,20 +64,16 @@ pub struct HostChecks {
 }
 
 impl HostChecks {
-    /// Apache checks hosts in a trust manager of its own, which it leaves out in FIPS mode, its default (`X509Util`).
     fn read(set: &mut Settings, prefix: &str) -> Self {
         let is_quorum = prefix == QUORUM_PREFIX;
-        let is_fips = set.property_switch("fips-mode", true);
         let switch = |name: &str, default| set.property_switch(&format!("{prefix}{name}"), default);
-        let of_called = !is_fips && switch("hostnameVerification", true);
+        let of_called = switch("hostnameVerification", true);
         let of_callers = of_called && switch("clientHostnameVerification", is_quorum);
         let looks_up = switch("allowReverseDnsLookup", is_quorum);
         if !of_callers && switch("clientHostnameVerification", false) {
             set.warn(format!(
-                "{prefix}clientHostnameVerification=true has no effect without fips-mode=false and {prefix}hostnameVerification=true."
+                "{prefix}clientHostnameVerification=true has no effect without {prefix}hostnameVerification=true."
             ));
-        } else if is_quorum && !of_called && switch("hostnameVerification", false) {
-            set.warn(format!("{prefix}hostnameVerification=true has no effect without fips-mode=false."));
         }
         Self { of_called, of_callers, looks_up }
     }
@@ -141,7 +137,7 @@ impl ClientTls {
             );
         }
         let is_unified = set.property_switch("client.portUnification", false);
-        let keys = TlsKeys::read(set, "ssl.");
+        let keys = TlsKeys::read(set, "ssl.").incoming(set);
         let is_on = port.is_some() || is_unified;
         if is_on {
             keys.check_for_clients(set)?;
@@ -201,6 +197,18 @@ impl TlsKeys {
             cipher_suites,
             detection_timeout_ms,
         }
+    }
+
+    /// The settings for incoming connections: `server.trustStore.*` replaces the trust store (`X509Util`, since 3.10).
+    pub(crate) fn incoming(self, set: &mut Settings) -> Self {
+        let separate = store(set, &format!("{}server.trustStore", self.prefix));
+        Self { trust_store: separate.or(self.trust_store), ..self }
+    }
+
+    /// The settings for outgoing connections: `client.keyStore.*` replaces the key store.
+    pub(crate) fn outgoing(self, set: &mut Settings) -> Self {
+        let separate = store(set, &format!("{}client.keyStore", self.prefix));
+        Self { key_store: separate.or(self.key_store), ..self }
     }
 
     /// The keys `metricsProvider.ssl.*` (`PrometheusMetricsProvider`).

@@ -23,6 +23,10 @@ const BESIDE: &[(&str, &str)] = &[
     ("ssl.trustStore.location", "/t"),
     ("ssl.quorum.keyStore.location", "/k"),
     ("ssl.quorum.trustStore.location", "/t"),
+    ("ssl.client.keyStore.location", "/ck"),
+    ("ssl.server.trustStore.location", "/st"),
+    ("ssl.quorum.client.keyStore.location", "/ck"),
+    ("ssl.quorum.server.trustStore.location", "/st"),
     ("ssl.crl.location", "/r"),
     ("fips-mode", "false"),
 ];

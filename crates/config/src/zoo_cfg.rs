@@ -1,4 +1,4 @@
-//! `zoo.cfg`, read as Apache ZooKeeper 3.9 reads it (`QuorumPeerConfig`), as one plain value.
+//! `zoo.cfg`, read as Apache ZooKeeper 3.10 reads it (`QuorumPeerConfig`), as one plain value.
 //!
 //! A mistake stops the start, with file and line, only if going on could lose data, allow two leaders or admit a stranger, or if
 //! there is nothing to go on with (rows O4, O5). All others are listed in [`ZooCfg::warnings`]. Host names are not resolved here.
@@ -599,16 +599,7 @@ fn check_treatments(set: &mut Settings) -> Vec<Typo> {
             (Some(Treatment::Absent { feature, .. }), _) => {
                 warnings.push(format!("{setting} has no effect: zkfast has no {feature}."));
             }
-            // A wildcard entry such as `ssl.*` must not hide a typo in a key that has an effect.
-            (Some(Treatment::Moot), _) => {
-                let counts = |meant: &&str| {
-                    matches!(keys::in_file(meant), Some((Treatment::Obeyed, _))) && meant != key
-                };
-                if let Some(meant) = keys::likely_meant(key).filter(counts) {
-                    warnings.push(format!("{setting} has no effect. Did you mean {meant}?"));
-                    typos.extend(warnings.last().cloned().map(Typo::Key));
-                }
-            }
+            (Some(Treatment::Moot), _) => {}
             (Some(Treatment::Obeyed), None) if keys::PROTECTING.contains(&key.as_str()) => {
                 if value.to_ascii_lowercase().parse::<bool>().is_err() {
                     warnings.push(format!("{setting} means false, as with Apache; write {key}=true."));

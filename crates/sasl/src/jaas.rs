@@ -108,6 +108,11 @@ impl Jaas {
     pub fn has_kerberos(&self) -> bool {
         self.sections.values().any(|section| section.kerberos().is_some())
     }
+
+    /// Whether a section accepts logins with a password.
+    pub fn has_passwords(&self) -> bool {
+        self.sections.values().any(|section| section.kerberos().is_none() && !section.users().is_empty())
+    }
 }
 
 impl Section {

@@ -5,8 +5,8 @@
 
 use crate::{
     either::EitherStore,
-    hosts::HostCheck,
-    identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
+    hosts::{HostCheck, MemberHosts, names_any},
+    identity::{names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
     provider::provider,
     revocations::Revocations,
@@ -24,7 +24,7 @@ use rustls::{
 };
 use std::{
     fs,
-    net::ToSocketAddrs,
+    net::IpAddr,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError},
@@ -48,6 +48,7 @@ pub struct Credentials {
     keys: TlsKeys,
     current: Arc<RwLock<Arc<Loaded>>>,
     files: Arc<Mutex<Files>>,
+    members: MemberHosts,
 }
 
 /// The content of the files when they were last read.
@@ -83,7 +84,30 @@ impl Credentials {
         let marks = marks(keys);
         let current = Arc::new(RwLock::new(Arc::new(read(keys, false)?)));
         let files = Arc::new(Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() }));
-        Ok(Self { keys: keys.clone(), current, files })
+        Ok(Self { keys: keys.clone(), current, files, members: MemberHosts::default() })
+    }
+
+    /// The same credentials for a connection whose peer's certificate may name one of `hosts`.
+    pub(crate) fn among(&self, hosts: &[String], at_any_address: bool) -> Self {
+        Self { members: MemberHosts { hosts: hosts.to_vec(), at_any_address }, ..self.clone() }
+    }
+
+    pub(crate) fn disable_host_checks(&mut self) {
+        (self.keys.hosts.of_called, self.keys.hosts.of_callers) = (false, false);
+    }
+
+    /// The check of the peer at `address`, which was dialled as one of the `called` hosts.
+    pub(crate) fn host_check(&self, address: IpAddr, called: &[String]) -> HostCheck {
+        let TlsKeys { prefix, hosts, .. } = self.keys;
+        let members = self.members.clone();
+        HostCheck { address, called: called.to_vec(), looks_up: hosts.looks_up, prefix, members }
+    }
+
+    /// Whether each certificate that this server may present names one of `hosts`.
+    pub(crate) fn names_any(&self, hosts: &[String]) -> bool {
+        let names = |der| Certificate::parse(der).is_some_and(|leaf| names_any(&leaf, hosts));
+        let loaded = self.loaded();
+        loaded.own.in_use().into_iter().map(|key| &key.cert[0][..]).all(names)
     }
 
     /// The settings that the credentials were loaded from.
@@ -102,20 +126,19 @@ impl Credentials {
 
     /// Why a peer with the same trust store would refuse this server's certificate, if it calls the server by one of `hosts`.
     pub fn refusal_of_own(&self, hosts: &[&str]) -> Option<String> {
-        let loaded = self.loaded();
-        let trust = loaded.trust.as_ref()?;
+        self.refusal_by(self, TlsRole::Server, hosts)
+    }
+
+    /// The same for a peer with the trust store of `peer`, to which this server presents its certificate in `role`.
+    pub(crate) fn refusal_by(&self, peer: &Self, role: TlsRole, hosts: &[&str]) -> Option<String> {
+        let (loaded, trust) = (self.loaded(), peer.loaded().trust.clone()?);
         let refusal = |key: &Arc<CertifiedKey>| {
             let (leaf, others) = key.cert.split_first()?;
-            if let Err(rejection) = trust.verify(leaf, others, TlsRole::Server, OffsetDateTime::now_utc()) {
+            if let Err(rejection) = trust.verify(leaf, others, role, OffsetDateTime::now_utc()) {
                 return Some(rejection.text);
             }
             let certificate = Certificate::parse(leaf)?;
-            // Peers also accept a certificate that names the host's address.
-            let is_named = |host: &&str| {
-                let mut addresses = std::iter::once_with(|| (*host, 0).to_socket_addrs()).flatten().flatten();
-                is_named(&certificate, host)
-                    || addresses.any(|address| is_named(&certificate, &address.ip().to_string()))
-            };
+            let is_named = |host: &str| names_any(&certificate, &[host.to_owned()]);
             let host = hosts.iter().find(|host| self.keys.hosts.of_called && !is_named(host))?;
             Some(format!("the certificate {} does not name {host}", names::logged(certificate.subject)))
         };

@@ -417,7 +417,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
 /// A check of the caller's address, without a lookup; `None` if the caller is gone.
 fn host_check(socket: impl AsFd, credentials: &Credentials) -> Option<HostCheck> {
     let address = SocketAddr::try_from(rustix::net::getpeername(socket).ok()??).ok()?.ip();
-    Some(HostCheck { address, called: Vec::new(), looks_up: false, prefix: credentials.keys().prefix })
+    Some(HostCheck { looks_up: false, ..credentials.host_check(address, &[]) })
 }
 
 impl<G> Caller<G> {

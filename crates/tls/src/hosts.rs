@@ -20,6 +20,21 @@ pub(crate) struct HostCheck {
     pub(crate) looks_up: bool,
     /// The prefix of the configuration keys.
     pub(crate) prefix: &'static str,
+    pub(crate) members: MemberHosts,
+}
+
+/// Hosts of `server` lines that a certificate may name in place of the peer's address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberHosts {
+    pub(crate) hosts: Vec<String>,
+    /// The host need not resolve to the peer's address, which NAT or a proxy may have replaced.
+    pub(crate) at_any_address: bool,
+}
+
+/// Whether the certificate names one of `hosts`, or else one of their addresses. The lookups block.
+pub(crate) fn names_any(certificate: &Certificate<'_>, hosts: &[String]) -> bool {
+    let resolved = hosts.iter().flat_map(|host| addresses(host)).map(|address| address.to_string());
+    hosts.iter().cloned().chain(resolved).any(|host| is_named(certificate, &host))
 }
 
 impl HostCheck {
@@ -31,7 +46,16 @@ impl HostCheck {
         let address = self.address.to_canonical();
         let mut hosts = vec![address.to_string()];
         hosts.extend(self.called.iter().filter(|host| host.parse::<IpAddr>().is_err()).cloned());
-        if self.looks_up && hosts.len() == 1 && !names(&hosts[0]) {
+        let members = &self.members.hosts;
+        let is_here = |host: &String| names(host) && addresses(host).any(|found| found == address);
+        let is_member = || match self.members.at_any_address {
+            true => certificate.as_ref().is_some_and(|certificate| names_any(certificate, members)),
+            false => self.looks_up && members.iter().any(is_here),
+        };
+        if hosts.iter().any(names) || is_member() {
+            return Ok(());
+        }
+        if self.looks_up && hosts.len() == 1 {
             hosts.extend(name_of(address));
         }
         if hosts.iter().any(names) { Ok(()) } else { Err(hosts) }
@@ -56,7 +80,9 @@ pub(crate) fn not_named(hosts: &[String]) -> String {
 
 /// The forward-confirmed reverse DNS name: the owner of an address can publish any name, so it must resolve back to the address.
 fn name_of(address: IpAddr) -> Option<String> {
-    let name = dns_lookup::lookup_addr(&address).ok()?;
-    let mut addresses = (name.as_str(), 0).to_socket_addrs().ok()?;
-    addresses.any(|found| found.ip().to_canonical() == address).then_some(name)
+    dns_lookup::lookup_addr(&address).ok().filter(|name| addresses(name).any(|found| found == address))
+}
+
+fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
+    (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip().to_canonical())
 }

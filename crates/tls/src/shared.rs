@@ -8,7 +8,6 @@ use crate::{
     Credentials, HandshakeError, Received, Sent,
     channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
     handshakes::HANDSHAKE,
-    hosts::HostCheck,
     stream::{Descriptor, open, push, seal},
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -137,7 +136,7 @@ impl SharedStream {
     /// # Errors
     /// As [`Self::read_by`], or with a [`HandshakeError`] in it.
     pub fn accept_tls(&self, credentials: &Credentials, deadline: Instant) -> io::Result<Vec<u8>> {
-        let host = self.host_check(credentials, &[])?;
+        let host = credentials.host_check(self.socket.peer_addr()?.ip(), &[]);
         let (config, verifier) = credentials.for_caller(credentials.keys().hosts.of_callers.then_some(host));
         self.shake(Channel::accept(config, verifier).map_err(refused)?, deadline)
     }
@@ -152,16 +151,11 @@ impl SharedStream {
         hosts: &[String],
         deadline: Instant,
     ) -> io::Result<Vec<u8>> {
-        let host = self.host_check(credentials, hosts)?;
+        let host = credentials.host_check(self.socket.peer_addr()?.ip(), hosts);
         let address = host.address;
         let call = credentials.for_call(credentials.keys().hosts.of_called.then_some(host));
         let (config, verifier) = call.ok_or_else(|| io::Error::other("there is no trust store"))?;
         self.shake(Channel::call(config, verifier, address).map_err(refused)?, deadline)
-    }
-
-    fn host_check(&self, credentials: &Credentials, called: &[String]) -> io::Result<HostCheck> {
-        let (address, keys) = (self.socket.peer_addr()?.ip(), credentials.keys());
-        Ok(HostCheck { address, called: called.to_vec(), looks_up: keys.hosts.looks_up, prefix: keys.prefix })
     }
 
     fn shake(&self, mut channel: Channel, deadline: Instant) -> io::Result<Vec<u8>> {

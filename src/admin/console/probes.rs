@@ -114,7 +114,7 @@ impl Prober {
             Some(target.id) != cfg.server_id && skipped.iter().all(|other| other.target.id != target.id)
         });
         if self.tls.is_none() && targets.iter().any(|target| target.is_tls) {
-            self.tls = zkfast_tls::client_config(&cfg.tls.keys, false).ok();
+            self.tls = zkfast_tls::client_config(&cfg.member.tls.as_client, false).ok();
         }
         let own_zxid = status.last_zxid;
         let mut others = cluster::probe(ensemble, targets, self.tls.as_ref(), REPLY_TIMEOUT).members;

@@ -17,6 +17,14 @@ pub struct QuorumTls {
     keys: Result<TlsKeys, ConfigError>,
     /// Whether `ssl.quorum.enabledProtocols` is set.
     lists_versions: bool,
+    /// `keys`, with the stores for connections from other servers.
+    incoming: TlsKeys,
+    /// `keys`, with the stores for connections to other servers.
+    pub outgoing: TlsKeys,
+    /// `ssl.*`, with the stores for connections to the members' client ports.
+    pub as_client: TlsKeys,
+    /// Whether a key requires hostname verification. Otherwise the server's own certificate decides.
+    pub requires_host_checks: bool,
 }
 
 impl QuorumTls {
@@ -24,12 +32,27 @@ impl QuorumTls {
     pub(super) fn read(set: &mut Settings, is_distributed: bool) -> Result<Self, ConfigError> {
         let (is_on, is_unified) = (switch(set, "sslQuorum"), switch(set, "portUnification"));
         let keys = TlsKeys::read(set, QUORUM_PREFIX);
+        let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
+        let as_client = TlsKeys::read(set, "ssl.").outgoing(set);
+        // Up to Apache 3.9.5 and zkfast 0.2, fips-mode=false was the way to turn it on.
+        let requires_host_checks = !set.property_switch("fips-mode", true)
+            || set.is_true("ssl.quorum.hostnameVerification")
+            || set.is_true("ssl.quorum.clientHostnameVerification");
         let keys = match keys.check_wishes(set).map(|()| keys) {
             Err(error) if is_on && is_distributed => return Err(error),
             keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
         };
         let lists_versions = set.text("ssl.quorum.enabledProtocols").is_some_and(|names| !names.is_empty());
-        let tls = Self { is_on, is_unified, keys, lists_versions };
+        let tls = Self {
+            is_on,
+            is_unified,
+            keys,
+            lists_versions,
+            incoming,
+            outgoing,
+            as_client,
+            requires_host_checks,
+        };
         if is_on && is_distributed {
             tls.keys_between_servers().map_err(|error| set.blame("sslQuorum", error))?;
         }
@@ -55,7 +78,8 @@ impl QuorumTls {
         Ok(keys)
     }
 
-    /// The same for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and `ciphersuites`, but not `protocol`.
+    /// The same for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and `ciphersuites`, but neither `protocol` nor
+    /// `server.trustStore`.
     ///
     /// # Errors
     /// As [`Self::keys_for`].
@@ -65,13 +89,13 @@ impl QuorumTls {
         Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
     }
 
-    /// The same for the election port and the quorum port.
+    /// The same for incoming connections on the election port and the quorum port.
     ///
     /// # Errors
     /// As [`Self::keys_for`]. A trust store is always needed: the server that is called shows a certificate.
     pub fn keys_between_servers(&self) -> Result<TlsKeys, ConfigError> {
         self.keys_for(if self.is_on { "sslQuorum" } else { "portUnification" }, ClientAuth::Need)?;
-        self.keys.clone()
+        Ok(self.incoming.clone())
     }
 }
 
@@ -155,7 +179,7 @@ mod tests {
         let keys =
             |lines: &str| read(&format!("{STORES}{lines}")).unwrap().tls.keys_between_servers().unwrap();
         for (lines, expected) in [
-            ("", (false, false)),
+            ("", (true, true)),
             ("fips-mode=false", (true, true)),
             ("fips-mode=false\nssl.quorum.clientHostnameVerification=false", (true, false)),
             ("fips-mode=false\nssl.quorum.hostnameVerification=false", (false, false)),

@@ -4,23 +4,62 @@
 //! provides the threads.
 
 use super::{exchange::Exchange, login::PeerLogins, port::Port};
-use crate::Credentials;
+use crate::{Credentials, identity::pkix::TlsRole};
 use std::{
     fmt, io,
     time::{Duration, Instant},
 };
-use zkfast_config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth};
+use zkfast_config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
 use zkfast_wire::vote::Greeting;
 
 /// TLS between servers.
 #[derive(Debug)]
 struct LinkTls {
-    /// Loaded from `ssl.quorum.*`.
+    /// For incoming connections.
     credentials: Credentials,
+    outgoing: Credentials,
+    /// The hosts of this server's line.
+    own_hosts: Vec<String>,
+    /// No key requires hostname verification, so it must not stop an ensemble that shares a certificate or runs behind NAT.
+    is_lenient: bool,
     /// `sslQuorum`: outgoing connections use TLS.
     calls: bool,
     /// `portUnification`: plain incoming connections are accepted too.
     takes_plain: bool,
+}
+
+impl LinkTls {
+    fn load(cfg: &ZooCfg) -> Result<Self, ConfigError> {
+        let tls = &cfg.member.tls;
+        let mut credentials = Credentials::load(&tls.keys_between_servers()?)?;
+        let is_same = tls.outgoing == *credentials.keys();
+        let mut outgoing = if is_same { credentials.clone() } else { Credentials::load(&tls.outgoing)? };
+        let own = cfg.server_id.and_then(|id| cfg.ensemble.member(id));
+        let own_hosts = own.iter().flat_map(|own| &own.addresses).map(|address| address.host.clone());
+        let own_hosts: Vec<_> = own_hosts.filter(|host| !is_any(host)).collect();
+        let (is_lenient, checks) = (!tls.requires_host_checks, tls.outgoing.hosts);
+        let fails_checks = || {
+            checks.of_called && !credentials.names_any(&own_hosts)
+                || checks.of_callers && !outgoing.names_any(&own_hosts)
+        };
+        if is_lenient && fails_checks() {
+            log::warn!(
+                "Host names are not verified between servers, because this server's certificate does not name the host of its server \
+                 line. Any host with a trusted certificate can join the ensemble. Give each server a certificate for its host, and \
+                 set ssl.quorum.hostnameVerification=true. To keep a shared certificate, set that key to false."
+            );
+            credentials.disable_host_checks();
+            outgoing.disable_host_checks();
+        }
+        Ok(Self {
+            credentials,
+            outgoing,
+            own_hosts,
+            is_lenient,
+            calls: tls.is_on,
+            takes_plain: tls.is_unified,
+        })
+    }
 }
 
 /// The protection of the election port and the quorum port; none by default. `Display` lists the missing
@@ -54,11 +93,8 @@ impl LinkSecurity {
         let (tls, sasl) = (&cfg.member.tls, &cfg.member.sasl);
         let mut security = Self::default();
         if tls.is_on || tls.is_unified {
-            match tls.keys_between_servers().and_then(|keys| Credentials::load(&keys)) {
-                Ok(credentials) => {
-                    security.tls =
-                        Some(LinkTls { credentials, calls: tls.is_on, takes_plain: tls.is_unified })
-                }
+            match LinkTls::load(cfg) {
+                Ok(loaded) => security.tls = Some(loaded),
                 Err(error) if tls.is_on => return Err(error),
                 Err(error) => log::error!("portUnification=true has no effect: {error}"),
             }
@@ -76,6 +112,21 @@ impl LinkSecurity {
     /// The TLS credentials, if TLS is enabled.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.tls.as_ref().map(|tls| &tls.credentials)
+    }
+
+    /// The credentials for outgoing connections, if they have a key store of their own.
+    pub fn separate_credentials(&self) -> Option<&Credentials> {
+        let LinkTls { credentials, outgoing, .. } = self.tls.as_ref()?;
+        (outgoing.keys().key_store != credentials.keys().key_store).then_some(outgoing)
+    }
+
+    /// Why a member with the same trust stores would refuse this server.
+    pub fn refusal(&self) -> Option<String> {
+        let LinkTls { credentials, outgoing, own_hosts, .. } = self.tls.as_ref()?;
+        let hosts: Vec<_> = own_hosts.iter().map(String::as_str).collect();
+        let is_asked = credentials.keys().client_auth != ClientAuth::None;
+        let as_client = || outgoing.refusal_by(credentials, TlsRole::Client, &[]).filter(|_| is_asked);
+        credentials.refusal_by(outgoing, TlsRole::Server, &hosts).or_else(as_client)
     }
 
     /// Whether incoming connections must or may authenticate.
@@ -109,7 +160,8 @@ impl LinkSecurity {
         }
         match (exchange.stream.begins_with_tls(first_by)?.ok_or(io::ErrorKind::NotConnected)?, &self.tls) {
             (true, Some(tls)) => {
-                exchange.heard = exchange.stream.accept_tls(&tls.credentials, exchange.deadline)?
+                let credentials = tls.credentials.among(members, tls.is_lenient);
+                exchange.heard = exchange.stream.accept_tls(&credentials, exchange.deadline)?
             }
             (true, None) => {
                 return Err(io::Error::other(
@@ -134,7 +186,9 @@ impl LinkSecurity {
     /// Performs mutual authentication on an outgoing connection.
     pub fn call(&self, exchange: &mut Exchange<'_>, errand: &Errand) -> io::Result<()> {
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) {
-            exchange.heard = exchange.stream.call_tls(&tls.credentials, &errand.hosts, exchange.deadline)?;
+            // A shared certificate often names the one host on which it was created.
+            let credentials = tls.outgoing.among(&tls.own_hosts, tls.is_lenient);
+            exchange.heard = exchange.stream.call_tls(&credentials, &errand.hosts, exchange.deadline)?;
         }
         exchange.say(&errand.greeting)?;
         if let Some(logins) = &self.logins {

@@ -6,7 +6,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use super::diagnosis::Diagnosis;
 use crate::launch::kerberos;
-use zkfast_config::{ZooCfg, zoo_cfg::is_any};
+use zkfast_config::ZooCfg;
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 
 /// The logger of `zkfast check`: it keeps warnings and errors.
@@ -53,6 +53,7 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
     if cfg.is_distributed() {
         let security = LinkSecurity::load(cfg);
         findings.extend(security.iter().flat_map(|security| as_peers_see_it(cfg, security)));
+        loaded.extend(security.iter().map(|security| Ok(security.separate_credentials().cloned())));
         loaded.push(security.map(|security| security.credentials().cloned()));
     }
     for outcome in loaded {
@@ -84,8 +85,7 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
 /// Whether members with this server's trust store accept its certificate, for the host of its `server` line.
 pub(super) fn as_peers_see_it(cfg: &ZooCfg, security: &LinkSecurity) -> Option<Diagnosis> {
     let own = cfg.ensemble.member(cfg.server_id?)?;
-    let hosts = own.addresses.iter().map(|address| address.host.as_str()).filter(|host| !is_any(host));
-    let reason = security.credentials()?.refusal_of_own(&hosts.collect::<Vec<_>>())?;
+    let reason = security.refusal()?;
     Some(Diagnosis::warning(
         "certificates",
         format!(

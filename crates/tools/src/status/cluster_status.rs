@@ -74,10 +74,10 @@ pub(crate) fn probe(
     let targets = cluster::targets(cfg, ensemble);
     let mut tls = None;
     if targets.iter().any(|target| target.is_tls) {
-        let client = ZooCfg::standalone(Path::new("/"), 0, client)?.tls.keys;
+        let client = ZooCfg::standalone(Path::new("/"), 0, client)?.member.tls.as_client;
         let keys = TlsKeys {
-            key_store: client.key_store.or(cfg.tls.keys.key_store.clone()),
-            trust_store: client.trust_store.or(cfg.tls.keys.trust_store.clone()),
+            key_store: client.key_store.or(cfg.member.tls.as_client.key_store.clone()),
+            trust_store: client.trust_store.or(cfg.member.tls.as_client.trust_store.clone()),
             speaks_1_2: true,
             ..client
         };

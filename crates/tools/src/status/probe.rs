@@ -47,18 +47,22 @@ pub struct LocalServer {
 enum Identity {
     /// The server's own certificate, which is also used to recognise the server.
     AsServer(Box<TlsKeys>),
-    /// The certificate configured in `CLIENT_JVMFLAGS`.
+    /// The certificate configured in `CLIENT_JVMFLAGS`, or else that of `ssl.client.keyStore`.
     AsClient(Arc<ClientConfig>),
 }
 
 impl Identity {
     fn of(server: &LocalServer) -> Result<Self, ConfigError> {
-        let mut keys = ZooCfg::standalone(Path::new("/"), 0, &server.client)?.tls.keys;
+        let mut keys = ZooCfg::standalone(Path::new("/"), 0, &server.client)?.member.tls.as_client;
         if keys.key_store.is_none() {
-            return Ok(Self::AsServer(server.cfg.clone()?.tls.keys.into()));
+            let cfg = server.cfg.clone()?;
+            keys = cfg.member.tls.as_client;
+            if keys.key_store == cfg.tls.keys.key_store {
+                return Ok(Self::AsServer(keys.into()));
+            }
         }
         if keys.trust_store.is_none() {
-            keys.trust_store = server.cfg.clone()?.tls.keys.trust_store;
+            keys.trust_store = server.cfg.clone()?.member.tls.as_client.trust_store;
         }
         // The host is often a wildcard address or `localhost`, which no certificate need name.
         zkfast_tls::client_config(&TlsKeys { speaks_1_2: true, ..keys }, false).map(Self::AsClient)
