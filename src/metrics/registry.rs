@@ -41,8 +41,8 @@ pub struct MetricsRegistry {
     events: Mutex<EnsembleEvents>,
     notice: Mutex<Option<String>>,
     settings: ConfStatus,
-    /// A reconfiguration may change it. -1 if there is none.
-    client_port: AtomicI32,
+    /// The plain port and the TLS port, or -1. A reconfiguration may change them.
+    client_ports: [AtomicI32; 2],
     /// A reload may change it.
     connections_per_host_limit: AtomicU32,
     started: Instant,
@@ -66,6 +66,7 @@ impl MetricsRegistry {
         let namespaces = NamespaceCounters::default();
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
+        let secure_port = cfg.tls.port.map_or(-1, i32::from);
         let pipeline = Arc::<PipelineCounters>::default();
         pipeline.frame_bytes_limit.set(cfg.frame_bytes_limit.into());
         Self {
@@ -78,7 +79,7 @@ impl MetricsRegistry {
             events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
             settings: ConfStatus {
                 client_port,
-                secure_port: cfg.tls.port.map_or(-1, i32::from),
+                secure_port,
                 data_dir: absolute(&dirs.snapshots),
                 data_log_dir: absolute(&dirs.logs),
                 tick_ms: cfg.tick_ms,
@@ -88,7 +89,7 @@ impl MetricsRegistry {
                 client_listen_backlog: cfg.client_listen_backlog,
                 server_id: if cfg.is_distributed() { cfg.server_id.unwrap_or_default() } else { ServerId(0) },
             },
-            client_port: AtomicI32::new(client_port),
+            client_ports: [client_port, secure_port].map(AtomicI32::new),
             connections_per_host_limit: cfg.connections_per_host_limit.into(),
             started: Instant::now(),
             serving: AtomicBool::new(false),
@@ -148,9 +149,11 @@ impl MetricsRegistry {
         self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).insert(port, days);
     }
 
-    /// The client port has moved.
-    pub(crate) fn set_client_port(&self, port: u16) {
-        self.client_port.store(port.into(), Relaxed);
+    /// The plain port or the TLS port has moved.
+    pub(crate) fn set_client_ports(&self, ports: [Option<u16>; 2]) {
+        for (shown, port) in self.client_ports.iter().zip(ports) {
+            shown.store(port.map_or(-1, i32::from), Relaxed);
+        }
     }
 
     pub(crate) fn set_connections_per_host_limit(&self, limit: u32) {
@@ -300,7 +303,8 @@ impl MetricsRegistry {
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
             settings: ConfStatus {
-                client_port: self.client_port.load(Relaxed),
+                client_port: self.client_ports[0].load(Relaxed),
+                secure_port: self.client_ports[1].load(Relaxed),
                 connections_per_host_limit: self.connections_per_host_limit.load(Relaxed),
                 ..self.settings.clone()
             },

@@ -45,6 +45,7 @@ use peers::Peers;
 pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed};
 pub use replication::reconfig::MembersListener;
+pub(crate) use replication::reconfig::MembershipListener;
 use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
 use roles::ServingRole;
 use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
@@ -166,7 +167,12 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Sets the rules for reconfigs and the listener for membership changes. Call it before the first turn.
     #[must_use]
-    pub fn with_reconfig(mut self, rules: ReconfigRules, listener: MembersListener) -> Self {
+    pub fn with_reconfig(self, rules: ReconfigRules, mut listener: MembersListener) -> Self {
+        self.with_membership(rules, Box::new(move |stored, _| listener(stored)))
+    }
+
+    /// The same for a listener that needs the TLS ports.
+    pub(crate) fn with_membership(mut self, rules: ReconfigRules, listener: MembershipListener) -> Self {
         self.owners.store.reconfig = Reconfiguration::new(rules, listener);
         self
     }

@@ -4,7 +4,7 @@ use crate::peers::LinkError;
 use std::{fs, io, sync::Arc};
 use zkfast_config::{
     ConfigError, StartError, ZooCfg,
-    ensemble::{EnsembleSettings, files::MemberFiles},
+    ensemble::{EnsembleSettings, SecurePorts, files::MemberFiles},
 };
 use zkfast_storage::{DataDirs, member_lines};
 use zkfast_tls::quorum::security::LinkSecurity;
@@ -61,6 +61,15 @@ pub(super) fn config(
         );
     }
     Ok((config, logged))
+}
+
+/// The TLS ports of the server lines: those of the last reconfig if the files are older, and otherwise those of the files.
+pub(super) fn secure_ports(cfg: &ZooCfg, tree: &Tree) -> SecurePorts {
+    let version = tree.members().map_or(0, |members| members.version);
+    let is_newer =
+        cfg.member.reconfig_enabled && version > cfg.ensemble.version && Zxid(version).counter() != 0;
+    let logged = tree.node("/zookeeper/config").and_then(|node| node.data()).filter(|_| is_newer);
+    logged.map_or_else(|| cfg.member.tls.secure_ports.clone(), SecurePorts::of)
 }
 
 /// The existing log files, oldest first: the zxid before each file's first record, and its size in bytes.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
+pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress, SecurePorts};
 
 pub mod files;
 pub(crate) mod lines;
@@ -18,7 +18,7 @@ use zkfast_wire::ServerId;
 use zkfast_zab::{Extensions, LEADER_TIMEOUT_MS_MIN, ObserverMasters, ProtocolKeys};
 
 const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>[:participant|:observer]\
-                          [;[<client host>:]<client port>] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
+                          [;[<client host>:]<client port>[;[<TLS host>:]<TLS port>]] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
                           or weight.<id>=<number>.";
 
 /// Does this server vote (row Q4)?

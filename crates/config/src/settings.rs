@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::{
+    ensemble::SecurePorts,
     error::ConfigError,
     java_flags::JavaFlags,
     keys::{self, Treatment, Way},
@@ -69,6 +70,8 @@ pub(crate) struct Settings {
     /// Settings without effect: they are set only in a source from which Apache does not read them.
     pub(crate) idle: Vec<(Setting, Way)>,
     pub(crate) warnings: Vec<String>,
+    /// The TLS ports in the server lines, once those are read. They may come from a dynamic file.
+    pub(crate) secure_ports: SecurePorts,
     /// The result of the first lookup of each number and switch, defaults included: `effective` shows it.
     pub(crate) used: Rc<RefCell<BTreeMap<String, String>>>,
 }

@@ -1,7 +1,7 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
 //! Files that they name are not read here.
 
-use crate::{ConfigError, settings::Settings};
+use crate::{ConfigError, ensemble::HostPort, settings::Settings, zoo_cfg::is_any};
 use std::{fmt, path::PathBuf};
 
 /// Apache's class for the scheme `x509`.
@@ -127,18 +127,32 @@ impl ClientTls {
         self.port.is_some() || self.is_unified
     }
 
+    /// Applies the TLS port in this server's line. Returns a warning if that port is not opened.
+    pub(crate) fn take_line(&mut self, line: &HostPort) -> Option<String> {
+        let ignored = |fix| Some(format!("the TLS port {line} in this server's line has no effect. {fix}"));
+        if self.keys.key_store.is_none() {
+            return ignored("Set ssl.keyStore.location and ssl.trustStore.location.");
+        }
+        if *self.port.get_or_insert(line.port) != line.port {
+            return ignored("secureClientPort differs, and counts. Remove one of them.");
+        }
+        self.host = self.host.take().filter(|host| !is_any(host)).or(Some(line.host.clone()));
+        None
+    }
+
     pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
         // As with Apache, where 0 is no port.
         let port = set.port("secureClientPort")?.filter(|port| *port != 0);
         let host = set.non_empty("secureClientPortAddress").map(str::to_owned);
-        if host.is_some() && port.is_none() {
+        let is_in_lines = !set.secure_ports.is_empty();
+        if host.is_some() && port.is_none() && !is_in_lines {
             set.warn(
                 "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.",
             );
         }
         let is_unified = set.property_switch("client.portUnification", false);
         let keys = TlsKeys::read(set, "ssl.").incoming(set);
-        let is_on = port.is_some() || is_unified;
+        let is_on = port.is_some() || is_unified || is_in_lines && keys.key_store.is_some();
         if is_on {
             keys.check_for_clients(set)?;
         } else if keys.key_store.is_some() {
@@ -158,6 +172,7 @@ impl ClientTls {
 /// may use TLS even if this one does not.
 pub(crate) fn has_x509(set: &Settings) -> bool {
     set.text("secureClientPort").is_some_and(|port| port != "0")
+        || !set.secure_ports.is_empty()
         || set.property_switch("client.portUnification", false)
         || set.all().any(|setting| setting.key.starts_with("authProvider.") && setting.value == X509_PROVIDER)
 }

@@ -406,6 +406,7 @@ impl ZooCfg {
             ));
         }
         self.peer_type = role;
+        self.warnings.extend(self.member.tls.secure_ports.get(id).and_then(|line| self.tls.take_line(line)));
         if let Some(HostPort { host, port }) = &line.client {
             let other_port = self.client_port.is_some_and(|own| own != *port);
             let own_host = self.client_host.take().filter(|own| !is_any(own) && own != host);

@@ -285,7 +285,7 @@ fn harmless_mistakes_warn_and_the_server_goes_on() {
     }
     assert_eq!(check("server.2=d:1:2", "the last one counts").ensemble.members[1].addresses[0].host, "d");
     assert_eq!(check("server.4=a:1:3", "same address a:1").ensemble.members.len(), 4);
-    assert_eq!(check("server.2=b:1:2;;2281", "secureClientPort").ensemble.members[1].client, None);
+    assert_eq!(check("server.2=b:1:2;;tls", "opens no TLS port").ensemble.members[1].client, None);
     assert_eq!(check("group.1=1:2:3:4", "server 4 is in a group").ensemble.groups.len(), 3);
     assert_eq!(check("clientPort=5", "the server line counts").client_port, Some(2181));
     assert_eq!(check("maxClientCnxns=many", "60 is used").connections_per_host_limit, 60);

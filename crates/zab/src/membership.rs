@@ -32,7 +32,10 @@ use fixed::FixedMembers;
 use second_ensemble::FirstContacts;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, Zxid, ensemble::Member};
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, ServerId, Zxid,
+    ensemble::{Member, SecurePorts},
+};
 
 /// The limit on remembered voters from other servers' pending configurations.
 const RUMOURED_MAX: usize = 256;
@@ -42,16 +45,17 @@ const RUMOURED_MAX: usize = 256;
 struct Configuration {
     ensemble: Ensemble,
     quorum: Quorum,
+    ports: SecurePorts,
 }
 
 impl Configuration {
     /// `None` if the text defines no valid quorum. No leader proposes such a configuration.
     fn parse(text: &[u8]) -> Option<Self> {
-        Self::of(parse(text)?)
+        Some(Self { ports: SecurePorts::of(text), ..Self::of(parse(text)?)? })
     }
 
     fn of(ensemble: Ensemble) -> Option<Self> {
-        Some(Self { quorum: Quorum::new(&ensemble).ok()?, ensemble })
+        Some(Self { quorum: Quorum::new(&ensemble).ok()?, ensemble, ports: SecurePorts::default() })
     }
 }
 
@@ -99,7 +103,8 @@ fn observes(ensemble: &Ensemble, server: ServerId) -> bool {
 }
 
 impl Membership {
-    /// `logged` is the newest configuration in the history, of which all through `proven` is committed.
+    /// `logged` is the newest configuration in the history, of which all through `proven` is committed. Its TLS ports also
+    /// apply to the configurations in `config`.
     pub(crate) fn new(
         config: &Config,
         logged: Option<&Bytes>,
@@ -110,11 +115,13 @@ impl Membership {
         let fixed =
             (!config.is_reconfig_enabled).then(|| FixedMembers::new(&ensemble, config.replaced_members));
         let announced = config.announced_members.clone().and_then(Configuration::of);
+        let ports = logged.map(|text| SecurePorts::of(text)).unwrap_or_default();
+        let announced = announced.map(|announced| Configuration { ports: ports.clone(), ..announced });
         let mut this = Self {
             me: config.server,
             edits: HandEdits::new(config, effects),
             contacts: FirstContacts::default(),
-            committed: Configuration { quorum: Quorum::new(&ensemble)?, ensemble },
+            committed: Configuration { quorum: Quorum::new(&ensemble)?, ensemble, ports },
             pending: announced.map(|configuration| Pending { configuration, is_logged: false }),
             fixed,
             rumoured: BTreeMap::new(),
@@ -155,7 +162,21 @@ impl Membership {
 
     /// The newest configuration that is known to be in force (Q60). Without `reconfigEnabled` this server may not count by it.
     pub fn text(&self) -> Bytes {
-        self.fixed.as_ref().map_or_else(|| self.committed().to_string().into(), |fixed| fixed.text().clone())
+        match self.fixed.as_ref().filter(|fixed| fixed.version() != self.committed().version) {
+            Some(fixed) => fixed.text().clone(),
+            None => self.text_of(self.committed()).into(),
+        }
+    }
+
+    /// The TLS ports of the committed or the pending configuration.
+    pub fn secure_ports(&self, of: &Ensemble) -> &SecurePorts {
+        let pending = self.pending.as_ref().map(|pending| &pending.configuration);
+        &pending.filter(|pending| pending.ensemble.version == of.version).unwrap_or(&self.committed).ports
+    }
+
+    /// The whole text of the committed or the pending configuration.
+    pub fn text_of(&self, ensemble: &Ensemble) -> String {
+        self.secure_ports(ensemble).added_to(ensemble)
     }
 
     /// The highest version that this server knows.
@@ -478,7 +499,7 @@ impl Membership {
 
     fn update_vote_text(&mut self) {
         let text = match self.pending() {
-            Some(pending) => format!("{}\n{}", self.committed(), pending.to_comment()).into(),
+            Some(pending) => format!("{}\n{}", self.text_of(self.committed()), pending.to_comment()).into(),
             None => self.fixed.as_ref().map_or_else(|| self.text(), FixedMembers::vote_text),
         };
         self.vote_text = [&text, self.edits.comment().as_bytes()].concat().into();

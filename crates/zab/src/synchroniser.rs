@@ -148,8 +148,9 @@ impl Synchroniser<'_> {
             effects.push(Effect::SendHistory { link, after, through: before, committed });
         }
         let inherited = member.members.pending().filter(|_| !self.has_proposed_change);
-        let config =
-            Some(inherited.map_or_else(|| member.members.text(), |pending| pending.to_string().into()));
+        let config = Some(
+            inherited.map_or_else(|| member.members.text(), |pending| member.members.text_of(pending).into()),
+        );
         effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
         if before < through {
             effects.push(Effect::SendHistory { link, after: before, through, committed });

@@ -41,6 +41,13 @@ impl MovablePorts {
         }
     }
 
+    /// Closes the listener at `address`, unless it is the only one. Returns whether it did.
+    pub(crate) fn remove(&self, address: SocketAddr) -> bool {
+        let mut ports = self.lock();
+        let at = ports.iter().position(|port| port.listener.local_addr().is_ok_and(|own| own == address));
+        ports.len() > 1 && at.is_some_and(|at| shutdown(ports.remove(at).listener, Shutdown::Both).is_ok())
+    }
+
     /// Puts what `bind` returns in the place of the listener at `old`. If the two addresses `overlap`, the old one has to stop
     /// listening first.
     ///

@@ -1,11 +1,11 @@
 //! Log messages for conflicts between the members' configurations.
 
 use crate::pipeline::{options::MemberOptions, replication::reconfig::in_one_line};
-use zkfast_wire::ServerId;
+use zkfast_wire::{ServerId, ensemble::SecurePorts};
 use zkfast_zab::{MembersNotice, ReportedLines};
 
 pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
-    let own = options.config.ensemble.to_string();
+    let own = SecurePorts::of(text).added_to(&options.config.ensemble);
     if text != own.as_bytes() {
         log::warn!(
             "the leader's configuration is not this server's own; every server of an ensemble should be started \

@@ -206,8 +206,8 @@ impl<F: LogDisk> Pipeline<F> {
             }
 
             (Effect::StoreMembers(stored), peers) => {
-                let is_dynamic = store.replication.node().membership().is_some_and(Membership::is_dynamic);
-                store.reconfig.store(&context.options.dirs.snapshots, &stored, is_dynamic);
+                let dynamic = store.replication.node().membership().filter(|members| members.is_dynamic());
+                store.reconfig.store(&context.options.dirs.snapshots, &stored, dynamic);
                 if let Some(peers) = peers {
                     peers.publish_status(context, &store.replication, role);
                 }

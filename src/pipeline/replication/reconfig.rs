@@ -10,17 +10,20 @@ use zkfast_zab::{Membership, Node, StoredMembers};
 /// Called on the pipeline's thread after the membership is stored, even if it is unchanged.
 pub type MembersListener = Box<dyn FnMut(&StoredMembers) + Send>;
 
+/// The same, with the membership that has the TLS ports.
+pub(crate) type MembershipListener = Box<dyn FnMut(&StoredMembers, &Membership) + Send>;
+
 /// Validates and stores membership changes.
 #[derive(Default)]
 pub(in crate::pipeline) struct Reconfiguration {
     rules: ReconfigRules,
-    listener: Option<MembersListener>,
+    listener: Option<MembershipListener>,
     /// The version of the last committed configuration that was logged.
     reported: Option<i64>,
 }
 
 impl Reconfiguration {
-    pub(in crate::pipeline) fn new(rules: ReconfigRules, listener: MembersListener) -> Self {
+    pub(in crate::pipeline) fn new(rules: ReconfigRules, listener: MembershipListener) -> Self {
         Self { rules, listener: Some(listener), reported: None }
     }
 
@@ -35,6 +38,7 @@ impl Reconfiguration {
     ) -> Result<String, ErrorCode> {
         let refused = |code, reason: &str| Err(ReconfigRefusal { code, reason: reason.to_owned() });
         let current = members.committed();
+        let mut ports = members.secure_ports(current).clone();
         let decided = if members.pending().is_some() {
             refused(ErrorCode::RECONFIG_IN_PROGRESS, "the one before it is not committed yet")
         } else if request.config_id != -1 && request.config_id != current.version {
@@ -48,19 +52,21 @@ impl Reconfiguration {
                 &format!("the version in the dynamic file's name, {:x}, is above all zxids", current.version),
             )
         } else {
-            self.rules.apply(current, request).and_then(|next| match node.fixed_voter(&next) {
-                Some(id) => refused(
-                    ErrorCode::RECONFIG_DISABLED,
-                    &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
-                ),
-                None if node.has_synced_quorum(&next) => Ok(Ensemble { version: zxid.0, ..next }),
-                None => refused(
-                    ErrorCode::NEW_CONFIG_NO_QUORUM,
-                    "too few of the new voters follow this leader and are up to date",
-                ),
+            self.rules.apply_with_ports(current, &mut ports, request).and_then(|next| {
+                match node.fixed_voter(&next) {
+                    Some(id) => refused(
+                        ErrorCode::RECONFIG_DISABLED,
+                        &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
+                    ),
+                    None if node.has_synced_quorum(&next) => Ok(Ensemble { version: zxid.0, ..next }),
+                    None => refused(
+                        ErrorCode::NEW_CONFIG_NO_QUORUM,
+                        "too few of the new voters follow this leader and are up to date",
+                    ),
+                }
             })
         };
-        decided.map(|next| next.to_string()).map_err(|ReconfigRefusal { code, reason }| {
+        decided.map(|next| ports.added_to(next)).map_err(|ReconfigRefusal { code, reason }| {
             log::info!(
                 "refusing a reconfig of session {session}: {:.300}",
                 reason.replace(char::is_control, " ")
@@ -69,12 +75,17 @@ impl Reconfiguration {
         })
     }
 
-    /// Stores the members in the data directory, and calls the listener.
-    pub(in crate::pipeline) fn store(&mut self, directory: &Path, stored: &StoredMembers, is_dynamic: bool) {
+    /// Stores the members in the data directory, and calls the listener. `dynamic` is `None` without `reconfigEnabled`.
+    pub(in crate::pipeline) fn store(
+        &mut self,
+        directory: &Path,
+        stored: &StoredMembers,
+        dynamic: Option<&Membership>,
+    ) {
         let announced = stored.pending.as_ref().filter(|_| !stored.is_logged);
         match member_lines::update(directory, &stored.committed, announced) {
             Ok(()) => {}
-            Err(error) if is_dynamic => {
+            Err(error) if dynamic.is_some() => {
                 end_process("the ensemble's members cannot be stored in the data directory", error)
             }
             Err(error) => log::warn!(
@@ -82,9 +93,7 @@ impl Reconfiguration {
                 directory.display()
             ),
         }
-        if !is_dynamic {
-            return;
-        }
+        let Some(members) = dynamic else { return };
         if self.reported.replace(stored.committed.version) != Some(stored.committed.version) {
             log::info!("the members of the ensemble are: {}", in_one_line(&stored.committed));
         }
@@ -92,7 +101,7 @@ impl Reconfiguration {
             log::info!("these members are proposed, and not known to be committed: {}", in_one_line(pending));
         }
         if let Some(listener) = &mut self.listener {
-            listener(stored);
+            listener(stored, members);
         }
     }
 }

@@ -22,7 +22,9 @@ use crate::runtime::messages::ReplyAddress;
 use bytes::Bytes;
 use state::{Proposal, StateMachine};
 use zkfast_tree::{Ask, Draft};
-use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{
+    Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid, ensemble::SecurePorts,
+};
 use zkfast_zab::Event;
 
 /// The owners that every proposal uses together.
@@ -147,7 +149,8 @@ impl ReplicatedStore {
     /// Puts that configuration there. Only while no client is served.
     pub(super) fn show_members(&mut self, context: &TurnContext) {
         if let Some(members) = self.unshown_members() {
-            self.state.show_members(&members, context.clock.wall_ms());
+            let text = SecurePorts::of(&self.replication.node().members_text()).added_to(&members);
+            self.state.show_members(&text, Zxid(members.version), context.clock.wall_ms());
         }
     }
 }

@@ -449,8 +449,8 @@ impl StateMachine {
     }
 
     /// See [`Tree::set_config`].
-    pub(in crate::pipeline) fn show_members(&mut self, members: &Ensemble, wall_ms: i64) {
-        self.tree.set_config(&members.to_string(), Zxid(members.version), wall_ms);
+    pub(in crate::pipeline) fn show_members(&mut self, text: &str, version: Zxid, wall_ms: i64) {
+        self.tree.set_config(text, version, wall_ms);
     }
 
     // Snapshots

@@ -10,7 +10,11 @@ use std::{
     sync::{Arc, mpsc},
     thread,
 };
-use zkfast_config::{StartError, ZooCfg, ensemble::HostPort, zoo_cfg};
+use zkfast_config::{
+    StartError, ZooCfg,
+    ensemble::{HostPort, SecurePorts},
+    zoo_cfg,
+};
 use zkfast_tls::Opening;
 use zkfast_tools::launch::{address, options::ServeOptions};
 use zkfast_wire::Ensemble;
@@ -30,7 +34,11 @@ pub(super) fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError
 
 /// The address that takes clients without TLS.
 pub(super) fn plain_address(ports: &[ClientPort]) -> Option<SocketAddr> {
-    ports.iter().find(|port| port.opening != Some(Opening::Secure))?.listener.local_addr().ok()
+    bound_address(ports, false)
+}
+
+fn bound_address(ports: &[ClientPort], is_secure: bool) -> Option<SocketAddr> {
+    ports.iter().find(|port| (port.opening == Some(Opening::Secure)) == is_secure)?.listener.local_addr().ok()
 }
 
 /// Describes a port for the log: its address, TLS, and whether other hosts can reach it.
@@ -73,7 +81,7 @@ fn java_text(host: Option<&str>, bound: SocketAddr) -> String {
     format!("{name}/{ip}:{}", bound.port())
 }
 
-/// Keeps the listener at the address after the `;` of this server's line. It resolves names, so it has a thread of its own.
+/// Keeps the listeners at the addresses after the `;` of this server's line. It resolves names, so it has a thread of its own.
 pub(super) struct PortMover {
     cfg: ZooCfg,
     ports: Arc<MovablePorts>,
@@ -86,35 +94,60 @@ impl PortMover {
         cfg: &ZooCfg,
         ports: Arc<MovablePorts>,
         registry: Arc<MetricsRegistry>,
-    ) -> io::Result<impl FnMut(&Ensemble) + Send + use<>> {
+    ) -> io::Result<impl FnMut(&Ensemble, &SecurePorts) + Send + use<>> {
         let (sender, receiver) = mpsc::channel();
         let mover = Self { cfg: cfg.clone(), ports, registry };
+        let me = cfg.server_id;
+        let own_line = move |ensemble: &Ensemble, secure: &SecurePorts| {
+            Some([ensemble.member(me?)?.client.clone(), secure.get(me?).cloned()])
+        };
+        // `--client-port` stays in effect until the address in the server line changes.
+        let mut last = own_line(&cfg.ensemble, &cfg.member.tls.secure_ports).unwrap_or_default();
         thread::Builder::new().name("port-mover".to_owned()).spawn(move || {
             while let Ok(first) = receiver.recv() {
-                mover.follow(&receiver.try_iter().last().unwrap_or(first));
+                let line: [Option<HostPort>; 2] = receiver.try_iter().last().unwrap_or(first);
+                for ((wanted, last), is_secure) in line.into_iter().zip(&mut last).zip([false, true]) {
+                    if std::mem::replace(last, wanted.clone()) != wanted {
+                        mover.follow(wanted.as_ref(), is_secure);
+                    }
+                }
+                let bound = |is_secure| Some(bound_address(&mover.ports.current(), is_secure)?.port());
+                mover.registry.set_client_ports([false, true].map(bound));
             }
         })?;
-        let me = cfg.server_id;
-        let own_address = move |ensemble: &Ensemble| ensemble.member(me?)?.client.clone();
-        // `--client-port` stays in effect until the address in the server line changes.
-        let mut last = own_address(&cfg.ensemble);
-        Ok(move |committed: &Ensemble| {
-            // A line without a client port, or no line at all, leaves the listener where it is.
-            if let Some(wanted) = own_address(committed).filter(|wanted| Some(wanted) != last.as_ref()) {
-                last = Some(wanted.clone());
-                let _ = sender.send(wanted);
+        Ok(move |committed: &Ensemble, secure: &SecurePorts| {
+            // A line without any port for clients, or no line at all, leaves the listeners where they are.
+            if let Some(line) = own_line(committed, secure).filter(|line| *line != [None, None]) {
+                let _ = sender.send(line);
             }
         })
     }
 
-    fn follow(&self, wanted: &HostPort) {
-        let Some(old) = plain_address(&self.ports.current()) else {
-            return log::warn!(
-                "This server's line now names the client port {wanted}, but the server accepts only TLS. That port is opened at the \
-                 next start; remove it from the line if clients must use TLS"
-            );
+    fn follow(&self, wanted: Option<&HostPort>, is_secure: bool) {
+        let (old, wanted) = match (bound_address(&self.ports.current(), is_secure), wanted) {
+            (Some(old), _) if is_secure && self.cfg.member.tls.has_secure_port_key => {
+                return log::warn!(
+                    "The TLS port stays at {old}: secureClientPort overrides this server's new line. Remove that key and restart"
+                );
+            }
+            (Some(old), Some(wanted)) => (old, wanted),
+            (None, None) => return,
+            (Some(old), None) => {
+                let when = if self.ports.remove(old) { "now" } else { "only at the next start" };
+                return log::warn!(
+                    "The client port {old} was removed from this server's line, and closes {when}. Its open connections stay until \
+                     you restart this server"
+                );
+            }
+            (None, Some(wanted)) => {
+                let [new, only] = if is_secure { ["TLS", "plain text"] } else { ["client", "TLS"] };
+                return log::warn!(
+                    "This server's line now names the {new} port {wanted}, but the server accepts only {only}. That port is opened at the \
+                     next start; remove it from the line if clients must use {only}"
+                );
+            }
         };
-        if let Err(error) = self.move_listener(old, wanted) {
+        if let Err(error) = self.move_listener(old, wanted, is_secure) {
             log::error!(
                 "Cannot move the client port to {wanted}, which this server's line now names: {error}. Clients still connect to {old}, \
                  but the next start needs the new address. Free it and restart, or change the line again with zkfast members add"
@@ -122,13 +155,12 @@ impl PortMover {
         }
     }
 
-    fn move_listener(&self, old: SocketAddr, wanted: &HostPort) -> io::Result<()> {
+    fn move_listener(&self, old: SocketAddr, wanted: &HostPort, is_secure: bool) -> io::Result<()> {
         let new = address::named(&self.cfg, &wanted.host, wanted.port).map_err(io::Error::other)?;
         if new != old {
             let backlog = address::backlog(self.cfg.client_listen_backlog);
             self.ports.replace(old, backlog, new.port() == old.port(), || address::listen(new, backlog))?;
-            let now = plain_address(&self.ports.current()).unwrap_or(new);
-            self.registry.set_client_port(now.port());
+            let now = bound_address(&self.ports.current(), is_secure).unwrap_or(new);
             log::info!("Moved the client port from {old} to {now}. Open connections stay");
         }
         Ok(())

@@ -82,7 +82,7 @@ pub(super) fn open(
         Ok((recovered, damage))
     };
     // On a thread that ends: this one sleeps, and would never give back what the pipeline frees in its pages.
-    let (recovered, damage) = std::thread::scope(|scope| {
+    let (mut recovered, damage) = std::thread::scope(|scope| {
         let thread =
             std::thread::Builder::new().name("recovery".to_owned()).spawn_scoped(scope, recover_and_free);
         thread.map_err(StartError::thread)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -108,10 +108,17 @@ pub(super) fn open(
                 has_local_sessions: settings.keys.local_sessions,
             };
             let (history, health) = health::examine((&recovered, damage), dirs, rules)?;
+            let (ports, own) = (member::secure_ports(cfg, &recovered.tree), &config.ensemble);
+            if logged.is_none() && !recovered.tree.shows_members(own) {
+                // The tree's membership is older than the server lines, and a snapshot would spread it.
+                recovered.tree.set_config(&ports.added_to(own), Zxid(own.version), calendar::wall_ms());
+            }
+            // Zab takes the TLS ports from this text.
+            let newest = logged.or_else(|| (!ports.is_empty()).then(|| own.clone()));
             Some(MemberData {
                 config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
                 history: RecoveredHistory {
-                    members: logged.map(|members| members.to_string().into()),
+                    members: newest.map(|members| ports.added_to(members).into()),
                     ..history
                 },
                 health: StartHealth { is_declared_new: is_vouched && !cfg.create_database, ..health },
@@ -136,16 +143,8 @@ pub(super) fn open(
         replayed: start.records,
         ..when_to_snapshot(cfg, dirs)
     };
-    let mut tree = recovered.tree;
-    if let Some(MemberData { config: Config { ensemble: own, .. }, history, .. }) = &member
-        && history.members.is_none()
-        && !tree.shows_members(own)
-    {
-        // The tree's membership is older than the server lines, and a snapshot would spread it.
-        tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
-    }
     Ok(OpenedData {
-        tree,
+        tree: recovered.tree,
         tree_config: tree_config(options, &growth),
         log,
         log_config,

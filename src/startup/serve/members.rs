@@ -1,12 +1,12 @@
 //! Updates the configuration files and the client port when the membership changes.
 
 use super::client_ports::PortMover;
-use crate::{clients::MovablePorts, metrics::MetricsRegistry, pipeline::MembersListener};
+use crate::{clients::MovablePorts, metrics::MetricsRegistry, pipeline::MembershipListener};
 use std::{io, sync::Arc};
 use zkfast_config::{ZooCfg, ensemble::files::MemberFiles};
 use zkfast_storage::{DataDirs, member_lines};
 use zkfast_wire::{Ensemble, ServerId};
-use zkfast_zab::StoredMembers;
+use zkfast_zab::{Membership, StoredMembers};
 
 /// Returns the callback for a member's pipeline, which calls it only with `reconfigEnabled`.
 pub(super) fn listener(
@@ -14,13 +14,13 @@ pub(super) fn listener(
     me: ServerId,
     ports: &Arc<MovablePorts>,
     registry: &Arc<MetricsRegistry>,
-) -> io::Result<MembersListener> {
+) -> io::Result<MembershipListener> {
     let mut files =
         cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
     let mut start = Some((DataDirs::new(&cfg.data_dir, None).snapshots, cfg.ensemble.clone()));
-    Ok(Box::new(move |stored| {
+    Ok(Box::new(move |stored, members| {
         if let Some((directory, lines)) = start.take()
             && let Err(error) = member_lines::note_start(&directory, &lines)
         {
@@ -29,8 +29,10 @@ pub(super) fn listener(
                 directory.display()
             );
         }
-        files.iter_mut().for_each(|files| files.follow(stored));
-        move_port.iter_mut().for_each(|move_port| move_port(&stored.committed));
+        files.iter_mut().for_each(|files| files.follow(stored, members));
+        move_port
+            .iter_mut()
+            .for_each(|move_port| move_port(&stored.committed, members.secure_ports(&stored.committed)));
     }))
 }
 
@@ -49,16 +51,18 @@ impl FileKeeper {
         Self { files, me, written: at_start.clone(), is_failing: false }
     }
 
-    fn follow(&mut self, StoredMembers { committed, pending, .. }: &StoredMembers) {
+    fn follow(&mut self, StoredMembers { committed, pending, .. }: &StoredMembers, members: &Membership) {
+        let files = |lines| self.files.with(members.secure_ports(lines));
         // A server that is about to join keeps its own lines, without which it could not start again.
         let is_joining = self.written.version == 0 && committed.member(self.me).is_none();
         let is_due = committed.version > self.written.version && !is_joining;
         let old_client = self.written.member(self.me).and_then(|own| own.client.as_ref());
-        let written = if is_due { self.files.write_committed(committed, old_client) } else { Ok(()) };
+        let written = if is_due { files(committed).write_committed(committed, old_client) } else { Ok(()) };
         if is_due && written.is_ok() {
             self.written = committed.clone();
         }
-        let outcome = written.and_then(|()| self.files.write_pending(pending.as_ref()));
+        let outcome = written
+            .and_then(|()| files(pending.as_ref().unwrap_or(committed)).write_pending(pending.as_ref()));
         if let Some(error) = outcome.as_ref().err().filter(|_| !self.is_failing) {
             log::warn!(
                 "cannot write the ensemble's members to {error}. No data is affected: this server goes by the members in its data \

@@ -150,7 +150,7 @@ impl Wiring<'_> {
         Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
             .map(|pipeline| pipeline.with_memory_budget(budget))
             .map(|pipeline| pipeline.with_health(data.health))
-            .map(|pipeline| pipeline.with_reconfig(rules, listener))
+            .map(|pipeline| pipeline.with_membership(rules, listener))
             .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
             .map(|pipeline| {
                 pipeline.with_observer_masters(settings.keys.observer_master_port.and(Some(masters)))

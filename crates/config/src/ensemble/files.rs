@@ -11,7 +11,7 @@
 //! Each file is written under a temporary name and renamed. If the files are older than the data at startup, the steps are
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
-use super::{Ensemble, HostPort, Member, is_member_key};
+use super::{Ensemble, HostPort, Member, SecurePorts, is_member_key};
 use crate::{ZooCfg, properties};
 use std::{
     fs,
@@ -19,18 +19,18 @@ use std::{
     os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
 };
-use zkfast_wire::ServerId;
+use zkfast_wire::{ServerId, ensemble::split_secure_port};
 
 /// The configuration files of one server.
 #[derive(Clone, Debug)]
 pub struct MemberFiles {
     zoo_cfg: PathBuf,
     me: ServerId,
+    ports: SecurePorts,
 }
 
 /// As Apache sorts them, without a newline at the end.
-fn sorted_lines(ensemble: &Ensemble, has_version: bool) -> String {
-    let text = ensemble.to_string();
+fn sorted_lines(text: &str, has_version: bool) -> String {
     let mut lines: Vec<&str> =
         text.lines().filter(|line| has_version || !line.starts_with("version=")).collect();
     lines.sort_unstable();
@@ -40,7 +40,13 @@ fn sorted_lines(ensemble: &Ensemble, has_version: bool) -> String {
 impl MemberFiles {
     /// The files of the server `me`, which was started with `zoo_cfg`.
     pub fn new(zoo_cfg: &Path, me: ServerId) -> Self {
-        Self { zoo_cfg: std::path::absolute(zoo_cfg).unwrap_or_else(|_| zoo_cfg.to_owned()), me }
+        let zoo_cfg = std::path::absolute(zoo_cfg).unwrap_or_else(|_| zoo_cfg.to_owned());
+        Self { zoo_cfg, me, ports: SecurePorts::default() }
+    }
+
+    /// The same files, for writing server lines with these TLS ports.
+    pub fn with(&self, ports: &SecurePorts) -> Self {
+        Self { ports: ports.clone(), ..self.clone() }
     }
 
     /// The configuration in `.next`, if there is a good one.
@@ -48,8 +54,9 @@ impl MemberFiles {
         Ensemble::parse(&fs::read_to_string(self.zoo_cfg.with_added_extension("dynamic.next")).ok()?).ok()
     }
 
-    /// This server's line in the newest file that has one: `.next`, an earlier dynamic file, or the first `zoo.cfg`.
-    fn last_own_line(&self) -> Option<Member> {
+    /// This server's line in the newest file that has one: `.next`, an earlier dynamic file, or the first `zoo.cfg`. Adds its TLS port
+    /// to `ports`.
+    fn last_own_line(&self, ports: &mut SecurePorts) -> Option<Member> {
         let prefix = format!("{}.dynamic.", self.zoo_cfg.file_name()?.to_str()?);
         let version =
             |path: &Path| u64::from_str_radix(path.file_name()?.to_str()?.strip_prefix(&prefix)?, 16).ok();
@@ -64,7 +71,8 @@ impl MemberFiles {
             .chain([self.zoo_cfg.with_added_extension("dynamic"), self.zoo_cfg.with_added_extension("bak")])
             .find_map(|path| {
                 let lines = properties::parse(&fs::read(path).ok()?).ok()?;
-                Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
+                let value = &lines.iter().rfind(|line| line.key == key)?.value;
+                ports.take(&key, value).and(Member::parse(self.me, split_secure_port(value).0)).ok()
             })
     }
 
@@ -75,25 +83,28 @@ impl MemberFiles {
     pub fn write_pending(&self, pending: Option<&Ensemble>) -> io::Result<()> {
         let path = self.zoo_cfg.with_added_extension("dynamic.next");
         match pending {
-            Some(pending) => self.replace(&path, sorted_lines(pending, true).as_bytes()),
+            Some(pending) => {
+                self.replace(&path, sorted_lines(&self.ports.added_to(pending), true).as_bytes())
+            }
             None if path.exists() => fs::remove_file(&path).map_err(named(&path)),
             None => Ok(()),
         }
     }
 
     /// Writes the dynamic file of this version, and makes `zoo.cfg` name it. `old_client` is the client address in this server's
-    /// line before the change: if the new line has none, it moves to `zoo.cfg`, so that the server can start again.
+    /// line before the change: if the new line has no port for clients, it moves to `zoo.cfg`, so that the server can start again.
     ///
     /// # Errors
     /// The I/O error, with the file name. The files then still describe an older version.
     pub fn write_committed(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
         let original = fs::read(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
         let dynamic = self.zoo_cfg.with_added_extension(format!("dynamic.{:x}", committed.version));
-        self.replace(&dynamic, sorted_lines(committed, false).as_bytes())?;
+        self.replace(&dynamic, sorted_lines(&self.ports.added_to(committed), false).as_bytes())?;
 
         let own = committed.member(self.me);
         let has_client_port = own.is_some_and(|own| own.client.is_some());
-        let moved = old_client.filter(|_| own.is_some() && !has_client_port);
+        let moved =
+            old_client.filter(|_| own.is_some() && !has_client_port && self.ports.get(self.me).is_none());
         let mut is_first = true;
         let mut rest = properties::without(&original, |key| {
             is_first &= key != "dynamicConfigFile";
@@ -148,7 +159,9 @@ pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, zoo_cfg: &Path) {
     let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
         return;
     };
-    let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line() else { return };
+    let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line(&mut cfg.member.tls.secure_ports) else {
+        return;
+    };
     cfg.warnings.push(format!(
         "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
          data is affected. Add it again with 'zkfast members add', or stop it."

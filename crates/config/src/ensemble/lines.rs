@@ -8,7 +8,6 @@ use crate::{
     zoo_cfg::is_misread,
 };
 use std::{collections::BTreeMap, fs, path::Path};
-use zkfast_wire::ensemble::split_secure_port;
 
 /// The members that this server starts with. What is odd but harmless becomes a warning.
 pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensemble, ConfigError> {
@@ -45,10 +44,8 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
             Some(dynamic) => error.at(Some(Path::new(dynamic)), Some(*line)),
             None => set.blame(key, error),
         })?;
-        if let (_, Some(port)) = split_secure_port(value) {
-            set.warn(format!(
-                "{key}: the part ';{port}' has no effect. Name the port for TLS with secureClientPort in zoo.cfg."
-            ));
+        if let Err(reason) = set.secure_ports.take(key, value) {
+            set.warn(format!("{key} opens no TLS port: {reason}. Correct the part after its second ';'."));
         }
     }
     settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;

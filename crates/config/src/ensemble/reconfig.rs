@@ -3,13 +3,13 @@
 //! Every member, Apache's too, must be able to read and use an accepted configuration. Two servers with the same address are
 //! therefore rejected even where Apache does not check: on loopback, and in a full member list.
 
-use super::{Ensemble, HostPort, Member, settle, shared_address, take, weightless_outsiders};
+use super::{Ensemble, HostPort, Member, SecurePorts, settle, shared_address, take, weightless_outsiders};
 use crate::{
     properties,
     zoo_cfg::{is_any, literal},
 };
 use std::collections::BTreeSet;
-use zkfast_wire::{ErrorCode, ServerId, ensemble::split_secure_port, request::ReconfigRequest};
+use zkfast_wire::{ErrorCode, ServerId, request::ReconfigRequest};
 use zkfast_zab::Quorum;
 
 /// Maximum bytes of the lists in a request, and of the resulting configuration text. Each vote carries two such texts and is
@@ -61,6 +61,16 @@ impl ReconfigRules {
         current: &Ensemble,
         request: &ReconfigRequest<'_>,
     ) -> Result<Ensemble, ReconfigRefusal> {
+        self.apply_with_ports(current, &mut SecurePorts::default(), request)
+    }
+
+    /// As [`Self::apply`], and applies the request to the current TLS `ports` too.
+    pub fn apply_with_ports(
+        self,
+        current: &Ensemble,
+        ports: &mut SecurePorts,
+        request: &ReconfigRequest<'_>,
+    ) -> Result<Ensemble, ReconfigRefusal> {
         let too_long = || bad(format!("a configuration has at most {TEXT_BYTES_MAX} bytes"));
         if [&request.joining, &request.leaving, &request.members]
             .into_iter()
@@ -70,8 +80,8 @@ impl ReconfigRules {
             return Err(too_long());
         }
         let mut next = match &request.members {
-            Some(members) => self.replace(members)?,
-            None => self.amend(current, request)?,
+            Some(members) => self.replace(ports, members)?,
+            None => self.amend(current, ports, request)?,
         };
         let (voters, least) = (next.voters().count(), if self.standalone_enabled { 2 } else { 1 });
         if voters < least {
@@ -84,7 +94,8 @@ impl ReconfigRules {
             !host.is_empty()
                 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
         };
-        if let Some(odd) = next.members.iter().flat_map(addresses).find(|address| !is_host(&address.host)) {
+        let of = |member| addresses(member, ports);
+        if let Some(odd) = next.members.iter().flat_map(of).find(|address| !is_host(&address.host)) {
             return Err(bad(format!("'{}' is no host name or address", odd.host)));
         }
         if let Some(id) = unreachable_member(&next) {
@@ -109,23 +120,25 @@ impl ReconfigRules {
             return Err(bad(format!("server.{} names an address twice", member.id)));
         }
         Quorum::new(&next).map_err(|error| bad(error.to_string()))?;
-        if next.to_string().len() > TEXT_BYTES_MAX {
+        if ports.added_to(&next).len() > TEXT_BYTES_MAX {
             return Err(too_long());
         }
         Ok(next)
     }
 
-    fn take(self, next: &mut Ensemble, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
-        if split_secure_port(value).1.is_some() {
-            return Err(bad(format!(
-                "{key} has a third part; secureClientPort in zoo.cfg names the port for TLS"
-            )));
-        }
+    fn take(
+        self,
+        next: &mut Ensemble,
+        ports: &mut SecurePorts,
+        key: &str,
+        value: &str,
+    ) -> Result<(), ReconfigRefusal> {
+        ports.take(key, value).map_err(bad)?;
         take(next, key, value, self.multi_address).map_err(|error| bad(error.what))
     }
 
     /// The full list: the lines of a dynamic file, with commas or newlines between them.
-    fn replace(self, members: &str) -> Result<Ensemble, ReconfigRefusal> {
+    fn replace(self, ports: &mut SecurePorts, members: &str) -> Result<Ensemble, ReconfigRefusal> {
         let lines = properties::parse(members.replace(',', "\n").as_bytes())
             .map_err(|_| bad("\\u without four digits"))?;
         // If a key is repeated, the last value wins.
@@ -136,13 +149,18 @@ impl ReconfigRules {
             if let Some(id) = key.strip_prefix("server.") {
                 server_id(id)?;
             }
-            self.take(&mut next, key, value)?;
+            self.take(&mut next, ports, key, value)?;
         }
         Ok(next)
     }
 
     /// Servers leave, then others join. One that joins under an id that is there replaces that server.
-    fn amend(self, current: &Ensemble, request: &ReconfigRequest<'_>) -> Result<Ensemble, ReconfigRefusal> {
+    fn amend(
+        self,
+        current: &Ensemble,
+        ports: &mut SecurePorts,
+        request: &ReconfigRequest<'_>,
+    ) -> Result<Ensemble, ReconfigRefusal> {
         if current.is_hierarchical() {
             return Err(bad("an ensemble with groups can only be given a full list"));
         }
@@ -158,13 +176,13 @@ impl ReconfigRules {
                 )));
             };
             let id = server_id(key.rsplit('.').next().unwrap_or(key))?;
-            self.take(&mut next, &format!("server.{id}"), value)?;
+            self.take(&mut next, ports, &format!("server.{id}"), value)?;
             let joined = next.member(id).expect("just taken");
-            if joined.client.is_none() {
+            if joined.client.is_none() && ports.get(id).is_none() {
                 return Err(bad(format!("'{joining}' has no client port")));
             }
             if let Some(other) =
-                next.members.iter().find(|other| other.id != id && share_an_address(joined, other))
+                next.members.iter().find(|other| other.id != id && share_an_address(joined, other, ports))
             {
                 return Err(bad(format!("server.{id} has an address of server.{}", other.id)));
             }
@@ -173,11 +191,11 @@ impl ReconfigRules {
     }
 }
 
-fn addresses(member: &Member) -> impl Iterator<Item = HostPort> {
+fn addresses(member: &Member, secure: &SecurePorts) -> impl Iterator<Item = HostPort> {
     let ports = member.addresses.iter().flat_map(|address| {
         [address.quorum_port, address.election_port].map(|port| HostPort { host: address.host.clone(), port })
     });
-    ports.chain(member.client.clone())
+    ports.chain(member.client.clone()).chain(secure.get(member.id).cloned())
 }
 
 /// Apache keeps a server's quorum addresses and its election addresses in two sets, and fails if their sizes differ.
@@ -207,8 +225,9 @@ fn is_local(host: &str) -> bool {
     is_any(host) || host == "localhost" || literal(host).is_some_and(|ip| ip.is_loopback())
 }
 
-fn share_an_address(one: &Member, other: &Member) -> bool {
-    addresses(one).any(|own| !is_local(&own.host) && addresses(other).any(|theirs| theirs == own))
+fn share_an_address(one: &Member, other: &Member, ports: &SecurePorts) -> bool {
+    addresses(one, ports)
+        .any(|own| !is_local(&own.host) && addresses(other, ports).any(|theirs| theirs == own))
 }
 
 #[cfg(test)]
@@ -274,7 +293,9 @@ mod tests {
             (["", "", "server.1=a:1:2,server.2=b:1:2,server.3=c:1:2:observer,group.1=1:2:3"], "-5"),
             (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2:3,weight.3=0"], "1p2p"),
             (["", "", "server.1=a:1:2,server.2=b:1:2,group.1=1:2,weight.1=9223372036854775807"], "-8"),
-            (["server.4=d:1:2;3;4", "", ""], "-8"),
+            (["server.4=d:1:2;3;4,server.5=e:1:2;;4", "", ""], "1p2p3p4p5p"),
+            (["server.4=d:1:2;3;x", "", ""], "-8"),
+            (["server.4=d:1:2;;b:3", "", ""], "-8"),
             (["server.4=d:1:2:;3;", "", ""], "1p2p3p4p"),
             (["", "", "server.1=a:1:2,server.2=a:1:2"], "-8"),
             (["", "", "server.1=a:1:2,server.2=b:1:2,tickTime=5"], "-8"),

@@ -1,5 +1,6 @@
 //! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
 
+use super::SecurePorts;
 use crate::{
     ConfigError,
     settings::Settings,
@@ -23,6 +24,10 @@ pub struct QuorumTls {
     pub outgoing: TlsKeys,
     /// `ssl.*`, with the stores for connections to the members' client ports.
     pub as_client: TlsKeys,
+    /// The members' TLS ports for clients, where the server lines name them.
+    pub secure_ports: SecurePorts,
+    /// Whether `secureClientPort` overrides the TLS port in this server's line.
+    pub has_secure_port_key: bool,
     /// Whether a key requires hostname verification. Otherwise the server's own certificate decides.
     pub requires_host_checks: bool,
 }
@@ -51,6 +56,8 @@ impl QuorumTls {
             incoming,
             outgoing,
             as_client,
+            secure_ports: set.secure_ports.clone(),
+            has_secure_port_key: set.text("secureClientPort").is_some_and(|port| port != "0"),
             requires_host_checks,
         };
         if is_on && is_distributed {

@@ -1,6 +1,6 @@
 //! A `zoo.cfg` as text, and changes to it that leave its other lines as they are.
 
-use zkfast_wire::Ensemble;
+use zkfast_wire::{Ensemble, ensemble::SecurePorts};
 
 use crate::secure::property;
 use zkfast_config::{encoding, properties};
@@ -53,12 +53,13 @@ impl ConfigText {
         }
     }
 
-    /// Replaces the members.
-    pub(crate) fn set_members(&mut self, ensemble: &Ensemble) {
+    /// Replaces the members with those of a configuration text. Servers keep their TLS ports.
+    pub(crate) fn set_members(&mut self, ensemble: impl std::fmt::Display) {
+        let text = SecurePorts::of(&self.0).added_to(ensemble);
         self.remove(|key| {
             ["server.", "group.", "weight.", "dynamicConfigFile"].iter().any(|start| key.starts_with(start))
         });
-        for (key, value) in ensemble.to_string().lines().filter_map(|line| line.split_once('=')) {
+        for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
             if key != "version" {
                 self.set(key, &value.replace(":participant", ""));
             }

@@ -3,7 +3,10 @@
 use crate::{connection::ConnectionOptions, text::format::FormatOption};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
-use zkfast_wire::{ServerId, ensemble::Member};
+use zkfast_wire::{
+    ServerId,
+    ensemble::{Member, split_secure_port},
+};
 
 /// The arguments of `zkfast members`.
 #[derive(Clone, Debug, Args)]
@@ -110,21 +113,25 @@ pub(super) struct RecoverArguments {
 #[derive(Clone, Debug)]
 pub(super) struct ServerLine {
     pub(super) member: Member,
+    /// The text after the `=`, which may name a TLS port.
+    pub(super) value: String,
     /// Without a role, the command chooses one.
     pub(super) names_role: bool,
 }
 
 pub(super) fn server_line(text: &str) -> Result<ServerLine, String> {
-    let form = "write ID=HOST:QUORUM_PORT:ELECTION_PORT[:ROLE][;[HOST:]CLIENT_PORT], in quotes";
+    let form =
+        "write ID=HOST:QUORUM_PORT:ELECTION_PORT[:ROLE][;[HOST:]CLIENT_PORT[;[HOST:]TLS_PORT]], in quotes";
     let (id, value) = text.trim().split_once('=').ok_or(form)?;
     // The request separates lines by commas, and the servers store them as Java properties.
     if value.chars().any(|char| !char.is_ascii_graphic() || ",=\\".contains(char)) {
         return Err(format!("{form}, one argument for each server and without blanks"));
     }
-    let member = Member::parse(server_id(id)?, value).map_err(|reason| format!("{reason}; {form}"))?;
+    let member = Member::parse(server_id(id)?, split_secure_port(value).0)
+        .map_err(|reason| format!("{reason}; {form}"))?;
     let peers = value.split(';').next().unwrap_or_default().to_ascii_lowercase();
     let names_role = member.observer || peers.split('|').any(|address| address.ends_with(":participant"));
-    Ok(ServerLine { member, names_role })
+    Ok(ServerLine { member, value: value.to_owned(), names_role })
 }
 
 fn server_id(text: &str) -> Result<ServerId, String> {

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_config::version;
-use zkfast_wire::{Ensemble, ErrorCode, ServerId};
+use zkfast_wire::{Ensemble, ErrorCode, ServerId, ensemble::SecurePorts};
 
 /// Why a request did not lead to its configuration.
 enum ChangeError {
@@ -69,16 +69,29 @@ fn carry_out(
     request: MemberRequest<'_>,
     options: &ChangeOptions,
 ) -> Result<(&'static str, Ensemble), ToolError> {
-    let (session, before) =
+    let (mut session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
     let wanted = request.applied_to(&before).map_err(|reason| unchanged(&reason))?;
-    let mut change = MemberChange { before: session.probe(&before), session, options };
+    let old_ports = session.secure_ports().clone();
+    let new_ports = request.applied_to_ports(old_ports.clone()).map_err(|reason| unchanged(&reason))?;
+    // Until the change is committed, a member listens at its old port.
+    let lines = format!("{}\n{}", new_ports.added_to(&wanted), old_ports.added_to(&before));
+    *session.secure_ports() = SecurePorts::of(lines.as_bytes());
+    let ports = [old_ports, new_ports];
+    let mut change = MemberChange { before: session.probe(&before), session, options, ports };
     let after = change.decide(request, wanted)?;
-    if plan::has_same_members(&before, &after.ensemble) {
+    if plan::has_same_members(&before, &after.ensemble) && change.ports[0] == change.ports[1] {
         report(options, &format!("Nothing to change. The members are\n{}", indented_lines(&before)));
         return Ok(("unchanged", before));
     }
     report(options, &plan::describe(&change.before, &after));
+    for id in after.ensemble.members.iter().map(|member| member.id) {
+        let [old, new] =
+            change.ports.each_ref().map(|ports| ports.get(id).map_or("none".to_owned(), ToString::to_string));
+        if old != new {
+            report(options, &format!("The TLS port of server {id} changes from {old} to {new}.\n"));
+        }
+    }
     // The ensemble has a quorum now. If the probes cannot confirm that, leave the check to the leader.
     if !options.force && plan::may_have_quorum(&change.before) && !plan::may_have_quorum(&after) {
         return Err(unchanged(
@@ -100,6 +113,7 @@ fn carry_out(
     }
     let deadline = change.deadline();
     let committed = change.commit(&after, deadline)?;
+    *change.session.secure_ports() = change.ports[1].clone();
     report(options, &format!("Committed configuration {:x}.\n", committed.version));
     report(options, &change.next_steps(&after));
     change.await_roles(&after, deadline)?;
@@ -111,6 +125,8 @@ struct MemberChange<'a> {
     session: EnsembleSession,
     options: &'a ChangeOptions,
     before: Cluster,
+    /// The TLS ports in the server lines, before and after the change.
+    ports: [SecurePorts; 2],
 }
 
 impl MemberChange<'_> {
@@ -136,7 +152,9 @@ impl MemberChange<'_> {
             return Ok(after);
         }
         let before = &self.before.ensemble;
-        if let Some(id) = plan::lacks_client_port(before, &wanted) {
+        if let Some(id) =
+            plan::lacks_client_port(before, &wanted).filter(|id| self.ports[1].get(*id).is_none())
+        {
             return Err(unchanged(&format!(
                 "the line of server {id} has no client port. Add ;PORT, and put the line in quotes, or the shell cuts it off \
                  there. --force takes it as it is"
@@ -271,7 +289,7 @@ impl MemberChange<'_> {
         deadline: Instant,
     ) -> Result<Ensemble, ChangeError> {
         loop {
-            let code = match self.session.reconfig(plan::request(before, after)) {
+            let code = match self.session.reconfig(plan::request(before, after, &self.ports)) {
                 Ok(Some(committed)) => return Ok(committed),
                 Ok(None) => None,
                 Err(error) => error.code(),
@@ -288,7 +306,7 @@ impl MemberChange<'_> {
             }
             self.session.learn(after);
             let now = self.session.committed(deadline).map_err(ChangeError::Unknown)?;
-            if plan::has_same_members(&now, after) {
+            if plan::has_same_members(&now, after) && now.version != before.version {
                 return Ok(now);
             }
             if now.version != before.version || code == Some(ErrorCode::BAD_VERSION) {

@@ -7,7 +7,11 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use zkfast_config::{ensemble::reconfig::unreachable_member, zoo_cfg::literal};
-use zkfast_wire::{Ensemble, ErrorCode, ServerId, ensemble::Member, request::ReconfigRequest};
+use zkfast_wire::{
+    Ensemble, ErrorCode, ServerId,
+    ensemble::{Member, SecurePorts},
+    request::ReconfigRequest,
+};
 use zkfast_zab::counts_alike;
 
 pub(super) const STANDALONE: &str = "It is standalone. To grow from one server, restart it with its own server line, a myid, \
@@ -22,6 +26,13 @@ pub(super) enum MemberRequest<'a> {
 }
 
 impl MemberRequest<'_> {
+    /// The TLS ports that are asked for.
+    pub(super) fn applied_to_ports(self, mut ports: SecurePorts) -> Result<SecurePorts, String> {
+        let Self::Add(lines) = self else { return Ok(ports) };
+        lines.iter().try_for_each(|line| ports.take(&format!("server.{}", line.member.id), &line.value))?;
+        Ok(ports)
+    }
+
     /// The configuration that is asked for. A line without a role keeps that of its server; a new server votes.
     pub(super) fn applied_to(self, before: &Ensemble) -> Result<Ensemble, String> {
         if before.is_hierarchical() {
@@ -33,7 +44,7 @@ impl MemberRequest<'_> {
         match self {
             Self::Add(lines) => {
                 let mut seen = BTreeSet::new();
-                for ServerLine { member, names_role } in lines {
+                for ServerLine { member, names_role, .. } in lines {
                     if !seen.insert(member.id) {
                         return Err(format!("server {} is named twice", member.id));
                     }
@@ -153,11 +164,15 @@ pub(super) fn new_voters(before: &Ensemble, after: &Ensemble) -> Vec<ServerId> {
 }
 
 /// The request that changes `before` into `after`, and fails if the configuration is no longer `before`.
-pub(super) fn request(before: &Ensemble, after: &Ensemble) -> ReconfigRequest<'static> {
+pub(super) fn request(
+    before: &Ensemble,
+    after: &Ensemble,
+    [old_ports, ports]: &[SecurePorts; 2],
+) -> ReconfigRequest<'static> {
     let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(",").into());
-    let line = |member: &Member| format!("server.{}={member}", member.id);
+    let line = |member: &Member| ports.added_to(format!("server.{}={member}", member.id));
     // An unversioned configuration may differ on the leader. Also, only a full member list may have lines without a client port.
-    if before.version == 0 || changed(before, after).any(|new| new.client.is_none()) {
+    if before.version == 0 || old_ports != ports || changed(before, after).any(|new| new.client.is_none()) {
         let members = list(after.members.iter().map(line).collect());
         return ReconfigRequest { joining: None, leaving: None, members, config_id: before.version };
     }
@@ -319,7 +334,7 @@ mod tests {
         let before = Ensemble::parse(THREE).unwrap();
         let check = |line: &str, joining: Option<&str>, voters: &[i64]| {
             let after = added(&[line]).unwrap();
-            let request = request(&before, &after);
+            let request = request(&before, &after, &Default::default());
             assert_eq!(
                 (request.joining.as_deref(), request.leaving, request.config_id),
                 (joining, None, 0x1a)

@@ -322,7 +322,7 @@ fn write(
         move |error: io::Error| failed(io::Error::other(format!("{path}: {error}")))
     };
     let is_dynamic = cfg.member.reconfig_enabled;
-    let files = MemberFiles::new(file, alone.members[0].id);
+    let files = MemberFiles::new(file, alone.members[0].id).with(&cfg.member.tls.secure_ports);
     let original = ConfigText(fs::read(file).map_err(named(file))?);
     let backup = &file.with_added_extension(format!("before-{:x}", alone.version));
     let mut text = original.clone();
@@ -367,7 +367,7 @@ fn write(
     if is_dynamic {
         files.write_committed(alone, None).map_err(failed)?;
     } else {
-        text.set_members(alone);
+        text.set_members(cfg.member.tls.secure_ports.added_to(alone));
         files.write_zoo_cfg(&text.0).map_err(failed)?;
     }
     print(&format!("The old {} is kept as {}.\n", file.display(), backup.display()));

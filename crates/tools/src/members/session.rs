@@ -14,7 +14,7 @@ use std::{
 };
 use zkfast_client::{Client, ClientError, ClientOptions, ConnectString, ServerAddress};
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host};
-use zkfast_wire::{Ensemble, ServerId, Zxid, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, ServerId, Zxid, ensemble::SecurePorts, request::ReconfigRequest};
 
 /// How long a server has to reply to a probe, and to accept a connection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,9 +53,15 @@ impl EnsembleSession {
                 printable(&error.to_string())
             ))
         })?;
+        *session.secure_ports() = SecurePorts::of(&text);
         let ensemble = session.with_real_hosts(parse(&text)?);
         session.learn(&ensemble);
         Ok((session, ensemble))
+    }
+
+    /// The TLS ports at which members are contacted. At first, those of the committed configuration.
+    pub(super) fn secure_ports(&mut self) -> &mut SecurePorts {
+        &mut self.defaults.member.tls.secure_ports
     }
 
     /// Before the first change each server shows its own file, whose own line may have a wildcard. The others' files have its host.

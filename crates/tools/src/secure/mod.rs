@@ -100,7 +100,10 @@ fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
             (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.client_port));
         let own: Vec<String> = own.collect();
         let as_caller = own.iter().flat_map(|host| names_as_caller(host)).collect();
-        holder(format!("server-{}", member.id), [own, as_caller].concat(), address, port)
+        let secure = cfg.member.tls.secure_ports.get(member.id);
+        let address = secure.map(|at| &at.host).or(address);
+        let holder = holder(format!("server-{}", member.id), [own, as_caller].concat(), address, port);
+        Holder { secure_port: secure.map_or(holder.secure_port, |at| at.port), ..holder }
     });
     members.collect()
 }

@@ -9,7 +9,7 @@ use super::{
 use serde_json::json;
 use std::{borrow::Cow, fs};
 use zkfast_config::encoding;
-use zkfast_wire::{Ensemble, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, ensemble::SecurePorts, request::ReconfigRequest};
 
 pub(super) fn config(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (data, stat) = shell.client().config(invocation.has("w")).at("/zookeeper/config")?;
@@ -67,5 +67,5 @@ fn members_in(file: &str) -> Result<String, CommandError> {
     if ensemble.members.is_empty() {
         return Err(wrong("it has no line server.N=...".to_owned()));
     }
-    Ok(ensemble.to_string())
+    Ok(SecurePorts::of(encoding::text(&bytes).as_bytes()).added_to(ensemble))
 }

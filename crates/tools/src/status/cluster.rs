@@ -286,6 +286,11 @@ fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(Ho
         (!shares_host && bound.is_none_or(is_reachable)).then(|| at(peer, port))
     };
     let plain = same_as_here(cfg.client_port, cfg.client_host.as_deref()).filter(|_| member.client.is_none());
+    if let Some(HostPort { host, port }) =
+        cfg.member.tls.secure_ports.get(member.id).filter(|line| is_reachable(&line.host))
+    {
+        return Some((at(if is_any(host) { peer } else { host }, *port), true));
+    }
     let secure = || same_as_here(cfg.tls.port, cfg.tls.host.as_deref());
     plain.map(|address| (address, false)).or_else(|| Some((secure()?, true)))
 }

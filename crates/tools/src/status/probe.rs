@@ -178,7 +178,9 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
                 client = dynamic.and_then(|dynamic| client_part(&dynamic, &key));
             }
             match client {
-                Some((client_host, port)) => return (notes, plain(client_host.unwrap_or(host), port)),
+                Some((own, port, is_secure)) => {
+                    return (notes, Some(ClientPort { host: own.unwrap_or(host), port, is_secure }));
+                }
                 None => notes.push("Client port not found in the server configs"),
             }
         }
@@ -192,15 +194,12 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
     (notes, secure)
 }
 
-/// Host, if it has one, and port after the `;` of a server line.
-fn client_part(lines: &Lines, key: &str) -> Option<(Option<String>, String)> {
-    let (_, client) = lines.get(key)?.split_once(';')?;
-    match client.trim().rsplit_once(':') {
-        None => Some((None, client.trim().to_owned())),
-        Some((host, port)) => {
-            Some((Some(host.trim_start_matches('[').trim_end_matches(']').to_owned()), port.to_owned()))
-        }
-    }
+/// The first port for clients in a server line: its host, if it has one, its number, and whether it is the TLS port.
+fn client_part(lines: &Lines, key: &str) -> Option<(Option<String>, String, bool)> {
+    let mut parts = lines.get(key)?.split(';').skip(1).map(str::trim).zip([false, true]);
+    let (client, is_secure) = parts.find(|(part, _)| !part.is_empty())?;
+    let (host, port) = client.rsplit_once(':').map_or((None, client), |(host, port)| (Some(host), port));
+    Some((host.map(|host| host.trim_matches(['[', ']']).to_owned()), port.to_owned(), is_secure))
 }
 
 fn is_number(text: &str) -> bool {
