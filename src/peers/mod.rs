@@ -39,6 +39,7 @@ mod snapshot;
 mod stream;
 mod threads;
 
+pub(crate) use names::Ipv6First;
 pub use names::{Names, SystemNames};
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;

@@ -38,6 +38,17 @@ impl Names for SystemNames {
     }
 }
 
+/// The system's resolver with `-Djava.net.preferIPv6Addresses=true`. An Apache peer then dials only the IPv6 address.
+pub(crate) struct Ipv6First;
+
+impl Names for Ipv6First {
+    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        let mut addresses = SystemNames.addresses(host)?;
+        addresses.sort_by_key(IpAddr::is_ipv4);
+        Ok(addresses)
+    }
+}
+
 /// The result of a lookup.
 pub(super) type Found = Result<Vec<IpAddr>, String>;
 

@@ -4,7 +4,7 @@ use super::{data::OpenedData, members};
 use crate::{
     clients::{ClientCore, ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared, MovablePorts},
     metrics::MetricsRegistry,
-    peers::{LinkOptions, Links},
+    peers::{Ipv6First, LinkOptions, Links},
     pipeline::{CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy},
     runtime::{
         audit::AuditSender,
@@ -120,8 +120,11 @@ impl Wiring<'_> {
                 Pipeline::new(options, self.clock, tree, log, lanes, counters).with_memory_budget(budget)
             );
         };
-        let link_options =
+        let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
+        if self.options.cfg.prefers_ipv6 && !self.options.cfg.ipv4_only {
+            link_options.names = Arc::new(Ipv6First);
+        }
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
         links.tell_when_listening(listening);
