@@ -54,7 +54,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     logger::start(options.cfg.server_id.map(|id| id.0))?;
     let place =
         options.cfg.file.as_deref().map_or("configuration".to_owned(), |file| file.display().to_string());
-    for warning in flags.warnings() {
+    for warning in flags.unread().iter().chain(flags.warnings()) {
         log::warn!(target: "zkfast::command", "{warning}");
     }
     for warning in &options.cfg.warnings {

@@ -1,4 +1,5 @@
-//! Serves `zkfast reload`: rereads `zoo.cfg`, and applies the settings that need no restart.
+//! Serves `zkfast reload`: rereads `zoo.cfg`, and applies the settings that need no restart. Reports the settings in effect to
+//! `zkfast check`.
 
 use super::logger;
 use crate::{
@@ -15,9 +16,14 @@ use std::{
     thread,
     time::Duration,
 };
-use zkfast_config::{JavaFlags, ZooCfg, reload::LiveConfig};
+use zkfast_config::{Environment, JavaFlags, ZooCfg, reload::LiveConfig};
 use zkfast_storage::{DataDirs, purge::PurgeMark};
-use zkfast_tools::{installation::scripts, launch::reload};
+use zkfast_tls::quorum::security::LinkSecurity;
+use zkfast_tools::{
+    check::running,
+    installation::scripts,
+    launch::{options::ServeOptions, reload},
+};
 
 /// The timeout for sending a reply, and the pause after a failed accept.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,24 +104,53 @@ impl Reloader {
     }
 }
 
-/// Answers requests until the process ends.
-pub(super) fn listen(cfg: &ZooCfg, reloader: SharedReloader) -> io::Result<()> {
-    let listener = UnixListener::bind_addr(&reload::address(&cfg.data_dir)?)?;
+/// Serves `zkfast reload` and `zkfast check` until the process ends.
+pub(super) fn listen(
+    options: &ServeOptions,
+    security: &Arc<LinkSecurity>,
+    reloader: &SharedReloader,
+) -> io::Result<()> {
+    let (cfg, shared) = (&options.cfg, Arc::clone(reloader));
+    serve(cfg, "reload", move || with_reloader(&shared, Reloader::reload))?;
+    let flags =
+        JavaFlags::of(&cfg.file.as_deref().map_or_else(Environment::of_process, scripts::environment));
+    let (options, security, shared) = (options.clone(), Arc::clone(security), Arc::clone(reloader));
+    serve(cfg, running::SERVICE, move || {
+        // The checks may take seconds, and must not hold the lock that a stop needs.
+        let (limit, is_purged) =
+            with_reloader(&shared, |live| Ok((live.current.cfg.memory_limit, live.purging.is_some())))?;
+        Ok(running::reply(&options, &flags, &security, limit, is_purged))
+    })
+}
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+fn with_reloader<T>(shared: &SharedReloader, act: impl FnOnce(&mut Reloader) -> Outcome<T>) -> Outcome<T> {
+    act(shared
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .as_mut()
+        .ok_or("the server is starting or stopping")?)
+}
+
+fn serve(
+    cfg: &ZooCfg,
+    service: &'static str,
+    answer: impl Fn() -> Outcome<Value> + Send + 'static,
+) -> io::Result<()> {
+    let listener = UnixListener::bind_addr(&reload::address_of(&cfg.data_dir, service)?)?;
     let serve = move || {
         memory::stay_small();
         for caller in listener.incoming() {
             let Ok(mut caller) = caller.inspect_err(|_| thread::sleep(TIMEOUT)) else { continue };
-            let outcome = match &mut *reloader.lock().unwrap_or_else(PoisonError::into_inner) {
-                _ if !reload::is_trusted(&caller, rustix::process::geteuid().as_raw()) => {
-                    Err("only the server's user and root may reload it".into())
-                }
-                Some(reloader) => reloader.reload(),
-                None => Err("the server is starting or stopping".into()),
+            let outcome = match reload::is_trusted(&caller, rustix::process::geteuid().as_raw()) {
+                true => answer(),
+                false => Err(format!("only the server's user and root may {service} it").into()),
             };
             let reply = outcome.unwrap_or_else(|error| json!({ "error": error.to_string() })).to_string();
             // The caller may have gone.
             let _ = caller.set_write_timeout(Some(TIMEOUT)).and_then(|()| caller.write_all(reply.as_bytes()));
         }
     };
-    thread::Builder::new().name("reload".to_owned()).spawn(serve).map(drop)
+    thread::Builder::new().name(service.to_owned()).spawn(serve).map(drop)
 }

@@ -130,7 +130,7 @@ impl RunningServer {
         let reloader = SharedReloader::default();
         if let Some(signals) = signals {
             signals.reopen(audit_sender.clone());
-            if let Err(error) = reload::listen(cfg, Arc::clone(&reloader)) {
+            if let Err(error) = reload::listen(options, &authentication.between_servers, &reloader) {
                 log::warn!(
                     "cannot listen for zkfast reload: {error}. Clients are not affected. Restart the server to change a setting"
                 );

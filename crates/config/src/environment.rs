@@ -32,6 +32,8 @@ pub struct Environment {
     /// Which file set a variable last.
     set_by: BTreeMap<String, PathBuf>,
     warnings: Vec<String>,
+    /// The path and the variables of the file `environment` of Debian's package. They have no effect here.
+    unread: (PathBuf, BTreeMap<String, String>),
 }
 
 impl Environment {
@@ -66,7 +68,16 @@ impl Environment {
                 }
             }
         }
+        self.unread.0 = dir.join("environment");
+        shell::assign(&encoding::text(&fs::read(&self.unread.0).unwrap_or_default()), &mut self.unread.1);
         self
+    }
+
+    /// The value of every variable that is not `skipped`, and of those in the unread file, each after its name and file.
+    pub(crate) fn others(&self, skipped: &[&str]) -> impl Iterator<Item = (&str, Option<&PathBuf>, String)> {
+        let own = self.variables.iter().filter(|(name, _)| !skipped.contains(&name.as_str()));
+        own.map(|(name, value)| (&**name, self.set_by.get(name), value.to_string_lossy().into_owned()))
+            .chain(self.unread.1.iter().map(|(name, value)| (&**name, Some(&self.unread.0), value.clone())))
     }
 
     fn read(&mut self, file: &Path, script: &str) {

@@ -9,7 +9,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{environment::Environment, shell};
+use crate::{
+    environment::Environment,
+    keys::{self, Treatment},
+    shell,
+};
 
 /// One definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +28,7 @@ struct Flag {
 pub struct JavaFlags {
     properties: BTreeMap<String, Flag>,
     warnings: Vec<String>,
+    unread: Vec<String>,
 }
 
 impl JavaFlags {
@@ -39,7 +44,9 @@ impl JavaFlags {
 
     fn with_variable(environment: &Environment, own_flags: &str) -> Self {
         let mut flags = Self { warnings: environment.warnings().to_vec(), ..Self::default() };
-        let mut take = |name: &str, split: fn(&str) -> Vec<String>| {
+        let mut read = Vec::new();
+        let mut take = |name, split: fn(&str) -> Vec<String>| {
+            read.push(name);
             let text = environment.get(name).unwrap_or_default().to_string_lossy();
             flags.take(&environment.origin(name), &split(&text));
         };
@@ -54,7 +61,38 @@ impl JavaFlags {
         take(own_flags, plain_words);
         take("JVMFLAGS", plain_words);
         take("_JAVA_OPTIONS", quoted_words);
+        for (name, file, value) in environment.others(&read).filter(|(name, ..)| !name.contains("CLIENT")) {
+            if quoted_words(&value).iter().any(|word| flags.lacks_server_flag(word)) {
+                let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
+                flags.unread.push(format!(
+                    "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: authentication or TLS that they \
+                     require is off. Add them to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are for \
+                     another program, unset {name} for zkfast."
+                ));
+            }
+        }
         flags
+    }
+
+    /// Whether `word` is a flag that would affect a server, and is not in effect.
+    fn lacks_server_flag(&self, word: &str) -> bool {
+        let Some((name, value)) = word.strip_prefix("-D").and_then(|flag| flag.split_once('=')) else {
+            return false;
+        };
+        let matters = match name.strip_prefix("zookeeper.") {
+            Some(key) => !matches!(keys::in_flag(key), Some((Treatment::Moot, _))),
+            // Many hosts set these for all Java programs.
+            None if name.starts_with("javax.") || name == "java.net.preferIPv4Stack" => false,
+            None => {
+                name == keys::FRAME_LIMIT || keys::in_java(name).is_some_and(|how| how != Treatment::Moot)
+            }
+        };
+        matters && self.get(name) != Some(value)
+    }
+
+    /// A message for each variable that holds server flags and is not read, such as `KAFKA_OPTS`. None contains a value.
+    pub fn unread(&self) -> &[String] {
+        &self.unread
     }
 
     /// Those of `CLIENT_JVMFLAGS` alone. The other variables may hold a server's stores under the same keys.
@@ -186,6 +224,29 @@ mod tests {
         }
         let flags = JavaFlags::of(&Environment::of(&[("ZOO_DATADIR_AUTOCREATE_DISABLE", "1")]));
         assert_eq!(all(&flags), [("zookeeper.datadir.autocreate", "false")]);
+    }
+
+    /// Danger: a required login is lost without a warning; or the flags of another program make `check` fail.
+    #[test]
+    fn unread_variable_is_named_if_it_holds_server_flags() {
+        for (name, value, is_named) in [
+            ("KAFKA_OPTS", "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true", true),
+            ("JAVA_OPTS", "'-Djava.security.auth.login.config=/hidden'", true),
+            ("EXTRA_ARGS", "-Dzookeeper.laterKey=hidden", true),
+            ("EXTRA_ARGS", "-Djute.maxbuffer=6", true),
+            ("EXTRA_ARGS", "-Djute.maxbuffer=5", false),
+            ("SERVER_JVMFLAGS", "-Djute.maxbuffer=6", false),
+            ("CLIENT_JVMFLAGS", "-Dzookeeper.ssl.keyStore.password=hidden", false),
+            (
+                "JAVA_OPTS",
+                "-Dzookeeper.log.dir=/l -Djava.net.preferIPv4Stack=true -Djavax.net.ssl.trustStore=/t",
+                false,
+            ),
+        ] {
+            let flags = JavaFlags::of(&Environment::of(&[(name, value), ("JVMFLAGS", "-Djute.maxbuffer=5")]));
+            let text = flags.unread().concat();
+            assert!(text.starts_with(name) == is_named && !text.contains("hidden"), "{name}={value}: {text}");
+        }
     }
 
     #[test]

@@ -40,7 +40,7 @@ fn logged(topic: &'static str) -> Vec<Diagnosis> {
 }
 
 /// Loads all that `cfg` names. Takes over the process's logger.
-pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &ZooCfg) -> (Vec<Diagnosis>, LinkSecurity) {
     if log::set_logger(&COLLECTOR).is_ok() {
         log::set_max_level(LevelFilter::Warn);
     }
@@ -50,12 +50,11 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
         zkfast_tls::admin::credentials(cfg).map(|(own, _)| own),
         cfg.admin.secure_metrics.as_ref().map(|metrics| Credentials::load(&metrics.keys)).transpose(),
     ];
-    if cfg.is_distributed() {
-        let security = LinkSecurity::load(cfg);
-        findings.extend(security.iter().flat_map(|security| as_peers_see_it(cfg, security)));
-        loaded.extend(security.iter().map(|security| Ok(security.separate_credentials().cloned())));
-        loaded.push(security.map(|security| security.credentials().cloned()));
-    }
+    let security =
+        cfg.is_distributed().then(|| LinkSecurity::load(cfg).map_err(|error| loaded.push(Err(error))));
+    let security = security.and_then(Result::ok).unwrap_or_default();
+    findings.extend(as_peers_see_it(cfg, &security));
+    loaded.extend([security.credentials(), security.separate_credentials()].map(|found| Ok(found.cloned())));
     for outcome in loaded {
         match outcome {
             Ok(credentials) => {
@@ -79,7 +78,7 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
     // Several ports may use one store.
     let mut seen = std::collections::BTreeSet::new();
     findings.retain(|finding| seen.insert(finding.what.clone()));
-    findings
+    (findings, security)
 }
 
 /// Whether members with this server's trust store accept its certificate, for the host of its `server` line.

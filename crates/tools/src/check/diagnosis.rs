@@ -1,5 +1,6 @@
 //! The result of one check: the topic, the finding and the suggested fix.
 
+use serde_json::{Value, json};
 use zkfast_config::StartError;
 
 /// How much a finding matters.
@@ -7,6 +8,8 @@ use zkfast_config::StartError;
 pub(super) enum Severity {
     /// Nothing to do.
     Ok,
+    /// The check could not observe it.
+    Unknown,
     /// The server runs, but with a risk.
     Warning,
     /// The server does not start, or cannot do its job.
@@ -17,6 +20,7 @@ impl Severity {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
+            Self::Unknown => "unknown",
             Self::Warning => "warning",
             Self::Error => "error",
         }
@@ -46,6 +50,10 @@ impl Diagnosis {
 
     pub(super) fn error(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
         Self { severity: Severity::Error, ..Self::warning(topic, what, cure) }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({ "severity": self.severity.name(), "topic": self.topic, "message": self.what, "cure": self.cure })
     }
 
     /// A finding for an error that would prevent startup.

@@ -11,6 +11,7 @@ mod disk;
 mod network;
 mod production;
 mod resources;
+pub mod running;
 
 use std::{path::Path, process::ExitCode, time::Duration};
 
@@ -74,6 +75,7 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
     let hosts = Hosts::resolve(&cfg, RESOLVER_TIMEOUT);
     let warnings = flags.warnings().iter().chain(&cfg.warnings);
     let mut findings: Vec<_> = warnings.map(|warning| Diagnosis::warning("zoo.cfg", warning, "")).collect();
+    findings.extend(running::unread_variables(&flags));
     findings.extend(hosts.identity(&cfg));
     findings.extend(hosts.names(&cfg));
     let running =
@@ -86,6 +88,7 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
             );
+            findings.extend(hosts.unreachable_client_port(&options));
             findings.extend(resources::examine(&cfg, options.cores));
         }
         Err(error) => {
@@ -104,7 +107,8 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
     findings
         .extend(data::snapshots_and_logs(&cfg, is_running).map(|found| data::unless_refilled(&cfg, found)));
     findings.extend(data::diverged_member(&cfg));
-    findings.extend(certificates::examine(&cfg));
+    let (certificates, security) = certificates::examine(&cfg);
+    findings.extend(certificates);
     let mut values = with_options(effective::of(&cfg, &flags, data_dir), server);
     let is_automatic = zkfast_storage::origin::purges_by_default(&cfg, &data::dirs(&cfg)).unwrap_or(false);
     if !is_automatic
@@ -115,8 +119,9 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
         purging.source += "; nothing is purged, because zkfast did not create this directory";
     }
     if is_production {
-        findings.extend(production::examine(&cfg, is_automatic || cfg.purge_interval_hours > 0));
+        findings.extend(production::examine(&cfg, &security, is_automatic || cfg.purge_interval_hours > 0));
     }
+    running::confirm(&mut findings, &cfg.data_dir, is_running);
     (values, findings)
 }
 
@@ -148,6 +153,7 @@ pub fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
     let hosts = Hosts::resolve(cfg, RESOLVER_TIMEOUT_AT_START);
     let disk = disk::examine(cfg, disk::is_worth_measuring(first_sync));
     log_warnings(hosts.identity(cfg).into_iter().chain(hosts.loopback(cfg)).chain(disk));
+    log_warnings(hosts.unreachable_client_port(options));
     log_warnings(resources::examine(cfg, options.cores));
     log_warnings(data::former_member(cfg));
 }
@@ -158,7 +164,8 @@ pub fn warn_of_certificate(cfg: &ZooCfg, security: &zkfast_tls::quorum::security
 }
 
 fn log_warnings(findings: impl IntoIterator<Item = Diagnosis>) {
-    for Diagnosis { what, cure, .. } in findings.into_iter().filter(|finding| finding.severity > Severity::Ok)
+    for Diagnosis { what, cure, .. } in
+        findings.into_iter().filter(|finding| finding.severity >= Severity::Warning)
     {
         log::warn!("{what}. {cure}");
     }
@@ -195,8 +202,7 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
 fn as_json(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     let setting =
         |value: &EffectiveValue| json!({ "key": value.key, "value": value.value, "source": value.source });
-    let finding = |Diagnosis { severity, topic, what, cure }: &Diagnosis| json!({ "severity": severity.name(), "topic": topic, "message": what, "cure": cure });
     let (settings, findings): (Value, Value) =
-        (values.iter().map(setting).collect(), findings.iter().map(finding).collect());
+        (values.iter().map(setting).collect(), findings.iter().map(Diagnosis::to_json).collect());
     format!("{:#}\n", json!({ "settings": settings, "findings": findings }))
 }

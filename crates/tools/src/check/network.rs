@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::diagnosis::Diagnosis;
+use super::diagnosis::{Diagnosis, Severity};
 use crate::{
     launch::{address, options::ServeOptions},
     secure::shell_word,
@@ -112,7 +112,8 @@ impl Hosts {
             (Some(cure), false) => Diagnosis::error("myid", what, cure),
             (Some(cure), true) => Diagnosis::warning("myid", what, cure),
             (None, true) => {
-                Diagnosis::ok("myid", format!("{id}: {host} is taken to lead here (quorumListenOnAllIPs)"))
+                let what = format!("{id}: {host} is taken to lead here (quorumListenOnAllIPs)");
+                Diagnosis { severity: Severity::Unknown, ..Diagnosis::ok("myid", what) }
             }
             (None, false) => Diagnosis::error(
                 "myid",
@@ -181,6 +182,31 @@ impl Hosts {
             })
         };
         all().filter_map(finding).collect()
+    }
+
+    /// Whether all voters resolve, no two to the same address, and at most one to this host.
+    pub(super) fn are_voters_apart(&self, cfg: &ZooCfg) -> bool {
+        let mut owners = BTreeMap::new();
+        cfg.ensemble.voters().filter(|voter| self.is_here(voter)).count() <= 1
+            && cfg.ensemble.voters().all(|voter| {
+                let mut found = voter.addresses.iter().flat_map(|address| self.of(address)).peekable();
+                found.peek().is_some()
+                    && found.all(|address| *owners.entry(address).or_insert(voter.id) == voter.id)
+            })
+    }
+
+    /// Client ports that are all on loopback, in an ensemble that has members elsewhere.
+    pub(super) fn unreachable_client_port(&self, options: &ServeOptions) -> Option<Diagnosis> {
+        members(&options.cfg).find(|member| !self.is_here(member))?;
+        let ports = options.client_address.iter().chain(&options.secure_address);
+        let address = ports.min_by_key(|address| address.ip().is_loopback())?;
+        address.ip().is_loopback().then(|| {
+            Diagnosis::warning(
+                "ports",
+                format!("the ensemble has members on other hosts, but only this host can reach the client port {address}"),
+                "Remove the loopback address from clientPortAddress, secureClientPortAddress or this server's line.",
+            )
+        })
     }
 
     /// Whether the server's ports are free. `running` is the PID of the server if it is running, and so holds the ports.

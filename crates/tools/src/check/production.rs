@@ -1,22 +1,32 @@
 //! `check --production`: the items of the checklist in docs/deploy.md that are no fault on a developer's machine.
 
-use super::diagnosis::Diagnosis;
-use zkfast_config::{ZooCfg, admin::Https, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::literal};
+use super::{RESOLVER_TIMEOUT, diagnosis::Diagnosis, network::Hosts};
+use crate::{installation::known_members, launch::address};
+use zkfast_config::{ZooCfg, admin::Https, ensemble::SaslStage, tls::ClientAuth};
+use zkfast_tls::quorum::security::LinkSecurity;
 
-pub(super) fn examine(cfg: &ZooCfg, is_purged: bool) -> Vec<Diagnosis> {
-    let voters = cfg.ensemble.voters().count();
-    let hosts: std::collections::BTreeSet<_> =
-        cfg.ensemble.voters().map(|voter| &voter.addresses[0].host).collect();
+pub(super) const TOPIC: &str = "production";
+
+pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) -> Vec<Diagnosis> {
+    let ensemble = known_members::stored_if_newer(cfg).unwrap_or_else(|| cfg.ensemble.clone());
+    let cfg = &ZooCfg { ensemble, ..cfg.clone() };
+    let voters =
+        cfg.ensemble.voters().filter(|voter| cfg.ensemble.weights.get(&voter.id) != Some(&0)).count();
     let is_local =
-        |host: &String| host == "localhost" || literal(host).is_some_and(|address| address.is_loopback());
+        |host: &String| address::named(cfg, host, 0).is_ok_and(|address| address.ip().is_loopback());
     let is_admin_local = cfg.admin.server.iter().flat_map(|server| &server.host).all(is_local);
-    let tls = &cfg.member.tls;
-    let has_tls = tls.is_on
-        && !tls.is_unified
-        && tls.keys_between_servers().is_ok_and(|keys| keys.client_auth == ClientAuth::Need);
+    let keys = security.credentials().map(|credentials| credentials.keys());
+    let has_tls = !cfg.member.tls.is_unified && keys.is_some_and(|keys| keys.client_auth == ClientAuth::Need);
+    let host_names = keys.map(|keys| {
+        (
+            has_tls && keys.hosts.of_callers,
+            "servers verify each other's host names",
+            "See docs/reference/security.md, \"Host names\".",
+        )
+    });
     let items = [
         (
-            voters >= 3 && hosts.len() == voters,
+            voters >= 3 && Hosts::resolve(cfg, RESOLVER_TIMEOUT).are_voters_apart(cfg),
             "at least 3 voters, each on its own host",
             "Add servers on other hosts.",
         ),
@@ -37,8 +47,9 @@ pub(super) fn examine(cfg: &ZooCfg, is_purged: bool) -> Vec<Diagnosis> {
             "See docs/security.md, \"Protect the AdminServer\".",
         ),
     ];
-    Vec::from(items.map(|(is_met, what, cure)| match is_met {
-        true => Diagnosis::ok("production", what),
-        false => Diagnosis::warning("production", format!("not met: {what}"), cure),
-    }))
+    let finding = |(is_met, what, cure)| match is_met {
+        true => Diagnosis::ok(TOPIC, what),
+        false => Diagnosis::warning(TOPIC, format!("not met: {what}"), cure),
+    };
+    items.into_iter().chain(host_names).map(finding).collect()
 }

@@ -29,8 +29,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The socket of the server that has this `dataDir`.
 pub fn address(data_dir: &Path) -> io::Result<SocketAddr> {
+    address_of(data_dir, "reload")
+}
+
+/// Its socket for a `service`. A connection is the whole request, so each service has a socket of its own.
+pub fn address_of(data_dir: &Path, service: &str) -> io::Result<SocketAddr> {
     let directory = data_dir.metadata()?;
-    SocketAddr::from_abstract_name(format!("zkfast-reload-{}-{}", directory.dev(), directory.ino()))
+    SocketAddr::from_abstract_name(format!("zkfast-{service}-{}-{}", directory.dev(), directory.ino()))
 }
 
 /// Whether the other end belongs to `user` or to root. An abstract socket has no permissions.
@@ -61,9 +66,10 @@ pub fn lines(reply: &Value) -> Vec<String> {
     lines
 }
 
-pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Result<ExitCode, ToolError> {
+/// The reply of the server that has this `dataDir`.
+pub(crate) fn ask(data_dir: &Path, service: &str) -> Result<Value, ToolError> {
     let connect = || {
-        let socket = UnixStream::connect_addr(&address(data_dir)?)?;
+        let socket = UnixStream::connect_addr(&address_of(data_dir, service)?)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         let owner = DataDirs::new(data_dir, None).snapshots.join(LOCK_NAME).metadata()?.uid();
         let is_server =
@@ -76,8 +82,12 @@ pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Resul
              root, and in its working directory if dataDir is relative. A changed dataDir, Apache and older releases need a restart"
         ))
     })?;
-    let reply: Value = serde_json::from_reader(io::BufReader::new(socket))
-        .map_err(|error| ToolError::Failed(format!("the server has not replied: {error}. See its log")))?;
+    serde_json::from_reader(io::BufReader::new(socket))
+        .map_err(|error| ToolError::Failed(format!("the server has not replied: {error}. See its log")))
+}
+
+pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Result<ExitCode, ToolError> {
+    let reply = ask(data_dir, "reload")?;
     if let Some(error) = reply["error"].as_str() {
         return Err(ToolError::Failed(format!("nothing was changed: {}", printable(error))));
     }

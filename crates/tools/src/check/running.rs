@@ -1,0 +1,72 @@
+//! The findings of the running server. Its environment, its limits and the files that it started with may differ from those that
+//! `check` sees, so it runs these checks itself, and sends the results over a local socket.
+
+use super::{
+    diagnosis::{Diagnosis, Severity},
+    production, resources,
+};
+use crate::launch::{options::ServeOptions, reload};
+use serde_json::Value;
+use std::path::Path;
+use zkfast_config::{JavaFlags, MemoryLimit, ZooCfg};
+use zkfast_tls::quorum::security::LinkSecurity;
+
+/// The name of the socket.
+pub const SERVICE: &str = "check";
+
+/// The topics that depend on the process.
+const TOPICS: [&str; 5] = [production::TOPIC, "environment", "open files", "CPU", "memory"];
+
+/// The server's reply. The first three arguments are from its start, and the others from its last reload.
+pub fn reply(
+    options: &ServeOptions,
+    flags: &JavaFlags,
+    security: &LinkSecurity,
+    memory_limit: MemoryLimit,
+    is_purged: bool,
+) -> Value {
+    let cfg = &ZooCfg { memory_limit, ..options.cfg.clone() };
+    let checklist = production::examine(cfg, security, is_purged);
+    [unread_variables(flags), resources::examine(cfg, options.cores), checklist]
+        .iter()
+        .flatten()
+        .map(Diagnosis::to_json)
+        .collect()
+}
+
+pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
+    flags.unread().iter().map(|what| Diagnosis::error("environment", what, "")).collect()
+}
+
+/// Leaves a finding on these topics "ok" only if the running server confirms it, or no server runs.
+pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path, is_running: bool) {
+    let is_claim = |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
+    let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
+    let Ok(Value::Array(reply)) = reload::ask(data_dir, SERVICE) else {
+        for finding in
+            findings.iter_mut().filter(|finding| is_claim(finding) && finding.topic == production::TOPIC)
+        {
+            if is_running {
+                finding.severity = Severity::Unknown;
+                finding.cure = "Ask a running zkfast of this version, as its user or as root.".to_owned();
+            }
+            finding.what += " (as configured; no running server confirms it)";
+        }
+        return;
+    };
+    findings.retain(|finding| !is_claim(finding));
+    for found in &reply {
+        let [topic, what, cure] =
+            ["topic", "message", "cure"].map(|key| found[key].as_str().unwrap_or_default());
+        let Some(topic) = TOPICS.into_iter().find(|known| *known == topic) else { continue };
+        // The files have the same problem, or will have one after a restart.
+        let is_reported = findings.iter().any(|own| own.what.ends_with(what));
+        if !is_reported && (wants_checklist || topic != production::TOPIC) {
+            // Never an error, which would keep a script from the restart that applies a correction.
+            findings.push(match found["severity"] == Severity::Ok.name() {
+                true => Diagnosis::ok(topic, what),
+                false => Diagnosis::warning(topic, format!("in the running server, {what}"), cure),
+            });
+        }
+    }
+}
