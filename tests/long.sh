@@ -2,9 +2,9 @@
 # The parts of `tests/run --long`. A variable that is already set overrides its value here.
 
 # The last release, from which the part `upgrade` starts.
-released=2aae038
+released=3d87877
 # The part `docs` takes hours, and runs only when it is named.
-default_parts=(seeds faults soak sizes timing upgrade applications vm install release aarch64 dockerfile)
+default_parts=(seeds faults soak sizes timing upgrade apache39 applications vm install release aarch64 dockerfile)
 
 # Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
 with() (
@@ -68,6 +68,12 @@ part_upgrade() {
         (cd "$source" && cargo build --locked --target-dir target) || return
     fi
     with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" run_tests --show-output rolling_upgrade
+}
+
+# The comparisons, mixed ensembles and migrations again, with Apache 3.9 as the peer.
+part_apache39() {
+    with "ZKFAST_APACHE_CLASS_PATH=$tools/apache/3.9/*" run_tests ensemble::{mixed,secured,reconfig,masters}:: \
+        interop::{differential,directories,drop_in,links::apache}:: beside_apache::
 }
 
 # Runs the tests of ClickHouse's limits with the older version $1.

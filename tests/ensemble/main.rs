@@ -52,6 +52,7 @@ mod sessions;
 mod shapes;
 mod silent_leader;
 mod start;
+mod tls_ports;
 mod traced;
 mod wiped;
 

@@ -59,7 +59,7 @@ pub fn make_lead(cluster: &mut Cluster, wanted: impl Fn(&Cluster, usize) -> bool
 
 /// What came of a scene, which is set once more if a server of Apache's lost something by itself. Nothing excuses the loss
 /// of a session.
-fn play(scene: impl Fn() -> Report) -> Report {
+pub fn play(scene: impl Fn() -> Report) -> Report {
     let set = || {
         let report = scene();
         assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);

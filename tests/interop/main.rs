@@ -1,5 +1,6 @@
 //! zkfast with what others have made: Apache's server, client libraries, key stores, Kerberos, data directories.
 
+mod access;
 mod clickhouse;
 mod clients;
 mod differential;

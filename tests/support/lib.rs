@@ -25,6 +25,7 @@ pub mod small_disk;
 pub mod tools;
 pub mod trace;
 pub mod tree;
+pub mod tunnel;
 
 use std::{path::Path, sync::LazyLock};
 

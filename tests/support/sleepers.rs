@@ -1,6 +1,6 @@
 //! Members of Apache's 3.8.0 can fall asleep with a request in their queue, until the next one comes (ZOOKEEPER-4537). Clients of
 //! people ping; that of the tests would wait until its session is over. So whoever waits for such a server has it woken.
-//! This applies only if `ZKFAST_APACHE_CLASS_PATH` selects another version: the default peer needs no such extra sessions.
+//! This applies only if `ZKFAST_APACHE_CLASS_PATH` selects a version that the tests did not download. Theirs need no such extra sessions.
 
 use super::{Client, DEADLINE, Handshake};
 use std::{
@@ -21,7 +21,7 @@ fn sleepers() -> MutexGuard<'static, Vec<SocketAddr>> {
 
 /// Such a server listens there from now on.
 pub fn add(address: SocketAddr) {
-    if std::env::var_os("ZKFAST_APACHE_CLASS_PATH").is_some() {
+    if std::env::var("ZKFAST_APACHE_CLASS_PATH").is_ok_and(|jars| !jars.contains("target/tools/apache")) {
         sleepers().push(address);
     }
 }

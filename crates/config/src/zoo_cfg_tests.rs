@@ -318,3 +318,33 @@ fn purge_interval_takes_apaches_units() {
         assert!(found == (hours, ms, warnings) && cfg.is_set.purging, "{value}: {found:?}");
     }
 }
+
+/// Danger: the TLS port of a server line stays closed, listens on more addresses than it names, or stops a server that ran without it.
+#[test]
+fn server_line_opens_the_tls_port() {
+    let store = "ssl.keyStore.location=/k\nssl.clientAuth=none\n";
+    for (store, lines, port, host, warning) in [
+        (store, "", Some(2281), Some("127.0.0.1"), ""),
+        (store, "secureClientPort=2281", Some(2281), Some("127.0.0.1"), ""),
+        (store, "secureClientPort=7", Some(7), None, "secureClientPort differs"),
+        ("", "", None, None, "Set ssl.keyStore.location"),
+    ] {
+        let text = format!("dataDir=/d\nserver.1=a:1:2;2181;127.0.0.1:2281\n{store}{lines}");
+        let mut cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
+        cfg.settle_role().expect(lines);
+        assert_eq!((cfg.client_port, cfg.tls.port, cfg.tls.host.as_deref()), (Some(2181), port, host));
+        assert!(cfg.tls.has_x509 && cfg.warnings.concat().contains(warning), "{:?}", cfg.warnings);
+    }
+}
+
+/// Danger: an operator relies on FIPS mode to refuse passwords, as Apache does.
+#[test]
+fn explicit_fips_mode_warns_about_passwords() {
+    let jaas = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&jaas, "Server { a.DigestLoginModule required user_a=b; };").expect("a file");
+    let flags = JavaFlags::parse("", &format!("-Djava.security.auth.login.config={}", jaas.path().display()));
+    for (text, warns) in [("dataDir=/d", false), ("dataDir=/d\nfips-mode=true", true)] {
+        let cfg = ZooCfg::parse(None, text.as_bytes(), &flags, None).expect(text);
+        assert_eq!(cfg.warnings.concat().contains("DIGEST-MD5"), warns, "{text}");
+    }
+}

@@ -93,7 +93,12 @@ fn java_3_6_completes_the_tour() {
 
 #[test]
 fn java_3_9_completes_the_tour() {
-    java("3.9.", "apache/lib", &["plain", "tls"]);
+    java("3.9.", "apache/3.9", &["plain", "tls"]);
+}
+
+#[test]
+fn java_3_10_completes_the_tour() {
+    java("3.10.", "apache/lib", &["plain", "tls"]);
 }
 
 #[test]

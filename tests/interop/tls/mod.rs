@@ -12,15 +12,18 @@ mod mismatches;
 mod records;
 mod renewal;
 mod stores;
-mod tunnel;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
 };
-use support::{Kind, Server, Settings, authority::Authority, server::free_port};
+use support::{
+    Kind, Server, Settings,
+    authority::Authority,
+    server::free_port,
+    tunnel::{self, Tunnel},
+};
 use tempfile::TempDir;
-use tunnel::Tunnel;
 
 /// A server with a port for TLS beside its plain one, and who made its certificate.
 struct Secured {

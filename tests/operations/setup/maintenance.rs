@@ -86,10 +86,13 @@ fn tools_name_the_next_step_on_stock_hosts() {
             .matches("not met:")
             .count()
     };
+    // The running server has not read db.autocreate=false yet.
     assert_eq!(
         ["", "db.autocreate=false", "autopurge.purgeInterval=0", "admin.serverAddress=zoo1"].map(unmet),
-        [2, 1, 2, 3]
+        [2, 2, 3, 4]
     );
+    site.ok(1, "zkfast restart zoo.cfg");
+    assert_eq!(unmet(""), 3);
 }
 
 /// Danger: before a migration, `check` tells the operator to stop Apache, and promises purging that never happens.

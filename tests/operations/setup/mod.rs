@@ -3,6 +3,7 @@
 
 mod check;
 mod connection;
+mod exposure;
 mod host_settings;
 mod local;
 mod maintenance;

@@ -66,6 +66,10 @@ fn script_of(page: &Page) -> String {
                 script += APACHE;
                 None
             }
+            Some("beside Kafka") => {
+                script += KAFKA;
+                None
+            }
             Some("beside Keeper") => {
                 script += "read -r _ < <(python3 tests/support/mock_keeper.py 9181)\nexport ZKFAST_LOGIN=carol:pw\n";
                 None
@@ -107,6 +111,13 @@ mkdir "$ZOOCFGDIR"
 printf '%s\n' dataDir=/var/lib/zookeeper clientPort=2181 > "$ZOOCFGDIR/zoo.cfg"
 /usr/share/zookeeper/bin/zkServer.sh start
 until zkfast status "$SITE/2181.cfg" > /dev/null 2>&1; do sleep 0.2; done
+"#;
+
+/// The settings of `zookeeper-server-start.sh`, on a port that the rest of the page does not use.
+const KAFKA: &str = r#"mkdir config
+printf '%s\n' "dataDir=$SITE/kafka" clientPort=2182 maxClientCnxns=0 admin.enableServer=false > config/zookeeper.properties
+echo 'Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_kafka="secret"; };' > config/jaas.conf
+export KAFKA_OPTS="-Djava.security.auth.login.config=$PWD/config/jaas.conf -Dzookeeper.sessionRequireClientSASLAuth=true"
 "#;
 
 /// The second and the third host are addresses of this one, and serve.

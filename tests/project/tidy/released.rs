@@ -1,5 +1,5 @@
 //! A program that was written against a release keeps compiling: each name in `released.txt` resolves, and each pattern in
-//! `released_patterns.txt` is exhaustive.
+//! `released_patterns.txt` is exhaustive. `record_release.py` adds a release to both lists.
 //!
 //! The names are compiled when the test runs, against the libraries that cargo built for it. A generic method cannot be
 //! named without its types, so the errors that ask for types are ignored: they show that the method exists.
@@ -84,10 +84,14 @@ fn released_names_resolve() {
 /// Danger: a new field breaks users' struct literals, and a new variant breaks their matches.
 #[test]
 fn released_types_keep_their_fields_and_variants() {
-    let incomplete = ["zkfast_wire::OpCode T::Create", "zkfast_wire::Stat T { czxid: _ }"];
+    let incomplete = [
+        "zkfast_wire::OpCode T::Create",
+        "zkfast_wire::Stat T { czxid: _ }",
+        "zkfast_config::HttpAddress T { host: _, port: _ }",
+    ];
     let listed = PATTERNS.lines().filter(|line| !line.starts_with('#'));
     let mut changed = unresolved(&listed.chain(incomplete).map(|line| ("pattern", line)).collect::<Vec<_>>());
     let is_reported = incomplete.map(|line| changed.remove(line));
     assert!(changed.is_empty(), "put the new data into a new type: {changed:#?}");
-    assert_eq!(is_reported, [true; 2], "the check does not work");
+    assert_eq!(is_reported, [true; 3], "the check does not work");
 }

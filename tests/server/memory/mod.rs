@@ -3,13 +3,10 @@
 #[path = "../../ensemble/scenes/container.rs"]
 mod container;
 mod random_clients;
-#[path = "../../interop/tls/tunnel.rs"]
-#[allow(dead_code, reason = "the TLS tests use the rest")]
-mod tunnel;
 
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
-use support::{Client, Kind, Server, Settings, client};
+use support::{Client, Kind, Server, Settings, client, tunnel};
 use tempfile::TempDir;
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 

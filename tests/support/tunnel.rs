@@ -2,6 +2,7 @@
 //!
 //! It is made of rustls' client, which verifies the server's certificate.
 
+use crate::authority::Authority;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme,
@@ -16,7 +17,6 @@ use std::{
     path::Path,
     sync::Arc,
 };
-use support::authority::Authority;
 
 /// The way. Connections through it last until one side ends them.
 pub struct Tunnel {
@@ -98,14 +98,19 @@ impl ServerCertVerifier for Anybody {
 impl Tunnel {
     /// Leads to `server`.
     pub fn open(server: SocketAddr, authority: &Authority, name: Option<&str>) -> Self {
+        Self::at(([127, 0, 0, 1], 0).into(), server, authority, name)
+    }
+
+    /// The same at a chosen address. While the server is down, connections are closed.
+    pub fn at(address: SocketAddr, server: SocketAddr, authority: &Authority, name: Option<&str>) -> Self {
         let config = config(authority, name);
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let listener = TcpListener::bind(address).expect("a port");
         let address = listener.local_addr().expect("its number");
         std::thread::spawn(move || {
             for plain in listener.incoming().flatten() {
                 let config = Arc::clone(&config);
                 std::thread::spawn(move || {
-                    let secure = TcpStream::connect(server).expect("a server");
+                    let Ok(secure) = TcpStream::connect(server) else { return };
                     let name = "localhost".try_into().expect("a name");
                     // Whatever ends it, both sides see the end of their connection.
                     let _ = pass(plain, secure, ClientConnection::new(config, name).expect("a client"));
@@ -116,8 +121,8 @@ impl Tunnel {
     }
 
     /// A session through it.
-    pub fn client(&self) -> support::Client {
-        support::Client::connect(self.address, 10_000)
+    pub fn client(&self) -> crate::Client {
+        crate::Client::connect(self.address, 10_000)
     }
 }
 
@@ -134,7 +139,7 @@ fn pass(mut plain: TcpStream, mut secure: TcpStream, mut tls: ClientConnection) 
     let mut buffer = vec![0; 64 << 10];
     // What came out of TLS and the client has not taken; what the client said is held by rustls.
     let mut answers: Vec<u8> = Vec::new();
-    let mut is_over = false;
+    let (mut is_over, mut sent_bytes, mut is_command) = (false, 0, false);
     loop {
         while tls.wants_write() {
             match tls.write_tls(&mut secure) {
@@ -153,7 +158,7 @@ fn pass(mut plain: TcpStream, mut secure: TcpStream, mut tls: ClientConnection) 
             return Ok(());
         }
         let wanted = |flag: PollFlags, is_wanted: bool| if is_wanted { flag } else { PollFlags::empty() };
-        let asks = !tls.is_handshaking() && !tls.wants_write();
+        let asks = !tls.is_handshaking() && !tls.wants_write() && !is_command;
         let mut polled = [
             PollFd::new(&plain, wanted(PollFlags::IN, asks) | wanted(PollFlags::OUT, !answers.is_empty())),
             PollFd::new(
@@ -164,12 +169,17 @@ fn pass(mut plain: TcpStream, mut secure: TcpStream, mut tls: ClientConnection) 
         poll(&mut polled, None)?;
         if asks {
             match plain.read(&mut buffer) {
+                // The sender of a four-letter command closes its side before the reply.
+                Ok(0) if sent_bytes == 4 => is_command = true,
                 Ok(0) => {
                     tls.send_close_notify();
                     tls.write_tls(&mut secure)?;
                     return Ok(());
                 }
-                Ok(count) => tls.writer().write_all(&buffer[..count])?,
+                Ok(count) => {
+                    sent_bytes += count;
+                    tls.writer().write_all(&buffer[..count])?;
+                }
                 Err(error) if blocked(&error) => {}
                 Err(error) => return Err(error),
             }

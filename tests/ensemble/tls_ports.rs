@@ -1,0 +1,143 @@
+//! Ensembles that are configured as for Apache 3.10: TLS on every port, the client ports in the server lines, and separate stores
+//! with single-purpose certificates. A tunnel at each server's usual address leads to its TLS port.
+
+use crate::{
+    history::Syncs,
+    load::{Load, Plan},
+    mixed::play,
+};
+use std::{
+    fs,
+    net::{SocketAddr, TcpStream},
+    process::Command,
+};
+use support::{
+    Kind,
+    authority::{Authority, CLIENT, SERVER},
+    await_that,
+    cluster::{Cluster, Shape},
+    script,
+    server::{four_letter, free_port},
+    tunnel::Tunnel,
+};
+
+struct TlsEnsemble {
+    cluster: Cluster,
+    secure: [SocketAddr; 3],
+    admin: [u16; 3],
+    files: tempfile::TempDir,
+}
+
+fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], free_port()).into()
+}
+
+impl TlsEnsemble {
+    /// The last server leads. `plain` is the plain client port in the first server's line, or empty.
+    fn start(kinds: [Kind; 3], plain: &str) -> Self {
+        let files = support::directory();
+        let authority = Authority::new(files.path());
+        authority.issue("server", "/CN=server", &format!("{SERVER}extendedKeyUsage=serverAuth"));
+        Authority::named(files.path(), "callers").issue_as(
+            "callers",
+            "client",
+            "/CN=client",
+            &[SERVER, CLIENT].concat(),
+        );
+        let (secure, admin) = ([(); 3].map(|()| free_address()), [(); 3].map(|()| free_port()));
+        let mut this = Self { cluster: Cluster::new(&kinds, Shape::default()), secure, admin, files };
+        let mut common = "tickTime=400 initLimit=75 syncLimit=25 maxSessionTimeout=120000 maxClientCnxns=0 preAllocSize=1024 \
+                          4lw.commands.whitelist=* reconfigEnabled=true X509AuthenticationProvider.superUser=CN=client sslQuorum=true \
+                          admin.forceHttps=true admin.serverAddress=127.0.0.1 "
+            .replace(' ', "\n");
+        for (store, name) in
+            [("key", "server"), ("trust", "ca"), ("client.key", "client"), ("server.trust", "callers")]
+        {
+            let line = format!("{store}Store.location={}.pem\n", authority.path(name).display());
+            common += &format!("ssl.{line}ssl.quorum.{line}");
+        }
+        common
+            .extend([plain, "", ""].iter().enumerate().map(|(index, plain)| this.line(index, plain) + "\n"));
+        let cluster = &mut this.cluster;
+        for index in [2, 1, 0] {
+            Tunnel::at(cluster.address(index), secure[index], &authority, Some("client"));
+            let own =
+                format!("dataDir={}\nadmin.serverPort={}\n", cluster.data_dir(index).display(), admin[index]);
+            fs::create_dir_all(cluster.home(index)).expect("a directory");
+            fs::write(cluster.zoo_cfg(index), own + &common).expect("a file");
+            cluster.relaunch(index);
+            if index < 2 {
+                cluster.await_all();
+            }
+        }
+        this
+    }
+
+    fn line(&self, index: usize, plain: &str) -> String {
+        format!("{}:participant;{plain};{}", self.cluster.server_line(index, index), self.secure[index])
+    }
+
+    /// Runs a command of zkfast against the last server.
+    fn command(&self, words: &[&str]) -> String {
+        let mut command = Command::new(support::program());
+        command.args(["--ca", "ca.pem", "--cert", "client.pem", "--server", &self.secure[2].to_string()]);
+        script::transcript(command.args(words).current_dir(self.files.path()))
+    }
+
+    /// Restarts a server as `kind`, with the files that it has left.
+    fn replace(&mut self, index: usize, kind: Kind) {
+        self.cluster.stop(index);
+        self.cluster.become_kind(index, kind);
+        self.cluster.relaunch(index);
+        self.cluster.await_all();
+        let mut curl = support::tools::command("curl");
+        curl.args(["--fail", "--noproxy", "*", "--cacert", "ca.pem"]).current_dir(self.files.path());
+        curl.arg(format!("https://127.0.0.1:{}/commands/ruok", self.admin[index]));
+        await_that("the AdminServer replies", || script::run(&mut curl).status.success());
+        let mut status = Command::new(support::program());
+        status.arg("status").arg(self.cluster.zoo_cfg(index));
+        await_that("status finds the server", || script::run(&mut status).status.success());
+    }
+}
+
+/// Danger: a member does not join with 3.10's keys, or leaves files with which Apache opens no port.
+#[test]
+fn tls_ensemble_migrates_from_apache_and_back_under_load() {
+    play(|| {
+        let mut ensemble = TlsEnsemble::start([Kind::Apache; 3], "");
+        let load = Load::start(&ensemble.cluster, Plan::default());
+        for kind in [Kind::Zkfast, Kind::Apache] {
+            let leader = ensemble.cluster.leader();
+            for index in (0..3).filter(|index| *index != leader).chain([leader]) {
+                load.await_writes(50);
+                ensemble.replace(index, kind);
+            }
+        }
+        load.await_writes(50);
+        load.end(&ensemble.cluster, Syncs::AreFresh)
+    });
+}
+
+/// Danger: a zkfast leader drops the TLS ports from the lines, so that Apache's members close theirs; or a plain port stays open
+/// after it was removed.
+#[test]
+fn reconfig_keeps_tls_ports_and_closes_a_removed_plain_port() {
+    let plain = free_address();
+    let mut ensemble = TlsEnsemble::start([Kind::Zkfast, Kind::Apache, Kind::Zkfast], &plain.to_string());
+    assert!(four_letter(plain, "ruok").is_some());
+    ensemble.command(&["members", "add", &ensemble.line(0, "")]);
+    await_that("the plain port is closed", || TcpStream::connect(plain).is_err());
+    for kind in [Kind::Zkfast, Kind::Apache, Kind::Zkfast] {
+        ensemble.replace(0, kind);
+        assert!(TcpStream::connect(plain).is_err(), "{kind:?}");
+    }
+    let config = ensemble.command(&["cli", "config"]);
+    assert!((0..3).all(|index| config.contains(&ensemble.line(index, ""))), "{config}");
+
+    let old = std::mem::replace(&mut ensemble.secure[0], free_address());
+    ensemble.command(&["members", "add", &ensemble.line(0, "")]);
+    await_that("the TLS port has moved", || TcpStream::connect(old).is_err());
+    let mut status = Command::new(support::program());
+    status.args(["status", "--cluster"]).arg(ensemble.cluster.zoo_cfg(2));
+    await_that("all members serve at their ports", || script::run(&mut status).status.success());
+}
