@@ -23,7 +23,7 @@ use crate::{
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
 use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
-use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Membership, Role, Service, Trouble};
+use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Role, Service, Trouble};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;

@@ -23,7 +23,7 @@ use zkfast_tree::{
     Answer, Applied, ApplyError, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, quota::Exceeded,
 };
 use zkfast_wire::{
-    Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
+    ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
     jute::leading_buffer,
     keeper::KeeperOperation,
     quorum::{Proposals, ProposalsBuilder},
