@@ -89,8 +89,8 @@ impl AdminKeys {
         let host = set.text("admin.serverAddress").map(str::to_owned);
         let port = set.property_number("admin.serverPort", PORT.into(), 0, u16::MAX.into()) as u16;
         let is_asked_for = host.is_some() || port != PORT;
-        // Java asks whether it is "false", not whether it is "true".
-        let is_off = set.text("admin.enableServer").is_some_and(|text| text == "false");
+        // Apache 3.9 turns it off only for "false", and 3.10 turns it on only for "true".
+        let is_off = !set.or_warn("admin.enableServer", true, Settings::switch);
         let commands = set.text("admin.commandURL").unwrap_or("/commands").trim_end_matches('/');
         let commands = if commands.is_empty() || commands.starts_with('/') {
             commands.to_owned()

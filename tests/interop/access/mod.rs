@@ -53,7 +53,7 @@ const ADMIN: &str = "admin.enableServer=true admin.serverAddress=127.0.0.1 admin
                      ssl.quorum.keyStore.location=server.pem ssl.quorum.trustStore.location=ca.pem";
 #[rustfmt::skip]
 const HTTP: &[Row] = &[
-    ["admin.enableServer=false", "web http ruok", "plain"],
+    ["admin.enableServer=False", "web http ruok", "plain"],
     ["admin.serverAddress=127.0.0.1", ": < /dev/tcp/127.0.0.2/$admin", "web http ruok"],
     ["admin.forceHttps=true", "web http ruok", "web https ruok"],
     ["admin.forceHttps=true admin.needClientAuth=true ssl.quorum.server.trustStore.location=other.pem",
