@@ -48,7 +48,7 @@ impl TlsEnsemble {
         let mut this = Self { cluster: Cluster::new(&kinds, Shape::default()), secure, admin, files };
         let mut common = "tickTime=400 initLimit=75 syncLimit=25 maxSessionTimeout=120000 maxClientCnxns=0 preAllocSize=1024 \
                           4lw.commands.whitelist=* reconfigEnabled=true X509AuthenticationProvider.superUser=CN=client sslQuorum=true \
-                          admin.forceHttps=true admin.serverAddress=127.0.0.1 "
+                          admin.enableServer=true admin.forceHttps=true admin.serverAddress=127.0.0.1 "
             .replace(' ', "\n");
         for (store, name) in
             [("key", "server"), ("trust", "ca"), ("client.key", "client"), ("server.trust", "callers")]
@@ -105,7 +105,9 @@ impl TlsEnsemble {
 fn tls_ensemble_migrates_from_apache_and_back_under_load() {
     play(|| {
         let mut ensemble = TlsEnsemble::start([Kind::Apache; 3], "");
-        let load = Load::start(&ensemble.cluster, Plan::default());
+        // Each TLS handshake costs Apache much CPU time, so clients move only when their server stops.
+        let load =
+            Load::start(&ensemble.cluster, Plan { clients: 3, moves_one_in: 100_000, ..Plan::default() });
         for kind in [Kind::Zkfast, Kind::Apache] {
             let leader = ensemble.cluster.leader();
             for index in (0..3).filter(|index| *index != leader).chain([leader]) {

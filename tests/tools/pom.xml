@@ -19,6 +19,10 @@
     <dependency>
       <groupId>io.netty</groupId><artifactId>netty-handler</artifactId><version>4.1.138.Final</version>
     </dependency>
+    <dependency>
+      <groupId>io.netty</groupId><artifactId>netty-transport-native-epoll</artifactId><version>4.1.138.Final</version>
+      <classifier>linux-x86_64</classifier>
+    </dependency>
     <!-- Apache's server needs these too. Keep them at the versions of ZooKeeper's parent POM. -->
     <dependency>
       <groupId>commons-cli</groupId><artifactId>commons-cli</artifactId><version>1.5.0</version>

@@ -25,7 +25,7 @@ web() { curl --fail -sS --noproxy '*' --cacert ca.pem -o /dev/null "$1://127.0.0
 # Starts server 2 with these further lines. Without a quorum, waits until one side has logged a refusal.
 peer() {
     local home pid status=2 before
-    local refusal='refused 127|SSL[A-Za-z]*Exception|SaslException|not authenticated|cannot be reached.*certificate'
+    local refusal='refused 127|SSL[A-Za-z]*Exception|SaslException|not authenticated|insecure connection|cannot be reached.*certificate'
     home=$(mktemp -d -p .) before=$(grep -cE "$refusal" "$log")
     echo 2 > "$home/myid"
     printf '%s\n' "dataDir=$home" "$@" | cat peer.cfg - > "$home/zoo.cfg"
@@ -41,7 +41,7 @@ peer() {
     done
     kill -9 $pid
     wait $pid
-    cat "$home/log"
+    tail -n 20 "$log" "$home/log"
     [ $status != 2 ] || exit 126
     return $status
 }

@@ -127,12 +127,13 @@ fn member_that_prefers_ipv6_joins_apache() {
             "printf '%s dual\\n' 127.0.0.1 ::1 >> /etc/hosts
             for n in 1 2; do
                 mkdir $n; echo $n > $n/myid
-                printf '%s\\n' dataDir=$n clientPort=218$n initLimit=10 syncLimit=5 admin.enableServer=false \
+                printf '%s\\n' dataDir=$PWD/$n clientPort=218$n initLimit=10 syncLimit=5 admin.enableServer=false \
                     server.1=dual:2881:3881 server.2=dual:2882:3882 > $n.cfg
             done
             export RESOLV_MULTI=on
             '{apache}' 2.cfg > log 2>&1 &
             JVMFLAGS={flag} zkfast start 1.cfg
+            await grep -q LOOKING log
             await zkfast status 1.cfg"
         ),
     );
