@@ -10,8 +10,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use zkfast_wire::ensemble::SecurePorts;
+
 use crate::{
-    ensemble::SecurePorts,
     error::ConfigError,
     java_flags::JavaFlags,
     keys::{self, Treatment, Way},

@@ -1,7 +1,7 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
 //! Files that they name are not read here.
 
-use crate::{ConfigError, ensemble::HostPort, settings::Settings, zoo_cfg::is_any};
+use crate::{ConfigError, settings::Settings};
 use std::{fmt, path::PathBuf};
 
 /// Apache's class for the scheme `x509`.
@@ -125,19 +125,6 @@ impl ClientTls {
     /// Whether any client port accepts TLS.
     pub fn is_on(&self) -> bool {
         self.port.is_some() || self.is_unified
-    }
-
-    /// Applies the TLS port in this server's line. Returns a warning if that port is not opened.
-    pub(crate) fn take_line(&mut self, line: &HostPort) -> Option<String> {
-        let ignored = |fix| Some(format!("the TLS port {line} in this server's line has no effect. {fix}"));
-        if self.keys.key_store.is_none() {
-            return ignored("Set ssl.keyStore.location and ssl.trustStore.location.");
-        }
-        if *self.port.get_or_insert(line.port) != line.port {
-            return ignored("secureClientPort differs, and counts. Remove one of them.");
-        }
-        self.host = self.host.take().filter(|host| !is_any(host)).or(Some(line.host.clone()));
-        None
     }
 
     pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {

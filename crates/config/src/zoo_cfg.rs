@@ -406,7 +406,9 @@ impl ZooCfg {
             ));
         }
         self.peer_type = role;
-        self.warnings.extend(self.member.tls.secure_ports.get(id).and_then(|line| self.tls.take_line(line)));
+        self.warnings.extend(
+            self.member.tls.secure_ports.get(id).and_then(|line| take_secure_port(&mut self.tls, line)),
+        );
         if let Some(HostPort { host, port }) = &line.client {
             let other_port = self.client_port.is_some_and(|own| own != *port);
             let own_host = self.client_host.take().filter(|own| !is_any(own) && own != host);
@@ -433,6 +435,19 @@ impl ZooCfg {
         }
         Ok(())
     }
+}
+
+/// Applies the TLS port in this server's line. Returns a warning if that port is not opened.
+fn take_secure_port(tls: &mut ClientTls, line: &HostPort) -> Option<String> {
+    let ignored = |fix| Some(format!("the TLS port {line} in this server's line has no effect. {fix}"));
+    if tls.keys.key_store.is_none() {
+        return ignored("Set ssl.keyStore.location and ssl.trustStore.location.");
+    }
+    if *tls.port.get_or_insert(line.port) != line.port {
+        return ignored("secureClientPort overrides it. Remove one of them.");
+    }
+    tls.host = tls.host.take().filter(|host| !is_any(host)).or(Some(line.host.clone()));
+    None
 }
 
 fn is_distributed(ensemble: &Ensemble, standalone_enabled: bool) -> bool {

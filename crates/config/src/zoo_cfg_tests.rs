@@ -326,7 +326,7 @@ fn server_line_opens_the_tls_port() {
     for (store, lines, port, host, warning) in [
         (store, "", Some(2281), Some("127.0.0.1"), ""),
         (store, "secureClientPort=2281", Some(2281), Some("127.0.0.1"), ""),
-        (store, "secureClientPort=7", Some(7), None, "secureClientPort differs"),
+        (store, "secureClientPort=7", Some(7), None, "secureClientPort overrides"),
         ("", "", None, None, "Set ssl.keyStore.location"),
     ] {
         let text = format!("dataDir=/d\nserver.1=a:1:2;2181;127.0.0.1:2281\n{store}{lines}");

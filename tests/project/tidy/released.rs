@@ -89,7 +89,10 @@ fn released_types_keep_their_fields_and_variants() {
         "zkfast_wire::Stat T { czxid: _ }",
         "zkfast_config::HttpAddress T { host: _, port: _ }",
     ];
-    let listed = PATTERNS.lines().filter(|line| !line.starts_with('#'));
+    // The simulators' build adds a field to `zkfast_zab::Config`.
+    let extra = if cfg!(feature = "mutations") { ", mutation: _" } else { "" };
+    let patterns = PATTERNS.replace("join_records_max: _ }", &format!("join_records_max: _{extra} }}"));
+    let listed = patterns.lines().filter(|line| !line.starts_with('#'));
     let mut changed = unresolved(&listed.chain(incomplete).map(|line| ("pattern", line)).collect::<Vec<_>>());
     let is_reported = incomplete.map(|line| changed.remove(line));
     assert!(changed.is_empty(), "put the new data into a new type: {changed:#?}");

@@ -262,7 +262,7 @@ fn show_addresses(rollout: &Rollout<'_>, cluster: &Cluster) {
     print(&format!("Clients connect to {}\n", addresses.join(",")));
     for Host { server, .. } in rollout.hosts {
         let setting = |key: &str| rollout.setting(server, key);
-        if setting("admin.enableServer").is_some_and(|value| value == "false") {
+        if setting("admin.enableServer").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
             continue;
         }
         let scheme =

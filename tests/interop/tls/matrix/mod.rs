@@ -121,7 +121,8 @@ impl End {
     }
 
     fn load(&self) -> Result<Credentials, String> {
-        let mut text = "dataDir=/d\nsecureClientPort=2281\n".to_owned();
+        // Java's end verifies no host name either.
+        let mut text = "dataDir=/d\nsecureClientPort=2281\nssl.hostnameVerification=false\n".to_owned();
         for (name, (path, password)) in [("keyStore", &self.keys), ("trustStore", &self.trust)] {
             text += &format!("ssl.{name}.location={}\nssl.{name}.password={password}\n", path.display());
         }
