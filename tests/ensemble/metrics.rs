@@ -241,6 +241,34 @@ fn stalled_follower_shows_in_the_metrics() {
     assert!(quorum_ms < slow_ms, "a quorum waits for no third one: {quorum_ms} ms in all, beside {slow_ms}");
 }
 
+/// Danger: a rolling restart trusts a count that includes a stopped follower, stops the next one, and loses the quorum.
+#[test]
+fn learner_counts_change_without_waiting_for_a_tick() {
+    // No tick occurs during the test.
+    let lines = ["tickTime=600000", "minSessionTimeout=4000"].map(str::to_owned).into();
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 4], Shape { lines, observers: 1, ..Shape::default() });
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let await_counts = |cluster: &Cluster, followers: usize, observers: usize| {
+        support::await_that(&format!("{followers} followers and {observers} observers are counted"), || {
+            let text = cluster.server(leader).four_letter("mntr").expect("mntr");
+            text.contains(&format!("zk_synced_followers\t{followers}\n"))
+                && text.contains(&format!("zk_synced_observers\t{observers}\n"))
+                && text.contains(&format!("zk_learners\t{}\n", followers + observers))
+        });
+    };
+    for end in [Cluster::stop, Cluster::kill] {
+        await_counts(&cluster, 2, 1);
+        end(&mut cluster, follower);
+        await_counts(&cluster, 1, 1);
+        end(&mut cluster, 3);
+        await_counts(&cluster, 1, 0);
+        cluster.launch(follower);
+        await_counts(&cluster, 2, 0);
+        cluster.launch(3);
+    }
+}
+
 /// Many writes at a time, each awaited at the end.
 fn write(client: &mut Client, first: usize, count: usize) {
     let sent: Vec<i32> = (first..first + count)

@@ -270,6 +270,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Drops the state of a closed link.
     pub(super) fn forget_link(&mut self, link: LinkId) {
+        self.metrics.is_stale = true;
         self.latency.end_sync(link);
         self.receiver.forget(link);
         self.history.release_log(link);
@@ -400,6 +401,7 @@ impl<L: PeerLinks> Peers<L> {
                 if matches!(packet, Packet::NewLeader { .. }) {
                     self.history.release_log(link);
                 }
+                self.metrics.is_stale |= matches!(packet, Packet::NewLeader { .. } | Packet::UpToDate);
                 self.links.send(link, &packet);
                 if let Packet::Diff { zxid } = packet
                     && replication.node().is_zkfast_learner(link)

@@ -17,6 +17,8 @@ pub(super) struct RoleMetrics {
     /// The present role.
     served_ms: u64,
     is_looking: bool,
+    /// A link has closed, or a learner has advanced in its synchronization, since the status was published.
+    pub(super) is_stale: bool,
     pub(super) searches: u64,
     elections: Spans,
     elections_won: Spans,
@@ -44,7 +46,12 @@ impl RoleMetrics {
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Publishes the role for status commands and the links. Called once a tick and on each role change.
+    /// Whether the status must be published before the next tick: a rolling restart relies on the counts of learners.
+    pub(in crate::pipeline) const fn is_status_stale(&self) -> bool {
+        self.metrics.is_stale
+    }
+
+    /// Publishes the role for status commands and the links. Called once a tick, and when the role or the learners change.
     pub(in crate::pipeline) fn publish_status(
         &mut self,
         context: &TurnContext,
@@ -53,6 +60,7 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let (node, now_ms) = (replication.node(), context.clock.now_ms());
         let (role, is_served) = (node.role(), serving.is_established());
+        self.metrics.is_stale = false;
         self.links.set_leading(serving.is_leader());
         context.counters.diverged.set(node.has_diverged().into());
         if !is_served && !self.metrics.is_looking {

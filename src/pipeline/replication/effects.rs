@@ -244,9 +244,14 @@ impl<F: LogDisk> Pipeline<F> {
         self.install_snapshot() || has_received
     }
 
-    /// Hands the packets of this turn to the sockets.
+    /// Hands the packets of this turn to the sockets. The status counts a learner before that learner receives UPTODATE.
     pub(in crate::pipeline) fn flush_links(&mut self) {
-        self.with_peers(|peers, _, _| peers.flush());
+        self.with_peers(|peers, owners, role| {
+            if peers.is_status_stale() {
+                peers.publish_status(&owners.context, &owners.store.replication, role);
+            }
+            peers.flush();
+        });
     }
 
     /// Once a turn: a long queue for a learner pauses a leader's writes.
