@@ -1,10 +1,11 @@
-# Alert rules for Prometheus. The job must be named zookeeper. docs/reference/metrics.md describes the metrics.
+# Alert rules for Prometheus. The job's name must begin with zookeeper. docs/reference/metrics.md describes the metrics.
+# Servers belong to one ensemble if they agree in the labels job, cluster, namespace and ensemble. Only job is required.
 # Each runbook_url is relative to the repository, or to /usr/share/doc/zkfast. For clickable links, prefix the URL of your copy.
 groups:
   - name: zookeeper
     rules:
       - alert: ZooKeeperServerDown
-        expr: up{job="zookeeper"} == 0
+        expr: up{job=~"zookeeper.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -13,7 +14,7 @@ groups:
           description: "An ensemble serves as long as more than half of its voters run."
 
       - alert: ZooKeeperNoLeader
-        expr: count(up{job="zookeeper"} == 1) > 0 unless count(server_info{job="zookeeper", server_state=~"leader|standalone"}) > 0
+        expr: count by (job, cluster, namespace, ensemble) (server_info{job=~"zookeeper.*"}) unless on (job, cluster, namespace, ensemble) server_info{job=~"zookeeper.*", server_state=~"leader|standalone"}
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -22,14 +23,14 @@ groups:
 
       - alert: ZooKeeperFrequentLeaderChanges
         # A rolling restart of three servers changes the leader up to three times.
-        expr: round(increase(leader_changes{job="zookeeper"}[15m])) > 3
+        expr: round(increase(leader_changes{job=~"zookeeper.*"}[15m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value }} new leaders in 15 minutes: check the disks, the network and the CPUs"
           runbook_url: "docs/runbooks.md#the-leader-changes-often"
 
       - alert: ZooKeeperFollowerMissing
-        expr: synced_followers{job="zookeeper"} < quorum_size{job="zookeeper"} - 1
+        expr: synced_followers{job=~"zookeeper.*"} < quorum_size{job=~"zookeeper.*"} - 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -37,16 +38,16 @@ groups:
           runbook_url: "docs/runbooks.md#a-follower-is-missing-or-behind"
 
       - alert: ZooKeeperFollowerBehind
-        expr: learner_transactions_behind{job="zookeeper"} > 10000
+        expr: learner_transactions_behind{job=~"zookeeper.*"} > 10000
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Server {{ $labels.key }} is {{ $value }} transactions behind"
+          summary: "Server {{ $labels.key }} is {{ $value }} transactions behind the leader {{ $labels.instance }}"
           runbook_url: "docs/runbooks.md#a-follower-is-missing-or-behind"
 
       - alert: ZooKeeperDiskSpaceLow
         # Less than a tenth, and less than 10 GiB.
-        expr: disk_free_bytes{job="zookeeper"} < clamp_max(disk_total_bytes{job="zookeeper"} / 10, 10 * 2^30)
+        expr: disk_free_bytes{job=~"zookeeper.*"} < clamp_max(disk_total_bytes{job=~"zookeeper.*"} / 10, 10 * 2^30)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -54,14 +55,14 @@ groups:
           runbook_url: "docs/runbooks.md#the-disk-is-full-or-nearly-full"
 
       - alert: ZooKeeperDiskFull
-        expr: log_space_low{job="zookeeper"} == 1
+        expr: log_space_low{job=~"zookeeper.*"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: writes are refused"
           runbook_url: "docs/runbooks.md#the-disk-is-full-or-nearly-full"
 
       - alert: ZooKeeperMemoryNearLimit
-        expr: memory_tree_bytes{job="zookeeper"} > 0.8 * (memory_tree_limit_bytes{job="zookeeper"} > 0) or memory_used_bytes{job="zookeeper"} > 0.75 * (memory_limit_bytes{job="zookeeper"} > 0)
+        expr: memory_tree_bytes{job=~"zookeeper.*"} > 0.8 * (memory_tree_limit_bytes{job=~"zookeeper.*"} > 0) or memory_used_bytes{job=~"zookeeper.*"} > 0.75 * (memory_limit_bytes{job=~"zookeeper.*"} > 0)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -69,21 +70,21 @@ groups:
           runbook_url: "docs/runbooks.md#memory-is-near-or-at-the-limit"
 
       - alert: ZooKeeperMemoryFull
-        expr: memory_low{job="zookeeper"} == 1
+        expr: memory_low{job=~"zookeeper.*"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has reached a memory limit: writes that grow the tree are refused"
           runbook_url: "docs/runbooks.md#memory-is-near-or-at-the-limit"
 
       - alert: ZooKeeperSlowDisk
-        expr: increase(fsync_threshold_exceed_count{job="zookeeper"}[10m]) > 3
+        expr: increase(fsync_threshold_exceed_count{job=~"zookeeper.*"}[10m]) > 3
         labels: {severity: warning}
         annotations:
           summary: "More than 3 log flushes on {{ $labels.instance }} exceeded fsync.warningthresholdms in 10 minutes"
           runbook_url: "docs/runbooks.md#the-disk-is-slow"
 
       - alert: ZooKeeperSlowRequests
-        expr: rate(request_threshold_exceed_count{job="zookeeper"}[5m]) > 1
+        expr: rate(request_threshold_exceed_count{job=~"zookeeper.*"}[5m]) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -91,7 +92,7 @@ groups:
           runbook_url: "docs/runbooks.md#requests-are-slow"
 
       - alert: ZooKeeperSnapshotsFail
-        expr: increase(snapshot_error_count{job="zookeeper"}[1h]) > 0
+        expr: increase(snapshot_error_count{job=~"zookeeper.*"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot write snapshots: its transaction log keeps growing"
@@ -99,14 +100,14 @@ groups:
 
       - alert: ZooKeeperDataDiffer
         # The second part is for Apache's servers, which do not have data_differs.
-        expr: data_differs{job="zookeeper"} > 0 or (digest_mismatches_count{job="zookeeper"} > 0 unless data_differs{job="zookeeper"})
+        expr: data_differs{job=~"zookeeper.*"} > 0 or (digest_mismatches_count{job=~"zookeeper.*"} > 0 unless data_differs{job=~"zookeeper.*"})
         labels: {severity: critical}
         annotations:
           summary: "The data of {{ $labels.instance }} differs from that of another server"
           runbook_url: "docs/runbooks.md#data-differs"
 
       - alert: ZooKeeperDataRepaired
-        expr: increase(data_repairs{job="zookeeper"}[1h]) > 0
+        expr: increase(data_repairs{job=~"zookeeper.*"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} had wrong data and has repaired it: find the cause in its log"
@@ -114,7 +115,7 @@ groups:
 
       - alert: ZooKeeperFewFilesLeft
         # The server keeps 128 files for itself, and refuses clients before they are needed.
-        expr: open_file_descriptor_count{job="zookeeper"} > 0.9 * (max_file_descriptor_count{job="zookeeper"} - 128)
+        expr: open_file_descriptor_count{job=~"zookeeper.*"} > 0.9 * (max_file_descriptor_count{job=~"zookeeper.*"} - 128)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -123,7 +124,7 @@ groups:
 
       - alert: ZooKeeperCertificateExpires
         # Lower the number for certificates that last only days and are renewed automatically.
-        expr: certificate_expiry_days{job="zookeeper"} < 14
+        expr: certificate_expiry_days{job=~"zookeeper.*"} < 14
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -131,7 +132,7 @@ groups:
           runbook_url: "docs/runbooks.md#a-certificate-expires"
 
       - alert: ZooKeeperZnodeNearLimit
-        expr: largest_znode_bytes{job="zookeeper"} > 0.8 * jute_maxbuffer_bytes{job="zookeeper"}
+        expr: largest_znode_bytes{job=~"zookeeper.*"} > 0.8 * jute_maxbuffer_bytes{job=~"zookeeper.*"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -139,7 +140,7 @@ groups:
           runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
 
       - alert: ZooKeeperChildListNearLimit
-        expr: largest_child_list_bytes{job="zookeeper"} > 0.8 * jute_maxbuffer_bytes{job="zookeeper"}
+        expr: largest_child_list_bytes{job=~"zookeeper.*"} > 0.8 * jute_maxbuffer_bytes{job=~"zookeeper.*"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -147,7 +148,7 @@ groups:
           runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
 
       - alert: ZooKeeperSequenceNearOverflow
-        expr: highest_sequence_number{job="zookeeper"} > 0.8 * 2^31
+        expr: highest_sequence_number{job=~"zookeeper.*"} > 0.8 * 2^31
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -155,8 +156,8 @@ groups:
           runbook_url: "docs/runbooks.md#a-znode-is-close-to-a-limit"
 
       - alert: ZooKeeperBackupOld
-        # For daily backups. A restart resets the metric to 0, so the rule looks back.
-        expr: time() - max(max_over_time(last_backup_timestamp_seconds{job="zookeeper"}[15d]) != 0) > 26 * 3600
+        # For daily backups. A restart resets the metric to 0, so the rule looks back. It skips ensembles that were removed or relabeled.
+        expr: time() - max by (job, cluster, namespace, ensemble) (max_over_time(last_backup_timestamp_seconds{job=~"zookeeper.*"}[15d]) != 0) > 26 * 3600 and on (job, cluster, namespace, ensemble) up{job=~"zookeeper.*"}
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -7,10 +7,10 @@ use super::{
     LINES, admin_address, ask, await_that,
     details::repeat,
     get,
-    monitoring::{file, names, promtool},
+    monitoring::{ENSEMBLES, file, names, test_queries},
     repair, start,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -373,12 +373,12 @@ fn backup_aged(hours: f64) -> Option<Vec<Step>> {
     Some(vec![[None, Some(format!("{page}{NAME} {}\n", samples(&page)[NAME] - now - hours * 3600.0))]])
 }
 
-/// Has promtool compare the alerts that fire at the end with `expected`.
-fn evaluate(rules: &str, steps: &[Step], expected: &[&str]) -> Result<(), String> {
+/// The time series that `rules` read, for an ensemble with these labels. Other labels differ between its servers.
+fn input_series(rules: &str, ensemble: &str, steps: &[Step]) -> Vec<Value> {
     let used: BTreeSet<&str> = names(rules).collect();
     let mut input = Vec::new();
     for (instance, [before, after]) in steps.iter().enumerate() {
-        let target = format!("job=\"zookeeper\",instance=\"{instance}\"");
+        let target = format!(r#"{ensemble},instance="{instance}",pod="{instance}",zone="{instance}""#);
         let up = format!("{}x60", u8::from(after.is_some()));
         input.push(json!({ "series": format!("up{{{target}}}"), "values": up }));
         let (before, page) =
@@ -400,30 +400,27 @@ fn evaluate(rules: &str, steps: &[Step], expected: &[&str]) -> Result<(), String
             );
         }
     }
-    let firing: Vec<_> = expected
-        .iter()
-        .map(|name| json!({ "labels": format!("{{alertname=\"{name}\"}}"), "value": 1 }))
-        .collect();
-    let query = r#"group by (alertname) (ALERTS{alertstate="firing"})"#;
-    let test = json!({
-        "rule_files": [file("alerts.yml")],
-        "evaluation_interval": "15s",
-        "tests": [{
-            "interval": "15s",
-            "input_series": input,
-            "promql_expr_test": [{ "expr": query, "eval_time": "15m", "exp_samples": firing }],
-        }],
-    });
-    let home = support::directory();
-    let path = home.path().join("test.yml");
-    fs::write(&path, test.to_string()).expect("a file");
-    match promtool(&["test", "rules", path.to_str().expect("UTF-8")], "") {
-        (_, Some(0)) => Ok(()),
-        (output, _) => Err(format!("{output}{input:?}")),
+    input
+}
+
+/// Has promtool compare the alerts that fire at the end with `expected`, for `steps` alone and beside a healthy ensemble.
+fn evaluate(rules: &str, steps: &[Step], healthy: &[Step], expected: &[&str]) -> Result<(), String> {
+    let query = r#"group by (alertname, job, cluster, namespace, ensemble) (ALERTS{alertstate="firing"})"#;
+    let alone = ([r#"job="zookeeper""#, ""], &[][..]);
+    let jobs = ([r#"job="zookeeper-a""#, r#"job="zookeeper""#], healthy);
+    for ([own, other], beside) in [alone, jobs].into_iter().chain(ENSEMBLES.map(|labels| (labels, healthy))) {
+        let input = [input_series(rules, own, steps), input_series(rules, other, beside)].concat();
+        let firing: Vec<_> = expected
+            .iter()
+            .map(|name| json!({ "labels": format!(r#"{{alertname="{name}",{own}}}"#), "value": 1 }))
+            .collect();
+        test_queries(&input, &[json!({ "expr": query, "eval_time": "15m", "exp_samples": firing })])?;
     }
+    Ok(())
 }
 
 /// Danger: an alert that cannot fire, because the server never exports what its rule waits for; or one that fires when all is well.
+/// A healthy ensemble in the same Prometheus must neither silence an alert nor share it.
 #[test]
 fn each_alert_fires_on_its_fault_and_on_no_other() {
     let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
@@ -431,9 +428,24 @@ fn each_alert_fires_on_its_fault_and_on_no_other() {
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     let tested: BTreeSet<&str> = SCENARIOS.iter().flat_map(|(alerts, _)| alerts.iter().copied()).collect();
     assert_eq!(shipped, tested, "each rule needs a scenario");
-    let wrong: Vec<String> =
-        SCENARIOS.iter().filter_map(|(alerts, run)| evaluate(&rules, &run()?, alerts).err()).collect();
+    let healthy = backup_aged(1.0).expect("a server");
+    let wrong: Vec<String> = SCENARIOS
+        .iter()
+        .filter_map(|(alerts, run)| evaluate(&rules, &run()?, &healthy, alerts).err())
+        .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Danger: after an ensemble is removed or gets a new label, its old series raises an alert for 15 days.
+#[test]
+fn backup_alert_ends_when_the_ensemble_is_no_longer_scraped() {
+    let input = ["up", "last_backup_timestamp_seconds"].map(
+        |name| json!({ "series": format!(r#"{name}{{job="zookeeper"}}"#), "values": "-100000+0x30 stale" }),
+    );
+    let checks = [("7m", "count(ALERTS)"), ("15m", "absent(ALERTS)")].map(|(time, query)| {
+        json!({ "expr": query, "eval_time": time, "exp_samples": [{ "labels": "{}", "value": 1 }] })
+    });
+    test_queries(&input, &checks).unwrap();
 }
 
 /// Danger: a diverged member looks like one that is down, so the operator restarts it and learns nothing.

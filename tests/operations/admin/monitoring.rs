@@ -1,6 +1,6 @@
 //! Metrics, alert rules and dashboard, as Prometheus and Grafana read them.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
     fs,
@@ -8,6 +8,13 @@ use std::{
     path::{Path, PathBuf},
     process::Stdio,
 };
+
+/// The labels of two ensembles in one job: the chart in two namespaces, twice in one namespace, and in two clusters.
+pub const ENSEMBLES: [[&str; 2]; 3] = [
+    [r#"job="zookeeper",namespace="a",ensemble="zk""#, r#"job="zookeeper",namespace="b",ensemble="zk""#],
+    [r#"job="zookeeper",namespace="zk",ensemble="a""#, r#"job="zookeeper",namespace="zk",ensemble="b""#],
+    [r#"job="zookeeper",cluster="a""#, r#"job="zookeeper",cluster="b""#],
+];
 
 pub fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("monitoring").join(name)
@@ -26,6 +33,28 @@ pub fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
     let output = child.wait_with_output().expect("its end");
     let text = [output.stdout, output.stderr].concat();
     (String::from_utf8(text).expect("UTF-8"), output.status.code())
+}
+
+/// Runs promtool's `checks` on the alert rules and on `input`, whose series have a sample every 15 s.
+pub fn test_queries(input: &[Value], checks: &[Value]) -> Result<(), String> {
+    let test = json!({
+        "rule_files": [file("alerts.yml")],
+        "evaluation_interval": "15s",
+        "tests": [{ "interval": "15s", "input_series": input, "promql_expr_test": checks }],
+    });
+    let home = support::directory();
+    let path = home.path().join("test.yml");
+    fs::write(&path, test.to_string()).expect("a file");
+    match promtool(&["test", "rules", path.to_str().expect("UTF-8")], "") {
+        (_, Some(0)) => Ok(()),
+        (output, _) => Err(format!("{output}{input:?}")),
+    }
+}
+
+/// A query of the dashboard, with all servers of the ensembles whose labels match `pattern` selected.
+pub fn select(query: &str, pattern: &str) -> String {
+    let query = query.replace("$job", "zookeeper").replace("$instance", ".*");
+    ["$cluster", "$namespace", "$ensemble"].iter().fold(query, |query, name| query.replace(name, pattern))
 }
 
 /// Names of metrics in an expression: what stands before a selector.
@@ -93,4 +122,27 @@ pub fn check(page: &str, conventional: &str) {
         .filter(|name| !["up", "certificate_expiry_days"].contains(name) && !there.contains(name))
         .collect();
     assert!(missing.is_empty(), "nobody tells {missing:?}");
+}
+
+/// Danger: a panel adds up two ensembles, omits the one without a leader, or ignores the selection.
+#[test]
+fn each_panel_separates_two_ensembles() {
+    let queries = dashboard();
+    let metrics: BTreeSet<&str> = queries.iter().flat_map(|query| names(query)).collect();
+    let check = |query: &String, pattern, count| {
+        let query = format!("count({})", select(query, pattern));
+        json!({ "expr": query, "eval_time": "5m", "exp_samples": [{ "labels": "{}", "value": count }] })
+    };
+    let checks: Vec<_> =
+        queries.iter().flat_map(|query| [check(query, ".*", 2), check(query, "a|zk|", 1)]).collect();
+    for ensembles in ENSEMBLES {
+        let mut input = Vec::new();
+        for (labels, state) in ensembles.into_iter().zip(["looking", "leader"]) {
+            input.extend(metrics.iter().map(|name| {
+                let series = format!(r#"{name}{{{labels},instance="0",le="+Inf",server_state="{state}"}}"#);
+                json!({ "series": series, "values": "1+1x20" })
+            }));
+        }
+        test_queries(&input, &checks).unwrap();
+    }
 }

@@ -6,7 +6,7 @@
 use super::{
     LINES, admin_address, ask, await_that,
     details::repeat,
-    monitoring::{dashboard, file, names},
+    monitoring::{dashboard, file, names, select},
 };
 use serde_json::Value;
 use std::{
@@ -126,15 +126,13 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
 
     let queries = dashboard();
     // The first is always 1 and speaks by its labels; the others move when a server stops.
-    let moves = |name: &&str| !["server_info", "synced_followers", "leader_changes"].contains(name);
+    let moves = |name: &&str| !["server_info", "up", "synced_followers", "leader_changes"].contains(name);
     let changes = queries
         .iter()
         .flat_map(|query| names(query))
         .filter(moves)
         .map(|name| format!("changes({name}[10m]) > 0"));
-    let panels = queries
-        .iter()
-        .map(|query| format!("({}) >= 0", query.replace("$job", "zookeeper").replace("$instance", ".*")));
+    let panels = queries.iter().map(|query| format!("({}) >= 0", select(query, ".*")));
     let mut open: BTreeSet<String> = changes.chain(panels).collect();
     assert!(open.len() > 40);
     let end = Instant::now() + Duration::from_secs(seconds.unwrap_or(0));

@@ -77,6 +77,8 @@ fn chart_with_all_options_passes_lint_and_schema() {
     let (monitor, members) = (spec(&resources, "ServiceMonitor"), spec(&resources, "Service"));
     assert_eq!(monitor["selector"]["matchLabels"], members["selector"]);
     assert!(list(&members["ports"]).any(|port| port["name"] == monitor["endpoints"][0]["port"]));
+    let label = json!({"action": "replace", "targetLabel": "ensemble", "replacement": "zoo"});
+    assert!(list(&monitor["endpoints"][0]["relabelings"]).any(|rule| *rule == label));
     assert_eq!(spec(&resources, "NetworkPolicy")["ingress"][2]["ports"], json!([{"port": 2281}]));
 }
 

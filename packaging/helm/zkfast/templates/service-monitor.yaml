@@ -11,7 +11,8 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval }}
-      # The bundled alerts select this job.
+      # The bundled alerts select this job, and distinguish releases by the labels namespace and ensemble.
       relabelings:
         - {action: replace, targetLabel: job, replacement: zookeeper}
+        - {action: replace, targetLabel: ensemble, replacement: {{ quote $name }}}
 {{- end }}
