@@ -6,7 +6,8 @@
 //!
 //! | request | answer |
 //! |---|---|
-//! | `GET /backup/snapshot` | the bytes of a snapshot file, made from memory |
+//! | `GET /backup/snapshot[?confirms=true]` | the bytes of a snapshot file, made from memory |
+//! | `GET /backup/log?stored=true` | nothing; the caller confirms that it has stored its backup |
 //! | `GET /backup/log?after=ZXID[&checksum=N][&offset=N]` | log records; 410 if the logs do not continue `after`; 409 if its checksum is another here |
 //!
 //! Numbers in the query are decimal. A server that has no committed state to show answers 503. A snapshot that is cancelled ends
@@ -111,13 +112,16 @@ pub(super) async fn answer(
         return job.fail(StatusCode::NOT_IMPLEMENTED, "admin.snapshot.enabled is false".to_owned());
     }
     if path == SNAPSHOT_PATH {
-        feed_snapshot(service, job).await
+        feed_snapshot(service, job, query.get("confirms") == Some("true")).await
+    } else if query.get("stored") == Some("true") {
+        service.sources.board.note_backup();
+        json(StatusCode::OK, &commands::success("backup"))
     } else {
         feed_log(service, job, query).await
     }
 }
 
-async fn feed_snapshot(service: &Service, job: Job) -> Answer {
+async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Answer {
     let Ok(permit) = Arc::clone(&service.feed_limits.streams).try_acquire_owned() else {
         return decline(
             StatusCode::TOO_MANY_REQUESTS,
@@ -151,7 +155,10 @@ async fn feed_snapshot(service: &Service, job: Job) -> Answer {
                 return;
             }
         }
-        registry.note_backup();
+        // Older tools send no confirmation, so the end of the download is all that is known of their backups.
+        if !caller_confirms {
+            registry.note_backup();
+        }
     });
     let mut answer = labelled(Content::Chunks(waiting), zxid, calendar::wall_ms());
     answer.headers_mut().insert(TRAILER, HeaderValue::from_static(ERROR_TRAILER));
@@ -208,7 +215,8 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     if service.feed_limits.audit_lines.allows(Instant::now()) || offset.is_none() {
         job.audit(AuditResult::Success);
     }
-    if batch.records.len() < BATCH_BYTES {
+    // A caller has an offset only after it has stored the previous batch.
+    if offset.is_some() && batch.records.len() < BATCH_BYTES {
         service.sources.board.note_backup();
     }
     let mut answer = labelled(whole_with(batch.records, permit), through, now_ms);

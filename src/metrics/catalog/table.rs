@@ -260,7 +260,7 @@ metrics! {
     highest_sequence_number: gauge(totals.extremes[2]),
     /// jute.maxbuffer of this server, bytes
     jute_maxbuffer_bytes: gauge(totals.frame_bytes_limit),
-    /// when zkfast backup last received current data from this process, in seconds since 1970; 0 if never
+    /// when zkfast backup last stored current data from this process, in seconds since 1970; 0 if never
     last_backup_timestamp_seconds: gauge(totals.last_backup_seconds),
     /// memory of the process, bytes
     resident_bytes: gauge(status.resident_bytes),

@@ -8,7 +8,7 @@ use super::{
     follow::{self, Position},
 };
 use crate::{
-    admin::remote::Remote,
+    admin::{remote::Remote, routes},
     error::ToolError,
     files::{
         output::Printer,
@@ -18,6 +18,7 @@ use crate::{
         verify::missing_end,
     },
 };
+use hyper::StatusCode;
 use serde_json::json;
 use std::{
     io::{self, IsTerminal, Write},
@@ -94,6 +95,8 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
             if arguments.follow {
                 printer.end_bar();
                 follow::follow(&mut remote, &mut writer, &mut position, &printer)?;
+            } else {
+                confirm(&remote, &printer);
             }
             (writer, position.last)
         }
@@ -109,6 +112,17 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
         printer.result(&text, &fields)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reports the stored backup to its server, which cannot tell from a complete download that the file was written.
+fn confirm(remote: &Remote, printer: &Printer) {
+    match remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
+        // An older server rejects the request, and has counted the download.
+        Ok(_) | Err((Some(StatusCode::BAD_REQUEST), _)) => {}
+        Err((_, error)) => printer.note(format_args!(
+            "warning: the backup is complete, but last_backup_timestamp_seconds may not show it: {error}"
+        )),
+    }
 }
 
 /// Makes a new backup at `path`, which `fill` writes and commits.
