@@ -210,6 +210,11 @@ fn each_command_of_a_live_apache_is_answered_alike() {
     let mut found = Vec::new();
     for name in names.into_iter().chain(["set_trace_mask?traceMask=306", "srvr", "nonsense"]) {
         let (status, _, text) = of_apache(name);
+        if name == "shed_connections" {
+            // Both refuse an anonymous GET. Apache checks the caller first, and zkfast the method.
+            assert_eq!((status, get(address, "/commands/shed_connections").0), (401, 405));
+            continue;
+        }
         let ours = command_with(status, address, name);
         if OTHERS.iter().all(|(other, _)| *other != name) {
             differences(name, &serde_json::from_str(&text).expect("JSON"), &ours, &mut found);
