@@ -39,6 +39,10 @@ pub fn entries() -> Vec<(&'static str, String)> {
         ("os.memory.free", megabytes("MemAvailable:")),
         ("os.memory.max", megabytes("MemTotal:")),
         ("os.memory.total", megabytes("MemTotal:")),
+        // Apache 3.10 has renamed the three keys above.
+        ("jvm.memory.free", megabytes("MemAvailable:")),
+        ("jvm.memory.max", megabytes("MemTotal:")),
+        ("jvm.memory.total", megabytes("MemTotal:")),
     ]
 }
 
@@ -120,7 +124,7 @@ mod tests {
     #[test]
     fn process_environment_is_reported() {
         let entries = entries();
-        assert_eq!(entries.len(), 18);
+        assert_eq!(entries.len(), 21);
         for name in ["zookeeper.version", "host.name", "os.name", "os.arch", "os.version", "os.memory.max"] {
             let value = &entries.iter().find(|(entry, _)| *entry == name).expect(name).1;
             assert!(!value.is_empty() && value != "0MB", "{name}");

@@ -108,7 +108,8 @@ fn differences(place: &str, apache: &Value, ours: &Value, found: &mut Vec<String
                     None => found.push(format!("{place}.{name} is missing")),
                 }
             }
-            let more = ours.keys().filter(|name| !apache.contains_key(*name));
+            // zkfast has both Apache 3.9's `os.memory.*` and 3.10's `jvm.memory.*`.
+            let more = ours.keys().filter(|name| !apache.contains_key(*name) && !name.contains(".memory."));
             found.extend(more.map(|name| format!("{place}.{name} is not Apache's")));
         }
         (Value::Array(apache), Value::Array(ours)) => {
