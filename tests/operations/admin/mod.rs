@@ -5,6 +5,7 @@ mod access;
 mod alerts;
 mod audit;
 mod backup;
+mod backup_time;
 mod browser;
 mod console;
 mod details;

@@ -133,9 +133,9 @@ impl Remote {
         (self.current, self.connection) = ((self.current + 1) % self.urls.len(), None);
     }
 
-    /// A snapshot of a committed state.
+    /// A snapshot of a committed state. The server counts it as a backup only after a later request shows that it was stored.
     pub(crate) fn snapshot(&mut self) -> Result<Download<'_>, RemoteError> {
-        self.get(routes::SNAPSHOT_PATH)
+        self.get(&format!("{}?confirms=true", routes::SNAPSHOT_PATH))
     }
 
     /// The committed log records after `last`.
