@@ -216,6 +216,8 @@ pub struct PipelineCounters {
     pub znodes: Gauge,
     /// Ephemeral znodes in the tree.
     pub ephemerals: Gauge,
+    /// TTL nodes created and deleted.
+    pub(crate) ttl_changes: [Gauge; 2],
     /// Bytes of paths and data, roughly.
     pub data_bytes: Gauge,
     /// Sessions in the tree.

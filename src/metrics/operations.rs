@@ -1,7 +1,10 @@
 //! Latencies by operation. A request is counted once, under its operation; reads and writes as a whole are added up by the
 //! reader.
 
-use super::histogram::{Histogram, Reading};
+use super::{
+    atomics::Counter,
+    histogram::{Histogram, Reading},
+};
 use zkfast_wire::OpCode;
 
 /// The operations that are told apart: those that a client core answers itself, then those that go through the log.
@@ -27,35 +30,62 @@ const fn place(op: OpCode) -> u8 {
     }
 }
 
-/// [`place`] by the low byte of the operation's number: a load, and no jump that a mix of operations would mispredict.
-const PLACES: [u8; 256] = {
-    let (mut places, mut index) = ([0; 256], 0);
+/// Positions in [`OpCode::ALL`] by the low byte of the number: a load, and no jump that a mix of operations would mispredict.
+const POSITIONS: [u8; 256] = {
+    let (mut positions, mut index) = ([0; 256], 0);
     while index < OpCode::ALL.len() {
-        places[OpCode::ALL[index] as u8 as usize] = place(OpCode::ALL[index]);
+        positions[OpCode::ALL[index] as u8 as usize] = index as u8;
         index += 1;
     }
-    places
+    positions
 };
+
+pub(super) const fn position(op: OpCode) -> usize {
+    POSITIONS[op as u8 as usize] as usize
+}
 
 /// From frame read to reply written, nanoseconds. Filled by one thread, read by any.
 #[derive(Debug, Default)]
-pub struct OperationLatencies([Histogram; OPERATIONS.len()]);
+pub struct OperationLatencies {
+    /// One for each operation code, so that `op_count_*` needs no second counter for a request.
+    timed: [Histogram; OpCode::ALL.len()],
+    /// By [`place`]. Apache's `FinalRequestProcessor` leaves failed writes out of `op_count_*`.
+    failed: [Histogram; OPERATIONS.len()],
+    untimed: [Counter; OpCode::ALL.len()],
+}
 
 impl OperationLatencies {
     /// Counts one request. Only the owning thread may call this.
     #[inline]
     pub fn record(&self, op: OpCode, latency_ns: u64) {
-        self.0[usize::from(PLACES[usize::from(op as u8)])].record(latency_ns);
+        self.timed[position(op)].record(latency_ns);
+    }
+
+    pub(crate) fn record_failed(&self, op: OpCode, latency_ns: u64) {
+        self.failed[usize::from(place(op))].record(latency_ns);
+    }
+
+    pub(crate) fn record_untimed(&self, op: OpCode) {
+        self.untimed[position(op)].increment();
+    }
+
+    /// The requests so far without failed writes, by [`position`].
+    pub(super) fn counts(&self) -> impl Iterator<Item = u64> {
+        self.timed.iter().zip(&self.untimed).map(|(timed, untimed)| timed.read().count() + untimed.get())
     }
 
     /// The numbers so far, in the order of [`OPERATIONS`].
     pub fn read(&self) -> impl Iterator<Item = Reading> {
-        self.0.iter().map(Histogram::read)
+        let mut readings = self.failed.each_ref().map(Histogram::read);
+        for (op, timed) in OpCode::ALL.iter().zip(&self.timed) {
+            readings[usize::from(place(*op))].add(&timed.read());
+        }
+        readings.into_iter()
     }
 
     /// See [`Histogram::reset_extremes`].
     pub fn reset_extremes(&self) {
-        self.0.iter().for_each(Histogram::reset_extremes);
+        self.timed.iter().chain(&self.failed).for_each(Histogram::reset_extremes);
     }
 }
 

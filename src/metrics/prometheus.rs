@@ -47,7 +47,8 @@ pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
 
 /// The name and description by Prometheus conventions, and the divisor for values: durations are in seconds.
 fn conventional<'a>(name: &str, meaning: &str, kind: &str) -> (Cow<'a, str>, Cow<'a, str>, f64) {
-    let stem = ["_count", "_ms", "_us"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
+    let name = name.replace("op_count_total", "ops").replace("op_count_", "op_");
+    let stem = ["_count", "_ms", "_us"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(&name);
     let units = [("milliseconds", 1e3), ("microseconds", 1e6)];
     let (unit, meaning, per_unit) = match units.into_iter().find(|(word, _)| meaning.ends_with(word)) {
         Some((word, per_second)) => ("_seconds", meaning.replace(word, "seconds"), per_second),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use zkfast_wire::{ServerId, SessionId, Zxid};
+use zkfast_wire::{OpCode, ServerId, SessionId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
 use super::counts::{COUNTS, CountedBy};
@@ -384,6 +384,10 @@ impl Default for Counts {
 pub struct Totals {
     /// By counter, in the order of [`Totals::NAMES`].
     counts: Counts,
+    /// Requests without failed writes, in the order of [`OpCode::ALL`].
+    pub(super) requests: [u64; OpCode::ALL.len()],
+    /// TTL nodes created and deleted.
+    pub(super) ttl_changes: [u64; 2],
     /// Latency of reads in nanoseconds.
     pub read_latency: Reading,
     /// Latency of writes in nanoseconds.
@@ -438,6 +442,7 @@ impl Totals {
             snapshot_latency: pipeline.snapshot_latency.read(),
             transaction_latencies: pipeline.latencies().map(|latency| latency.read()),
             quota_refusals: pipeline.quota_refusals.read(),
+            ttl_changes: pipeline.ttl_changes.each_ref().map(|gauge| gauge.get()),
             extremes: pipeline.extremes.each_ref().map(|gauge| gauge.get()),
             frame_bytes_limit: pipeline.frame_bytes_limit.get(),
             last_backup_seconds: pipeline.last_backup_seconds.get(),
@@ -460,6 +465,7 @@ impl Totals {
                 .iter_mut()
                 .zip(core.latencies.read())
                 .for_each(|(all, one)| all.add(&one));
+            totals.requests.iter_mut().zip(core.latencies.counts()).for_each(|(all, one)| *all += one);
             totals.stages.iter_mut().zip(&core.stages).for_each(|(all, one)| all.add(&one.read()));
         }
         let (reads, writes) = totals.operation_latencies.split_at(READS);
@@ -495,6 +501,8 @@ impl Totals {
         }
         Self {
             counts,
+            requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
+            ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,
             limited,
             client_bytes: self.client_bytes,

@@ -413,6 +413,7 @@ impl Tree {
         self.digests.apply_data(&node, target.crc);
         let (stat, acl) = (has_stat.then(|| node.stat()), list_to_check(&node));
         self.owned.insert(owner, key.path);
+        self.owned.ttls_created += u64::from(matches!(owner, Owner::Ttl(_)));
         self.data_bytes += (key.path.len() + bytes) as u64;
         self.quota_created(zxid, key.path, bytes);
         Ok((stat, acl, parent_acl))
@@ -518,6 +519,7 @@ impl Tree {
         };
         node.delete(zxid, children);
         self.owned.remove(owner, path);
+        self.owned.ttls_deleted += u64::from(matches!(owner, Owner::Ttl(_)));
         self.data_bytes -= (path.len() + bytes) as u64;
         self.quota_deleted(zxid, path, bytes);
         Some((acl, parent_acl))

@@ -379,6 +379,11 @@ impl Tree {
             }
     }
 
+    /// How many TTL nodes transactions have created and deleted in this tree.
+    pub const fn ttl_changes(&self) -> [u64; 2] {
+        [self.owned.ttls_created, self.owned.ttls_deleted]
+    }
+
     /// Number of containers and TTL nodes.
     pub fn reapable_count(&self) -> usize {
         self.owned.reapable_count()

@@ -17,6 +17,8 @@ pub(crate) struct Owned {
     path_bytes: usize,
     containers: BTreeSet<Box<str>>,
     ttls: BTreeSet<Box<str>>,
+    pub(crate) ttls_created: u64,
+    pub(crate) ttls_deleted: u64,
 }
 
 impl Owned {

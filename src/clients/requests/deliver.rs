@@ -326,6 +326,7 @@ impl Core {
         match outcome {
             Outcome::Write(op, answer) => self.answer_write(connection, op, xid, read_at_ns, &answer, None),
             Outcome::Synced(body) => {
+                self.context.counters.latencies.record_untimed(OpCode::Sync);
                 // The path is echoed as it came, null included.
                 let Ok(Request::Sync(path)) = Request::decode(OpCode::Sync, &mut Decoder::new(&body)) else {
                     unreachable!("decoded before it was sent");
@@ -336,6 +337,7 @@ impl Core {
                 self.context.note_answer(connection, self.reader.view(), OpCode::Sync, xid, read_at_ns);
             }
             Outcome::Ephemerals(paths) => {
+                self.context.counters.latencies.record_untimed(OpCode::GetEphemerals);
                 self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
                     reply::put_names(out, paths.iter().map(AsRef::as_ref));
                 });
@@ -382,7 +384,10 @@ impl Core {
                 .reply(connection, self.reader.view(), xid, code, |out| answers::put_answer(out, op, answer));
         }
         let latency_ns = self.context.note_answer(connection, self.reader.view(), op, xid, read_at_ns);
-        self.context.counters.latencies.record(op, latency_ns);
+        match code {
+            ErrorCode::OK => self.context.counters.latencies.record(op, latency_ns),
+            _ => self.context.counters.latencies.record_failed(op, latency_ns),
+        }
         if self.context.counters.write_picker.picks() {
             slow::count_stages(&self.context, read_at_ns, step);
         }

@@ -9,12 +9,13 @@ use crate::metrics::{
     counters::STAGES,
     histogram::Reading,
     limited::Limited,
-    operations::OPERATIONS,
+    operations::{OPERATIONS, position},
     sampling::ONE_IN,
     snapshot::{Spans, StatusSnapshot, Totals, server_state},
 };
 use std::ops::RangeInclusive;
 use zkfast_config::version;
+use zkfast_wire::OpCode;
 
 /// Bounds of a histogram of nanoseconds, as powers of two: from a microsecond to 17 seconds.
 const DURATIONS: RangeInclusive<u32> = 10..=34;
@@ -236,6 +237,58 @@ metrics! {
     flush_transactions: histogram(&totals.flush_records, 1.0, Advanced, BATCHES),
     /// from reading a request to writing its reply, microseconds
     operation_latency_us: operations(totals),
+    /// sum of the other op_count metrics
+    op_count_total: counter(totals.requests.iter().sum::<u64>() + totals.count("connection_request_count")),
+    /// requests for new sessions
+    op_count_create_session: counter(totals.count("connection_request_count")),
+    /// always 0 in zkfast
+    op_count_check: counter(0),
+    /// addWatch requests
+    op_count_add_watch: requests(totals, &[OpCode::AddWatch]),
+    /// checkWatches requests
+    op_count_check_watches: requests(totals, &[OpCode::CheckWatches]),
+    /// closeSession requests
+    op_count_close_session: requests(totals, &[OpCode::CloseSession]),
+    /// successful create requests
+    op_count_create: requests(totals, &[OpCode::Create, OpCode::Create2, OpCode::CreateContainer, OpCode::CreateTtl]),
+    /// successful delete requests
+    op_count_delete: requests(totals, &[OpCode::Delete]),
+    /// exists requests
+    op_count_exists: requests(totals, &[OpCode::Exists]),
+    /// getACL requests
+    op_count_get_acl: requests(totals, &[OpCode::GetAcl]),
+    /// getAllChildrenNumber requests
+    op_count_get_all_children_number: requests(totals, &[OpCode::GetAllChildrenNumber]),
+    /// getChildren requests
+    op_count_get_children: requests(totals, &[OpCode::GetChildren, OpCode::GetChildren2]),
+    /// getData requests
+    op_count_get_data: requests(totals, &[OpCode::GetData]),
+    /// getEphemerals requests
+    op_count_get_ephemerals: requests(totals, &[OpCode::GetEphemerals]),
+    /// multi requests
+    op_count_multi: requests(totals, &[OpCode::Multi]),
+    /// multiRead requests
+    op_count_multi_read: requests(totals, &[OpCode::MultiRead]),
+    /// ping requests
+    op_count_ping: requests(totals, &[OpCode::Ping]),
+    /// successful reconfig requests
+    op_count_reconfig: requests(totals, &[OpCode::Reconfig]),
+    /// removeWatches requests
+    op_count_remove_watches: requests(totals, &[OpCode::RemoveWatches]),
+    /// successful setACL requests
+    op_count_set_acl: requests(totals, &[OpCode::SetAcl]),
+    /// successful setData requests
+    op_count_set_data: requests(totals, &[OpCode::SetData]),
+    /// setWatches requests
+    op_count_set_watches: requests(totals, &[OpCode::SetWatches, OpCode::SetWatches2]),
+    /// sync requests
+    op_count_sync: requests(totals, &[OpCode::Sync]),
+    /// whoAmI requests
+    op_count_who_am_i: requests(totals, &[OpCode::WhoAmI]),
+    /// TTL nodes created
+    ttl_node_created_count: counter(totals.ttl_changes[0]),
+    /// TTL nodes deleted or expired
+    ttl_node_deleted_count: counter(totals.ttl_changes[1]),
     /// how long one write in 256 waited for this stage, milliseconds
     write_stage_time: each(STAGES.iter().zip(&totals.stages), |(key, times)| Some((key, summary(times, 1.0, Plain)))),
     /// times that a connection of this client was paused because of maxClientRequestsPerSecond
@@ -296,6 +349,10 @@ fn fraction(number: f64) -> Samples {
 
 fn counter(count: u64) -> Samples {
     vec![(None, Measure::Counter(count))]
+}
+
+fn requests(totals: &Totals, ops: &[OpCode]) -> Samples {
+    counter(ops.iter().map(|op| totals.requests[position(*op)]).sum())
 }
 
 fn summary(reading: &Reading, unit: f64, printed: Printed) -> Samples {

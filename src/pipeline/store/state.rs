@@ -89,6 +89,8 @@ pub(in crate::pipeline) struct StateMachine {
     applied_times: Vec<(i64, u64)>,
     /// Digest mismatches of the trees that this one has replaced.
     earlier_mismatches: u64,
+    /// TTL nodes created and deleted in those trees.
+    earlier_ttl_changes: [u64; 2],
     counters: Arc<PipelineCounters>,
 }
 
@@ -108,6 +110,7 @@ impl StateMachine {
             applied_bytes: 0,
             applied_times: Vec::new(),
             earlier_mismatches: 0,
+            earlier_ttl_changes: [0; 2],
             counters: Arc::clone(counters),
         };
         this.publish_metrics();
@@ -439,6 +442,7 @@ impl StateMachine {
     pub(in crate::pipeline) fn replace(&mut self, mut tree: Tree) -> Tree {
         *tree.session_ephemerals_max() = *self.tree.session_ephemerals_max();
         self.earlier_mismatches += self.tree.digest_mismatches().0;
+        self.earlier_ttl_changes = self.ttl_changes();
         self.reclaimer.note_new_tree();
         std::mem::replace(&mut self.tree, tree)
     }
@@ -547,11 +551,16 @@ impl StateMachine {
         }
     }
 
+    fn ttl_changes(&self) -> [u64; 2] {
+        [0, 1].map(|at| self.earlier_ttl_changes[at] + self.tree.ttl_changes()[at])
+    }
+
     /// Updates the metrics of the tree.
     pub(in crate::pipeline) fn publish_metrics(&self) {
         self.counters.last_applied.set(self.tree.last_applied().0.cast_unsigned());
         self.counters.znodes.set(self.tree.node_count() as u64);
         self.counters.ephemerals.set(self.tree.ephemerals_count() as u64);
+        self.counters.ttl_changes.iter().zip(self.ttl_changes()).for_each(|(gauge, count)| gauge.set(count));
         self.counters.data_bytes.set(self.tree.approximate_data_size());
         self.counters.sessions.set(self.tree.sessions().len() as u64);
         let (mismatches, last) = self.tree.digest_mismatches();

@@ -17,6 +17,7 @@ mod json_view;
 mod leftovers;
 mod metrics_https;
 mod monitoring;
+mod op_counts;
 mod reload;
 mod repair;
 mod scraped;
