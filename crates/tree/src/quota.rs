@@ -44,8 +44,8 @@ impl Default for Track {
 }
 
 impl Track {
-    /// Reads the text of either node (T40). What is no number counts as no limit; Java's parser throws there, and a
-    /// server that applies a committed transaction must not.
+    /// Reads the text of either node (T40). An invalid number counts as no limit: older servers have committed such
+    /// texts, and applying a committed transaction must not fail.
     pub fn parse(text: &[u8]) -> Self {
         let mut track = Self::default();
         for pair in text.split(|byte| matches!(byte, b',' | b';')) {
@@ -243,6 +243,35 @@ fn quota_node(node: &str) -> Option<(&str, &str)> {
     (!path.is_empty()).then_some((path, name))
 }
 
+/// Validates a write to a limits or stats node, as Apache 3.9.7 does (`PrepRequestProcessor.validateQuotaData`). Apache 3.9.3
+/// cannot load a directory with an invalid one. Deletes and committed transactions are not validated.
+#[inline(always)]
+pub(crate) fn is_valid_write(node: &str, data: Option<&[u8]>) -> bool {
+    !node.starts_with(path::QUOTA) || is_valid_below_root(&node[path::QUOTA.len()..], data)
+}
+
+#[cold]
+fn is_valid_below_root(rest: &str, data: Option<&[u8]>) -> bool {
+    match rest.rsplit_once('/') {
+        Some((quota, LIMITS | STATS)) if rest.starts_with('/') => {
+            !quota.is_empty() && data.is_some_and(is_valid_text)
+        }
+        _ => true,
+    }
+}
+
+/// Java's `String.split` drops empty parts at the end only, so `count=1,` and `count==1` are valid, unlike `,count=1` and `count=`.
+fn is_valid_text(text: &[u8]) -> bool {
+    let is_valid_pair = |pair: &str| {
+        let mut words = pair.trim_end_matches('=').split('=');
+        words.next() != Some("")
+            && words.next().is_some_and(|number| number.is_empty() || number.parse::<i64>().is_ok())
+    };
+    let text = String::from_utf8_lossy(text);
+    let text = text.trim_end_matches([',', ';']);
+    !text.starts_with([',', ';']) && text.split([',', ';']).all(|pair| pair.is_empty() || is_valid_pair(pair))
+}
+
 fn stats_path(path: &str) -> String {
     format!("{}{path}/{STATS}", path::QUOTA)
 }
@@ -282,8 +311,9 @@ impl Tree {
         let stats = stats_path(quota);
         let Some(node) = self.node(&stats) else { return };
         let mut track = Track::parse(node.data().unwrap_or_default());
-        track.count += difference.count;
-        track.bytes += difference.bytes;
+        // A client can write any number here. Java wraps, too.
+        track.count = track.count.wrapping_add(difference.count);
+        track.bytes = track.bytes.wrapping_add(difference.bytes);
         self.write_stats(zxid, &stats, &track);
     }
 
@@ -340,13 +370,13 @@ impl Tree {
         let stats = self.node(&stats_path(quota)).map(track_of);
         if let (Some(limits), Some(stats)) = (limits, stats) {
             let in_flight = self.quotas.in_flight.get(quota).copied().unwrap_or_default();
-            for (what, soft, hard, now, more) in [
-                ("count", limits.count, limits.count_hard, stats.count + in_flight.count, difference.count),
-                ("bytes", limits.bytes, limits.bytes_hard, stats.bytes + in_flight.bytes, difference.bytes),
+            for (what, soft, hard, now, pending, more) in [
+                ("count", limits.count, limits.count_hard, stats.count, in_flight.count, difference.count),
+                ("bytes", limits.bytes, limits.bytes_hard, stats.bytes, in_flight.bytes, difference.bytes),
             ] {
                 let is_hard = hard > -1;
                 let limit = if is_hard { hard } else { soft };
-                let wanted = now + more;
+                let wanted = now.wrapping_add(pending + more);
                 if more == 0 || limit <= -1 || wanted <= limit {
                     continue;
                 }

@@ -76,6 +76,15 @@ impl Server {
         self.tree.apply(&record).unwrap().answer
     }
 
+    /// Applies a transaction that only an older leader prepares: that of `request`, with `valid` replaced by `invalid`.
+    fn replay(&mut self, request: &Request<'_>, valid: &str, invalid: &str) {
+        let mut record = self.prepare(request).to_vec();
+        self.tree.discard_pending();
+        let start = record.windows(valid.len()).position(|bytes| bytes == valid.as_bytes()).unwrap();
+        record[start..start + valid.len()].copy_from_slice(invalid.as_bytes());
+        assert!(!matches!(self.tree.apply(&record.into()).unwrap().answer, Answer::Error(_)));
+    }
+
     /// As zkCli's setquota does it: the path's folders, then the limits, then the statistics.
     fn quota(&mut self, path: &str, limits: &str) {
         let mut folder = String::from("/zookeeper/quota");
@@ -225,7 +234,7 @@ fn quotas_are_added_up_by_namespace() {
     server.quota("/a/c", "count=7,bytes=-1");
     server.quota("/d", "count=-1,bytes=40=;countHardLimit=2");
     // A node with children is none, as for Java.
-    server.run(&create("/zookeeper/quota/zookeeper_limits", 0, 0));
+    server.replay(&create("/zookeeper/quota/zookeeper-limits", 0, 0), "-limits", "_limits");
     server.run(&create("/zookeeper/quota/zookeeper_limits/x", 0, 0));
     let quotas: Vec<_> = server.tree.reader().quotas().into_iter().collect();
     let quota = |limit, usage| NamespaceQuota { limit: Some(limit), usage: Some(usage) };
@@ -241,20 +250,27 @@ fn quotas_are_added_up_by_namespace() {
     assert_eq!(total, 1, "the released counter is not reset");
 }
 
-/// A client may write anything into the nodes: no transaction may fail for it.
+/// Under an older leader, a client may write anything into the nodes: no transaction may fail for it.
 #[test]
 fn malformed_quota_sets_no_limit() {
     let mut server = Server::new();
     server.run(&create("/a", 0, 0));
-    server.quota("/a", "count=,bytes==;byteHardLimit;;=,x=9999999999999999999999");
+    server.quota("/a", "countHardLimit=1");
+    let malformed = "count=,bytes==;byteHardLimit;;=,x=9999999999999999999999";
+    let valid = ",".repeat(malformed.len());
+    let set = |name, text| {
+        let path = format!("/zookeeper/quota/a/zookeeper_{name}").into();
+        Request::SetData(SetDataRequest { path, data: Some(text), version: -1 })
+    };
+    server.replay(&set("limits", valid.as_bytes()), &valid, malformed);
     assert!(matches!(server.run(&create("/a/1", 5, 0)), Answer::Created { .. }));
     assert_eq!(server.stats("/a"), "count=2,bytes=5");
-    server.run(&set("/zookeeper/quota/a/zookeeper_stats", 3));
+    server.replay(&set("stats", b"y=1"), "y=1", "yyy");
     server.run(&create("/a/2", 5, 0));
     assert_eq!(Track::parse(server.stats("/a").as_bytes()).count, 0, "as Java counts on from what is there");
-    server.run(&create("/zookeeper/quota/zookeeper_limits", 0, 0));
-    server.run(&create("/zookeeper/quota/zookeeper_stats", 0, 0));
-    server.run(&delete("/zookeeper/quota/zookeeper_limits"));
+    server.replay(&create("/zookeeper/quota/zookeeper-limits", 0, 0), "-limits", "_limits");
+    server.replay(&create("/zookeeper/quota/zookeeper-stats", 0, 0), "-stats", "_stats");
+    assert_eq!(server.run(&delete("/zookeeper/quota/zookeeper_limits")), Answer::Empty);
 }
 
 fn steps() -> impl Strategy<Value = Vec<(u8, u8, u8, bool)>> {

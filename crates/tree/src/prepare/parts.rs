@@ -8,7 +8,7 @@ use crate::{
     overlay::{Entry, PendingZnode, PlannedAction},
     owned::Owner,
     path,
-    quota::Difference,
+    quota::{self, Difference},
     znodes::Key,
 };
 use bytes::{BufMut, BytesMut};
@@ -136,6 +136,7 @@ impl Tree {
         let found = look(&self.znodes, &self.overlay, Key { path: &path, hash });
         require(found.is_none(), ErrorCode::NODE_EXISTS)?;
         require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
+        require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
         let data_bytes = value.data.map_or(0, <[u8]>::len);
         let difference = Difference { count: 1, bytes: data_bytes as i64 };
         self.check_quota(&path, difference)?;
@@ -261,6 +262,7 @@ impl Tree {
         let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
         let node = node.ok_or_else(|| missing(&path))?;
         self.require_permission_once(preparation, &node, Perms::WRITE)?;
+        require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
         // Taken apart, which spares copying it.
         let PendingZnode {
             mut stat,
