@@ -97,10 +97,11 @@ impl Seen<'_> {
     }
 }
 
-/// The next version, if `expected` (-1: any) allows it.
+/// The next version, if `expected` (-1: any) allows it. A version that has wrapped skips -1, with which a conditional write
+/// would be unconditional (ZOOKEEPER-4743).
 fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected == -1 || expected == current {
-        Ok(current.wrapping_add(1))
+        Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
     } else {
         Err(ErrorCode::BAD_VERSION)
     }
