@@ -6,7 +6,12 @@ use crate::{
     runtime::{audit::AuditSender, clock::Clock, stage_times::StageTimes},
 };
 use std::{sync::Arc, time::Duration};
-use zkfast_config::{MemoryBudget, Whitelist, ZooCfg, access::Logins, limits, protection::Protection};
+use zkfast_config::{
+    MemoryBudget, Whitelist, ZooCfg,
+    access::Logins,
+    limits,
+    protection::{MultiReadLimits, Protection},
+};
 use zkfast_tree::acl;
 use zkfast_wire::{Acl, Id, Perms};
 
@@ -42,6 +47,7 @@ pub struct EdgeConfig {
     pub protection: Protection,
     /// The audit log and slow requests.
     pub reporting: RequestReporting,
+    pub(crate) multi_read: MultiReadLimits,
 }
 
 /// Memory of one client core for requests and replies.
@@ -124,7 +130,7 @@ pub struct RequestReporting {
 }
 
 impl EdgeConfig {
-    /// From `zoo.cfg`, without SASL, audit log and stage timestamps: the caller adds those.
+    /// From `zoo.cfg`, without SASL, multiRead limits, audit log and stage timestamps: the caller adds those.
     pub fn new(cfg: &ZooCfg, client_cores: usize, busy_polls: bool, clock: Clock) -> Self {
         let ms = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);
         Self {
@@ -156,6 +162,7 @@ impl EdgeConfig {
                 any_sasl_user: cfg.sasl.anybody.clone(),
             },
             protection: cfg.protection.clone(),
+            multi_read: MultiReadLimits::default(),
             reporting: RequestReporting {
                 audit: None,
                 slow_request_ns: match cfg.reports.slow_request_ms {

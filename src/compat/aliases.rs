@@ -174,6 +174,7 @@ pub mod edge {
         fn from(old: Arc<EdgeOptions>) -> Self {
             let old = Arc::unwrap_or_clone(old);
             Self {
+                multi_read: Default::default(),
                 client_cores: old.client_cores,
                 serves_from_start: old.serves_from_start,
                 busy_polls: old.looks_out,

@@ -24,3 +24,27 @@ impl ClientLimits {
         }
     }
 }
+
+/// The limits of one multiRead. `None` is no limit, which is the default: ClickHouse exceeds Apache's 1,000 operations.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct MultiReadLimits {
+    /// `multiRead.maxOps`.
+    pub operations: Option<usize>,
+    /// `multiRead.maxResponseBytes`.
+    pub bytes: Option<usize>,
+}
+
+impl MultiReadLimits {
+    pub(crate) fn read(set: &mut Settings) -> Self {
+        // An invalid value falls back to Apache's default, so that a typo does not remove the limit.
+        let mut limit = |key, fallback| {
+            let number = set.property_number(key, set.text(key).map_or(0, |_| fallback), i64::MIN, i64::MAX);
+            usize::try_from(number).ok().filter(|number| *number > 0)
+        };
+        Self {
+            operations: limit("multiRead.maxOps", 1000),
+            bytes: limit("multiRead.maxResponseBytes", 64 << 20),
+        }
+    }
+}

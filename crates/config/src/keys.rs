@@ -210,6 +210,8 @@ const PROPERTIES: &[(&str, Treatment)] = &[
     ("connection_throttle_renew_session_weight", Obeyed),
     ("largeRequestThreshold", Obeyed),
     ("largeRequestMaxBytes", Obeyed),
+    ("multiRead.maxOps", Obeyed),
+    ("multiRead.maxResponseBytes", Obeyed),
     ("maxResponseCacheSize", Moot),
     ("maxGetChildrenResponseCacheSize", Moot),
     ("watchManagerName", Moot),

@@ -1,6 +1,6 @@
 //! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
 
-pub use crate::client_limits::ClientLimits;
+pub use crate::client_limits::{ClientLimits, MultiReadLimits};
 use crate::{
     ConfigError,
     sasl::{self, SASL_PROVIDER},
@@ -181,6 +181,8 @@ impl Protection {
             set.property_number("largeRequestMaxBytes", 100 << 20, 0, most) as usize;
         let requests_max = set.property_number("request_throttle_max_requests", 0, 0, most);
         let throttled_wait_ms = set.property_number("throttled_op_wait_time", 0, 0, most);
+        // For its warnings. `LiveConfig` has the values.
+        MultiReadLimits::read(set);
         Ok(Self {
             enforced_schemes: enforced_schemes(set, digest_enabled)?,
             digest_enabled,

@@ -3,7 +3,9 @@
 use crate::{
     ConfigError, JavaFlags, ZooCfg,
     error::Typo,
-    properties, purging, reports,
+    properties,
+    protection::MultiReadLimits,
+    purging, reports,
     secrets::{key_without_secret, without_secret},
     settings::Settings,
 };
@@ -42,6 +44,7 @@ pub struct LiveConfig {
     pub log_level: Option<&'static str>,
     /// `historyRetention`.
     pub history: Duration,
+    pub multi_read: MultiReadLimits,
     values: BTreeMap<String, String>,
     /// The warnings about keys that are set twice.
     repeats: Vec<String>,
@@ -69,6 +72,7 @@ impl LiveConfig {
         Self {
             log_level: reports::log_level(&mut set),
             history: purging::history(&mut set, cfg.is_set.purging),
+            multi_read: MultiReadLimits::read(&mut set),
             cfg,
             values,
             repeats,

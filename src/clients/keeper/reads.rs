@@ -6,7 +6,7 @@
 use crate::clients::{
     limits::backpressure::Demand,
     requests::{
-        batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+        batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
         lists,
         reads::{ClientView, LocalReads},
     },
@@ -89,13 +89,15 @@ pub(super) fn answer(
         reads.refuse_watch(connection, xid);
         return true;
     }
-    let mut codes = Vec::new();
+    let (mut codes, limits) = (Vec::new(), reads.context.config.multi_read);
     let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
         let mut read = KeeperRead { view, nodes: NODES_MAX, names: NAMES_MAX, bytes };
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
             return read.put_result(out, operation);
         }
+        // Any client can select this form of multiRead, so it must not bypass the limits.
+        require_within(limits.operations, request.operations().len())?;
         let mut has_reserved = false;
         for (index, operation) in request.operations().iter().enumerate() {
             if out.len() >= DOUBLED_BYTES_MAX && !std::mem::replace(&mut has_reserved, true) {
@@ -112,6 +114,7 @@ pub(super) fn answer(
                 out.truncate(start);
                 MultiHeader { err: code.0, ..header }.encode(out);
             }
+            require_within(limits.bytes, out.len())?;
             codes.push(code);
         }
         multi::put_end(out);

@@ -13,6 +13,11 @@ pub(crate) const NAMES_MAX: usize = 4 << 20;
 /// The error of a read whose reply would not fit even if no other client held memory, or did not fit in time.
 pub(crate) const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
+/// Fails with BadArguments if `amount` exceeds `multiRead.maxOps` or `multiRead.maxResponseBytes`, as in Apache.
+pub(crate) fn require_within(limit: Option<usize>, amount: usize) -> Result<(), ErrorCode> {
+    if limit.is_some_and(|limit| amount > limit) { Err(ErrorCode::BAD_ARGUMENTS) } else { Ok(()) }
+}
+
 /// The memory of one reply, in bytes.
 pub(crate) struct ReplyBudget<'a> {
     memory: &'a MemoryAccount,

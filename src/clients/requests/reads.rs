@@ -4,7 +4,7 @@
 //! because the view moves only when the lane is drained (W18).
 
 use super::{
-    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE},
+    batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
     lists,
 };
 use crate::clients::{
@@ -18,7 +18,7 @@ use crate::clients::{
 };
 use bytes::BufMut;
 use std::borrow::Cow;
-use zkfast_config::limits;
+use zkfast_config::{limits, protection::MultiReadLimits};
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, ReplyHeader, Request, Stat, Xid, Zxid, jute,
@@ -159,7 +159,10 @@ impl LocalReads<'_> {
             }
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
-                self.read_batch(connection, xid, |view, budget, out| put_parts(view, budget, out, &parts));
+                let limits = self.context.config.multi_read;
+                self.read_batch(connection, xid, |view, budget, out| {
+                    put_parts(view, limits, budget, out, &parts)
+                });
             }
             // C20: whatever the xid was.
             Request::Ping => {
@@ -455,6 +458,15 @@ impl<'a> Found<'a> {
         }
     }
 
+    /// The size that Apache counts against `multiRead.maxResponseBytes`. It measures names in UTF-16 units.
+    fn counted_bytes(&self) -> usize {
+        match self {
+            Self::Data(node) => node.data_bytes(),
+            Self::Children(node) => node.children().map(|name| name.encode_utf16().count() + 4).sum(),
+            Self::Error(_) => 0,
+        }
+    }
+
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Data(node) => multi::put_data(out, node.data(), &node.stat()),
@@ -465,16 +477,22 @@ impl<'a> Found<'a> {
 }
 
 /// Writes the results of a multiRead (OP18). Fails with MarshallingError (-5), before copying anything, if they exceed
-/// the budget: a request of 1 MiB can name 50,000 nodes of 1 MiB each. Apache has no such limit.
+/// the budget: a request of 1 MiB can name 50,000 nodes of 1 MiB each.
 fn put_parts(
     view: &ClientView<'_, '_>,
+    limits: MultiReadLimits,
     budget: &mut ReplyBudget<'_>,
     out: &mut Vec<u8>,
     parts: &[Request<'_>],
 ) -> Result<(), ErrorCode> {
+    require_within(limits.operations, parts.len())?;
     let results: Vec<_> = parts.iter().map(|part| Found::by(view, part)).collect();
-    let (mut bytes, mut names) = (0, 0);
+    let (mut bytes, mut names, mut counted_bytes) = (0, 0, 0);
     for found in &results {
+        if limits.bytes.is_some() {
+            counted_bytes += found.counted_bytes();
+            require_within(limits.bytes, counted_bytes)?;
+        }
         if let Found::Children(node) = found {
             names += node.num_children().unsigned_abs() as usize;
         }
