@@ -131,7 +131,7 @@ fn refusal(code: ErrorCode, path: &str) -> String {
                 .to_owned();
         }
         ErrorCode::NEW_CONFIG_NO_QUORUM => {
-            return "No quorum of new config is connected and up-to-date with the leader of last commmitted config - try \
+            return "No quorum of new config is connected and up-to-date with the leader of last committed config - try \
                     invoking reconfiguration after new servers are connected and synced"
                 .to_owned();
         }

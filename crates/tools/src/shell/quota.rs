@@ -29,8 +29,8 @@ impl Amounts {
             let mut parts = pair.split('=');
             Some((parts.next()?.to_owned(), parts.next()?.parse().ok()?))
         };
-        let pairs: Option<_> = text.split([',', ';']).filter(|pair| !pair.is_empty()).map(pair).collect();
-        pairs.map(Self).ok_or_else(|| CommandError::invalid(format!("{node} does not hold a quota: {text}")))
+        // The server ignores malformed entries too. Without them, `setquota` repairs the node.
+        Ok(Self(text.split([',', ';']).filter_map(pair).filter(|(key, _)| !key.is_empty()).collect()))
     }
 
     fn write(&self, shell: &Shell, node: &str) -> CommandResult {
