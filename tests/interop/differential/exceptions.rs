@@ -99,17 +99,17 @@ pub const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         id: "pending-acl",
-        ticket: "Apache looks at a node's old list while a setACL of it is under way, so that the answer is chance",
-        until: None,
+        ticket: "Apache checked a node's old list while a setACL of it was pending, so that the answer was chance",
+        until: Some((3, 9, 7)),
         avoided: true,
-        what: "a request behind a setACL is checked against the new list: setACL is never sent ahead of others",
+        what: "a request behind a setACL is checked against the new list: an older server gets each setACL alone",
     },
     Exception {
         id: "set-watches-read",
-        ticket: "Apache's setWatches reports changes of nodes that the client may not read",
+        ticket: "Apache 3.9.7 drops the watch and its event if setWatches names a changed node that the client may not read",
         until: None,
         avoided: true,
-        what: "they are withheld until it may (row W20): setWatches names no node that its stream ever closes to readers",
+        what: "the event is withheld until it may (row W20): setWatches names no node that its stream ever closes to readers",
     },
     Exception {
         id: "pending-quota",
@@ -128,7 +128,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     },
     Exception {
         id: "deleteContainer",
-        ticket: "the reaper's own operation: Apache 3.9.7 closes the connection without a reply, and 3.8.0 deletes any empty node",
+        ticket: "the reaper's own operation: Apache since 3.9.7 closes the connection without a reply, and 3.8.0 deletes any empty node",
         until: None,
         avoided: false,
         what: "deleteContainer is refused as an unknown operation (rows OP6, G37); asked of absent nodes only",
@@ -214,7 +214,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         ticket: "Java's numbers may have the digits of any script",
         until: None,
         avoided: true,
-        what: "an address in a list has the digits 0 to 9, a to f; others are refused with -114 (row A8)",
+        what: "an address in a list has the digits 0 to 9, a to f; others are refused with -114 (row A8), and in a quota with -8",
     },
     Exception {
         id: "ip6",
@@ -224,11 +224,11 @@ pub const EXCEPTIONS: &[Exception] = &[
         what: "a list may name IPv6 addresses, before it was refused with -114 (row A8)",
     },
     Exception {
-        id: "no-limits",
-        ticket: "Apache stumbles over a text of limits that it cannot read, and refuses every write below with -5",
-        until: None,
+        id: "invalid-quota",
+        ticket: "Apache stored limits that it could not parse, and then refused every write below with -5",
+        until: Some((3, 9, 7)),
         avoided: true,
-        what: "limits that cannot be read are none (row T42)",
+        what: "a malformed or misplaced limits or stats node is refused with -8 (row T40)",
     },
     Exception {
         id: "first-frame",
@@ -247,8 +247,15 @@ pub const EXCEPTIONS: &[Exception] = &[
                asks the next server",
     },
     Exception {
+        id: "multi-read-limit",
+        ticket: "Apache had no multiRead.maxOps",
+        until: Some((3, 9, 7)),
+        avoided: true,
+        what: "a multiRead with more operations is refused with -8",
+    },
+    Exception {
         id: "multi-read-bound",
-        ticket: "Apache gathers the results of a multiRead without a bound",
+        ticket: "Apache does not compare the results of a multiRead with its free memory",
         until: None,
         avoided: true,
         what: "a result that does not fit into the memory limit is -5 (docs/reference/differences.md)",

@@ -13,7 +13,7 @@ mod watching;
 use super::{
     guess::Guess,
     operation::{Field, Operation, Place, Seen},
-    stream::{Action, Lie, Reconnect},
+    stream::{Action, Avoid, Lie, Reconnect},
 };
 use access::without_null_ids;
 use std::collections::VecDeque;
@@ -122,6 +122,7 @@ enum Aim {
 pub struct Maker {
     dice: Dice,
     servers: usize,
+    avoid: Avoid,
     guess: Guess,
     /// Who asks next.
     slot: usize,
@@ -148,7 +149,7 @@ pub struct Maker {
 
 impl Maker {
     /// The maker of the stream of `seed` for so many servers, and the number of its sessions.
-    pub fn new(seed: u64, servers: usize) -> (Self, usize) {
+    pub fn new(seed: u64, servers: usize, avoid: Avoid) -> (Self, usize) {
         let mut dice = Dice::new(seed);
         let slots = 2 + dice.below(3);
         let theme = Theme::of(seed);
@@ -171,6 +172,7 @@ impl Maker {
             slot: 0,
             dice,
             servers,
+            avoid,
             weights,
             theme,
             first: VecDeque::new(),
@@ -274,11 +276,8 @@ impl Maker {
         let mut operations = Vec::new();
         while operations.len() < count {
             let family = self.family();
-            // For setACL see `pending-acl` in the table of exceptions.
-            let is_alone = matches!(
-                family,
-                Family::Reconnect | Family::Odd | Family::Auth | Family::SetAcl | Family::Quota
-            );
+            let is_alone = matches!(family, Family::Reconnect | Family::Odd | Family::Auth | Family::Quota)
+                || family == Family::SetAcl && self.avoid.pending_acl;
             if !is_alone {
                 operations.push(self.operation(family));
             }
@@ -499,6 +498,15 @@ impl Maker {
 
     fn multi_read(&mut self) -> Operation {
         let mut fields = Vec::new();
+        // At `multiRead.maxOps`, or one above. The parts are valid: see `late-null` in the table of exceptions.
+        if !self.avoid.multi_read_limit && self.dice.one_in(3) {
+            for _ in 0..self.pick(&[5, 6]) {
+                let path = Field::Path(self.valid(Aim::Existing));
+                fields.extend([Field::Part(self.pick(&[4, 8])), path, Field::Watch(false)]);
+            }
+            fields.push(Field::End);
+            return Operation::new(OpCode::MultiRead, fields);
+        }
         for _ in 0..self.dice.below(5) {
             let code =
                 if self.dice.one_in(30) { self.pick(&[3, 12, 5, 1, 2, 13]) } else { self.pick(&[4, 8]) };

@@ -83,6 +83,10 @@ fn play(servers: usize, streams: u64, operations: usize) {
             check_alone: exceptions::is_avoided("check-alone", duel.version()),
             null_watch: exceptions::is_avoided("null-watch", duel.version()),
             multi_remains: exceptions::is_avoided("multi-remains", duel.version()),
+            pending_acl: exceptions::is_avoided("pending-acl", duel.version()),
+            invalid_quota: exceptions::is_avoided("invalid-quota", duel.version()),
+            multi_read_limit: exceptions::is_avoided("multi-read-limit", duel.version()),
+            ip6: exceptions::is_avoided("ip6", duel.version()),
             unread_write: servers > 1 && duel.version() >= exceptions::UNREAD_SINCE,
             null_in_multi: servers > 1 && exceptions::is_avoided("null-in-multi", duel.version()),
         };

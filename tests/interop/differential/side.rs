@@ -92,6 +92,7 @@ fn settings() -> Settings {
             "maxSessionTimeout=240000",
             "extendedTypesEnabled=true",
             "enforceQuota=true",
+            "multiRead.maxOps=5",
             "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
             // The disk is not what is compared here.
             "forceSync=no",

@@ -86,6 +86,14 @@ pub struct Avoid {
     pub null_in_multi: bool,
     /// `unread-in-ensemble`.
     pub unread_write: bool,
+    /// `pending-acl`.
+    pub pending_acl: bool,
+    /// `invalid-quota`.
+    pub invalid_quota: bool,
+    /// `multi-read-limit`.
+    pub multi_read_limit: bool,
+    /// `ip6`.
+    pub ip6: bool,
 }
 
 impl Action {
@@ -187,7 +195,7 @@ impl Operation {
 impl Stream {
     /// The stream of `seed` with about `operations` requests, for so many servers.
     pub fn of(seed: u64, operations: usize, servers: usize, avoid: Avoid) -> Self {
-        let (mut maker, slots) = Maker::new(seed, servers);
+        let (mut maker, slots) = Maker::new(seed, servers, avoid);
         // It takes seconds: once in a stream, and not in each.
         let mut expires_in = if maker.one_in(5) { operations / 2 } else { usize::MAX };
         let mut steps = Vec::new();

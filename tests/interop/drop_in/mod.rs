@@ -9,6 +9,7 @@ mod exceptions;
 use support::{Kind, Server, Settings, script};
 mod member_lines;
 mod shells;
+mod validation;
 mod words;
 
 /// Runs `drive` against both servers, side by side, and compares line by line.

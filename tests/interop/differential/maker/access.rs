@@ -34,6 +34,9 @@ const WHOM: &[(&str, &str)] = &[
     ("auth", ""),
     ("auth", "ignored"),
 ];
+/// IPv6 ranges, none of which matches an IPv4 client. The last two are invalid.
+const IP6: &[(&str, &str)] =
+    &[("ip", "::1"), ("ip", "::/0"), ("ip", "7f00:1::/32"), ("ip", "::1/129"), ("ip", "1::2::3")];
 
 fn entry(perms: i32, scheme: &'static str, id: &'static str) -> Entry {
     Entry { perms, scheme: Some(scheme), id: Some(id) }
@@ -82,7 +85,8 @@ impl Maker {
             (false, _) => {
                 let count = 1 + self.dice.below(3);
                 let entries = std::iter::repeat_with(|| {
-                    let (scheme, id) = self.pick(WHOM);
+                    let whom = if !self.avoid.ip6 && self.dice.one_in(4) { IP6 } else { WHOM };
+                    let (scheme, id) = self.pick(whom);
                     let perms = self.dice.below(32) as i32;
                     entry(if self.dice.one_in(3) { 31 } else { perms }, scheme, id)
                 });

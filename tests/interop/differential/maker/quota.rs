@@ -3,7 +3,7 @@
 use super::{
     super::operation::{Entry, Field, Operation, Place},
     Maker,
-    vocabulary::{LIMITS, SOFT, UNDER_QUOTA},
+    vocabulary::{LIMITS, MALFORMED, SOFT, UNDER_QUOTA},
 };
 use zkfast_wire::OpCode;
 
@@ -13,7 +13,36 @@ impl Maker {
     /// A quota, from a multi that makes its nodes to a change of them.
     pub(super) fn quota(&mut self) -> Operation {
         let under = self.pick(UNDER_QUOTA);
-        self.quota_of(under)
+        if !self.avoid.invalid_quota && self.dice.one_in(5) {
+            self.invalid_quota(under)
+        } else {
+            self.quota_of(under)
+        }
+    }
+
+    /// A write of a misplaced node or of a malformed text, alone or in a multi.
+    fn invalid_quota(&mut self, under: &str) -> Operation {
+        let leaf = self.pick(&LEAVES);
+        let (place, text) = match self.dice.one_in(4) {
+            true => (Place::Absolute(format!("/zookeeper/quota{leaf}")), Some(LIMITS[0])),
+            false => (Place::Quota(format!("{under}{leaf}")), self.pick(MALFORMED)),
+        };
+        let mut fields = vec![Field::Path(place), Field::Data(text.map(Vec::from))];
+        let op = self.pick(&[OpCode::SetData, OpCode::Create]);
+        match op {
+            OpCode::SetData => fields.push(self.version("version", None)),
+            _ => {
+                let open = vec![Entry { perms: 31, scheme: Some("world"), id: Some("anyone") }];
+                fields.extend([Field::Acl(Some(open)), Field::Int("flags", 0)]);
+            }
+        }
+        if self.dice.one_in(3) {
+            return Operation::new(
+                OpCode::Multi,
+                [vec![Field::Part(op.to_i32())], fields, vec![Field::End]].concat(),
+            );
+        }
+        Operation::new(op, fields)
     }
 
     pub(super) fn quota_of(&mut self, under: &str) -> Operation {

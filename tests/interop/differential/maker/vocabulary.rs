@@ -89,3 +89,6 @@ pub const LIMITS: &[&str] = &[
 ];
 /// How many of [`LIMITS`] are soft.
 pub const SOFT: usize = 3;
+/// Texts that neither a limits nor a stats node accepts.
+pub const MALFORMED: &[Option<&str>] =
+    &[None, Some("count=10k"), Some("count="), Some("=1"), Some(",count=1"), Some("count=1,bytes")];
