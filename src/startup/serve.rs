@@ -141,8 +141,15 @@ impl RunningServer {
         purged.set_rule(purges_unasked, live.history);
         let entrances = client_ports::bind(options)?;
         access::log_requirements(cfg, &entrances, authentication.logins.as_ref());
-        let cores =
-            Cores::start(options, &dirs, entrances, authentication, audit_sender.clone(), purged, signals)?;
+        let cores = Cores::start(
+            (options, &live),
+            &dirs,
+            entrances,
+            authentication,
+            audit_sender.clone(),
+            purged,
+            signals,
+        )?;
 
         let backup = BackupOptions {
             snapshot: data::paced_snapshot_options(cfg),
@@ -251,7 +258,7 @@ struct Cores {
 
 impl Cores {
     fn start(
-        options: &ServeOptions,
+        (options, live): (&ServeOptions, &LiveConfig),
         dirs: &DataDirs,
         entrances: Vec<ClientPort>,
         authentication: Authentication,
@@ -281,6 +288,7 @@ impl Cores {
         let throttle = cfg.protection.connection_throttle.clone();
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
+        edge_config.multi_read = live.multi_read;
         edge_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))

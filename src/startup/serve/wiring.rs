@@ -16,15 +16,10 @@ use crate::{
     startup::{member, state_page::LaneLength},
 };
 use std::sync::Arc;
-use zkfast_config::{
-    Environment, JavaFlags, StartError, ensemble::reconfig::ReconfigRules, limits, reload::LiveConfig,
-};
+use zkfast_config::{StartError, ensemble::reconfig::ReconfigRules, limits};
 use zkfast_storage::{DataDirs, purge::PurgeMark};
 use zkfast_tls::quorum::security::LinkSecurity;
-use zkfast_tools::{
-    installation::scripts,
-    launch::{directories::refused, options::ServeOptions},
-};
+use zkfast_tools::launch::{directories::refused, options::ServeOptions};
 use zkfast_tree::Tree;
 use zkfast_wire::ServerId;
 
@@ -72,9 +67,6 @@ impl Wiring<'_> {
         tree: &mut Tree,
         bell_end: &mut Option<BellEnd>,
     ) -> Result<ClientCores, StartError> {
-        let cfg = &self.options.cfg;
-        let environment = cfg.file.as_deref().map_or_else(Environment::of_process, scripts::environment);
-        let multi_read = LiveConfig::of(cfg.clone(), &JavaFlags::of(&environment)).multi_read;
         let mut built = ClientCores::default();
         for index in 0..client_core_count(self.options) {
             let (core_bell, core_end) = if self.options.has_own_pipeline_thread() {
@@ -92,7 +84,7 @@ impl Wiring<'_> {
             let core = u16::try_from(index).expect("at most 63 client cores");
             let parts = ClientCoreParts {
                 index: core,
-                config: EdgeConfig { multi_read, ..config.clone() },
+                config: config.clone(),
                 inbox,
                 reader: tree.reader_of(core),
                 submissions: submit,
