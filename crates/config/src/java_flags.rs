@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -14,6 +15,9 @@ use crate::{
     keys::{self, Treatment},
     shell,
 };
+
+/// A larger file is assumed not to hold Java's options.
+const OPTION_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// One definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +66,19 @@ impl JavaFlags {
         take("JVMFLAGS", plain_words);
         take("_JAVA_OPTIONS", quoted_words);
         for (name, file, value) in environment.others(&read).filter(|(name, ..)| !name.contains("CLIENT")) {
-            if quoted_words(&value).iter().any(|word| flags.lacks_server_flag(word)) {
+            let mut words = quoted_words(&value);
+            let files = words.iter().filter_map(|word| option_file(word)).filter(|file| {
+                fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() < OPTION_FILE_BYTES_MAX)
+            });
+            let in_files: Vec<_> = files.flat_map(fs::read_to_string).collect();
+            words.extend(
+                in_files
+                    .iter()
+                    .flat_map(|text| text.lines())
+                    .filter(|line| !line.starts_with('#'))
+                    .flat_map(quoted_words),
+            );
+            if words.iter().any(|word| flags.lacks_server_flag(word)) {
                 let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
                 flags.unread.push(format!(
                     "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: authentication or TLS that they \
@@ -82,7 +98,12 @@ impl JavaFlags {
         let matters = match name.strip_prefix("zookeeper.") {
             Some(key) => !matches!(keys::in_flag(key), Some((Treatment::Moot, _))),
             // Many hosts set these for all Java programs.
-            None if name.starts_with("javax.") || name == "java.net.preferIPv4Stack" => false,
+            None if ["javax.", "java.security.krb5.", "java.net.preferIPv4"]
+                .iter()
+                .any(|start| name.starts_with(start)) =>
+            {
+                false
+            }
             None => {
                 name == keys::FRAME_LIMIT || keys::in_java(name).is_some_and(|how| how != Treatment::Moot)
             }
@@ -114,7 +135,7 @@ impl JavaFlags {
     fn take(&mut self, origin: &Path, words: &[String]) {
         // A word that is not a flag itself may still expand to any flags.
         for word in words.iter().filter(|word| !word.starts_with("-D")) {
-            let hidden = match word.strip_prefix('@') {
+            let hidden = match option_file(word) {
                 Some(file) => format!("the file {file} is not read"),
                 None if word.contains(shell::UNKNOWN) => {
                     "a part of it is the output of a command, which is not run".to_owned()
@@ -168,6 +189,11 @@ impl JavaFlags {
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
+}
+
+/// The file from which Java takes further options, if `word` names one.
+fn option_file(word: &str) -> Option<&str> {
+    word.strip_prefix('@').or(word.strip_prefix("-XX:VMOptionsFile="))
 }
 
 /// Splits at white space, as the unquoted variable in `zkServer.sh` is split.

@@ -6,7 +6,7 @@
 use crate::{
     either::EitherStore,
     hosts::{HostCheck, MemberHosts, names_any},
-    identity::{names, pkix::TlsRole, x509::Certificate},
+    identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
     provider::provider,
     revocations::Revocations,
@@ -105,7 +105,8 @@ impl Credentials {
 
     /// Whether each certificate that this server may present names one of `hosts`.
     pub(crate) fn names_any(&self, hosts: &[String]) -> bool {
-        let names = |der| Certificate::parse(der).is_some_and(|leaf| names_any(&leaf, hosts));
+        let names =
+            |der| Certificate::parse(der).is_some_and(|leaf| hosts.iter().any(|host| is_named(&leaf, host)));
         let loaded = self.loaded();
         loaded.own.in_use().into_iter().map(|key| &key.cert[0][..]).all(names)
     }

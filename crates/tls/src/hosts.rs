@@ -83,6 +83,6 @@ fn name_of(address: IpAddr) -> Option<String> {
     dns_lookup::lookup_addr(&address).ok().filter(|name| addresses(name).any(|found| found == address))
 }
 
-fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
+pub(crate) fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
     (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip().to_canonical())
 }

@@ -39,7 +39,9 @@ fn flags_in_unread_variables_are_reported_without_their_values() {
     for (command, code, message) in [
         ("KAFKA_OPTS=$flags zkfast check zoo.cfg", 1, "KAFKA_OPTS holds flags"),
         ("KAFKA_OPTS=$flags zkfast start zoo.cfg", 0, "Warning: KAFKA_OPTS holds flags"),
-        ("zkfast check zoo.cfg", 0, "in the running server, KAFKA_OPTS holds flags"),
+        ("zkfast check zoo.cfg", 1, "in the running server, KAFKA_OPTS holds flags"),
+        ("echo $flags > options; EXTRA_ARGS=@options zkfast check zoo.cfg", 1, "EXTRA_ARGS holds flags"),
+        ("JVMFLAGS=-XX:VMOptionsFile=options zkfast restart zoo.cfg", 0, "the file options is not read"),
         ("echo \"JAVA_OPTS='$flags'\" > environment; zkfast check zoo.cfg", 1, "environment holds flags"),
         ("mv environment java.env; zkfast check zoo.cfg", 1, "java.env holds flags"),
     ] {
@@ -64,12 +66,17 @@ fn checklist_describes_the_running_server() {
         .expect(0, &["not met: at least 3 voters", "certificate (as configured; no running server"]);
     site.ok(
         1,
-        "ulimit -n 2000; ZKFAST_DEFAULT_FLAGS=-Dzookeeper.admin.serverAddress=0.0.0.0 zkfast start zoo.cfg",
+        "ulimit -n 2000; JVMFLAGS=-Dzookeeper.forceSync=no ZKFAST_DEFAULT_FLAGS=-Dzookeeper.admin.serverAddress=0.0.0.0 zkfast start zoo.cfg",
     );
     site.ok(OPERATOR, "curl --noproxy '*' zoo1:8080/commands/ruok");
-    let ran = site
-        .run(1, check)
-        .expect(0, &["running server, not met: the AdminServer", "running server, only 2000 open files"]);
+    let ran = site.run(1, check).expect(
+        0,
+        &[
+            "running server, not met: the AdminServer",
+            "running server, only 2000 open files",
+            "running server, forceSync=no",
+        ],
+    );
     let is_approved = |line: &str| {
         line.starts_with("  ok") && (line.contains("AdminServer") || line.contains("open files"))
     };
@@ -106,7 +113,18 @@ fn default_host_verification_keeps_released_ensembles_working() {
             assert_eq!(report.contains("] - Host names are not verified"), is_open, "{report}");
         }
     }
+    let handshake = "TLS handshake with server.2 fails";
+    assert!(!site.ok(1, "zkfast check zoo.cfg").out.contains(handshake));
+    site.run(1, "sed s/zoo2/node2/ zoo.cfg > alias.cfg; zkfast check alias.cfg")
+        .expect(0, &[handshake, "node2"]);
+    // A renewal must have the same effect as a restart, or the next election fails.
     for host in 1..=3 {
+        site.ok(host, "cp ../shared.pem own.pem; await grep -q 'certificate is CN=shared' data/*.out");
+    }
+    site.ok(1, "zkfast restart zoo.cfg; await zkfast status --cluster zoo.cfg");
+    site.ok(2, "await grep -q 'Host names are not verified' data/*.out");
+    for host in 1..=3 {
+        site.ok(host, &format!("cp ../zoo{host}.pem own.pem"));
         site.ok(host, "echo ssl.quorum.hostnameVerification=true >> zoo.cfg");
     }
     start_all(&site);

@@ -4,9 +4,10 @@
 //! provides the threads.
 
 use super::{exchange::Exchange, login::PeerLogins, port::Port};
-use crate::{Credentials, identity::pkix::TlsRole};
+use crate::{Credentials, hosts::addresses, identity::pkix::TlsRole};
 use std::{
     fmt, io,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 use zkfast_config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
@@ -20,6 +21,10 @@ struct LinkTls {
     outgoing: Credentials,
     /// The hosts of this server's line.
     own_hosts: Vec<String>,
+    /// The same with their addresses, if the certificates need those. A handshake must not wait for the resolver.
+    own_names: Vec<String>,
+    /// The last result of [`Self::skips_host_checks`].
+    has_skipped: AtomicBool,
     /// No key requires hostname verification, so it must not stop an ensemble that shares a certificate or runs behind NAT.
     is_lenient: bool,
     /// `sslQuorum`: outgoing connections use TLS.
@@ -31,34 +36,63 @@ struct LinkTls {
 impl LinkTls {
     fn load(cfg: &ZooCfg) -> Result<Self, ConfigError> {
         let tls = &cfg.member.tls;
-        let mut credentials = Credentials::load(&tls.keys_between_servers()?)?;
+        let credentials = Credentials::load(&tls.keys_between_servers()?)?;
         let is_same = tls.outgoing == *credentials.keys();
-        let mut outgoing = if is_same { credentials.clone() } else { Credentials::load(&tls.outgoing)? };
+        let outgoing = if is_same { credentials.clone() } else { Credentials::load(&tls.outgoing)? };
         let own = cfg.server_id.and_then(|id| cfg.ensemble.member(id));
         let own_hosts = own.iter().flat_map(|own| &own.addresses).map(|address| address.host.clone());
         let own_hosts: Vec<_> = own_hosts.filter(|host| !is_any(host)).collect();
-        let (is_lenient, checks) = (!tls.requires_host_checks, tls.outgoing.hosts);
-        let fails_checks = || {
-            checks.of_called && !credentials.names_any(&own_hosts)
-                || checks.of_callers && !outgoing.names_any(&own_hosts)
+        let mut this = Self {
+            credentials,
+            outgoing,
+            own_names: own_hosts.clone(),
+            own_hosts,
+            has_skipped: AtomicBool::new(false),
+            is_lenient: !tls.requires_host_checks,
+            calls: tls.is_on,
+            takes_plain: tls.is_unified,
         };
-        if is_lenient && fails_checks() {
+        if this.is_lenient && this.would_fail_host_checks() {
+            this.own_names
+                .extend(this.own_hosts.iter().flat_map(|host| addresses(host)).map(|ip| ip.to_string()));
+        }
+        this.skips_host_checks();
+        Ok(this)
+    }
+
+    fn would_fail_host_checks(&self) -> bool {
+        let checks = self.outgoing.keys().hosts;
+        checks.of_called && !self.credentials.names_any(&self.own_names)
+            || checks.of_callers && !self.outgoing.names_any(&self.own_names)
+    }
+
+    /// Decides by the current certificates, so that a renewal has the same effect as a restart. Warns when verification ends.
+    fn skips_host_checks(&self) -> bool {
+        let skips = self.is_lenient && self.would_fail_host_checks();
+        if !self.has_skipped.swap(skips, Relaxed) && skips {
             log::warn!(
                 "Host names are not verified between servers, because this server's certificate does not name the host of its server \
                  line. Any host with a trusted certificate can join the ensemble. Give each server a certificate for its host, and \
                  set ssl.quorum.hostnameVerification=true. To keep a shared certificate, set that key to false."
             );
-            credentials.disable_host_checks();
-            outgoing.disable_host_checks();
         }
-        Ok(Self {
-            credentials,
-            outgoing,
-            own_hosts,
-            is_lenient,
-            calls: tls.is_on,
-            takes_plain: tls.is_unified,
-        })
+        skips
+    }
+
+    /// The `credentials` for one connection, whose peer's certificate may also name one of `hosts`.
+    fn for_peer(&self, credentials: &Credentials, hosts: &[String]) -> Credentials {
+        let mut credentials = credentials.among(hosts, self.is_lenient);
+        if self.skips_host_checks() {
+            credentials.disable_host_checks();
+        }
+        credentials
+    }
+
+    fn call(&self, exchange: &mut Exchange<'_>, hosts: &[String]) -> io::Result<()> {
+        // A shared certificate often names the one host on which it was created.
+        let credentials = self.for_peer(&self.outgoing, &self.own_names);
+        exchange.heard = exchange.stream.call_tls(&credentials, hosts, exchange.deadline)?;
+        Ok(())
     }
 }
 
@@ -120,10 +154,23 @@ impl LinkSecurity {
         (outgoing.keys().key_store != credentials.keys().key_store).then_some(outgoing)
     }
 
+    /// Whether incoming and outgoing connections verify the peer's host.
+    pub fn verifies_hosts(&self) -> bool {
+        self.tls
+            .as_ref()
+            .is_some_and(|tls| tls.credentials.keys().hosts.of_callers && !tls.skips_host_checks())
+    }
+
+    /// Performs only the TLS handshake with the member at one of `hosts`, if this server uses TLS, and disconnects.
+    pub fn probe(&self, exchange: &mut Exchange<'_>, hosts: &[String]) -> io::Result<()> {
+        let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) else { return Ok(()) };
+        tls.call(exchange, hosts).and_then(|()| exchange.leave())
+    }
+
     /// Why a member with the same trust stores would refuse this server.
     pub fn refusal(&self) -> Option<String> {
-        let LinkTls { credentials, outgoing, own_hosts, .. } = self.tls.as_ref()?;
-        let hosts: Vec<_> = own_hosts.iter().map(String::as_str).collect();
+        let tls @ LinkTls { credentials, outgoing, own_hosts, .. } = self.tls.as_ref()?;
+        let hosts: Vec<_> = own_hosts.iter().map(String::as_str).filter(|_| !tls.is_lenient).collect();
         let is_asked = credentials.keys().client_auth != ClientAuth::None;
         let as_client = || outgoing.refusal_by(credentials, TlsRole::Client, &[]).filter(|_| is_asked);
         credentials.refusal_by(outgoing, TlsRole::Server, &hosts).or_else(as_client)
@@ -160,7 +207,7 @@ impl LinkSecurity {
         }
         match (exchange.stream.begins_with_tls(first_by)?.ok_or(io::ErrorKind::NotConnected)?, &self.tls) {
             (true, Some(tls)) => {
-                let credentials = tls.credentials.among(members, tls.is_lenient);
+                let credentials = tls.for_peer(&tls.credentials, members);
                 exchange.heard = exchange.stream.accept_tls(&credentials, exchange.deadline)?
             }
             (true, None) => {
@@ -174,7 +221,13 @@ impl LinkSecurity {
             (false, _) => {}
         }
         let greeting = match port {
-            Port::Election => Some(exchange.hear(Greeting::decode)?),
+            Port::Election => match exchange.hear(Greeting::decode) {
+                // `zkfast check` disconnects after the TLS handshake.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && exchange.heard.is_empty() => {
+                    return Err(io::ErrorKind::NotConnected.into());
+                }
+                greeting => Some(greeting?),
+            },
             Port::Quorum | Port::Observers => None,
         };
         if let Some(logins) = &self.logins {
@@ -186,9 +239,7 @@ impl LinkSecurity {
     /// Performs mutual authentication on an outgoing connection.
     pub fn call(&self, exchange: &mut Exchange<'_>, errand: &Errand) -> io::Result<()> {
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) {
-            // A shared certificate often names the one host on which it was created.
-            let credentials = tls.outgoing.among(&tls.own_hosts, tls.is_lenient);
-            exchange.heard = exchange.stream.call_tls(&credentials, &errand.hosts, exchange.deadline)?;
+            tls.call(exchange, &errand.hosts)?;
         }
         exchange.say(&errand.greeting)?;
         if let Some(logins) = &self.logins {
@@ -205,10 +256,13 @@ impl fmt::Display for LinkSecurity {
             None => f.write_str("plain text")?,
             Some(LinkTls { calls: false, .. }) => f.write_str("plain text, TLS accepted")?,
             Some(LinkTls { takes_plain: true, .. }) => f.write_str("TLS, plain text accepted")?,
-            Some(LinkTls { credentials, .. }) => {
+            Some(LinkTls { credentials, is_lenient, .. }) => {
                 let keys = credentials.keys();
                 is_open &= keys.client_auth != ClientAuth::Need;
-                f.write_str(match (keys.client_auth, keys.hosts.of_callers) {
+                f.write_str(match (keys.client_auth, self.verifies_hosts()) {
+                    (ClientAuth::Need, true) if *is_lenient => {
+                        "TLS, callers need a trusted certificate of their host or of a member's"
+                    }
                     (ClientAuth::Need, true) => "TLS, callers need a trusted certificate of their host",
                     (ClientAuth::Need, false) => "TLS, callers need a trusted certificate of any host",
                     (ClientAuth::Want | ClientAuth::None, _) => "TLS, callers need no certificate",

@@ -1,13 +1,23 @@
 //! Checks of key stores, trust stores and logins. They are loaded by the server's own code, and what that logs becomes a finding.
 
-use std::sync::{Mutex, PoisonError};
+use std::{
+    net::TcpStream,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use super::diagnosis::Diagnosis;
 use crate::launch::kerberos;
-use zkfast_config::ZooCfg;
-use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
+use zkfast_config::{Member, ZooCfg};
+use zkfast_tls::{
+    Credentials, SharedStream,
+    quorum::{exchange::Exchange, security::LinkSecurity},
+};
+
+/// How long a member has to complete a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The logger of `zkfast check`: it keeps warnings and errors.
 struct Collector(Mutex<Vec<(Level, String)>>);
@@ -96,5 +106,23 @@ pub(super) fn as_peers_see_it(cfg: &ZooCfg, security: &LinkSecurity) -> Option<D
              zkfast secure makes both.",
             own.id
         ),
+    ))
+}
+
+/// The finding if this server and the running `member` do not accept each other's certificates.
+pub(super) fn handshake(security: &LinkSecurity, socket: TcpStream, member: &Member) -> Option<Diagnosis> {
+    let hosts: Vec<_> = member.addresses.iter().map(|address| address.host.clone()).collect();
+    let (stream, scratch) = (&SharedStream::new(socket), &mut vec![0; SharedStream::READ_BYTES_MIN]);
+    let mut exchange =
+        Exchange { stream, deadline: Instant::now() + HANDSHAKE_TIMEOUT, heard: Vec::new(), scratch };
+    let error =
+        stream.socket().set_nonblocking(true).and_then(|()| security.probe(&mut exchange, &hosts)).err()?;
+    Some(Diagnosis::warning(
+        "network",
+        format!(
+            "the TLS handshake with server.{} fails, so the two cannot form a quorum: {error}",
+            member.id
+        ),
+        "Compare the certificates and ssl.quorum.* on both servers before you restart this one.",
     ))
 }

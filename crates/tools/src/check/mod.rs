@@ -97,7 +97,8 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
             findings.extend(resources::examine(&cfg, 1));
         }
     }
-    findings.extend(hosts.peers(&cfg));
+    let (certificates, security) = certificates::examine(&cfg);
+    findings.extend(hosts.peers(&cfg, &security));
     findings.extend(disk::access(&cfg));
     findings.extend(disk::examine(&cfg, true));
     findings.extend(data::newer_members(&cfg).or_else(|| data::former_member(&cfg)));
@@ -107,7 +108,6 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
     findings
         .extend(data::snapshots_and_logs(&cfg, is_running).map(|found| data::unless_refilled(&cfg, found)));
     findings.extend(data::diverged_member(&cfg));
-    let (certificates, security) = certificates::examine(&cfg);
     findings.extend(certificates);
     let mut values = with_options(effective::of(&cfg, &flags, data_dir), server);
     let is_automatic = zkfast_storage::origin::purges_by_default(&cfg, &data::dirs(&cfg)).unwrap_or(false);
@@ -121,7 +121,7 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
     if is_production {
         findings.extend(production::examine(&cfg, &security, is_automatic || cfg.purge_interval_hours > 0));
     }
-    running::confirm(&mut findings, &cfg.data_dir, is_running);
+    running::confirm(&mut findings, &cfg.data_dir);
     (values, findings)
 }
 

@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::diagnosis::{Diagnosis, Severity};
+use super::{
+    certificates,
+    diagnosis::{Diagnosis, Severity},
+};
 use crate::{
     launch::{address, options::ServeOptions},
     secure::shell_word,
@@ -19,6 +22,7 @@ use crate::{
 use zkfast_config::{
     ConfigError, Member, PeerAddress, StartError, ZooCfg, ensemble::HostPort, my_id, zoo_cfg::literal,
 };
+use zkfast_tls::quorum::security::LinkSecurity;
 
 /// The topic of a peer whose host replies, but which does not run. That is normal before the first start.
 pub(crate) const PEER_DOWN: &str = "peer down";
@@ -282,7 +286,7 @@ impl Hosts {
     }
 
     /// Connects to both ports of every other member, all at once.
-    pub(super) fn peers(&self, cfg: &ZooCfg) -> Vec<Diagnosis> {
+    pub(super) fn peers(&self, cfg: &ZooCfg, security: &LinkSecurity) -> Vec<Diagnosis> {
         let Some(own) = own_line(cfg).filter(|own| self.is_here(own) || cfg.member.listens_on_all) else {
             return Vec::new();
         };
@@ -291,8 +295,9 @@ impl Hosts {
             others.flat_map(|member| member.addresses.iter().map(move |address| (member, address)));
         thread::scope(|scope| {
             let resolved = addresses.filter(|(_, address)| !self.of(address).is_empty());
-            let threads: Vec<_> =
-                resolved.map(|(member, address)| scope.spawn(move || peer(member, address))).collect();
+            let threads: Vec<_> = resolved
+                .map(|(member, address)| scope.spawn(move || peer(member, address, security)))
+                .collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
         })
     }
@@ -317,11 +322,16 @@ pub(super) fn running_apache(options: &ServeOptions) -> Option<Diagnosis> {
     ))
 }
 
-fn peer(member: &Member, address: &PeerAddress) -> Diagnosis {
+fn peer(member: &Member, address: &PeerAddress, security: &LinkSecurity) -> Diagnosis {
     let (id, host) = (member.id, &address.host);
     let mut is_listening = true;
     for (name, port) in [("election", address.election_port), ("quorum", address.quorum_port)] {
         match cluster::connect(&HostPort { host: host.clone(), port }, Instant::now() + CONNECT_TIMEOUT) {
+            Ok(socket) if name == "election" => {
+                if let Some(refusal) = certificates::handshake(security, socket, member) {
+                    return refusal;
+                }
+            }
             Ok(_) => {}
             // Apache opens its quorum port only while it leads.
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => is_listening &= name == "quorum",

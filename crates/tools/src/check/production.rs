@@ -17,9 +17,9 @@ pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) ->
     let is_admin_local = cfg.admin.server.iter().flat_map(|server| &server.host).all(is_local);
     let keys = security.credentials().map(|credentials| credentials.keys());
     let has_tls = !cfg.member.tls.is_unified && keys.is_some_and(|keys| keys.client_auth == ClientAuth::Need);
-    let host_names = keys.map(|keys| {
+    let host_names = keys.map(|_| {
         (
-            has_tls && keys.hosts.of_callers,
+            has_tls && security.verifies_hosts(),
             "servers verify each other's host names",
             "See docs/reference/security.md, \"Host names\".",
         )

@@ -3,7 +3,7 @@
 
 use super::{
     diagnosis::{Diagnosis, Severity},
-    production, resources,
+    disk, production, resources,
 };
 use crate::launch::{options::ServeOptions, reload};
 use serde_json::Value;
@@ -14,8 +14,11 @@ use zkfast_tls::quorum::security::LinkSecurity;
 /// The name of the socket.
 pub const SERVICE: &str = "check";
 
+/// Begins a finding that only the running server has, and that a restart may therefore correct.
+pub(crate) const PREFIX: &str = "in the running server, ";
+
 /// The topics that depend on the process.
-const TOPICS: [&str; 5] = [production::TOPIC, "environment", "open files", "CPU", "memory"];
+const TOPICS: [&str; 6] = [production::TOPIC, "environment", "durability", "open files", "CPU", "memory"];
 
 /// The server's reply. The first three arguments are from its start, and the others from its last reload.
 pub fn reply(
@@ -27,7 +30,7 @@ pub fn reply(
 ) -> Value {
     let cfg = &ZooCfg { memory_limit, ..options.cfg.clone() };
     let checklist = production::examine(cfg, security, is_purged);
-    [unread_variables(flags), resources::examine(cfg, options.cores), checklist]
+    [unread_variables(flags), disk::examine(cfg, false), resources::examine(cfg, options.cores), checklist]
         .iter()
         .flatten()
         .map(Diagnosis::to_json)
@@ -38,18 +41,16 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
     flags.unread().iter().map(|what| Diagnosis::error("environment", what, "")).collect()
 }
 
-/// Leaves a finding on these topics "ok" only if the running server confirms it, or no server runs.
-pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path, is_running: bool) {
+/// Leaves a finding on these topics "ok" only if the running server confirms it. Without a server, the resource limits are those
+/// that a start from here would have.
+pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
     let is_claim = |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
     let Ok(Value::Array(reply)) = reload::ask(data_dir, SERVICE) else {
         for finding in
             findings.iter_mut().filter(|finding| is_claim(finding) && finding.topic == production::TOPIC)
         {
-            if is_running {
-                finding.severity = Severity::Unknown;
-                finding.cure = "Ask a running zkfast of this version, as its user or as root.".to_owned();
-            }
+            finding.severity = Severity::Unknown;
             finding.what += " (as configured; no running server confirms it)";
         }
         return;
@@ -62,10 +63,14 @@ pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path, is_running
         // The files have the same problem, or will have one after a restart.
         let is_reported = findings.iter().any(|own| own.what.ends_with(what));
         if !is_reported && (wants_checklist || topic != production::TOPIC) {
-            // Never an error, which would keep a script from the restart that applies a correction.
+            let problem = if found["severity"] == Severity::Error.name() {
+                Diagnosis::error
+            } else {
+                Diagnosis::warning
+            };
             findings.push(match found["severity"] == Severity::Ok.name() {
                 true => Diagnosis::ok(topic, what),
-                false => Diagnosis::warning(topic, format!("in the running server, {what}"), cure),
+                false => problem(topic, format!("{PREFIX}{what}"), cure),
             });
         }
     }
