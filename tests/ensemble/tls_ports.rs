@@ -133,8 +133,17 @@ fn reconfig_keeps_tls_ports_and_closes_a_removed_plain_port() {
         ensemble.replace(0, kind);
         assert!(TcpStream::connect(plain).is_err(), "{kind:?}");
     }
-    let config = ensemble.command(&["cli", "config"]);
-    assert!((0..3).all(|index| config.contains(&ensemble.line(index, ""))), "{config}");
+    let new = format!("4=127.0.0.1:{}:{}:observer;;{}", free_port(), free_port(), free_address());
+    let [add, remove] = [["members", "add", &new], ["members", "remove", "4"]];
+    for words in [&["cli", "config"][..], &["members", "list"], &["members", "list", "--json"], &add] {
+        let text = ensemble.command(words);
+        assert!(ensemble.secure.iter().all(|port| text.contains(&format!(";;{port}"))), "{text}");
+        assert!(!text.contains("lientPort="), "{text}");
+    }
+    ensemble.command(&remove);
+    let report =
+        script::transcript(Command::new(support::program()).arg("check").arg(ensemble.cluster.zoo_cfg(0)));
+    assert_eq!(report.matches("accepts connections").count(), 2, "{report}");
 
     let old = std::mem::replace(&mut ensemble.secure[0], free_address());
     ensemble.command(&["members", "add", &ensemble.line(0, "")]);

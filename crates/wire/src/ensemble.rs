@@ -267,6 +267,12 @@ impl SecurePorts {
         self.0.is_empty()
     }
 
+    /// The value of a member's line, with its TLS port.
+    pub fn line(&self, member: &Member) -> String {
+        let key = format!("server.{}=", member.id);
+        self.added_to(format!("{key}{member}")).split_off(key.len())
+    }
+
     /// Adds the ports to the lines of a configuration text that lack them.
     pub fn added_to(&self, text: impl fmt::Display) -> String {
         let complete = |line: &str| {

@@ -29,7 +29,7 @@ pub(super) fn explain_abstention(options: &MemberOptions, known: &[u8]) {
 /// Logs what the lines of `server` mean for the data, and what to do.
 pub(super) fn explain_conflict(options: &MemberOptions, server: ServerId, reported: &ReportedLines) {
     const REMEDY: &str = "stop the new servers, move their version-2 directories aside, and start them while the old members are reachable";
-    let lines = in_one_line(reported);
+    let lines = in_one_line(&**reported);
     match reported.notice {
         MembersNotice::Conflict => log::error!(
             "server {server} has other server lines, by which a second leader could be elected, so this server does not help to \

@@ -95,10 +95,16 @@ impl Reconfiguration {
         }
         let Some(members) = dynamic else { return };
         if self.reported.replace(stored.committed.version) != Some(stored.committed.version) {
-            log::info!("the members of the ensemble are: {}", in_one_line(&stored.committed));
+            log::info!(
+                "the members of the ensemble are: {}",
+                in_one_line(&members.text_of(&stored.committed))
+            );
         }
         if let Some(pending) = stored.pending.as_ref().filter(|_| stored.is_logged) {
-            log::info!("these members are proposed, and not known to be committed: {}", in_one_line(pending));
+            log::info!(
+                "these members are proposed, and not known to be committed: {}",
+                in_one_line(&members.text_of(pending))
+            );
         }
         if let Some(listener) = &mut self.listener {
             listener(stored, members);
@@ -107,6 +113,6 @@ impl Reconfiguration {
 }
 
 /// For a log line.
-pub(in crate::pipeline) fn in_one_line(ensemble: &Ensemble) -> String {
+pub(in crate::pipeline) fn in_one_line(ensemble: &impl ToString) -> String {
     ensemble.to_string().replace('\n', ", ")
 }

@@ -121,9 +121,10 @@ fn carry_out(
             config_text::newest(hosts.iter().map(|host| &host.data.members)).unwrap_or(rollout.members);
         let diverged = hosts.iter().filter(|host| rollout.has_diverged(host, &host.state));
         let diverged: Vec<_> = diverged.map(|host| rollout.id_of(host)).collect();
-        return Ok(cluster_status::print_with_diverged(
+        return Ok(cluster_status::print(
             &rollout.cluster_of(states()),
             arguments.format.is_json(),
+            &Default::default(),
             &diverged,
         ));
     }
@@ -188,7 +189,7 @@ fn carry_out(
     let cluster =
         if rolls { rollout.roll(Duration::from_secs(arguments.pause.into())) } else { rollout.start() }?;
     print("\n");
-    cluster_status::print(&cluster, false);
+    cluster_status::print(&cluster, false, &Default::default(), &[]);
     show_addresses(&rollout, &cluster);
     Ok(ExitCode::SUCCESS)
 }

@@ -113,6 +113,7 @@ pub(super) fn stage(transport: &Transport, change: &HostPlan<'_>) -> Result<Vec<
             .iter()
             .filter(|finding| finding["severity"] == severity && finding["topic"] != PEER_DOWN)
             .map(text)
+            .filter(|text| !text.starts_with(crate::check::running::PREFIX))
             .collect()
     };
     match of("error") {

@@ -53,12 +53,12 @@ fn report(options: &ChangeOptions, text: &str) {
 }
 
 pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result<(), ToolError> {
-    let (outcome, ensemble) = carry_out(request, options)?;
+    let (outcome, ensemble, ports) = carry_out(request, options)?;
     if options.format.is_json() {
         let members = ensemble
             .members
             .iter()
-            .map(|member| json!({"id": member.id.0, "voter": !member.observer, "line": member.to_string()}));
+            .map(|member| json!({"id": member.id.0, "voter": !member.observer, "line": ports.line(member)}));
         print(&format!("{}\n", json!({"outcome": outcome, "members": members.collect::<Value>()})));
     }
     Ok(())
@@ -68,7 +68,7 @@ pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result
 fn carry_out(
     request: MemberRequest<'_>,
     options: &ChangeOptions,
-) -> Result<(&'static str, Ensemble), ToolError> {
+) -> Result<(&'static str, Ensemble, SecurePorts), ToolError> {
     let (mut session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
     let wanted = request.applied_to(&before).map_err(|reason| unchanged(&reason))?;
@@ -77,21 +77,17 @@ fn carry_out(
     // Until the change is committed, a member listens at its old port.
     let lines = format!("{}\n{}", new_ports.added_to(&wanted), old_ports.added_to(&before));
     *session.secure_ports() = SecurePorts::of(lines.as_bytes());
-    let ports = [old_ports, new_ports];
+    let ports = [old_ports, new_ports.clone()];
     let mut change = MemberChange { before: session.probe(&before), session, options, ports };
     let after = change.decide(request, wanted)?;
     if plan::has_same_members(&before, &after.ensemble) && change.ports[0] == change.ports[1] {
-        report(options, &format!("Nothing to change. The members are\n{}", indented_lines(&before)));
-        return Ok(("unchanged", before));
+        report(
+            options,
+            &format!("Nothing to change. The members are\n{}", new_ports.added_to(indented_lines(&before))),
+        );
+        return Ok(("unchanged", before, new_ports));
     }
-    report(options, &plan::describe(&change.before, &after));
-    for id in after.ensemble.members.iter().map(|member| member.id) {
-        let [old, new] =
-            change.ports.each_ref().map(|ports| ports.get(id).map_or("none".to_owned(), ToString::to_string));
-        if old != new {
-            report(options, &format!("The TLS port of server {id} changes from {old} to {new}.\n"));
-        }
-    }
+    report(options, &plan::describe(&change.before, &after, &change.ports));
     // The ensemble has a quorum now. If the probes cannot confirm that, leave the check to the leader.
     if !options.force && plan::may_have_quorum(&change.before) && !plan::may_have_quorum(&after) {
         return Err(unchanged(
@@ -109,7 +105,7 @@ fn carry_out(
     }
     if options.dry_run {
         report(options, "Dry run: nothing was changed.\n");
-        return Ok(("planned", after.ensemble));
+        return Ok(("planned", after.ensemble, new_ports));
     }
     let deadline = change.deadline();
     let committed = change.commit(&after, deadline)?;
@@ -118,7 +114,7 @@ fn carry_out(
     report(options, &change.next_steps(&after));
     change.await_roles(&after, deadline)?;
     report(options, "Done.\n");
-    Ok(("committed", committed))
+    Ok(("committed", committed, new_ports))
 }
 
 struct MemberChange<'a> {
@@ -382,10 +378,10 @@ impl MemberChange<'_> {
              replace the server, dynamicConfigFile and clientPort lines by\n  reconfigEnabled=true\n  standaloneEnabled=false\n",
             ids.join(" and server ")
         );
-        if absent.iter().any(|new| new.client.is_none()) {
+        if absent.iter().any(|new| new.client.is_none() && self.ports[1].get(new.id).is_none()) {
             text += &format!("  {}\n", self.session.port_setting());
         }
-        text += &indented_lines(wanted);
+        text += &self.ports[1].added_to(indented_lines(wanted));
         let observers: Vec<_> =
             absent.iter().filter(|new| new.observer).map(|new| new.id.to_string()).collect();
         if !observers.is_empty() {

@@ -234,16 +234,33 @@ pub(super) fn may_have_quorum(after: &Cluster) -> bool {
 }
 
 /// What changes, and what failure tolerance remains.
-pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
+pub(super) fn describe(
+    before: &Cluster,
+    after: &Cluster,
+    [old_ports, new_ports]: &[SecurePorts; 2],
+) -> String {
     let (old, new) = (&before.ensemble, &after.ensemble);
     let line = |sign: char, member: &Member| {
-        format!("  {sign} server.{}={}\n", member.id, printable(&member.to_string()))
+        let ports = if sign == '-' { old_ports } else { new_ports };
+        format!("  {sign} server.{}={}\n", member.id, printable(&ports.line(member)))
     };
     let mut text = format!("Change to configuration {:x}\n", old.version);
     text.extend(removed(old, new).map(|member| line('-', member)));
-    for member in changed(old, new) {
+    let is_changed = |member: &&Member| {
+        changed(old, new).any(|one| one == *member) || old_ports.get(member.id) != new_ports.get(member.id)
+    };
+    for member in new.members.iter().filter(is_changed) {
         text.extend(old.member(member.id).map(|member| line('-', member)));
         text += &line('+', member);
+        let gains_tls = old_ports.get(member.id).is_none() && new_ports.get(member.id).is_some();
+        let gains_plain =
+            |old: &Member| old.client.is_none() && old_ports.get(old.id).is_some() && member.client.is_some();
+        if old.member(member.id).is_some_and(|old| gains_tls || gains_plain(old)) {
+            text += &format!(
+                "Restart server {} afterwards: zkfast opens a new kind of client port only at its start.\n",
+                member.id
+            );
+        }
     }
     if let Some(leader) = before.leader().map(|leader| leader.target.id)
         && new.voters().all(|voter| voter.id != leader)

@@ -130,7 +130,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     print(&format!(
         "{}Start this server. Then grow the ensemble with zkfast members add{enable}, from servers with empty data \
          directories.\n",
-        cluster_status::configuration_text(&alone),
+        cfg.member.tls.secure_ports.added_to(cluster_status::configuration_text(&alone)),
     ));
     Ok(ExitCode::SUCCESS)
 }

@@ -14,7 +14,9 @@ use crate::{
     status::cluster::{self, Cluster, MemberStatus, Serving, State},
     text::table,
 };
-use zkfast_config::{JavaFlags, Member, PeerAddress, StartError, ZooCfg, sasl::JAAS_KEY, tls::TlsKeys};
+use zkfast_config::{
+    JavaFlags, Member, PeerAddress, StartError, ZooCfg, ensemble::SecurePorts, sasl::JAAS_KEY, tls::TlsKeys,
+};
 
 /// How long the members have to reply.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,7 +64,7 @@ pub(crate) fn run(
         }
         found.members.sort_by_key(|member| member.target.id);
     }
-    Ok(print(&found, json))
+    Ok(print(&found, json, &cfg.member.tls.secure_ports, &[]))
 }
 
 /// Asks the members of `ensemble`. Also returns the TLS configuration, if one was needed.
@@ -100,14 +102,10 @@ fn standalone(id: ServerId) -> Ensemble {
 }
 
 /// Prints the table or JSON. Exit code 0 if every member serves and only one leads, else 1.
-pub(crate) fn print(cluster: &Cluster, json: bool) -> ExitCode {
-    print_with_diverged(cluster, json, &[])
-}
-
-/// As [`print()`], for a caller that has read the members' data directories.
-pub(crate) fn print_with_diverged(cluster: &Cluster, json: bool, diverged: &[ServerId]) -> ExitCode {
+/// `diverged` is known only to a caller that has read the members' data directories.
+pub(crate) fn print(cluster: &Cluster, json: bool, ports: &SecurePorts, diverged: &[ServerId]) -> ExitCode {
     table::print(&if json {
-        format!("{:#}\n", as_json(cluster, diverged))
+        format!("{:#}\n", as_json(cluster, ports, diverged))
     } else {
         as_text(cluster, diverged)
     });
@@ -194,13 +192,13 @@ fn summary(cluster: &Cluster) -> String {
     }
 }
 
-fn as_json(cluster: &Cluster, diverged: &[ServerId]) -> Value {
+fn as_json(cluster: &Cluster, ports: &SecurePorts, diverged: &[ServerId]) -> Value {
     let member = |member: &MemberStatus| {
         let mut fields = json!({ "id": member.target.id.0, "address": address(member), "voter": !member.target.is_observer });
         for (name, value) in state_json(&member.state).as_object().into_iter().flatten() {
             fields[name] = value.clone();
         }
-        fields["line"] = cluster.ensemble.member(member.target.id).map(ToString::to_string).into();
+        fields["line"] = cluster.ensemble.member(member.target.id).map(|line| ports.line(line)).into();
         if diverged.contains(&member.target.id) {
             fields["error"] = DIVERGED.into();
         } else if let Some(reason) = cluster.reasons.get(&member.target.id) {

@@ -31,7 +31,7 @@ pub(crate) fn run_cluster(
         print(&named, json);
         Err(error)
     })?;
-    Ok(cluster_status::print(&cluster, json))
+    Ok(cluster_status::print(&cluster, json, &Default::default(), &[]))
 }
 
 /// The servers are numbered in the order in which they were named.
