@@ -32,6 +32,16 @@ fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], free_port()).into()
 }
 
+/// Waits until all running servers serve. Polling over TLS costs Apache much CPU time, so a JVM's start is awaited in its log.
+fn await_joined(cluster: &Cluster, index: usize) {
+    if cluster.kind(index) == Kind::Apache {
+        for stage in ["Starting quorum peer", "LOOKING", " - broadcast"] {
+            cluster.server(index).await_log(&[stage]);
+        }
+    }
+    cluster.await_all();
+}
+
 impl TlsEnsemble {
     /// The last server leads. `plain` is the plain client port in the first server's line, or empty.
     fn start(kinds: [Kind; 3], plain: &str) -> Self {
@@ -67,7 +77,7 @@ impl TlsEnsemble {
             fs::write(cluster.zoo_cfg(index), own + &common).expect("a file");
             cluster.relaunch(index);
             if index < 2 {
-                cluster.await_all();
+                await_joined(cluster, index);
             }
         }
         this
@@ -89,7 +99,7 @@ impl TlsEnsemble {
         self.cluster.stop(index);
         self.cluster.become_kind(index, kind);
         self.cluster.relaunch(index);
-        self.cluster.await_all();
+        await_joined(&self.cluster, index);
         let mut curl = support::tools::command("curl");
         curl.args(["--fail", "--noproxy", "*", "--cacert", "ca.pem"]).current_dir(self.files.path());
         curl.arg(format!("https://127.0.0.1:{}/commands/ruok", self.admin[index]));

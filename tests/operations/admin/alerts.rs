@@ -408,7 +408,10 @@ fn evaluate(rules: &str, steps: &[Step], healthy: &[Step], expected: &[&str]) ->
     let query = r#"group by (alertname, job, cluster, namespace, ensemble) (ALERTS{alertstate="firing"})"#;
     let alone = ([r#"job="zookeeper""#, ""], &[][..]);
     let jobs = ([r#"job="zookeeper-a""#, r#"job="zookeeper""#], healthy);
-    for ([own, other], beside) in [alone, jobs].into_iter().chain(ENSEMBLES.map(|labels| (labels, healthy))) {
+    // Each layout is a run of promtool. Only these rules aggregate, and so depend on which label differs.
+    let aggregates = expected.iter().any(|name| name.ends_with("NoLeader") || name.ends_with("BackupOld"));
+    let layouts = [jobs, alone].into_iter().chain(ENSEMBLES.map(|labels| (labels, healthy)));
+    for ([own, other], beside) in layouts.take(if aggregates { usize::MAX } else { 1 }) {
         let input = [input_series(rules, own, steps), input_series(rules, other, beside)].concat();
         let firing: Vec<_> = expected
             .iter()

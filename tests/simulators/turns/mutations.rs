@@ -40,18 +40,18 @@ type Focus = fn(Plan) -> Plan;
 
 /// The same for those that need such plans.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 133),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 207),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 446),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 261),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 44),
+    ("PulseUnheard", |plan| plan.with_resets(5), 60),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
     ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 110),
-    ("EndToldEarly", Plan::with_lasting_resets, 371),
+    ("EndToldEarly", Plan::with_lasting_resets, 463),
     ("UnknownToldEnded", Plan::with_lasting_resets, 474),
-    ("OwnerAloneHeard", Plan::with_stalls, 2434),
+    ("OwnerAloneHeard", Plan::with_stalls, 2758),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 347),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 488),
     ("SyncUnconfirmed", Plan::with_deposed_leaders, 78),
     ("TouchesUnawaited", Plan::with_stalls, 972),
 ];
