@@ -61,6 +61,8 @@ pub(crate) struct Leading {
     elsewhere: BTreeSet<ServerId>,
     /// An election link has closed during this role.
     has_lost_peer: bool,
+    /// A reconfig has named this leader. Apache's servers restart their election links then, so a closed link proves nothing.
+    pub(crate) is_designated: bool,
     /// The other voters whose promises counted in discovery, and where their logs ended then.
     promised: BTreeMap<ServerId, Zxid>,
     /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
@@ -95,6 +97,7 @@ impl Leading {
             me,
             elsewhere: BTreeSet::new(),
             has_lost_peer: false,
+            is_designated: false,
             promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
@@ -182,7 +185,7 @@ impl Leading {
     }
 
     pub(crate) const fn note_peer_down(&mut self) {
-        self.has_lost_peer = true;
+        self.has_lost_peer = !self.is_designated;
     }
 
     fn is_connected(&self, member: &Replica, voter: ServerId) -> bool {

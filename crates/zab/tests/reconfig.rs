@@ -89,6 +89,23 @@ fn an_announced_proposal_stays_pending_until_it_is_activated() {
     }
 }
 
+/// Danger: Apache's members close their election links at a reconfig. A successor that takes them for stopped starts an election,
+/// while they wait for it until initLimit.
+#[test]
+fn designated_leader_waits_for_voters_that_restart_their_election_links() {
+    let mut story = follow(Some((&[1, 2, 4], z(2, 1))), text(&[1, 2, 4], z(2, 1)));
+    story.packet(Packet::UpToDate);
+    story.packet(Packet::CommitAndActivate { zxid: z(2, 1), designated: ME });
+    for peer in [1, 4].map(ServerId) {
+        story.on(Event::PeerDown { peer });
+    }
+    for (wait_ms, looks) in [(2_000, false), (60_000, true)] {
+        story.now_ms += wait_ms;
+        story.on(Event::Tick);
+        assert_eq!(story.looks(), looks, "after {wait_ms} ms");
+    }
+}
+
 /// Danger: an Apache leader completes a change that only its `.next` file had, and this server, whose ACK counted, forgets it. Or it
 /// stays with a leader that the change has removed, which commits nothing more.
 #[test]

@@ -138,7 +138,11 @@ fn succeed(
     effects.push(Effect::Look { because });
     member.voting.appoint(leader);
     member.recovery.has_voted = false;
-    begin(member, Vec::new(), now_ms, effects)
+    let mut state = begin(member, Vec::new(), now_ms, effects);
+    if let MemberState::Leading(leading) = &mut state {
+        leading.is_designated = true;
+    }
+    state
 }
 
 /// The election is over.
