@@ -43,7 +43,7 @@ fn await_joined(cluster: &Cluster, index: usize) {
 }
 
 impl TlsEnsemble {
-    /// The last server leads. `plain` is the plain client port in the first server's line, or empty.
+    /// In a mixed ensemble the last server leads. `plain` is the plain client port in the first server's line, or empty.
     fn start(kinds: [Kind; 3], plain: &str) -> Self {
         let files = support::directory();
         let authority = Authority::new(files.path());
@@ -76,7 +76,7 @@ impl TlsEnsemble {
             fs::create_dir_all(cluster.home(index)).expect("a directory");
             fs::write(cluster.zoo_cfg(index), own + &common).expect("a file");
             cluster.relaunch(index);
-            if index < 2 {
+            if index == 0 || index == 1 && kinds[1] != kinds[2] {
                 await_joined(cluster, index);
             }
         }
