@@ -110,15 +110,26 @@ impl TlsEnsemble {
     }
 }
 
-/// Danger: a member does not join with 3.10's keys, or leaves files with which Apache opens no port.
+/// Danger: a member does not join with 3.10's keys.
 #[test]
-fn tls_ensemble_migrates_from_apache_and_back_under_load() {
+fn tls_ensemble_migrates_from_apache_under_load() {
+    migrate(Kind::Apache, Kind::Zkfast);
+}
+
+/// Danger: zkfast leaves files with which Apache opens no port.
+#[test]
+fn tls_ensemble_migrates_back_to_apache_under_load() {
+    migrate(Kind::Zkfast, Kind::Apache);
+}
+
+/// Replaces each server in turn. A long run also reverses that; six JVM starts can exceed the usual time limit.
+fn migrate(from: Kind, to: Kind) {
     play(|| {
-        let mut ensemble = TlsEnsemble::start([Kind::Apache; 3], "");
+        let mut ensemble = TlsEnsemble::start([from; 3], "");
         // Each TLS handshake costs Apache much CPU time, so clients move only when their server stops.
         let load =
             Load::start(&ensemble.cluster, Plan { clients: 3, moves_one_in: 100_000, ..Plan::default() });
-        for kind in [Kind::Zkfast, Kind::Apache] {
+        for kind in [to, from].into_iter().take(crate::rounds(1)) {
             let leader = ensemble.cluster.leader();
             for index in (0..3).filter(|index| *index != leader).chain([leader]) {
                 load.await_writes(50);
