@@ -149,11 +149,13 @@ fn each_dial_looks_the_name_up_anew() {
     moved.get_mut(&ServerId(2)).expect("server 2")[0].host = elsewhere.to_string();
     let mut second = Host::open(options(&moved, 2));
     book.write(Entry::Is(elsewhere));
-    first.links.dial(ServerId(2));
     first.links.notify(ServerId(2), vote(1, 2));
-    run(&mut [&mut first, &mut second], "a vote and a link elsewhere", |hosts| {
-        hosts[1].votes().any(|(_, vote)| vote.election_epoch == 2) && hosts[0].link().is_some()
+    run(&mut [&mut first, &mut second], "a vote elsewhere", |hosts| {
+        hosts[1].votes().any(|(_, vote)| vote.election_epoch == 2)
     });
+    // An earlier dial could share a lookup that began before the move, and only Zab repeats a failed dial.
+    first.links.dial(ServerId(2));
+    run(&mut [&mut first, &mut second], "a link elsewhere", |hosts| hosts[0].link().is_some());
     assert_eq!(first.links.figures().links[0].address.ip(), elsewhere);
 }
 
