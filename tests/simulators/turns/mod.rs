@@ -14,6 +14,7 @@ mod locker;
 mod model;
 mod mutations;
 mod network;
+mod operations;
 mod operator;
 mod plan;
 mod run;

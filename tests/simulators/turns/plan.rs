@@ -286,6 +286,31 @@ impl Plan {
         }
     }
 
+    /// Five hosts for the steps of an operator. Every third ensemble has `reconfigEnabled`.
+    pub fn with_operator(self) -> Self {
+        let first_members = self.seed.is_multiple_of(3).then_some(5);
+        let (sends_images, snapshot_every) = (self.seed % 5 == 1, self.shape.snapshot_every / 10);
+        Self {
+            shape: Shape {
+                servers: 5,
+                cores: 1,
+                tick_ms: TICK_MS,
+                first_members,
+                sends_images,
+                snapshot_every,
+                ..self.shape
+            },
+            lasting: None,
+            disk_rounds: 1,
+            skips_one_in: 5,
+            fault_every_ms: 2000,
+            fault_ms_max: 3000,
+            round_ms_max: 40,
+            latency_ms_max: self.latency_ms_max.min(5),
+            ..self
+        }
+    }
+
     /// Pipelines stand still for about as long as sessions last, whose clients move, or only ping.
     pub fn with_stalls(self) -> Self {
         let (faults, moves_one_in) = (vec![Fault::StalledPipeline], self.moves_one_in.min(200));

@@ -31,7 +31,8 @@ use zkfast::{
     startup::health::{self, HealthRules},
 };
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules};
-use zkfast_storage::{DataDirs, LogConfig, member_lines, member_state, purge::PurgeMark, recovery::recover};
+use zkfast_storage::{DataDirs, LogConfig, member_lines, proven, purge::PurgeMark, recovery::recover};
+use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Zxid};
 use zkfast_zab::{Condition, Config, MembersOnDisk, ObserverMasters, ProtocolKeys};
 
@@ -65,9 +66,28 @@ pub struct Shape {
     pub observers: usize,
 }
 
+/// An operator's changes to one host's configuration.
+#[derive(Clone, Default, Debug)]
+pub struct HostConfig {
+    /// The server lines, in place of those of the [`Shape`].
+    pub lines: Option<Ensemble>,
+    pub is_standalone: bool,
+    /// `readonlymode.enabled`.
+    pub has_read_only_mode: bool,
+}
+
+/// A process's time. Its background work ends with it.
+struct ProcessTime(&'static ManualTime);
+
+impl Drop for ProcessTime {
+    fn drop(&mut self) {
+        self.0.give_work_up();
+    }
+}
+
 /// One life of a server, from a start to the next crash.
 pub struct Server {
-    time: &'static ManualTime,
+    time: ProcessTime,
     clock: Clock,
     pipeline: Pipeline<SimulatedFlusher>,
     cores: Vec<Core>,
@@ -90,17 +110,11 @@ pub struct Server {
     pub found_damage: bool,
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.time.give_work_up();
-    }
-}
-
 impl Server {
     /// Starts on what lies in `dirs`. `wall_ms` is the time by the calendar.
     pub fn start(
         index: usize,
-        shape: Shape,
+        (shape, host): (Shape, &HostConfig),
         dirs: DataDirs,
         network: &Rc<RefCell<Network>>,
         configurations: &Configurations,
@@ -110,7 +124,7 @@ impl Server {
         time.leap(wall_ms.cast_signed());
         let clock = Clock::manual(time);
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
-        let is_alone = shape.servers == 1;
+        let is_alone = shape.servers == 1 || host.is_standalone;
         let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
         registry.set_serving(is_alone);
         let mut config = EdgeConfig::new(&cfg, shape.cores, false, clock);
@@ -130,9 +144,13 @@ impl Server {
             has_digests: true,
             has_local_sessions: true,
         };
-        let was_intact = member_state::read(&dirs.snapshots).is_none();
+        let (was_intact, was_recovering) = (store::condition(&dirs).is_intact(), store::is_recovering(&dirs));
         let (mut history, start) =
             health::examine((&recovered, damage), &dirs, rules).expect("a crash is never damage");
+        assert!(!was_recovering || start.health.condition.is_recovering(), "a restart has ended a recovery");
+        if host.is_standalone {
+            proven::write(&dirs.snapshots, proven::ALL).expect("room");
+        }
         if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_images) {
             history.tail.purge(snapshot.zxid);
         }
@@ -181,6 +199,7 @@ impl Server {
             masters.seed = wall_ms + index as u64;
             let lines: String =
                 known.map(|server| operator::line(server, 2888, role(server)) + "\n").collect();
+            let lines = host.lines.clone().unwrap_or_else(|| Ensemble::parse(&lines).expect("good lines"));
             let mut config = Config {
                 is_reconfig_enabled: shape.first_members.is_some(),
                 keys: ProtocolKeys {
@@ -191,7 +210,7 @@ impl Server {
                     force_snapshot: shape.sends_images,
                     ..ProtocolKeys::default()
                 },
-                ..Config::new(id_of(index), Ensemble::parse(&lines).expect("good lines"))
+                ..Config::new(id_of(index), lines)
             };
             let logged = config.settle_members(MembersOnDisk {
                 stored: member_lines::read(&dirs.snapshots),
@@ -209,7 +228,7 @@ impl Server {
                 recovery: store::recovery(),
                 leader_serves: true,
                 local_sessions: None,
-                read_only: false,
+                read_only: host.has_read_only_mode,
                 snapshot_size_factor: 0.33,
                 log_files: Vec::new(),
                 purged: Arc::new(PurgeMark::default()),
@@ -231,7 +250,7 @@ impl Server {
         };
         let sweeps_ms = vec![0; shape.cores];
         Self {
-            time,
+            time: ProcessTime(time),
             clock,
             pipeline,
             cores,
@@ -255,9 +274,33 @@ impl Server {
         store::lose_power(&self.dirs.logs, random);
     }
 
+    /// The last step after SIGTERM. If the disk `hangs`, the process is killed while it waits for its log.
+    pub fn terminate(self, hangs: bool, random: &mut Random) {
+        let Self { pipeline, mount, dirs, .. } = self;
+        if !hangs || !pipeline.is_writing() {
+            mount.help(self.clock.now_ms(), Room::Plenty);
+            pipeline.finish().expect("the simulated disk does not fail");
+            return store::lose_power(&dirs.logs, random);
+        }
+        let left = mount.disk.crash(random);
+        // Unwinding stands for the kill, so that nothing more is written.
+        mount.disk.while_waited_for(|| std::panic::resume_unwind(Box::new("SIGKILL")));
+        assert_eq!(super::caught(|| drop(pipeline.finish())), Err("SIGKILL".to_owned()));
+        store::lay_down(&dirs.logs, &left);
+    }
+
+    pub fn tree(&self) -> &Tree {
+        self.pipeline.state()
+    }
+
+    /// Whether it serves, and not in read-only mode.
+    pub fn takes_writes(&self) -> bool {
+        self.is_serving() && self.registry.status(Word::Ruok).mode != Mode::ReadOnly
+    }
+
     /// From now on no snapshot gets on.
     pub fn hang_snapshots(&self) {
-        self.time.hang_work();
+        self.time.0.hang_work();
     }
 
     pub fn is_serving(&self) -> bool {
@@ -287,12 +330,12 @@ impl Server {
     }
 
     pub fn pass(&self, time: Duration) {
-        self.time.pass(time);
+        self.time.0.pass(time);
     }
 
     /// Somebody sets the calendar.
     pub fn leap(&self, by_ms: i64) {
-        self.time.leap(by_ms);
+        self.time.0.leap(by_ms);
     }
 
     // Who has something to do. The others sleep until their bell rings or their time is up.

@@ -24,13 +24,14 @@ use zkfast::pipeline::LogDisk;
 use zkfast_storage::{
     DataDirs, LogConfig, LogError, LogFailure, TxnLog,
     history::LogReader,
-    proven,
+    member_state, proven,
     records::Records,
     recovery::{Recovered, RecoveryOptions, recover},
     replay, snapshot,
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::Zxid;
+use zkfast_zab::{Condition, Health};
 
 /// Small, so that a run fills several segments.
 const SEGMENT_BYTES: u64 = 160 << 10;
@@ -133,6 +134,18 @@ pub fn recovered(dirs: &DataDirs) -> Recovered {
         .unwrap_or_else(|error| panic!("a crash is never damage: {error}"))
 }
 
+/// The condition in the file `memberState`.
+pub fn condition(dirs: &DataDirs) -> Condition {
+    member_state::read(&dirs.snapshots)
+        .and_then(|text| Health::parse(&text))
+        .unwrap_or(Health::INTACT)
+        .condition
+}
+
+pub fn is_recovering(dirs: &DataDirs) -> bool {
+    condition(dirs).is_recovering()
+}
+
 /// What the disk has lies in the directory.
 pub fn lay_down(logs: &Path, files: &Image) {
     let older = &mount(logs).older;
@@ -206,12 +219,23 @@ impl FileDamage {
                 fs::write(log.path, bytes).expect("room");
             }
             (Self::NoSnapshot, Some(_)) => remove_snapshots_above(Zxid(-1)),
-            _ => {
-                fs::remove_dir_all(&dirs.snapshots).expect("files of ours");
-                dirs.prepare(true).expect("a directory of ours");
-            }
+            _ => wipe(dirs),
         }
     }
+}
+
+/// Copies the files of a directory, without its folders.
+pub fn copy_files(from: &Path, to: &Path) {
+    for entry in
+        fs::read_dir(from).expect("a directory of ours").flatten().filter(|entry| entry.path().is_file())
+    {
+        fs::copy(entry.path(), to.join(entry.file_name())).expect("room");
+    }
+}
+
+pub fn wipe(dirs: &DataDirs) {
+    fs::remove_dir_all(&dirs.snapshots).expect("files of ours");
+    dirs.prepare(true).expect("a directory of ours");
 }
 
 /// Whether a start can check a snapshot at `last`.

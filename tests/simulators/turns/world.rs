@@ -7,7 +7,7 @@ use super::{
     network::Network,
     operator::Configurations,
     plan::{Fault, LIMPS_MS, Lasting, Plan},
-    server::Server,
+    server::{HostConfig, Server},
     store::{self, Disks, FileDamage, Room},
     story,
 };
@@ -96,6 +96,7 @@ impl Told {
 
 pub struct World {
     pub plan: Plan,
+    pub hosts: Vec<HostConfig>,
     pub told: Told,
     pub model: Model,
     pub cleanup: Cleanup,
@@ -155,6 +156,7 @@ impl World {
             is_damaged: false,
         };
         Self {
+            hosts: vec![HostConfig::default(); servers],
             told: Told { by_anybody: 0, by_server: vec![0; servers] },
             model: Model::default(),
             cleanup: Cleanup::default(),
@@ -240,6 +242,11 @@ impl World {
         }
         let rest = wire.down.split_off(whole);
         (std::mem::replace(&mut wire.down, rest), wire.is_closed)
+    }
+
+    /// The reply to a four-letter command, once it is complete.
+    pub fn receive_text(&self, wire: usize) -> Option<String> {
+        self.wires[wire].is_closed.then(|| String::from_utf8_lossy(&self.wires[wire].down).into_owned())
     }
 
     /// The client turns to another connection. What it has sent over this one still arrives.
@@ -349,8 +356,8 @@ impl World {
         }
         let Backlog { deliveries, .. } = server.backlog();
         let durable = server.durable();
-        if server.is_serving() {
-            self.refills += u64::from(std::mem::take(&mut self.machines[index].is_damaged));
+        if self.machines[index].is_damaged && self.server(index).takes_writes() {
+            (self.refills, self.machines[index].is_damaged) = (self.refills + 1, false);
         }
         self.machines[index].durable = durable.max(self.machines[index].durable);
         assert!(deliveries <= DELIVERIES_MAX, "{deliveries} deliveries wait for client cores");
@@ -394,8 +401,8 @@ impl World {
 
     fn start(&mut self, index: usize) {
         let dirs = self.machines[index].dirs.clone();
-        let server =
-            Server::start(index, self.plan.shape, dirs, &self.network, &self.configurations, self.now_ms);
+        let config = (self.plan.shape, &self.hosts[index]);
+        let server = Server::start(index, config, dirs, &self.network, &self.configurations, self.now_ms);
         assert!(!server.found_damage || self.machines[index].is_damaged, "a crash is never damage");
         // A member that truncates its log would wait for ever.
         if self.plan.lasting == Some(Lasting::HangingSnapshots) && self.machines.len() == 1 {
@@ -472,9 +479,13 @@ impl World {
 
     /// The server's machine loses power, and comes back after some time.
     fn crash(&mut self, index: usize, for_ms: u64) {
+        self.end_process(index, for_ms, Server::crash);
+    }
+
+    fn end_process(&mut self, index: usize, for_ms: u64, end: impl FnOnce(Server, &mut Random)) {
         let Some(server) = self.machines[index].server.take() else { return };
         self.network.borrow_mut().stop(index);
-        server.crash(&mut self.random);
+        end(server, &mut self.random);
         for wire in self.machines[index].wires.iter_mut().flat_map(std::mem::take) {
             (self.wires[wire].is_closed, self.wires[wire].is_lost) = (true, true);
         }
@@ -608,6 +619,32 @@ impl World {
     pub fn halt(&mut self, index: usize) {
         self.crash(index, 0);
         self.machines[index].starts_at_ms = u64::MAX;
+    }
+
+    /// SIGTERM, and SIGKILL if the disk hangs. The server stays down.
+    pub fn terminate(&mut self, index: usize) {
+        let hangs = self.now_ms < self.machines[index].hangs_until_ms;
+        self.end_process(index, 0, |server, random| server.terminate(hangs, random));
+        (self.machines[index].starts_at_ms, self.machines[index].hangs_until_ms) = (u64::MAX, 0);
+    }
+
+    pub fn hang_disk(&mut self, index: usize) {
+        self.machines[index].hangs_until_ms = u64::MAX;
+    }
+
+    pub fn is_halted(&self, index: usize) -> bool {
+        self.machines[index].starts_at_ms == u64::MAX
+    }
+
+    pub fn running(&self, index: usize) -> Option<&Server> {
+        self.machines[index].server.as_ref()
+    }
+
+    /// Halts a machine whose files an operator changes. Its next start may find damage.
+    pub fn open_files(&mut self, index: usize) -> DataDirs {
+        self.halt(index);
+        self.machines[index].is_damaged = true;
+        self.machines[index].dirs.clone()
     }
 
     /// Damages the files of a halted machine.
