@@ -43,7 +43,7 @@ pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
 use owners::Owners;
 use peers::Peers;
 pub use peers::StartHealth;
-pub(crate) use peers::{logged_time, store_committed};
+pub(crate) use peers::{logged_time, store_committed, store_health};
 pub use replication::reconfig::MembersListener;
 pub(crate) use replication::reconfig::MembershipListener;
 use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
@@ -143,6 +143,7 @@ impl<F: LogDisk> Pipeline<F> {
             if start.is_declared_new {
                 node.declare_new();
             }
+            node.set_idle_since(start.idle_since_ms);
             node.set_health(start.health, last.map(|(zxid, _)| zxid), now_ms, effects);
         });
         self.peers.iter_mut().for_each(|peers| peers.history.set_recovered(last));

@@ -21,7 +21,6 @@ use super::{
     owners::Owners,
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
-    store::start_snapshot,
 };
 use crate::{
     metrics::Doing,
@@ -246,7 +245,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         owners.store.state.publish_metrics();
         if role.is_established() && owners.store.state.snapshots().is_due_again() {
-            start_snapshot(&mut owners.log, &mut owners.store.state);
+            owners.store.state.take_snapshot();
         }
         owners.store.state.report_quota();
         // Client cores that nothing concerned learn of the latest view now: it frees old versions.
@@ -646,16 +645,16 @@ impl<F: LogDisk> Pipeline<F> {
         // Replayed but uncommitted transactions must not enter a snapshot (ZOOKEEPER-1549).
         let is_committed = (role.is_established() || schedule.hands_over)
             && owners.store.state.last_applied() <= node.committed();
-        // Store the committed zxid even without a role: the last server of a stopping ensemble has none, and a
-        // standalone server may join an ensemble later. This also closes the links, so the other servers notice at
-        // once.
-        let directory = &owners.context.options.dirs.snapshots;
-        match peers {
-            Some(peers) => peers.close(&owners.context, &owners.store.replication, owners.log.appended()),
-            None if node.proven() > Zxid::ZERO => super::peers::store_committed(directory, node.proven()),
-            None => {}
+        // This closes the links first, so that the other servers do not wait for this disk.
+        if let Some(peers) = peers {
+            peers.close(&owners.context, &owners.store.replication, owners.log.durable());
         }
         owners.log.settle()?;
+        // Only now, because a start takes a shorter log for damage. A standalone server may join an ensemble later.
+        if let committed @ Zxid(1..) = super::peers::storable(&owners.store.replication, owners.log.durable())
+        {
+            super::peers::store_committed(&owners.context.options.dirs.snapshots, committed);
+        }
         files.check_now(&mut owners.log, &mut owners.store.state);
         if is_committed {
             owners.store.state.take_last_snapshot();

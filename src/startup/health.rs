@@ -1,10 +1,9 @@
-//! Decides from a member's files whether it starts intact or recovering. Damaged files stay in place until a leader's snapshot
+//! Collects the facts about a member's files, which `zab` judges. Damaged files stay in place until a leader's snapshot
 //! replaces them, so an operator can still repair or restore them.
 
-use crate::pipeline::{StartHealth, logged_time, store_committed};
-use std::{fmt::Display, io, time::Duration};
+use crate::pipeline::{StartHealth, logged_time, store_committed, store_health};
+use std::{io, time::Duration};
 use zkfast_config::StartError;
-use zkfast_mutation::Mutation;
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochError, EpochFile},
@@ -15,7 +14,7 @@ use zkfast_storage::{
 use zkfast_tools::launch::directories::refused;
 use zkfast_tree::{Tree, TreeConfig};
 use zkfast_wire::{Epoch, Zxid};
-use zkfast_zab::{Condition, Health, RecoveredHistory, Tail};
+use zkfast_zab::{Condition, FileFindings, Health, RecoveredHistory, Tail};
 
 /// The settings that the decision depends on.
 #[derive(Clone, Copy, Debug)]
@@ -95,15 +94,6 @@ fn describe(damage: &RecoveryError) -> String {
     }
 }
 
-/// Logs a reason why this member is recovering. Returns true.
-fn report(finding: impl Display) -> bool {
-    log::error!(
-        "This server is recovering: {finding}. It serves no clients until it has fetched a leader's snapshot, which needs no action. \
-         Check this disk"
-    );
-    true
-}
-
 /// Returns the history and epochs for Zab (P31, Q71), without the members, and how far they can be trusted.
 ///
 /// # Errors
@@ -119,28 +109,12 @@ pub fn examine(
     let tail = Tail::with_records(recovered.floor, zxids);
     assert!(tail.appended() == last, "{last} recovered, {} told", tail.appended());
 
-    let is_damaged = damage.is_some();
-    let (mut has_forgotten, mut held) = match damage {
-        Some(damage) if repairs => (report(describe(&damage)), member_state::last_trace(dirs)),
-        Some(damage) => return Err(refused(damage)),
-        None => (false, last),
+    let (mut findings, stored) = (FileFindings::default(), proven::read(directory));
+    let mut cause = damage.as_ref().map(describe);
+    findings.trace = match damage {
+        Some(damage) if !repairs => return Err(refused(damage)),
+        damage => damage.map(|_| member_state::last_trace(dirs)),
     };
-    let stored = proven::read(directory);
-    // With counter 0 it names the start of an epoch, and no transaction.
-    let is_short = stored > last && stored != proven::ALL && (stored.counter() != 0 || last == Zxid::ZERO);
-    if is_short
-        && rules.has_peers
-        && (rules.is_durable || last == Zxid::ZERO)
-        && !Mutation::ShortLogTrusted.is_on()
-    {
-        held = held.max(stored);
-        has_forgotten = has_forgotten
-            || report(format_args!(
-                "its log in {} ends at {last}, but was committed through {stored}",
-                dirs.logs.display()
-            ));
-    }
-
     let mut read = |file| match epochs::read(directory, file) {
         Err(error)
             if !repairs || matches!(&error, EpochError::Io { source, .. } if !is_unreadable(source)) =>
@@ -148,81 +122,58 @@ pub fn examine(
             Err(refused(error))
         }
         Err(EpochError::Io { path, .. } | EpochError::NotANumber { path, .. }) => {
-            has_forgotten = report(format_args!("{} is damaged or unreadable", path.display()));
+            findings.has_damaged_epoch = true;
+            cause.get_or_insert(format!("{} is damaged or unreadable", path.display()));
             Ok(None)
         }
         Ok(epoch) => Ok(epoch),
     };
-    let (accepted_epoch, mut current_epoch) = (read(EpochFile::Accepted)?, read(EpochFile::Current)?);
-    if repairs && current_epoch > accepted_epoch.max(Some(Epoch(0))) {
-        // acceptedEpoch is always written first.
-        has_forgotten = has_forgotten
-            || report(format_args!(
-                "acceptedEpoch in {} is missing or lower than currentEpoch",
-                directory.display()
-            ));
-        current_epoch = None;
+    let (accepted_epoch, current_epoch) = (read(EpochFile::Accepted)?, read(EpochFile::Current)?);
+    (findings.repairs, findings.has_no_data_files) = (repairs, recovered.is_empty());
+    if stored != proven::ALL && (rules.is_durable || last == Zxid::ZERO) {
+        findings.committed = stored;
     }
-
-    if rules.has_peers && recovered.is_empty() && !is_damaged && current_epoch > Some(Epoch(0)) {
-        // As after a lost disk. Scripts reset a whole ensemble in this way.
-        held = Zxid::ZERO;
-        has_forgotten = has_forgotten || report(format_args!("{} has no snapshot", directory.display()));
+    if let Some(text) = member_state::read(directory) {
+        let health = Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, last));
+        findings.stored = health.with_consent(member_state::consent_ms(directory).or(health.consent_ms));
     }
-
-    // An empty server that has accepted no epoch ignores its saved state.
-    let is_new = |earlier: &Health| earlier.last == Zxid::ZERO && accepted_epoch <= Some(Epoch(0));
-    let earlier = member_state::read(directory)
-        .map(|text| Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, last)))
-        .filter(|earlier| rules.has_peers && (!is_new(earlier) || member_state::is_loss_accepted(directory)))
-        .unwrap_or(Health::INTACT);
-    if earlier.condition.is_recovering() && !has_forgotten {
-        report(format_args!("{} records an earlier fault", directory.join(member_state::NAME).display()));
+    if repairs && rules.has_digests {
+        let (tree, loaded) =
+            (&recovered.tree, recovered.snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid));
+        // Without later records, a mismatch is with the digest in the snapshot itself.
+        findings.is_snapshot_wrong =
+            rebuild::contradicts_log(dirs, tree, loaded) || last == loaded && tree.digest_mismatches().0 > 0;
+        findings.differs_after = tree.digest_comparison().1.map(|difference| difference.after);
     }
-    let last_time_ms = logged_time(dirs, last);
-    let is_compared = repairs && rules.has_digests && !Mutation::WrongTreeTrusted.is_on();
-    let tree = match earlier.condition {
-        known @ (Condition::Dissenting | Condition::Suspect | Condition::Wrong) if repairs => known,
-        _ if is_compared => judge_tree(recovered, dirs, &tail),
-        _ => Condition::Intact,
-    };
-    let health = match has_forgotten || earlier.condition.has_forgotten() {
-        true if is_damaged || !tree.is_intact() => Health::new(Condition::Lost, held.max(earlier.last)),
-        true => Health::new(Condition::Incomplete, held.max(earlier.last)),
-        false => Health::new(tree, last),
-    };
 
     // A standalone server's whole history is committed. Ensembles begin with epoch 1, so a history that ends in epoch 0 is
     // standalone; Apache leaves no other sign of that.
     let committed = if last.epoch() == Epoch(0) { last } else { stored.min(last) };
-    if stored > last && !health.condition.is_recovering() {
-        // Otherwise future proposals would count as committed.
+    let mut history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
+    let (health, reason) =
+        if rules.has_peers { findings.judge(&mut history) } else { (Health::INTACT, None) };
+    if let Some(cause) = cause.or(reason.map(|reason| format!("{reason} (data in {})", dirs.logs.display())))
+    {
+        log::error!(
+            "This server is recovering: {cause}. It serves no clients until it has fetched a leader's snapshot, which needs no action. \
+             Check this disk"
+        );
+    }
+    let idle_since_ms = member_state::idle_since_ms(directory);
+    // Otherwise future proposals would count as committed. The file may be the only other sign of a loss.
+    if stored > last.max(health.last) && store_health(directory, health).is_ok() {
         store_committed(directory, committed);
     }
-    let committed = match recovered.tree.holds_data() {
+    history.committed = match recovered.tree.holds_data() {
         // Sessions alone are not worth staying out of an ensemble for. Packages start a standalone server, which may have seen some.
         false => Zxid::ZERO,
         // For directories without a stored committed zxid: a znode proves that at least its creator's session was committed.
         true => committed.max(Zxid((!rules.has_local_sessions).into())),
     };
-    let history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
-    Ok((history, StartHealth { health, last_time_ms, is_declared_new: false }))
-}
-
-/// Compares the tree with the digests in its log.
-fn judge_tree(recovered: &Recovered, dirs: &DataDirs, tail: &Tail) -> Condition {
-    let loaded = recovered.snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid);
-    // Without later records, a mismatch is with the digest in the snapshot itself.
-    let is_snapshot_wrong = rebuild::contradicts_log(dirs, &recovered.tree, loaded)
-        || recovered.last == loaded && recovered.tree.digest_mismatches().0 > 0;
-    match recovered.tree.digest_comparison().1 {
-        None if !is_snapshot_wrong => Condition::Intact,
-        Some(difference) if !is_snapshot_wrong && tail.ends_epoch(difference.after) => Condition::Dissenting,
-        Some(_) | None => {
-            report(format_args!("its znodes contradict the digests in its log in {}", dirs.logs.display()));
-            Condition::Wrong
-        }
-    }
+    Ok((
+        history,
+        StartHealth { health, last_time_ms: logged_time(dirs, last), is_declared_new: false, idle_since_ms },
+    ))
 }
 
 #[cfg(test)]

@@ -161,6 +161,79 @@ fn accept_loss_ends_the_wait() {
     }
 }
 
+/// Danger: a restore script cannot end the wait that it causes; or the new history reuses the zxids of the old one.
+#[test]
+fn one_accept_loss_ends_the_wait_after_a_scripted_restore() {
+    for is_running in [false, true] {
+        let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+        cluster.launch(0);
+        cluster.launch(1);
+        check_all_have(&cluster, 35);
+        (0..2).for_each(|index| cluster.stop(index));
+        let snapshot = dirs(&cluster, 0).snapshots().expect("snapshots").remove(0).path;
+        let bytes = fs::read(&snapshot).expect("a snapshot");
+        for dirs in [0, 1, 2].map(|index| dirs(&cluster, index)) {
+            for file in dirs.logs().expect("logs").into_iter().chain(dirs.snapshots().expect("snapshots")) {
+                fs::remove_file(file.path).expect("a file");
+            }
+            fs::write(dirs.snapshots.join(snapshot.file_name().expect("a name")), &bytes).expect("room");
+        }
+        assert!(is_running || run(&cluster, 0, &["members", "accept-loss"]).0);
+        (0..2).for_each(|index| cluster.launch(index));
+        if is_running {
+            cluster.launch(2);
+            check_waits(&cluster, 0, "No intact server has all writes");
+            assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
+        }
+        check_all_have(&cluster, 0);
+        assert!(current_epoch(&cluster, 1) > 1000);
+    }
+}
+
+/// Danger: a forgotten consent on a stopped server gives up writes that the others acknowledge afterwards.
+#[test]
+fn accept_loss_does_not_cover_later_writes() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+    assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
+    (1..3).for_each(|index| cluster.launch(index));
+    cluster.await_all();
+    write(&cluster, 5);
+    (1..3).for_each(|index| cluster.stop(index));
+    (1..3).for_each(|index| lose_newest_log(&cluster, index));
+    (0..3).for_each(|index| cluster.launch(index));
+    check_waits(&cluster, 1, "No intact server has all writes");
+}
+
+fn current_epoch(cluster: &Cluster, index: usize) -> i64 {
+    let text = fs::read_to_string(dirs(cluster, index).snapshots.join("currentEpoch")).expect("a file");
+    text.trim().parse().expect("a number")
+}
+
+/// Danger: Apache's leader continues with an epoch that the absent server has used.
+#[test]
+fn consent_on_a_wiped_server_moves_apaches_epoch_ahead() {
+    let mut cluster = with_lagging_first(Kind::Apache, &[]);
+    wipe(&cluster, 1);
+    assert!(run(&cluster, 1, &["members", "accept-loss"]).0);
+    (0..2).for_each(|index| cluster.launch(index));
+    check_all_have(&cluster, 10);
+    assert!(current_epoch(&cluster, 0) > 1000);
+}
+
+/// Danger: the files of a member that was recovering, or had consent, when it was upgraded from 3d87877.
+#[test]
+fn released_member_states_keep_their_meaning() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+    let path = dirs(&cluster, 1).snapshots.join("memberState");
+    fs::write(&path, "lost 0 0 0 0\n").expect("room");
+    (0..2).for_each(|index| cluster.launch(index));
+    check_waits(&cluster, 1, "Waiting for server 3");
+    cluster.stop(1);
+    fs::write(&path, "lost 0 0 0 0\nloss accepted\n").expect("room");
+    cluster.launch(1);
+    check_all_have(&cluster, 35);
+}
+
 /// Danger: the wrong member leads, the empty one copies it, and the two outvote the last intact copy.
 #[test]
 fn wrong_member_and_empty_member_are_refilled_by_the_intact_one() {

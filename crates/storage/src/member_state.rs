@@ -1,12 +1,13 @@
 //! `memberState`: why this member's data is not trusted. A directory without the file is intact.
 //!
 //! The file lies beside the epoch files, where Apache's server ignores it. Its first line is a `zkfast_zab::Health`, and
-//! `zkfast members accept-loss` adds a second one.
+//! `zkfast members accept-loss` adds a second one, which the server then merges into the first.
 
-use crate::{DataDirs, data_dirs::sync_names, map::FileMap, records, small_file, tail};
+use crate::{DataDirs, data_dirs::sync_names, map::FileMap, proven, records, small_file, tail};
 use std::{
     fs::{self, File},
     io::{self, Write},
+    os::unix::fs::MetadataExt,
     path::Path,
 };
 use zkfast_wire::Zxid;
@@ -24,19 +25,19 @@ pub fn read(directory: &Path) -> Option<String> {
     }
 }
 
-/// Gives the file this first line, or removes the file; durable on return.
+/// Makes this line the whole file, or removes the file; durable on return.
 pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
     match (read(directory), line) {
         (None, None) => Ok(()),
         (Some(_), None) => fs::remove_file(directory.join(NAME)).and_then(|()| sync_names(directory)),
-        (Some(stored), Some(_)) if stored.lines().next() == line => Ok(()),
+        (Some(stored), Some(_)) if stored.strip_suffix('\n') == line => Ok(()),
         (_, Some(line)) => {
             small_file::replace(directory, NAME, &format!("{line}\n")).map_err(|error| error.source)
         }
     }
 }
 
-/// Fails with `NotFound` if the member is intact, so that consent is never stored for a later loss.
+/// Fails with `NotFound` if there is no file.
 pub fn accept_loss(directory: &Path) -> io::Result<()> {
     let mut file = File::options().append(true).open(directory.join(NAME))?;
     file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
@@ -44,6 +45,22 @@ pub fn accept_loss(directory: &Path) -> io::Result<()> {
 
 pub fn is_loss_accepted(directory: &Path) -> bool {
     read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
+}
+
+/// When `accept-loss` added its line, in milliseconds of the calendar.
+pub fn consent_ms(directory: &Path) -> Option<i64> {
+    is_loss_accepted(directory).then(|| modified_ms(&directory.join(NAME)).unwrap_or(0))
+}
+
+/// When the member last recorded a commit.
+pub fn idle_since_ms(directory: &Path) -> Option<i64> {
+    modified_ms(&directory.join(proven::NAME))
+}
+
+fn modified_ms(path: &Path) -> Option<i64> {
+    path.metadata()
+        .ok()
+        .map(|file| file.mtime().saturating_mul(1000).saturating_add(file.mtime_nsec() / 1_000_000))
 }
 
 /// The newest transaction of which damaged files still show a trace.

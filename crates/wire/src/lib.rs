@@ -26,6 +26,8 @@ pub mod acl;
 mod compat;
 pub mod ensemble;
 pub mod error;
+#[doc(hidden)]
+pub mod extension;
 pub mod frame;
 #[cfg(test)]
 mod golden;

@@ -3,7 +3,7 @@
 //! Each end stores the other end's [`Capabilities`]. The exchange is complete before DIFF, TRUNC or SNAP. To add an extension,
 //! define a flag here and set it in `Replica::leader_capabilities`, `Learner::own_capabilities` or `Observers::new`.
 //!
-//! Flags travel as a long in a PING with the zxid [`FLAGS_ZXID`]: the learner's before ACKEPOCH, the leader's after it. Only zkfast
+//! Flags travel in a PING, [`PeerExtension::Flags`]: the learner's before ACKEPOCH, the leader's after it. Only zkfast
 //! servers are sent that PING, and they ignore unknown flags. The [`LEGACY`] flags have the encodings that earlier releases read, and
 //! the PING is omitted if there are no others. An earlier learner ignores it. An earlier leader reads it as `CLIENTS_WAIT`, which only
 //! makes it prefer DIFF to SNAP.
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use std::ops::{BitOr, BitOrAssign};
 use zkfast_wire::{
     Packet, Zxid,
+    extension::PeerExtension,
     quorum::{PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
 };
 
@@ -31,7 +32,7 @@ impl Capabilities {
     pub(crate) const CLIENTS_WAIT: Self = Self(1 << 3);
     /// Learner: it has `reconfigEnabled`.
     pub(crate) const RECONFIG: Self = Self(1 << 4);
-    /// Leader: it accepts digest reports ([`crate::repair`]).
+    /// Leader: it accepts digest reports ([`crate::trust::repair`]).
     pub(crate) const COMPARES_DIGESTS: Self = Self(1 << 5);
     /// Leader: it sends heartbeats to the learners that subscribe ([`crate::silence`]).
     pub(crate) const HEARTBEATS: Self = Self(1 << 6);
@@ -69,9 +70,6 @@ impl BitOrAssign for Capabilities {
 
 // Encoding
 
-/// It is above every real zxid, so an earlier learner does not mistake it for the point where the histories diverge.
-const FLAGS_ZXID: Zxid = Zxid(i64::MAX - 1);
-
 /// The first five flags, which [`VERSIONS`] and [`LEARNER_PINGS`] encode. Do not extend these tables.
 const LEGACY: Capabilities = Capabilities(0b1_1111);
 
@@ -108,16 +106,18 @@ impl Capabilities {
     pub(crate) fn packets_for(self, peer: Self) -> impl Iterator<Item = Packet> {
         let own = self.when(peer.has(Self::ZKFAST));
         let legacy = LEARNER_PINGS.into_iter().filter(move |(_, flag)| own.has(*flag));
-        let data = (!LEGACY.has(own)).then(|| Bytes::copy_from_slice(&own.0.to_be_bytes()));
         legacy
             .map(|(zxid, _)| Packet::Ping { zxid, touched: None })
-            .chain(data.map(|data| Packet::Ping { zxid: FLAGS_ZXID, touched: Some(data) }))
+            .chain((!LEGACY.has(own)).then(|| PeerExtension::Flags(own.0).packet()))
     }
 
-    /// The flags in a PING that the leader sends after ACKEPOCH. Data after the first 8 bytes is ignored.
+    /// The flags in a PING that the leader sends after ACKEPOCH.
     pub(crate) fn from_ping(zxid: Zxid, data: Option<&Bytes>) -> Self {
-        let bits = data.filter(|_| zxid == FLAGS_ZXID).and_then(|data| data.first_chunk());
-        bits.map_or(Self::NONE, |bits| Self(u64::from_be_bytes(*bits)))
+        if let Some(PeerExtension::Flags(bits)) = PeerExtension::decode(zxid, data) {
+            Self(bits)
+        } else {
+            Self::NONE
+        }
     }
 
     /// The flags in a PING that a learner sends before ACKEPOCH.
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn other_pings_set_no_flags() {
         assert_eq!(Flags::from_ping(Zxid(1), None), Flags::NONE);
-        for (zxid, length) in [(FLAGS_ZXID, 7), (Zxid(2), 8)] {
+        for (zxid, length) in [(Zxid(i64::MAX - 1), 7), (Zxid(2), 8)] {
             assert_eq!(Flags::from_learner_ping(zxid, Some(&vec![0xff; length].into())), Flags::NONE);
         }
     }

@@ -7,18 +7,17 @@
 //! Safety does not depend on the election: the winner still needs a quorum in discovery and in synchronisation.
 
 use crate::{
-    config::Config,
-    discovery::StateSummary,
-    effect::Effect,
-    health::Health,
-    membership::Membership,
-    refused::RefusedLeaders,
-    silence::{Leadership, Remark},
+    config::Config, discovery::StateSummary, effect::Effect, membership::Membership, trust::health::Health,
+    trust::refused::RefusedLeaders,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{
+    Epoch, Notification, ServerId, Zxid,
+    extension::{Leadership, Remark},
+    vote::ServerState,
+};
 
 /// A candidate and its credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +35,10 @@ impl Vote {
     pub const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
 
-    /// The zxid of a voter that is no candidate. Any vote beats it, and unlike -1 it does not make peers ignore the voter's round.
+    /// The zxid of a voter that abstains. Peers ignore its vote and its round (Q23).
+    pub(crate) const ABSTENTION_ZXID: Zxid = Zxid(-1);
+
+    /// The zxid of a voter that is no candidate. Any vote beats it.
     pub(crate) const BLANK_ZXID: Zxid = Zxid(-2);
 
     pub(crate) const fn summary(&self) -> StateSummary {
@@ -128,6 +130,8 @@ pub(crate) struct ElectionContext<'a> {
     pub(crate) health: Option<Health>,
     /// Set if this server is no candidate: the least history for which it votes.
     pub(crate) floor: Option<StateSummary>,
+    /// This server has never joined an ensemble.
+    pub(crate) is_empty: bool,
 }
 
 impl ElectionContext<'_> {
@@ -352,12 +356,12 @@ impl Election {
         context: &ElectionContext<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Elected> {
-        // Zxid -1 marks a server that abstains (Q23). It keeps up with the rounds, so that it can open a later one.
-        if self.own.zxid == Zxid(-1) {
+        // A server that abstains keeps up with the rounds, so that it can open a later one.
+        if self.own.zxid == Vote::ABSTENTION_ZXID {
             self.clock = received.election_epoch;
             return None;
         }
-        if received.vote.zxid == Zxid(-1) {
+        if received.vote.zxid == Vote::ABSTENTION_ZXID {
             self.received.remove(&from);
             return None;
         }
@@ -389,9 +393,9 @@ impl Election {
                 .get(&voter)
                 .is_some_and(|theirs| theirs.vote == self.proposal && theirs.election_epoch == self.clock)
         };
-        let is_empty = (self.proposal.peer_epoch, self.proposal.zxid) == (Epoch(0), Zxid::ZERO);
+        let is_first = context.is_empty && self.proposal.peer_epoch == Epoch(0);
         if !is_elected(self.proposal.leader, agrees, context)
-            || is_empty && context.members.silent_voter(context.peers_up).is_some()
+            || is_first && context.members.silent_voter(context.peers_up).is_some()
         {
             self.finalize_at_ms = None;
             return None;
@@ -406,7 +410,7 @@ impl Election {
             agrees(voter)
                 || has_settled(voter)
                 // The link of a voter that has the data may be a moment away.
-                || (voter != context.config.server && !context.is_alive(voter) && !is_empty)
+                || (voter != context.config.server && !context.is_alive(voter) && !is_first)
         });
         let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
         if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
@@ -520,6 +524,7 @@ mod tests {
                 deposed: None,
                 health: None,
                 floor: None,
+                is_empty: false,
             };
             act(&context, &mut self.effects)
         }

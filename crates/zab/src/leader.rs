@@ -8,18 +8,18 @@ use crate::{
     discovery::Discovery,
     effect::{Effect, Trouble},
     event::LinkId,
-    health::Condition,
     learner_links::{LearnerLinks, Learners},
     member::{Outcome, Replica},
     progress::Stage,
-    repair::{MESSAGE_ZXID, Repair, RepairMessage},
-    silence::{HEARTBEAT_ZXID, HeartbeatReply},
     tally::Acknowledgements,
+    trust::health::Condition,
+    trust::repair::Repair,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
+    extension::PeerExtension,
     quorum::{LEASE_SESSION, LearnerInfo},
     vote::ServerState,
 };
@@ -59,10 +59,8 @@ pub(crate) struct Leading {
     me: ServerId,
     /// Voters whose last vote was for another leader or a later round, and that have not connected since.
     elsewhere: BTreeSet<ServerId>,
-    /// An election link has closed during this role.
-    has_lost_peer: bool,
-    /// A reconfig has named this leader. Apache's servers restart their election links then, so a closed link proves nothing.
-    pub(crate) is_designated: bool,
+    /// From this time on a voter without any link is not expected any more. Before it, Apache's servers may be replacing their links.
+    pub(crate) unlinked_gone_ms: u64,
     /// The other voters whose promises counted in discovery, and where their logs ended then.
     promised: BTreeMap<ServerId, Zxid>,
     /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
@@ -96,8 +94,7 @@ impl Leading {
             epoch: Epoch(0),
             me,
             elsewhere: BTreeSet::new(),
-            has_lost_peer: false,
-            is_designated: false,
+            unlinked_gone_ms: now_ms + member.deadlines.half_tick,
             promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
@@ -110,7 +107,13 @@ impl Leading {
             repair_order: None,
             checked_ms: now_ms,
         };
-        let outcome = leading.introduced(member, Some(me), member.epochs.accepted(), now_ms, effects);
+        let outcome = leading.introduced(
+            member,
+            Some(me),
+            member.epoch_floor().max(member.epochs.promised_by_others),
+            now_ms,
+            effects,
+        );
         if outcome.is_err() {
             return (leading, outcome);
         }
@@ -156,40 +159,43 @@ impl Leading {
         active.filter_map(|progress| Some((progress.server?, progress.acked)))
     }
 
-    /// Records a vote. Returns whether too few voters are left to complete discovery, because the others have elected another
-    /// leader. That happens if this server's election ended early while a peer's link was not up yet, and the others received a
-    /// better vote. Waiting for them would take initLimit.
+    /// Records a vote. Returns whether this candidate has lost its voters by it.
     pub(crate) fn is_outvoted(
         &mut self,
         member: &Replica,
         from: ServerId,
-        notification: &Notification,
+        vote: &Notification,
+        now_ms: u64,
     ) -> bool {
         if from == self.me || !member.members.votes(from) {
             return false;
         }
-        // A server that looks in a later round does not count this server's vote.
-        let has_gone_on =
-            notification.state == ServerState::Looking && notification.election_epoch > member.voting.round();
-        let is_elsewhere = notification.leader != member.config.server || has_gone_on;
-        if is_elsewhere {
+        // A server that looks in a later round does not count this server's vote. Otherwise its learner link may be newer than its vote.
+        let has_gone_on = vote.state == ServerState::Looking && vote.election_epoch > member.voting.round();
+        if has_gone_on || vote.leader != self.me && self.links.link_of(from).is_none() {
             self.elsewhere.insert(from);
         } else {
             self.elsewhere.remove(&from);
         }
-        // A voter without a link is treated as dead only once a later round has begun: within a round Apache servers replace
-        // their links.
-        let is_alive = |voter| !has_gone_on || self.is_connected(member, voter);
-        let is_left = |voter| !self.elsewhere.contains(&voter) && is_alive(voter);
-        is_elsewhere && matches!(self.phase, Phase::Discovery(_)) && !member.members.decides(is_left)
+        self.unlinked_gone_ms = if has_gone_on { now_ms } else { self.unlinked_gone_ms };
+        self.has_lost_voters(member, now_ms)
     }
 
-    pub(crate) const fn note_peer_down(&mut self) {
-        self.has_lost_peer = !self.is_designated;
-    }
-
-    fn is_connected(&self, member: &Replica, voter: ServerId) -> bool {
-        voter == self.me || member.voting.peers_up().contains(&voter) || self.links.link_of(voter).is_some()
+    /// Whether too few voters are left to establish the epoch, in any phase: they have stopped, refused this server's history, or
+    /// elected another leader. Waiting for them would take initLimit, and no other voter could join meanwhile.
+    fn has_lost_voters(&self, member: &Replica, now_ms: u64) -> bool {
+        let is_expected = |voter| match self.links.link_of(voter) {
+            // After discovery, a learner at this stage itself waits until the epoch is established.
+            Some(link) => {
+                matches!(self.phase, Phase::Discovery(_))
+                    || !matches!(self.links[link].stage, Stage::AwaitElection { .. })
+            }
+            None => now_ms < self.unlinked_gone_ms || member.voting.peers_up().contains(&voter),
+        };
+        !self.is_established()
+            && !member
+                .members
+                .decides(|voter| voter == self.me || !self.elsewhere.contains(&voter) && is_expected(voter))
     }
 
     // Links
@@ -265,14 +271,14 @@ impl Leading {
             // The ACK was sent before a reconfig turned this follower into an observer.
             (Stage::Active, Packet::Ack { .. }) if progress.observer => {}
             (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, now_ms, effects),
-            (Stage::Active, Packet::Ping { zxid: MESSAGE_ZXID, touched }) => {
-                if let Some(RepairMessage::Report(delta)) = RepairMessage::decode(touched.as_ref()) {
-                    progress.digest_delta = Some(delta);
+            (Stage::Active, Packet::Ping { zxid, touched }) if zxid >= PeerExtension::FIRST_ZXID => {
+                match PeerExtension::decode(zxid, touched.as_ref()) {
+                    Some(PeerExtension::DigestDelta(delta)) => progress.digest_delta = Some(delta),
+                    Some(reply @ (PeerExtension::Subscribe | PeerExtension::Echo { .. })) => {
+                        self.heartbeats.receive(member, &self.links, (link, reply), now_ms, effects);
+                    }
+                    Some(_) | None => {}
                 }
-            }
-            (Stage::Active, Packet::Ping { zxid: HEARTBEAT_ZXID, touched }) => {
-                let reply = HeartbeatReply::decode(touched.as_ref());
-                self.heartbeats.receive(member, &self.links, (link, reply), now_ms, effects);
             }
             (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
                 if let Some(data) = touched {
@@ -425,7 +431,9 @@ impl Leading {
 
     pub(crate) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
         self.heartbeats.tick(member, &self.links, now_ms, effects);
-        if self.heartbeats.is_cut_off(member, &self.links, now_ms) && member.can_others_serve() {
+        if self.heartbeats.is_cut_off(member, &self.links, now_ms) && member.can_others_serve()
+            || self.has_lost_voters(member, now_ms)
+        {
             return Err(Trouble::QuorumLost);
         }
         if !overdue(now_ms, self.checked_ms, member.deadlines.half_tick) {
@@ -444,9 +452,6 @@ impl Leading {
             self.hold_quorum(member, now_ms)?;
         } else if overdue(now_ms, self.phase_since_ms, member.deadlines.init) {
             return Err(Trouble::NoQuorum);
-        } else if self.has_lost_peer && !member.members.decides(|voter| self.is_connected(member, voter)) {
-            // Its voters have stopped. Waiting for initLimit would delay read-only mode.
-            return Err(Trouble::QuorumLost);
         }
         self.poll_absent_voters(member, effects);
         if self.pings.unconfirmed.is_some() {
@@ -494,7 +499,7 @@ impl Leading {
         self.is_established() && member.members.decides(is_active)
     }
 
-    // Digests (`repair.rs`)
+    // Digests (`trust/repair.rs`)
 
     /// Starts the repair of one member that differs from a quorum. That quorum stays, so the service goes on.
     pub(crate) fn judge_digests(
@@ -508,7 +513,7 @@ impl Leading {
                 Some((*link, learner.digest_delta.filter(|delta| *delta != 0)?))
             })
         };
-        let dissents = member.recovery.condition() == Condition::Dissenting;
+        let dissents = member.trust.condition() == Condition::Dissenting;
         if self.is_draining || !dissents && differing().next().is_none() {
             return Ok(());
         }
@@ -522,7 +527,7 @@ impl Leading {
             return if hands_over { self.hand_over(member) } else { Ok(()) };
         }
         if dissents {
-            member.recovery.set(Condition::Intact, Zxid::ZERO);
+            member.trust.set(Condition::Intact, Zxid::ZERO);
         }
         let is_any_synchronising = self
             .links
@@ -537,7 +542,7 @@ impl Leading {
         let last = self.repair_order.map(|(link, _)| link);
         if let Some((link, _)) = differing().min_by_key(|(link, _)| Some(*link) <= last) {
             self.repair_order = Some((link, now_ms));
-            effects.push(Effect::Send { link, packet: RepairMessage::Order.packet() });
+            effects.push(Effect::Send { link, packet: PeerExtension::RepairOrder.packet() });
         }
         Ok(())
     }

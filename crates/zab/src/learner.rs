@@ -7,19 +7,19 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
-    health::Condition,
     masters::MasterChoice,
     member::{Outcome, Replica},
     membership::Membership,
-    repair::{MESSAGE_ZXID, Repair, RepairMessage},
-    silence::{HEARTBEAT_ZXID, Heartbeat, HeartbeatReply, Leadership},
     tail::Run,
+    trust::health::Condition,
+    trust::repair::Repair,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Packet, ServerId, SessionId, Zxid,
+    extension::{Leadership, PeerExtension},
     quorum::{ForwardedRequest, LEASE_SESSION},
 };
 
@@ -27,7 +27,6 @@ mod handshake;
 mod observers;
 mod probes;
 mod relay;
-mod remarks;
 mod watch;
 
 use relay::{Recipient, Relay};
@@ -171,9 +170,6 @@ impl Learner {
             return Ok(());
         }
         self.received_ms = now_ms;
-        if let Packet::Ping { zxid: MESSAGE_ZXID, touched } = &packet {
-            return self.repair_message(member, touched.as_ref(), now_ms);
-        }
         match self.stage {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, protocol_version } => {
@@ -336,7 +332,7 @@ impl Learner {
         self.check_role(member)?;
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
         if self.capabilities.has(Capabilities::HEARTBEATS) && member.extensions.leader_timeout_ms != 0 {
-            self.send(HeartbeatReply::Subscribe.packet(), effects);
+            self.send(PeerExtension::Subscribe.packet(), effects);
         }
         member.history.commit(committed, effects);
         member.voting.note_established(self.epoch);
@@ -413,8 +409,14 @@ impl Learner {
             }
             // A current Apache leader does not send these packets to observers; older versions may.
             Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
-            Packet::Ping { zxid: HEARTBEAT_ZXID, touched } => {
-                if let Some(heartbeat) = Heartbeat::decode(touched.as_ref()) {
+            Packet::Ping { zxid, touched } if zxid >= PeerExtension::FIRST_ZXID => {
+                let extension = PeerExtension::decode(zxid, touched.as_ref());
+                if extension == Some(PeerExtension::RepairOrder)
+                    && member.trust.condition() == Condition::Suspect
+                {
+                    return self.begin_repair(member, Repair::Outvoted, now_ms);
+                }
+                if let Some(PeerExtension::Heartbeat(heartbeat)) = extension {
                     let first = LeaderWatch::new(self.leadership(), observer, heartbeat, now_ms);
                     let watch = self.watch.get_or_insert(first);
                     watch.note_heartbeat(heartbeat);
@@ -423,7 +425,7 @@ impl Learner {
                     if is_slow {
                         member.voting.note_slow_leader(now_ms);
                     }
-                    self.send(HeartbeatReply::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(), effects);
+                    self.send(PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(), effects);
                 }
                 Ok(())
             }
@@ -583,17 +585,7 @@ impl Learner {
         Err(member.succession.pass_to(self.leader))
     }
 
-    // Digests (`repair.rs`)
-
-    fn repair_message(&mut self, member: &mut Replica, data: Option<&Bytes>, now_ms: u64) -> Outcome {
-        match RepairMessage::decode(data) {
-            Some(RepairMessage::Order) if member.recovery.condition() == Condition::Suspect => {
-                return self.begin_repair(member, Repair::Outvoted, now_ms);
-            }
-            Some(RepairMessage::Order | RepairMessage::Report(_)) | None => {}
-        }
-        Ok(())
-    }
+    // Digests (`trust/repair.rs`)
 
     /// See [`IntegrityEvent::Compared`](crate::IntegrityEvent::Compared).
     pub(crate) fn compared(
@@ -608,14 +600,15 @@ impl Learner {
         if let Some((trusted, _)) = difference
             && self.is_active()
             && member.repairs.is_enabled
-            && member.recovery.condition() == Condition::Intact
+            && member.trust.condition() == Condition::Intact
         {
             let tail = member.history.tail();
-            let was_verified = trusted > tail.floor() || member.recovery.verified == Some(trusted);
+            let was_verified = trusted > tail.floor() || member.trust.verified == Some(trusted);
             if was_verified && tail.ends_epoch(trusted) && !Mutation::CopyOutvotes.is_on() {
-                member.recovery.set(Condition::Dissenting, zxid);
+                member.trust.set(Condition::Dissenting, zxid);
             } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
-                member.recovery.suspect(zxid, delta);
+                member.trust.set(Condition::Suspect, zxid);
+                member.trust.health.delta = delta;
             }
         }
         match difference {
@@ -623,7 +616,7 @@ impl Learner {
             _ if self.capabilities.has(Capabilities::COMPARES_DIGESTS) => {
                 // A transaction of an earlier epoch carries another leader's digest.
                 if zxid.epoch() == self.epoch && self.digests.reported.replace(delta) != Some(delta) {
-                    self.send(RepairMessage::Report(delta).packet(), effects);
+                    self.send(PeerExtension::DigestDelta(delta).packet(), effects);
                 }
             }
             Some((trusted, _)) if trusted <= self.digests.synchronised => {

@@ -17,7 +17,6 @@ pub mod effect;
 pub mod election;
 pub mod event;
 mod extensions;
-mod health;
 mod leader;
 mod learner;
 mod learner_links;
@@ -27,13 +26,12 @@ mod membership;
 pub mod node;
 mod progress;
 pub mod quorum;
-mod refused;
-mod repair;
 mod silence;
 pub mod sync_plan;
 mod synchroniser;
 pub mod tail;
 pub mod tally;
+mod trust;
 
 #[doc(hidden)]
 pub use compat::{mutation, mutation::Mutation};
@@ -55,7 +53,7 @@ pub use tail::Tail;
 #[doc(hidden)]
 pub use {
     effect::{MembersNotice, ReportedLines},
-    health::{Condition, Health},
     node::{ElectionWait, IntegrityEvent},
-    repair::Repair,
+    trust::health::{Condition, Health},
+    trust::{findings::FileFindings, new_history_epoch, repair::Repair},
 };

@@ -10,30 +10,33 @@ use crate::{
     effect::{Effect, Trouble},
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
-    health::{Condition, Health},
     masters::MasterChoice,
     membership::Membership,
     quorum::QuorumError,
-    repair::{Repair, Repairs},
+    trust::{
+        DataTrust,
+        ballot::{Ballot, Electorate},
+        health::{Condition, Health},
+        refused::{EXCUSED, EXCUSED_OF_OWN_LEADER},
+        repair::{Repair, Repairs},
+    },
 };
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid, txn::new_members, vote::ServerState};
+use zkfast_wire::{
+    Epoch, Notification, ServerId, Zxid, extension::Remark, txn::new_members, vote::ServerState,
+};
 
 mod clients;
 mod epochs;
 mod history;
-mod recovery;
 mod succession;
-mod trust;
 mod voting;
 
 use clients::ClientService;
 use epochs::Epochs;
 use history::LogPositions;
-use recovery::{Recovery, Stance};
 use succession::Succession;
-use trust::DataTrust;
 pub(crate) use voting::ROLE_PAUSE_MS_MAX;
 use voting::Voting;
 
@@ -49,7 +52,8 @@ pub(crate) struct Replica {
     pub(crate) history: LogPositions,
     pub(crate) epochs: Epochs,
     pub(crate) trust: DataTrust,
-    pub(crate) recovery: Recovery,
+    /// In the current or the last election.
+    pub(crate) ballot: Ballot,
     pub(crate) repairs: Repairs,
     pub(crate) voting: Voting,
     pub(crate) succession: Succession,
@@ -65,18 +69,17 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
         let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
-        let is_lost = !config.votes_empty && recovered.tail.appended() == Zxid::ZERO;
+        let mut trust = DataTrust::default();
+        if !config.votes_empty && recovered.tail.appended() == Zxid::ZERO {
+            trust.set(Condition::Lost, Zxid::ZERO);
+        }
         Ok(Self {
             extensions: Extensions::default(),
             deadlines: Deadlines::new(&config),
             members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
             epochs: Epochs::new(recovered.epochs()),
-            trust: DataTrust::default(),
-            recovery: Recovery::new(if is_lost {
-                Health::new(Condition::Lost, Zxid::ZERO)
-            } else {
-                Health::INTACT
-            }),
+            trust,
+            ballot: Ballot::Abstains,
             history: LogPositions::new(recovered.tail, proven),
             repairs: Repairs::default(),
             voting: Voting::new(),
@@ -99,8 +102,7 @@ impl Replica {
     /// The role that ends has served clients.
     pub(crate) fn note_served(&mut self) {
         self.voting.reset_backoff();
-        self.trust.forget_refusals();
-        self.recovery.forget_reports();
+        self.trust.note_served();
     }
 
     /// Refuses a leader whose history, which ends at `theirs`, lacks a transaction known to be committed. Repeated refusals mean that
@@ -112,10 +114,12 @@ impl Replica {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Trouble {
-        if self.trust.refuse(leader, self.clients.followed() == Some((leader, epoch)), now_ms) {
+        let excused =
+            if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
+        if self.trust.refused.refuse(leader, now_ms) > excused {
             // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that this server has just
             // helped to elect may be the outsider itself.
-            self.trust.diverge(self.voting.vote().peer_epoch == epoch);
+            self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
             effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
         }
         Trouble::CommittedAtStake
@@ -123,14 +127,14 @@ impl Replica {
 
     /// The ensemble has this server's history.
     pub(crate) const fn end_divergence(&mut self) {
-        self.trust.end_divergence();
+        self.trust.has_diverged = false;
         self.repairs.end();
     }
 
     /// Whether equal zxids may stand for different transactions here and at the leader, so that only a snapshot can be checked:
     /// after a divergence, during a repair, and where this server's whole history is from its time as a standalone server.
     pub(crate) fn distrusts_zxids(&self) -> bool {
-        self.trust.has_diverged()
+        self.trust.has_diverged
             || self.repairs.pending().is_some()
             || self.epochs.current() == Epoch(0) && self.history.appended() > Zxid::ZERO
     }
@@ -166,10 +170,11 @@ impl Replica {
             config: &self.config,
             members: &self.members,
             peers_up: self.voting.peers_up(),
-            refused: self.trust.refused(),
+            refused: &self.trust.refused,
             deposed: self.voting.deposed(),
-            health: self.recovery.announced,
-            floor: if let Stance::Supports(floor) = self.recovery.stance { Some(floor) } else { None },
+            health: self.announced_health(),
+            floor: if let Ballot::Supports(floor) = self.ballot { Some(floor) } else { None },
+            is_empty: self.is_empty(),
         }
     }
 
@@ -177,48 +182,73 @@ impl Replica {
         StateSummary { current_epoch: self.epochs.current(), last: self.history.appended() }
     }
 
-    pub(crate) fn choose_stance(&self) -> Stance {
-        self.recovery.choose_stance(self.config.server, self.summary(), &self.members)
+    /// Whether this member has never joined an ensemble, as far as its files show. Data from a standalone server does not count.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.epochs.accepted() == Epoch(0)
+    }
+
+    /// The epoch of this member's next leader must be above this one.
+    pub(crate) fn epoch_floor(&self) -> Epoch {
+        self.epochs.accepted().max(self.trust.promises_above.unwrap_or_default())
+    }
+
+    pub(crate) fn electorate(&self) -> Electorate<'_> {
+        self.trust.electorate(self.config.server, self.summary(), &self.members)
+    }
+
+    /// This voter's health, unless its vote shows all that its peers need. An outsider shows an intact member that abstains, so
+    /// that no peer counts on its data.
+    fn announced_health(&self) -> Option<Health> {
+        let is_shown = self.trust.is_plain() && matches!(self.ballot, Ballot::Stands(_));
+        let health = if self.trust.has_diverged { Health::INTACT } else { self.trust.health };
+        (!is_shown && self.members.votes(self.config.server)).then(|| health.at(self.summary()))
     }
 
     /// Returns false if repairs are off or rate-limited.
     pub(crate) fn begin_repair(&mut self, repair: Repair, now_ms: u64) -> bool {
         let begins = self.repairs.begin(repair, now_ms);
         if begins && repair == Repair::Outvoted {
-            let has_forgotten = self.recovery.condition().has_forgotten();
-            let last = self.history.appended().max(self.recovery.health().last);
-            self.recovery.set(if has_forgotten { Condition::Lost } else { Condition::Wrong }, last);
+            let has_forgotten = self.trust.condition().has_forgotten();
+            let last = self.history.durable().max(self.trust.health.last);
+            self.trust.set(if has_forgotten { Condition::Lost } else { Condition::Wrong }, last);
         }
         begins
     }
 
-    /// This server's initial vote in an election.
-    pub(crate) fn own_vote(&self) -> Vote {
-        if !self.members.votes(self.config.server) {
-            return Vote::NONE;
-        }
-        let stance = self.recovery.stance;
-        let abstains = self.trust.abstains() || self.members.abstains() || stance == Stance::Abstains;
-        if matches!(stance, Stance::Supports(_)) && !abstains {
-            return Vote { leader: self.config.server, zxid: Vote::BLANK_ZXID, peer_epoch: Epoch(0) };
-        }
+    /// The ballot that the voting rule allows, unless this server has a reason not to lead.
+    pub(crate) fn choose_ballot(&self) -> Ballot {
+        let (me, electorate) = (self.config.server, self.electorate());
         // Peers may consider this server electable because of a reconfig that was dropped, and would wait for it forever.
-        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
+        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(me);
         // It may have the longest history, and the fault for which it was deposed.
-        let is_deposed = self.voting.is_deposed(self.config.server) && self.voting.failed_roles() == 0;
-        let yields = is_deposed || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
-        let gives_way = self.voting.stands_back() || is_weightless || yields && stance == Stance::Free;
-        if gives_way && !abstains {
-            // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
-            return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Epoch(0) };
+        let is_deposed = self.voting.is_deposed(me) && self.voting.failed_roles() == 0;
+        let has_stepped_down =
+            is_deposed || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
+        let has_successors = electorate.present.values().all(|health| health.condition.is_intact())
+            || electorate.is_quorum(|voter, health| voter != me && health.condition.is_intact());
+        let yields = self.voting.stands_back() || is_weightless || has_stepped_down && has_successors;
+        match electorate.ballot() {
+            Ballot::Stands(_) if yields && self.trust.condition().is_intact() => Ballot::Yields,
+            ballot => ballot,
         }
-        let zxid = if abstains { Zxid(-1) } else { self.history.appended() };
-        let mut own = Vote { leader: self.config.server, zxid, peer_epoch: self.epochs.current() };
+    }
+
+    /// The ballot as a vote that Apache's servers understand.
+    pub(crate) fn own_vote(&self) -> Vote {
+        let (peer_epoch, zxid) = match self.ballot {
+            _ if !self.members.votes(self.config.server) => return Vote::NONE,
+            Ballot::Stands(history) => (history.current_epoch, history.last),
+            // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
+            Ballot::Yields => (Epoch(0), Zxid::ZERO),
+            Ballot::Supports(_) => (Epoch(0), Vote::BLANK_ZXID),
+            Ballot::Abstains => (self.epochs.current(), Vote::ABSTENTION_ZXID),
+        };
+        let mut own = Vote { leader: self.config.server, zxid, peer_epoch };
         if Mutation::EpochNotCompared.is_on() {
             own.peer_epoch = Epoch(0);
         }
         if Mutation::ZxidNotCompared.is_on() {
-            own.zxid = Zxid::ZERO;
+            own.zxid = own.zxid.min(Zxid::ZERO);
         }
         own.peer_epoch = own.peer_epoch.max(Epoch(0));
         own
@@ -237,14 +267,26 @@ impl Replica {
         }
     }
 
+    /// Sends a remark from a learner.
+    pub(crate) fn send_remark(&self, remark: Remark, to: ServerId, effects: &mut Vec<Effect>) {
+        let config = Some(remark.append_to(self.members.vote_text()));
+        let notification = Notification { config, ..self.settled_notification(ServerState::Following) };
+        effects.push(Effect::Notify { to, notification });
+    }
+
+    /// Sends a remark from a follower to the other followers.
+    pub(crate) fn broadcast_remark(&self, remark: Remark, effects: &mut Vec<Effect>) {
+        for to in self.members.voters() {
+            if to != self.config.server && to != self.voting.vote().leader {
+                self.send_remark(remark, to, effects);
+            }
+        }
+    }
+
     /// Stores currentEpoch: this server holds the history of that epoch's leader.
     pub(crate) fn save_current(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
         self.epochs.save_current(epoch, effects);
-        self.trust.end_snapshot_request();
-        self.recovery.announced = None;
-        if self.recovery.condition().is_recovering() {
-            self.recovery.set(Condition::Intact, Zxid::ZERO);
-        }
+        self.trust.note_synchronised();
     }
 
     /// Returns the record if it is a reconfig. The new configuration counts towards quorums from now on, committed or not.
@@ -265,10 +307,10 @@ impl Replica {
     pub(crate) fn install(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
         self.members.truncate(Zxid::ZERO, effects);
         self.history.replace(zxid);
-        self.trust.end_snapshot_request();
+        self.trust.needs_snapshot = false;
         self.end_divergence();
-        if !self.recovery.condition().is_recovering() {
-            self.recovery.set(Condition::Intact, Zxid::ZERO);
+        if !self.trust.condition().is_recovering() {
+            self.trust.set(Condition::Intact, Zxid::ZERO);
         }
     }
 

@@ -305,10 +305,10 @@ impl Node {
         }
     }
 
-    /// Whether a leader's history was found to lack what this server knows to be committed. Until this server leads, or its
-    /// driver has installed a snapshot that proves to have all of it, it takes no DIFF and no TRUNC.
+    /// Whether an established leader was found to lack what this server knows to be committed. Until its driver has installed
+    /// a snapshot that proves to have all of it, this server does not vote, and takes no DIFF and no TRUNC.
     pub fn has_diverged(&self) -> bool {
-        matches!(&self.state, State::Member(member, _) if member.trust.has_diverged())
+        matches!(&self.state, State::Member(member, _) if member.trust.has_diverged)
     }
 
     /// On a leader: the round that must be confirmed before a local client's sync that arrives now is answered; `None` if no
@@ -446,15 +446,14 @@ fn step_member(
         }
         Event::PeerDown { peer } => {
             member.voting.peer_down(peer);
-            member.recovery.forget_report(peer);
+            member.trust.forget_report(peer);
             recovery::review_vote(member, state, now_ms, effects);
-            match state {
-                // This peer may have been the last one that the round waited for.
-                MemberState::Looking(_) => return tick(member, state, now_ms, effects),
-                MemberState::Leading(leading) => leading.note_peer_down(),
-                MemberState::Learning(_) => {}
+            // This peer may have been the last one that the round waited for.
+            if matches!(state, MemberState::Looking(_)) {
+                tick(member, state, now_ms, effects)
+            } else {
+                Ok(())
             }
-            Ok(())
         }
         Event::Durable { zxid, .. } => durable(member, state, zxid, effects),
         Event::Members { text } => {
@@ -462,7 +461,7 @@ fn step_member(
             Ok(())
         }
         Event::Diverged => {
-            member.trust.diverge(true);
+            member.trust.has_diverged = true;
             // Withdraws the vote of the first election.
             Err(Trouble::CommittedAtStake)
         }
@@ -614,7 +613,7 @@ fn receive(
             return Ok(());
         }
         MemberState::Leading(leading) => {
-            if leading.is_outvoted(member, from, notification) {
+            if leading.is_outvoted(member, from, notification, now_ms) {
                 return Err(Trouble::Outvoted);
             }
             ServerState::Leading

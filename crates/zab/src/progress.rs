@@ -65,7 +65,7 @@ pub(crate) struct Progress {
     pub(crate) capabilities: Capabilities,
     /// Whether its ACKEPOCH on this link was a new promise (Q44).
     pub(crate) has_promised: bool,
-    /// Its last digest report: see [`crate::repair`].
+    /// Its last digest report: see [`crate::trust::repair`].
     pub(crate) digest_delta: Option<i64>,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
@@ -223,9 +223,10 @@ impl Progress {
     }
 
     /// Whether it has sent anything within syncLimit. Apache counts a learner that catches up for initLimit longer; a
-    /// leader that is cut off would then serve for that much longer too.
+    /// leader that is cut off would then serve for that much longer too. A learner whose refill awaits a quorum is not part of one.
     pub(crate) const fn is_present(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
         !overdue(now_ms, self.received_ms, deadlines.sync)
+            && !matches!(self.stage, Stage::AwaitElection { .. })
     }
 
     /// The timeout that has expired on this link, if any (Q58).

@@ -46,13 +46,11 @@ fn accepted_loss_elects_the_longest_remaining_log() {
     for Story { node, effects, .. } in &mut servers[1..] {
         node.set_health(Health::new(Condition::Incomplete, z(1, 9)), None, 0, effects);
     }
-    for index in [2, 1] {
-        exchange_votes(&mut servers);
-        let Story { node, effects, .. } = &mut servers[index];
-        assert!(node.accept_loss(0, effects));
-        let is_for_shorter = |effect: &Effect| matches!(effect, Effect::Notify { notification, .. } if notification.zxid == z(1, 3));
-        assert!(!effects.iter().any(is_for_shorter), "{effects:?}");
-    }
+    exchange_votes(&mut servers);
+    let Story { node, effects, .. } = &mut servers[2];
+    assert!(node.accept_loss(0, effects));
+    let is_for_shorter = |effect: &Effect| matches!(effect, Effect::Notify { notification, .. } if notification.zxid == z(1, 3));
+    assert!(!effects.iter().any(is_for_shorter), "{effects:?}");
     exchange_votes(&mut servers);
     assert_eq!(servers[1].node.role(), Role::Leading { established: false, synced_followers: 0 });
 }

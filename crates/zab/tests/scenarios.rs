@@ -252,7 +252,11 @@ fn only_a_server_that_refused_an_established_leader_stops_voting() {
             story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
             assert!(story.looks());
         }
-        assert!(story.node.has_diverged());
+        assert_eq!(story.node.has_diverged(), is_established);
+        assert_eq!(
+            story.node.election_wait().map(|wait| wait.refused),
+            (!is_established).then(|| vec![OTHER])
+        );
         assert_eq!(votes(&story), !is_established);
     }
     let mut restarted = Story::start(&[z(1, 1)], 1);

@@ -4,10 +4,10 @@ use crate::{
     metrics::MetricsRegistry,
     pipeline::{context::TurnContext, replication::Replication},
 };
-use std::io;
+use std::{io, path::Path};
 use zkfast_storage::member_state;
 use zkfast_wire::ServerId;
-use zkfast_zab::{Condition, ElectionWait, Health, Role};
+use zkfast_zab::{ElectionWait, Health};
 
 /// Between two checks of a waiting election. A wait is reported when two checks find the same.
 const CHECK_MS: u64 = 500;
@@ -21,39 +21,67 @@ pub struct StartHealth {
     pub last_time_ms: Option<i64>,
     /// With `db.autocreate=false`, it had the file `initialize`.
     pub is_declared_new: bool,
+    /// When it last recorded a commit, by the calendar.
+    pub idle_since_ms: Option<i64>,
 }
 
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct HealthWatch {
     stored: Option<Health>,
+    logged_consent_ms: Option<i64>,
     next_check_ms: u64,
     wait: Option<ElectionWait>,
     is_reported: bool,
 }
 
+pub(crate) fn store_health(directory: &Path, health: Health) -> io::Result<()> {
+    member_state::write(directory, (!health.is_plain()).then(|| health.to_string()).as_deref())
+}
+
 impl HealthWatch {
     /// Writes the health to disk if it has changed.
     pub(super) fn store(&mut self, context: &TurnContext, health: Health) -> io::Result<()> {
-        if self.stored != Some(health) {
-            let line = (health.condition != Condition::Intact).then(|| health.to_string());
-            member_state::write(&context.options.dirs.snapshots, line.as_deref())?;
-            self.stored = Some(health);
+        if self.stored == Some(health) {
+            return Ok(());
+        }
+        store_health(&context.options.dirs.snapshots, health)?;
+        self.stored = Some(health);
+        if health.consent_ms.is_some()
+            && std::mem::replace(&mut self.logged_consent_ms, health.consent_ms) != health.consent_ms
+        {
+            log::warn!(
+                "An operator has accepted the loss of data, so recovering servers vote again. The next leader may lack acknowledged \
+                 writes; check your applications' data"
+            );
         }
         Ok(())
     }
 
-    /// Called with each tick of `zab`. Returns whether an operator has accepted this member's loss.
+    pub(super) fn is_recovering_on_disk(&self) -> bool {
+        self.stored.is_some_and(|health| health.condition.is_recovering())
+    }
+
+    /// Called with each tick of `zab`, whose effects the caller carries out.
     pub(super) fn check(
         &mut self,
         context: &TurnContext,
-        replication: &Replication,
+        replication: &mut Replication,
         registry: &MetricsRegistry,
-    ) -> bool {
+    ) {
+        let is_due = context.now_ms >= self.next_check_ms;
+        if is_due
+            && !replication.node().health().is_plain()
+            && let Some(consent_ms) = member_state::consent_ms(&context.options.dirs.snapshots)
+        {
+            replication
+                .call(context, |node, now_ms, effects| node.accept_loss_at(consent_ms, now_ms, effects));
+            self.stored = None;
+        }
         let node = replication.node();
         // A failure is retried, and ends the process when the next epoch depends on it.
         let _ = self.store(context, node.health());
-        if context.now_ms < self.next_check_ms {
-            return false;
+        if !is_due {
+            return;
         }
         self.next_check_ms = context.now_ms + CHECK_MS;
         let wait = node.election_wait();
@@ -65,26 +93,25 @@ impl HealthWatch {
         registry.set_notice(
             text.or_else(|| node.has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),
         );
-        node.role() == Role::Looking
-            && !node.health().condition.is_intact()
-            && member_state::is_loss_accepted(&context.options.dirs.snapshots)
     }
 }
 
 fn explain(wait: &ElectionWait) -> String {
-    let list = |servers: &[ServerId]| {
-        servers.iter().map(|id| format!("server {id}")).collect::<Vec<_>>().join(" and ")
+    // A sentence about these servers, if there are any.
+    let about = |servers: &[ServerId], conjunction, text: &str| {
+        let names: Vec<_> = servers.iter().map(|id| format!("server {id}")).collect();
+        (!names.is_empty()).then(|| text.replace("{}", &names.join(conjunction)))
     };
-    let (recovering, absent) = (list(&wait.recovering), list(&wait.absent));
-    let remedy = match wait.absent.is_empty() {
-        true => "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup"
-            .to_owned(),
-        false => format!(
-            "Waiting for {absent}, which may have acknowledged writes that the others lack. Start {absent}"
-        ),
-    };
-    format!(
-        "the data of {recovering} is empty, incomplete or damaged. {remedy}, or run `zkfast members accept-loss` on {recovering} \
-         to continue without those writes"
-    )
+    let running: Vec<_> = wait.absent.iter().copied().filter(|id| !wait.down.contains(id)).collect();
+    let is_lost = wait.absent.is_empty() && wait.refused.is_empty();
+    let sentences = [
+        about(&wait.refused, " and ", "the data of {} lacks writes that this server has committed")
+            .or(about(&wait.recovering, " and ", "the data of {} is empty, incomplete or damaged")),
+        about(&wait.absent, " and ", "Waiting for {}, which may have acknowledged writes that the others lack"),
+        about(&wait.down, " and ", "Start {}"),
+        about(&running, " and ", "Check the log of {} (connected, but not voting)"),
+        is_lost.then(|| "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup".to_owned()),
+        about(&wait.may_accept_loss, " or ", "To continue without those writes, run `zkfast members accept-loss` on {}"),
+    ];
+    sentences.into_iter().flatten().collect::<Vec<_>>().join(". ")
 }

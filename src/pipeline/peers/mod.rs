@@ -51,14 +51,8 @@ pub use health::StartHealth;
 use heartbeats::Heartbeats;
 pub(super) use heartbeats::publish_lease;
 pub(super) use history::catch_up::{ReceivedSnapshot, free_tree};
-use history::{
-    History,
-    catch_up::SnapshotReceiver,
-    divergence::Divergence,
-    joint,
-    proof::{self, Proof},
-};
-pub(crate) use history::{joint::logged_time, proof::store_committed};
+pub(super) use history::proof::storable;
+use history::{History, catch_up::SnapshotReceiver, divergence::Divergence, proof::Proof};
 use latency::{Latency, SyncKind};
 use slow_leader::SlowLeaderWatch;
 use status::RoleMetrics;
@@ -67,9 +61,14 @@ use zkfast_mutation::Mutation;
 use zkfast_storage::epochs;
 use zkfast_wire::{
     Packet, ServerId, Txn, TxnHeader, Zxid,
+    extension::PeerExtension,
     quorum::{Batch, BorrowedRequest, Proposals},
 };
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, Node, Service, Trouble};
+use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
+pub(crate) use {
+    health::store_health,
+    history::{logged_time, proof::store_committed},
+};
 
 /// How long a member that reads no link waits before its next turn.
 const READ_PAUSE: Duration = Duration::from_millis(5);
@@ -205,10 +204,9 @@ impl<L: PeerLinks> Peers<L> {
                     | Packet::Inform { zxid, record }
                     | Packet::InformAndActivate { zxid, record, .. },
             } => (link, find_invalid(*zxid, record)),
-            Event::Packet {
-                packet: Packet::Ping { zxid: joint::PING_ZXID, touched: Some(data) }, ..
-            } => {
-                if let Some((zxid, theirs)) = joint::decode(data)
+            Event::Packet { packet: Packet::Ping { zxid, touched }, .. } => {
+                if let Some(PeerExtension::Joint { zxid, time_ms: theirs }) =
+                    PeerExtension::decode(*zxid, touched.as_ref())
                     && self.history.time_of(zxid).is_some_and(|own| own != theirs)
                     && !Mutation::EqualZxidsTrusted.is_on()
                 {
@@ -381,6 +379,10 @@ impl<L: PeerLinks> Peers<L> {
                 let health = replication.node().health();
                 if health.condition.is_recovering() {
                     or_end("this member's state cannot be stored", self.health.store(context, health));
+                } else if self.health.is_recovering_on_disk() {
+                    // The debt is settled, and the next start must not find it again.
+                    self.proof
+                        .store_now(&context.options.dirs.snapshots, storable(replication, log.durable()));
                 }
                 or_end(
                     "an epoch cannot be stored",
@@ -437,7 +439,7 @@ impl<L: PeerLinks> Peers<L> {
             }
             Effect::Notify { to, notification } => self.notify(log, to, notification),
             Effect::Refused { leader, theirs, proven } => {
-                self.divergence.record(context, state, leader, theirs, proven)
+                self.divergence.record(context, state, replication, leader, (theirs, proven))
             }
             Effect::ConfigSeen { text } => members::compare_config(&self.options, &text),
             Effect::Uncounted => {
@@ -507,21 +509,13 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Called with each tick of `zab`, whose effects the caller carries out.
     pub(super) fn watch_health<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
-        let (context, replication) = (&owners.context, &mut owners.store.replication);
-        if self.health.check(context, replication, &self.options.board)
-            && replication.call(context, Node::accept_loss)
-        {
-            log::warn!(
-                "An operator has accepted the loss of this server's data, so it votes again. The next leader may lack acknowledged \
-                 writes; check your applications' data"
-            );
-        }
+        self.health.check(&owners.context, &mut owners.store.replication, &self.options.board);
     }
 
-    /// Stores the committed zxid and closes the links, at shutdown. The log is about to be durable through `appended`.
-    pub(super) fn close(mut self, context: &TurnContext, replication: &Replication, appended: Zxid) {
+    /// Stores the committed zxid and closes the links, at shutdown.
+    pub(super) fn close(mut self, context: &TurnContext, replication: &Replication, durable: Zxid) {
         let _ = self.health.store(context, replication.node().health());
-        if let committed @ Zxid(1..) = proof::storable(replication, appended) {
+        if let committed @ Zxid(1..) = storable(replication, durable) {
             self.proof.store_now(&context.options.dirs.snapshots, committed);
         }
     }

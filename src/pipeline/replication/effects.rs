@@ -13,10 +13,7 @@ use crate::{
         peers::{Peers, ReceivedSnapshot, free_tree, publish_lease},
         roles::ServingRole,
         sessions::served_clients::send_readers,
-        store::{
-            integrity::{Integrity, MemoryAction},
-            start_snapshot,
-        },
+        store::integrity::{Integrity, MemoryAction},
     },
     runtime::messages::Delivery,
 };
@@ -311,8 +308,7 @@ impl<F: LogDisk> Pipeline<F> {
             let is_looking = owners.store.replication.node().role() == Role::Looking;
             if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
                 && !matches!(role, ServingRole::ReadOnly)
-                && owners.store.replication.node().pending_repair().is_none()
-                && !owners.store.replication.node().health().condition.is_recovering()
+                && owners.store.replication.node().may_serve_reads()
             {
                 role.serve_reads(owners, waited_ms);
                 peers.publish_status(&owners.context, &owners.store.replication, role);
@@ -514,9 +510,7 @@ impl<F: LogDisk> Pipeline<F> {
                 let is_rebuilt = self.rebuild_tree(integrity.tree_config());
                 integrity.note_rebuild(is_rebuilt, self.owners.context.clock.now_ms());
             }
-            Some(MemoryAction::Snapshot) => {
-                start_snapshot(&mut self.owners.log, &mut self.owners.store.state)
-            }
+            Some(MemoryAction::Snapshot) => self.owners.store.state.take_snapshot(),
             None => {}
         }
     }

@@ -297,11 +297,12 @@ impl ServingRole {
         );
     }
 
-    /// Leaves read-only mode after an election, so that clients reconnect to a server that accepts writes.
+    /// Leaves read-only mode after an election, so that clients reconnect to a server that accepts writes, or when
+    /// this member finds that it is recovering.
     #[inline]
     pub(super) fn watch_read_only<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let Owners { context, store, clients, .. } = owners;
-        if matches!(self, Self::ReadOnly) && store.replication.node().role() != Role::Looking {
+        if matches!(self, Self::ReadOnly) && !store.replication.node().may_serve_reads() {
             *self = Self::Idle;
             clients.disconnect_all(context);
             clients.publish_local_count(context);

@@ -1,9 +1,8 @@
-//! A model of one server's files, of their damage, and of what `src/startup/health.rs` concludes from them.
+//! A model of one server's files and of their damage.
 
 use bytes::Bytes;
-use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Zxid};
-use zkfast_zab::{Condition, Health, RecoveredHistory, Tail};
+use zkfast_zab::{FileFindings, Health, RecoveredHistory, Tail};
 
 /// A transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -122,8 +121,10 @@ impl Disk {
     }
 
     pub fn store_health(&mut self, health: Health) {
-        let health = (health.condition != Condition::Intact).then_some(health);
-        self.is_loss_accepted &= std::mem::replace(&mut self.health, health) == health;
+        let stored = (!health.is_plain()).then_some(health);
+        if std::mem::replace(&mut self.health, stored) != stored {
+            self.is_loss_accepted = health.consent_ms.is_some();
+        }
     }
 
     pub fn can_suffer(&self, damage: Damage) -> bool {
@@ -160,38 +161,24 @@ impl Disk {
         comparison
     }
 
-    /// Follows `examine` in `src/startup/health.rs`.
+    /// Has the product judge these files.
     pub fn examine(&mut self) -> (RecoveredHistory, Health) {
         let last = self.data.last();
         let logged = self.data.writes.iter().map(|write| write.zxid).filter(|zxid| *zxid > self.floor);
         let tail = Tail::with_records(self.floor, logged);
-        let is_short = self.committed > last && !Mutation::ShortLogTrusted.is_on();
-        let lacks_promise = self.current > self.accepted;
-        let earlier = self
-            .health
-            .filter(|earlier| earlier.last > Zxid::ZERO || self.accepted.is_some() || self.is_loss_accepted)
-            .unwrap_or(Health::INTACT);
-        let tree = match (earlier.condition, self.replay().difference) {
-            (known @ (Condition::Dissenting | Condition::Suspect | Condition::Wrong), _) => known,
-            _ if Mutation::WrongTreeTrusted.is_on() => Condition::Intact,
-            _ if self.contradicts_log => Condition::Wrong,
-            (_, None) => Condition::Intact,
-            (_, Some((after, _))) if tail.ends_epoch(after) => Condition::Dissenting,
-            (_, Some(_)) => Condition::Wrong,
-        };
-        let held = self.unreadable.unwrap_or(last).max(self.committed).max(earlier.last);
-        let health =
-            match self.unreadable.is_some() || is_short || lacks_promise || earlier.condition.has_forgotten()
-            {
-                true if self.unreadable.is_some() || !tree.is_intact() => Health::new(Condition::Lost, held),
-                true => Health::new(Condition::Incomplete, held),
-                false => Health::new(tree, last),
-            };
+        let mut findings = FileFindings::default();
+        let stored = self.health.unwrap_or_default();
+        findings.stored = stored.with_consent(stored.consent_ms.or(self.is_loss_accepted.then_some(0)));
+        (findings.committed, findings.trace, findings.repairs) = (self.committed, self.unreadable, true);
+        findings.is_snapshot_wrong = self.contradicts_log;
+        findings.differs_after = self.replay().difference.map(|(after, _)| after);
         let committed = self.committed.min(last);
-        if !health.condition.is_recovering() {
+        let (accepted_epoch, current_epoch) = (self.accepted, self.current);
+        let mut history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
+        let (health, _) = findings.judge(&mut history);
+        if self.committed > last.max(health.last) {
             self.committed = committed;
         }
-        let (accepted_epoch, current_epoch) = (self.accepted, self.current.filter(|_| !lacks_promise));
-        (RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None }, health)
+        (history, health)
     }
 }

@@ -100,7 +100,7 @@ impl Server {
             (matches!(message.event, Event::Tick), self.comparison.difference.is_some());
         self.offered = message.data;
         self.step(message.event, now_ms, network);
-        // As `history/joint.rs`.
+        // As `PeerExtension::Joint`.
         if let (true, Some(theirs), Some(own)) = (is_diff, self.offered.take(), self.disk.data.writes.last())
             && theirs.writes.iter().any(|write| write.zxid == own.zxid && write != own)
         {
@@ -126,6 +126,8 @@ impl Server {
         }
         if self.disk.is_loss_accepted && !node.health().condition.is_intact() {
             self.call(now_ms, network, |node, effects| _ = node.accept_loss(now_ms, effects));
+            self.disk.is_loss_accepted =
+                self.node.as_ref().is_some_and(|node| node.health().consent_ms.is_some());
         }
     }
 
@@ -176,6 +178,11 @@ impl Server {
                     EpochFile::Accepted => disk.accepted = Some(epoch),
                     EpochFile::Current => (disk.current, disk.has_lost_files) = (Some(epoch), false),
                 }
+                if file == EpochFile::Current
+                    && disk.health.is_some_and(|health| health.condition.is_recovering())
+                {
+                    disk.committed = node.proven().min(disk.durable);
+                }
                 disk.store_health(node.health());
                 network.post(id, id, Event::EpochSaved { file, epoch });
             }
@@ -210,7 +217,7 @@ impl Server {
             Effect::Notify { to, notification } => {
                 network.post(id, to.0 as Id, Event::Notification { from: server_id(id), notification });
             }
-            Effect::Refused { .. } => disk.has_diverged = true,
+            Effect::Refused { .. } => disk.has_diverged = node.has_diverged(),
             Effect::Serve { .. }
             | Effect::StopServing
             | Effect::Suspend

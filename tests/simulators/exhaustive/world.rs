@@ -357,9 +357,10 @@ impl World {
         if self.server(leader).leads() {
             return Ok(());
         }
-        if disks.iter().any(|disk| disk.is_loss_accepted) {
+        // One consent is enough for all members that wait.
+        let is_recovering = pair.iter().any(|id| !self.server(*id).condition().is_intact());
+        if is_recovering && self.running().any(|server| server.disk.is_loss_accepted) {
             self.was_forced = true;
-            self.epochs.clear();
             self.promises.note_accepted_loss(&self.servers[leader - 1]);
         } else if self.votes_empty
             && disks.iter().all(|disk| disk.is_empty())

@@ -25,10 +25,10 @@ const KNOWN: &[(&str, u64)] = &[
     ("EventsLast", 0),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 1),
-    ("OutstandingForgotten", 2),
+    ("OutstandingForgotten", 3),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 464),
+    ("ZxidNotCompared", 484),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
@@ -43,13 +43,13 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
     ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 446),
     ("LeaseWithoutReceipt", Plan::with_slow_links, 261),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 60),
+    ("PulseUnheard", |plan| plan.with_resets(5), 104),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
     ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 110),
     ("EndToldEarly", Plan::with_lasting_resets, 463),
     ("UnknownToldEnded", Plan::with_lasting_resets, 474),
-    ("OwnerAloneHeard", Plan::with_stalls, 2758),
+    ("OwnerAloneHeard", Plan::with_stalls, 4296),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 0),
     ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 488),
     ("SyncUnconfirmed", Plan::with_deposed_leaders, 78),
@@ -58,7 +58,7 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 15), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+    &[("ForeignImageTaken", 17), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
 /// The same for those that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =

@@ -1,7 +1,7 @@
 //! What is decided before a run begins. Each seed has another subset of the faults: one that always hides another would hide it in
 //! some seeds only.
 
-use super::server::{Shape, TICK_MS};
+use super::server::{SHIPPED_TICK_MS, Shape, TICK_MS};
 use crate::simulated::disk::Random;
 use zkfast_mutation::Mutation;
 
@@ -294,7 +294,7 @@ impl Plan {
             shape: Shape {
                 servers: 5,
                 cores: 1,
-                tick_ms: TICK_MS,
+                tick_ms: SHIPPED_TICK_MS,
                 first_members,
                 sends_images,
                 snapshot_every,

@@ -39,6 +39,9 @@ use zkfast_zab::{Condition, Config, MembersOnDisk, ObserverMasters, ProtocolKeys
 /// tickTime of most runs.
 pub const TICK_MS: u32 = 1000;
 
+/// tickTime of the sample configuration. Runs with it have its initLimit and syncLimit too.
+pub const SHIPPED_TICK_MS: u32 = 2000;
+
 /// minSessionTimeout of all runs.
 const TIMEOUT_MS_MIN: u32 = 4000;
 
@@ -106,6 +109,7 @@ pub struct Server {
     dirs: DataDirs,
     /// The pipeline's, then those of the client cores.
     bells: Vec<BellEnd>,
+    has_read_only_mode: bool,
     /// At its start.
     pub found_damage: bool,
 }
@@ -212,6 +216,9 @@ impl Server {
                 },
                 ..Config::new(id_of(index), lines)
             };
+            if shape.tick_ms == SHIPPED_TICK_MS {
+                config.keys = ProtocolKeys { force_snapshot: shape.sends_images, ..ProtocolKeys::default() };
+            }
             let logged = config.settle_members(MembersOnDisk {
                 stored: member_lines::read(&dirs.snapshots),
                 announced: member_lines::read_announced(&dirs.snapshots),
@@ -265,6 +272,7 @@ impl Server {
             stop: StopFlag::default(),
             dirs,
             bells,
+            has_read_only_mode: host.has_read_only_mode,
             found_damage: was_intact && start.health.condition != Condition::Intact,
         }
     }
@@ -295,7 +303,8 @@ impl Server {
 
     /// Whether it serves, and not in read-only mode.
     pub fn takes_writes(&self) -> bool {
-        self.is_serving() && self.registry.status(Word::Ruok).mode != Mode::ReadOnly
+        self.is_serving()
+            && !(self.has_read_only_mode && self.registry.status(Word::Ruok).mode == Mode::ReadOnly)
     }
 
     /// From now on no snapshot gets on.

@@ -233,6 +233,16 @@ pub fn copy_files(from: &Path, to: &Path) {
     }
 }
 
+/// Gives a file that was just written the simulated time, which is long before the real one.
+pub fn stamp(path: &Path, now_ms: u64) {
+    let now = std::time::UNIX_EPOCH + Duration::from_millis(now_ms);
+    if let Ok(file) = fs::File::open(path)
+        && file.metadata().and_then(|file| file.modified()).expect("a file of ours") > now
+    {
+        file.set_modified(now).expect("a file of ours");
+    }
+}
+
 pub fn wipe(dirs: &DataDirs) {
     fs::remove_dir_all(&dirs.snapshots).expect("files of ours");
     dirs.prepare(true).expect("a directory of ours");

@@ -24,7 +24,7 @@ use zkfast_mutation::Mutation;
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochFile},
-    member_state,
+    member_state, proven,
 };
 use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
@@ -486,6 +486,7 @@ impl World {
         let Some(server) = self.machines[index].server.take() else { return };
         self.network.borrow_mut().stop(index);
         end(server, &mut self.random);
+        store::stamp(&self.machines[index].dirs.snapshots.join(proven::NAME), self.now_ms);
         for wire in self.machines[index].wires.iter_mut().flat_map(std::mem::take) {
             (self.wires[wire].is_closed, self.wires[wire].is_lost) = (true, true);
         }

@@ -37,10 +37,7 @@ use zkfast_storage::{
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{Epoch, ServerId, TxnHeader, Zxid};
-
-/// The ensemble may have held elections after the backup ended, so the new epoch is at least this far above the backup's. It is a
-/// multiple of it too, so that hosts agree although `--follow` has gone on between their restores.
-const EPOCH_STEP: i64 = 1000;
+use zkfast_zab::{RECOVERY_EPOCH_GAP, new_history_epoch};
 
 /// Where one server's data goes.
 struct Destination {
@@ -193,7 +190,9 @@ fn choose_epoch(
     destinations: &[Destination],
     targets: &[RestoreTarget],
 ) -> Result<Epoch, ToolError> {
-    let above = |epoch: Epoch| Epoch((epoch.0 / EPOCH_STEP + 2) * EPOCH_STEP);
+    // Rounded up, so that hosts agree although `--follow` has gone on between their restores.
+    let round = |epoch: Epoch| Epoch((epoch.0 / RECOVERY_EPOCH_GAP + 1) * RECOVERY_EPOCH_GAP);
+    let above = |epoch| new_history_epoch(round(epoch)).unwrap_or(Epoch::LAST);
     let chosen = asked.map_or(above(of_backup), Epoch);
     let mut seen = of_backup;
     for (destination, target) in destinations.iter().zip(targets) {

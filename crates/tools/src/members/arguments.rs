@@ -50,7 +50,7 @@ pub(super) enum MembersVerb {
     },
     /// Make this stopped server the only voter, after a permanent loss of quorum. Acknowledged writes may be lost.
     Recover(RecoverArguments),
-    /// Let this recovering server vote, so that a waiting ensemble elects a leader. Acknowledged writes may be lost.
+    /// Let an ensemble that waits for lost data elect a leader. Run it on one voter. Acknowledged writes may be lost.
     AcceptLoss(LocalMember),
 }
 

@@ -43,7 +43,7 @@ use zkfast_wire::{
     Ensemble, Epoch, ServerId, Zxid,
     ensemble::{HostPort, Member},
 };
-use zkfast_zab::RECOVERY_EPOCH_GAP;
+use zkfast_zab::{Health, new_history_epoch};
 
 /// How long a connection to another member's election port may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,8 +75,22 @@ fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
 
 /// `zkfast members accept-loss`, for a quorum that runs but has too few intact members.
 pub(super) fn accept_loss(member: &LocalMember) -> Result<ExitCode, StartError> {
-    let directory = DataDirs::new(&load(member)?.1.data_dir, None).snapshots;
-    member_state::accept_loss(&directory).map_err(|error| match error.kind() {
+    let cfg = load(member)?.1;
+    let dirs = DataDirs::new(&cfg.data_dir, None);
+    let directory = &dirs.snapshots;
+    let accept = || {
+        // A stopped voter has not examined its files yet. The consent lasts until it has joined a leader.
+        if cfg.is_distributed()
+            && cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
+            && member_state::read(directory).is_none()
+            && let Ok(_locked) = restore::RestoreTarget::open(dirs.clone())
+        {
+            member_state::write(directory, Some(&Health::INTACT.to_string()))?;
+            data_dirs::give_to_owner_of(&fs::metadata(directory)?, &directory.join(member_state::NAME))?;
+        }
+        member_state::accept_loss(directory)
+    };
+    accept().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => StartError::new(
             format!("the server with the data in {} is not recovering", directory.display()),
             "Nothing was changed. Run this command on a server that `zkfast status --cluster` names for it.",
@@ -251,18 +265,15 @@ impl Survivor {
 
     /// The configuration in which it is the only member. A version at the very start of an epoch would not count as a change.
     fn alone(&self) -> Result<Ensemble, StartError> {
-        let epoch =
-            self.epoch.0.checked_add(RECOVERY_EPOCH_GAP).filter(|epoch| *epoch < Epoch::LAST.0).ok_or_else(
-                || {
-                    StartError::new(
-                        format!("epoch {} leaves no epoch for a recovery", self.epoch.0),
-                        "Copy the znodes to a new ensemble.",
-                    )
-                },
-            )?;
+        let epoch = new_history_epoch(self.epoch).ok_or_else(|| {
+            StartError::new(
+                format!("epoch {} leaves no epoch for a recovery", self.epoch.0),
+                "Copy the znodes to a new ensemble.",
+            )
+        })?;
         let own =
             self.members.member(self.me).into_iter().map(|own| Member { observer: false, ..own.clone() });
-        Ok(Ensemble { members: own.collect(), version: Zxid::new(Epoch(epoch), 1).0, ..Ensemble::default() })
+        Ok(Ensemble { members: own.collect(), version: Zxid::new(epoch, 1).0, ..Ensemble::default() })
     }
 }
 

@@ -65,6 +65,7 @@ impl Leading {
             {
                 // The learner promised a later epoch to a leader that was never established, so it cannot follow this leader.
                 // Without a new election it would be excluded for the rest of this epoch.
+                member.epochs.promised_by_others = info.accepted_epoch;
                 return Err(Trouble::OldEpoch);
             }
             if decided {

@@ -7,10 +7,13 @@ use crate::{
     learner_links::LearnerLinks,
     member::Replica,
     progress::Stage,
-    silence::{Heartbeat, HeartbeatReply, MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
+    silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
 };
 use std::collections::BTreeMap;
-use zkfast_wire::{ServerId, Zxid};
+use zkfast_wire::{
+    ServerId, Zxid,
+    extension::{Heartbeat, PeerExtension},
+};
 
 /// A link's timeout is `leaderTimeout` plus so many round trips: enough for TCP to send a lost segment again twice.
 const ROUND_TRIPS: u64 = 4;
@@ -66,7 +69,7 @@ impl LeaderHeartbeats {
         &mut self,
         member: &Replica,
         links: &LearnerLinks,
-        (link, reply): (LinkId, HeartbeatReply),
+        (link, reply): (LinkId, PeerExtension),
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
@@ -74,7 +77,7 @@ impl LeaderHeartbeats {
             self.subscribers.entry(link).or_default();
         let is_new = scaled.is_none();
         // A follower that was stalled echoes all queued heartbeats late. So there is one sample in a round trip, of bounded effect.
-        if let HeartbeatReply::Echo { sent_ms, is_slow } = reply
+        if let PeerExtension::Echo { sent_ms, is_slow } = reply
             && sent_ms >= *sampled_ms
         {
             (*sampled_ms, *reports_slow) = (now_ms, is_slow);
@@ -83,7 +86,7 @@ impl LeaderHeartbeats {
             *scaled = Some(scaled.map_or(sample_ms * SMOOTHING, |last| last - last / SMOOTHING + sample_ms));
         }
         if is_new {
-            self.send(member, links, |to| to == link || reply != HeartbeatReply::Subscribe, now_ms, effects);
+            self.send(member, links, |to| to == link || reply != PeerExtension::Subscribe, now_ms, effects);
         }
     }
 
@@ -181,7 +184,7 @@ impl LeaderHeartbeats {
                     unheard_ms: subscriber.unheard_ms,
                     round_trip_ms: subscriber.round_trip_ms(),
                 };
-                effects.push(Effect::Send { link, packet: heartbeat.packet() });
+                effects.push(Effect::Send { link, packet: PeerExtension::Heartbeat(heartbeat).packet() });
             }
         }
     }

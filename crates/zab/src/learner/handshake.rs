@@ -111,7 +111,7 @@ impl Learner {
             // a reconfig, or an epoch, that was never committed.
             config_version: member.members.committed().version,
             observer: self.observes,
-            accepted_epoch: member.epochs.accepted(),
+            accepted_epoch: member.epoch_floor(),
         });
         effects.push(Effect::Send { link, packet });
     }
@@ -185,7 +185,7 @@ impl Learner {
         if matches!(self.stage, Stage::AwaitPlan) {
             // A leader with the same currentEpoch refuses a learner that reports a later zxid than its own. That leader has this
             // server's whole history, so the next attempt reports the real last zxid.
-            member.trust.end_snapshot_request();
+            member.trust.needs_snapshot = false;
         }
         Err(Trouble::LinkDown)
     }
@@ -239,8 +239,9 @@ impl Learner {
 
     pub(super) fn accepted_saved(&mut self, member: &Replica, counts: bool, effects: &mut Vec<Effect>) {
         self.stage = Stage::AwaitPlan;
-        let (condition, has_voted) = (member.recovery.condition(), member.recovery.has_voted);
-        let last = match (member.trust.needs_snapshot(), counts) {
+        let condition = member.trust.condition();
+        let has_voted = member.trust.promises_above.is_some_and(|floor| self.epoch > floor);
+        let last = match (member.trust.needs_snapshot, counts) {
             _ if condition.has_forgotten() && !has_voted => FORGOTTEN,
             // Below every log. An Apache leader would not count the promise with -1.
             _ if condition.is_recovering() => Zxid(-3),
@@ -298,7 +299,7 @@ impl Learner {
             }
             // The leader sent DIFF although a snapshot is needed. On the next attempt this server reports an empty history.
             Packet::Diff { .. }
-                if member.trust.needs_snapshot() || member.recovery.condition().is_recovering() =>
+                if member.trust.needs_snapshot || member.trust.condition().is_recovering() =>
             {
                 return Err(Trouble::CutBelowSnapshot);
             }
@@ -307,14 +308,14 @@ impl Learner {
             Packet::Trunc { zxid }
                 if zxid < member.history.tail().floor() && !Mutation::CutBelowSnapshot.is_on() =>
             {
-                member.trust.request_snapshot();
+                member.trust.needs_snapshot = true;
                 return Err(Trouble::CutBelowSnapshot);
             }
             Packet::Trunc { zxid } => {
                 if !member.history.tail().contains(zxid) {
                     // Truncating to that zxid would leave a gap (ZOOKEEPER-1154, 1156). The two histories may have nothing in
                     // common. Then every leader would send the same TRUNC, and without a snapshot there would never be a quorum.
-                    member.trust.request_snapshot();
+                    member.trust.needs_snapshot = true;
                     return Err(Trouble::CutOutsideHistory);
                 }
                 self.stage = Stage::Truncating { zxid };
@@ -339,10 +340,10 @@ impl Learner {
     /// Reconnects and reports an empty history. It skips the election, in which a leader that is waiting for this server could
     /// not take part.
     fn ask_for_snapshot(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
-        if member.trust.needs_snapshot() {
+        if member.trust.needs_snapshot {
             return Err(Trouble::NeedsSnapshot);
         }
-        member.trust.request_snapshot();
+        member.trust.needs_snapshot = true;
         self.reconnect(Trouble::NeedsSnapshot, now_ms, effects);
         Ok(())
     }
@@ -395,7 +396,7 @@ impl Learner {
             // The leader's data may be the incorrect copy. This member rejoins with its own data, as Apache's would.
             Stage::Installing { .. } if member.repairs.pending().is_some() => {
                 member.repairs.end();
-                member.trust.end_snapshot_request();
+                member.trust.needs_snapshot = false;
                 member.succession.pass_to(self.leader);
                 Err(Trouble::CommittedAtStake)
             }
@@ -408,7 +409,7 @@ impl Learner {
                 Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
             }
             Stage::AwaitPlan | Stage::CatchingUp(_) => {
-                member.trust.request_snapshot();
+                member.trust.needs_snapshot = true;
                 Err(Trouble::NeedsSnapshot)
             }
             _ => Ok(()),

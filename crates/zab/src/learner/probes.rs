@@ -3,14 +3,12 @@
 //! While the round trip to the leader is long, a follower measures its round trips to the other voters on the election links. If all
 //! links are slow, so are those, and the leader stays.
 
-use crate::{
-    deadlines::overdue,
-    effect::Effect,
-    member::Replica,
-    silence::{Heartbeat, Remark},
-};
+use crate::{deadlines::overdue, effect::Effect, member::Replica};
 use std::{collections::BTreeMap, ops::Range};
-use zkfast_wire::ServerId;
+use zkfast_wire::{
+    ServerId,
+    extension::{Heartbeat, Remark},
+};
 
 /// A shorter round trip is not worth a leader change.
 const SLOW_MS_MIN: u64 = 20;
@@ -41,7 +39,7 @@ impl PeerProbes {
         }
         self.leader_round_trip_ms = heartbeat.round_trip_ms;
         self.faster.retain(|_, run| !overdue(now_ms, run.end, heartbeat.timeout_ms));
-        Remark::Probe(now_ms).broadcast(member, effects);
+        member.broadcast_remark(Remark::Probe(now_ms), effects);
         let is_long = |run: &Range<u64>| {
             overdue(run.end, run.start, SLOW_TIMEOUTS * member.extensions.leader_timeout_ms)
         };

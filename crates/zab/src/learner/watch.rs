@@ -5,11 +5,15 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
-    silence::{Heartbeat, Leadership, MESSAGES_PER_TIMEOUT, OUTAGE_MS, Remark, RunningClock},
+    silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
 };
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{
+    Notification, ServerId, Zxid,
+    extension::{Heartbeat, Leadership, Remark},
+    vote::ServerState,
+};
 
 /// A voter's reports count only once the silence is this many times as long as it was at the first one. Otherwise:
 ///
@@ -106,10 +110,10 @@ impl LeaderWatch {
         if self.reported_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, timeout_ms / MESSAGES_PER_TIMEOUT)) {
             self.reported_ms = Some(now_ms);
             if member.members.votes(member.config.server) {
-                Remark::Missed(self.leadership).broadcast(member, effects);
+                member.broadcast_remark(Remark::Missed(self.leadership), effects);
             }
             if overdue(silent_ms, timeout_ms, LEADER_REPORT_DELAY_MS) {
-                Remark::Missed(self.leadership).send(member, self.leadership.leader, effects);
+                member.send_remark(Remark::Missed(self.leadership), self.leadership.leader, effects);
             }
         }
         let is_cut_off = overdue(silent_ms, timeout_ms, OUTAGE_MS)

@@ -9,11 +9,13 @@ use zkfast_wire::Epoch;
 pub(crate) struct Epochs {
     accepted: Epoch,
     current: Epoch,
+    /// The acceptedEpoch of a voter for which this server has stepped down. Its next epoch as a leader is above it.
+    pub(crate) promised_by_others: Epoch,
 }
 
 impl Epochs {
     pub(super) const fn new((accepted, current): (Epoch, Epoch)) -> Self {
-        Self { accepted, current }
+        Self { accepted, current, promised_by_others: Epoch(0) }
     }
 
     /// The latest epoch promised to a leader.

@@ -3,10 +3,9 @@
 use crate::{
     effect::Trouble,
     election::{Elected, Pauses, Vote},
-    silence::Leadership,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use zkfast_wire::{Epoch, ServerId};
+use zkfast_wire::{Epoch, ServerId, extension::Leadership};
 
 /// The backoff between the starts of roles that fail before they serve clients. It doubles from the minimum to the maximum.
 const ROLE_PAUSE_MS_MIN: u64 = 40;

@@ -132,12 +132,16 @@ impl Membership {
     /// Whether this server may follow `leader`, which the servers for which `agrees` holds have named. A quorum of any one
     /// configuration is enough, because safety depends only on the leader's quorum checks. A conflicting server must lead already.
     pub(crate) fn may_follow(&self, leader: ServerId, agrees: impl Fn(ServerId) -> bool) -> bool {
+        let leads_with = self.edits.peers.get(&leader).and_then(|peer| peer.leads.and(Some(&peer.own)));
         if self.edits.conflicts_with(leader) {
-            return self.edits.peers.get(&leader).is_some_and(|peer| peer.leads.is_some())
+            return leads_with.is_some()
                 && self.is_committed_quorum(|voter| voter != self.me && agrees(voter));
         }
-        self.is_committed_quorum(&agrees)
-            || self.edits.former().is_some_and(|former| former.quorum.is_met_by(&agrees))
+        let theirs = leads_with.filter(|theirs| quorums_meet(&theirs.ensemble, self.committed()));
+        [Some(&self.committed), self.edits.former(), theirs]
+            .iter()
+            .flatten()
+            .any(|lines| lines.quorum.is_met_by(&agrees))
     }
 
     /// Whether the connected voters are a quorum of the former lines only. This server cannot lead then, but an unchanged one can.

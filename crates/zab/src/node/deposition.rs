@@ -12,9 +12,12 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
     member::Replica,
-    silence::{Leadership, Remark},
 };
-use zkfast_wire::{Notification, ServerId, vote::ServerState};
+use zkfast_wire::{
+    Notification, ServerId,
+    extension::{Leadership, Remark},
+    vote::ServerState,
+};
 
 impl Node {
     /// Whether this server can hand over without disconnecting any client, and no operator has turned `leaderTimeout` off.
@@ -77,7 +80,9 @@ pub(super) fn receive(
     match state {
         MemberState::Leading(leading) if theirs == own => leading.note_following(from, now_ms),
         MemberState::Learning(learner) if !is_deposed => match (learner.watch_mut(), remark) {
-            (Some(_), Some(Remark::Probe(sent_ms))) => Remark::Echo(sent_ms).send(member, from, effects),
+            (Some(_), Some(Remark::Probe(sent_ms))) => {
+                member.send_remark(Remark::Echo(sent_ms), from, effects)
+            }
             (Some(watch), Some(Remark::Echo(sent_ms))) => watch.probes.note_echo(from, sent_ms, now_ms),
             (Some(watch), _) => {
                 is_deposed = watch.note_vote(member, (from, notification), misses, now_ms).is_err()

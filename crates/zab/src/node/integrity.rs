@@ -1,10 +1,10 @@
-//! The driver's interface to [`crate::repair`].
+//! The driver's interface to [`crate::trust::repair`].
 
 use super::{MemberState, Node, State, leave, recovery::review_vote};
 use crate::{
     effect::{Effect, Trouble},
-    health::Condition,
-    repair::Repair,
+    trust::health::Condition,
+    trust::repair::Repair,
 };
 use zkfast_wire::Zxid;
 
@@ -48,19 +48,27 @@ impl Node {
         self.pending_repair().is_some() || health.condition.is_recovering() && health.last > Zxid::ZERO
     }
 
+    /// Whether clients may read this member's tree in read-only mode.
+    pub fn may_serve_reads(&self) -> bool {
+        let State::Member(member, MemberState::Looking(_)) = &self.state else { return false };
+        !member.trust.condition().is_recovering()
+            && !member.trust.has_diverged
+            && member.repairs.pending().is_none()
+    }
+
     /// As [`Node::step`].
     pub fn step_integrity(&mut self, now_ms: u64, event: IntegrityEvent, effects: &mut Vec<Effect>) {
         let State::Member(member, state) = &mut self.state else { return };
         // The digests of its own time as leader prove nothing about a dissenting member.
-        let is_proof = |zxid: Zxid| match (member.recovery.condition(), &*state) {
+        let is_proof = |zxid: Zxid| match (member.trust.condition(), &*state) {
             (Condition::Dissenting, MemberState::Learning(learner)) => zxid.epoch() == learner.epoch(),
             (condition, _) => condition == Condition::Suspect,
         };
         if let IntegrityEvent::Compared { zxid, difference: None } = event
             && is_proof(zxid)
-            && zxid > member.recovery.health().last
+            && zxid > member.trust.health.last
         {
-            member.recovery.set(Condition::Intact, Zxid::ZERO);
+            member.trust.set(Condition::Intact, Zxid::ZERO);
             review_vote(member, state, now_ms, effects);
         }
         let outcome = match (event, &mut *state) {
@@ -73,7 +81,7 @@ impl Node {
             (IntegrityEvent::Compared { .. }, MemberState::Looking(_)) => Ok(()),
             (IntegrityEvent::Damaged, _) => Err(Trouble::Started),
             (IntegrityEvent::TooLarge, _) => {
-                member.trust.request_snapshot();
+                member.trust.needs_snapshot = true;
                 Err(Trouble::NeedsSnapshot)
             }
             (IntegrityEvent::RebuildFailed, _) => {

@@ -5,7 +5,7 @@ use crate::{
     effect::{Effect, Trouble},
     member::{Outcome, Replica},
 };
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{Epoch, Notification, ServerId, vote::ServerState};
 
 /// How often a leader repeats the PINGs that are to end a transition.
 const PING_RETRY_MS: u64 = 50;
@@ -19,10 +19,6 @@ fn serving_leader(member: &Replica, state: &MemberState) -> Option<ServerId> {
     }
 }
 
-fn is_empty(member: &Replica) -> bool {
-    member.epochs.current() == Epoch(0) && member.history.appended() == Zxid::ZERO
-}
-
 /// Compares the configuration in a notification with this server's. An error restarts the election.
 pub(super) fn receive(
     member: &mut Replica,
@@ -34,7 +30,7 @@ pub(super) fn receive(
 ) -> Outcome {
     let leader = serving_leader(member, state);
     let may_vote = leader.is_none() && !matches!(state, MemberState::Learning(_));
-    let lacks_history = is_empty(member) && notification.peer_epoch > Epoch(0);
+    let lacks_history = member.is_empty() && notification.peer_epoch > Epoch(0);
     member.members.note_contact(from);
     let has_changed = member.members.receive(from, notification, may_vote, lacks_history, effects);
     let is_other_leader =
@@ -52,7 +48,7 @@ pub(super) fn tick(member: &mut Replica, state: &MemberState, now_ms: u64, effec
     let leader = serving_leader(member, state);
     member.members.report_other_leaders(leader.map(|_| member.clients.lease_ms().unwrap_or(0)), effects);
     match leader {
-        None if is_empty(member) => member.members.await_voters(member.voting.peers_up(), times, effects),
+        None if member.is_empty() => member.members.await_voters(member.voting.peers_up(), times, effects),
         None => {}
         Some(_) if member.members.is_in_transition() => {}
         Some(leader) if leader == member.config.server && member.epochs.current() == Epoch(1) => {

@@ -1,12 +1,12 @@
 //! The driver's interface to a member's [`Health`], and the events that change it or the member's vote.
 
-use super::{MemberState, Node, State, leave, roles::open_round};
+use super::{Looking, MemberState, Node, State, leave, roles::open_round};
 use crate::{
     capabilities::Capabilities,
     effect::{Effect, LinkId, Trouble},
     election::Vote,
-    health::{Condition, Health},
     member::Replica,
+    trust::health::{Condition, Health},
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
@@ -19,6 +19,12 @@ pub struct ElectionWait {
     pub recovering: Vec<ServerId>,
     /// The voters from which no vote has arrived, or which are intact and abstain.
     pub absent: Vec<ServerId>,
+    /// Those of the absent voters that are not connected.
+    pub down: Vec<ServerId>,
+    /// The candidates that lack this member's commits.
+    pub refused: Vec<ServerId>,
+    /// Consent on any one of these voters can end the wait.
+    pub may_accept_loss: Vec<ServerId>,
 }
 
 #[doc(hidden)]
@@ -33,11 +39,14 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) {
         let State::Member(member, MemberState::Looking(looking)) = &mut self.state else { return };
-        member.recovery.verified = verified;
-        if health.condition != Condition::Intact {
+        member.trust.verified = verified;
+        // `initialize` is an operator's word that an empty member owes nothing.
+        let is_void = member.trust.is_new && member.is_empty() && health.last == Zxid::ZERO;
+        if !health.is_plain() && !is_void {
             // Without `Config::votes_empty`, an empty member never stands.
-            let is_lost = member.recovery.condition() == Condition::Lost;
-            member.recovery.set(if is_lost { Condition::Lost } else { health.condition }, health.last);
+            if std::mem::replace(&mut member.trust.health, health).condition == Condition::Lost {
+                member.trust.health.condition = Condition::Lost;
+            }
             effects.retain(|effect| !matches!(effect, Effect::Notify { .. }));
             looking.election = open_round(member, now_ms, effects);
         }
@@ -46,7 +55,14 @@ impl Node {
     /// Before the first event: an operator has declared that this member is empty because it is new.
     pub fn declare_new(&mut self) {
         if let State::Member(member, _) = &mut self.state {
-            member.recovery.is_new = true;
+            member.trust.is_new = true;
+        }
+    }
+
+    /// Before the first event: the calendar time at which this member last recorded a commit.
+    pub fn set_idle_since(&mut self, time_ms: Option<i64>) {
+        if let State::Member(member, _) = &mut self.state {
+            member.trust.idle_since_ms = time_ms;
         }
     }
 
@@ -54,42 +70,62 @@ impl Node {
     /// [`Effect::SaveEpoch`] or installed snapshot, and stay on disk until currentEpoch is stored.
     pub fn health(&self) -> Health {
         let State::Member(member, _) = &self.state else { return Health::INTACT };
-        member.recovery.health()
+        member.trust.health
     }
 
     /// An operator accepts that this member votes without what it has lost. Returns whether that is new.
     pub fn accept_loss(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> bool {
-        if let State::Member(member, MemberState::Looking(looking)) = &mut self.state
-            && member.recovery.accept_loss()
-        {
-            member.history.forget_commits();
-            member.voting.enter_round(looking.election.clock());
-            looking.election = open_round(member, now_ms, effects);
-            return true;
+        self.accept_loss_at(0, now_ms, effects)
+    }
+
+    /// The same with the calendar time of the consent, which other voters compare with [their own](Self::set_idle_since).
+    pub fn accept_loss_at(&mut self, consent_ms: i64, now_ms: u64, effects: &mut Vec<Effect>) -> bool {
+        let State::Member(member, state) = &mut self.state else { return false };
+        let health = &mut member.trust.health;
+        // A suspect with a leader goes on acknowledging writes, which no earlier consent covers.
+        let waits = health.condition.is_recovering() || matches!(state, MemberState::Looking(_));
+        let is_new = waits && health.consent_ms.replace(consent_ms) != Some(consent_ms);
+        if let (true, MemberState::Looking(looking)) = (is_new, state) {
+            next_round(member, looking, now_ms, effects);
         }
-        false
+        is_new
     }
 
     /// In place of [`Event::Truncated`](crate::Event::Truncated): the files are damaged.
     pub fn note_damage(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if let State::Member(member, state) = &mut self.state {
-            member.recovery.set(Condition::Lost, member.history.appended());
+            member.trust.set(Condition::Lost, member.history.appended());
             leave(member, state, Trouble::NeedsSnapshot, now_ms, effects);
         }
     }
 
-    /// Set while this member has no leader because voters are not intact.
+    /// Set while this member has no leader because voters are not intact, or have different histories.
     pub fn election_wait(&self) -> Option<ElectionWait> {
         let State::Member(member, MemberState::Looking(_)) = &self.state else { return None };
-        let mut present = member.recovery.reports().clone();
-        present.insert(member.config.server, member.recovery.health());
-        let is_intact = |voter: ServerId| present.get(&voter).map(|health| health.condition.is_intact());
-        let voters = |wanted| {
-            member.members.voters().into_iter().filter(|voter| is_intact(*voter) == wanted).collect()
+        let electorate = member.electorate();
+        let voters = |test: &dyn Fn(&ServerId, Option<&Health>) -> bool| {
+            Vec::from_iter(
+                member
+                    .members
+                    .voters()
+                    .into_iter()
+                    .filter(|voter| test(voter, electorate.present.get(voter))),
+            )
         };
-        let wait = ElectionWait { recovering: voters(Some(false)), absent: voters(None) };
-        let has_quorum = member.members.decides(|voter| is_intact(voter) == Some(true));
-        (!wait.recovering.is_empty() && !has_quorum).then_some(wait)
+        let has_quorum = electorate.is_quorum(|_, _| true);
+        let may_accept =
+            |health: &Health| has_quorum && !health.condition.is_intact() && health.consent_ms.is_none();
+        let wait = ElectionWait {
+            recovering: voters(&|_, health| health.is_some_and(|health| !health.condition.is_intact())),
+            absent: voters(&|_, health| health.is_none()),
+            down: voters(&|voter, health| health.is_none() && !member.voting.peers_up().contains(voter)),
+            refused: member.trust.refused.leaders(),
+            may_accept_loss: voters(&|_, health| health.is_some_and(may_accept)),
+        };
+        let lacks_data = !wait.recovering.is_empty()
+            && !electorate.is_nothing_lost()
+            && !electorate.is_quorum(|_, health| health.condition.is_intact());
+        (!member.trust.has_diverged && (lacks_data || !wait.refused.is_empty())).then_some(wait)
     }
 
     /// Whether the learner on `link` ignores a PING during its synchronisation. Apache's does not.
@@ -109,29 +145,30 @@ pub(super) fn receive(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) {
-    let health = Health::take_from(notification, from);
+    let stated = Health::take_from(notification, from);
     if from == member.config.server || !member.members.votes(from) {
         return;
     }
-    // An adopted vote overstates its sender's history, and may be this member's own.
-    let is_known = notification.leader != from
-        && health.condition.is_intact()
-        && member.recovery.reports().get(&from).is_some_and(|known| known.condition == health.condition);
+    let health = stated.unwrap_or(Health::implied_by(notification));
     if notification.leader == from && notification.zxid < Zxid::ZERO && health.condition.is_intact() {
         // It abstains, for example because it has diverged.
-        member.recovery.forget_report(from);
-    } else if notification.state == ServerState::Looking && !is_known {
-        member.recovery.note_report(from, health);
+        member.trust.forget_report(from);
+    } else if notification.state == ServerState::Looking
+        || notification.state == ServerState::Following && stated.is_some()
+    {
+        // A follower may be waiting for a candidate that needs this vote. A leader may count on a forgotten promise.
+        member.trust.note_report(from, health, stated.is_some() || notification.leader == from);
     }
-    let is_empty = member.epochs.accepted() == Epoch(0) && member.history.appended() == Zxid::ZERO;
-    if is_empty
-        && !member.recovery.is_new
-        && member.recovery.condition().is_intact()
-        && health.held().current_epoch.max(health.last.epoch()) > Epoch(0)
+    let has_run = health.owes().current_epoch.max(health.last.epoch()) > Epoch(0)
+        || health.condition == Condition::Incomplete;
+    if has_run
+        && member.is_empty()
+        && !member.trust.is_new
+        && member.trust.condition().is_intact()
         && member.members.has_voted_in(notification.config.as_deref())
         && !Mutation::EmptyMemberVotes.is_on()
     {
-        member.recovery.set(Condition::Lost, Zxid::ZERO);
+        member.trust.set(Condition::Incomplete, Zxid::ZERO);
         if !matches!(state, MemberState::Looking(_)) {
             leave(member, state, Trouble::NeedsSnapshot, now_ms, effects);
         }
@@ -146,18 +183,15 @@ pub(super) fn review_vote(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) {
-    let MemberState::Looking(looking) = state else { return };
-    // This member may adopt a recovering candidate's vote. If the candidate took that vote for this member's own history, it
-    // would withdraw, and stand again in the next round, without end.
-    if looking.election.own() != Vote::NONE
-        && member.recovery.reports().values().any(|health| !health.condition.is_intact())
+    if let MemberState::Looking(looking) = state
+        && looking.election.own() != Vote::NONE
+        && member.choose_ballot() != member.ballot
     {
-        member.recovery.announced = Some(member.recovery.report(member.summary()));
+        next_round(member, looking, now_ms, effects);
     }
-    let before = member.recovery.stance;
-    member.recovery.stance = member.choose_stance();
-    if member.recovery.stance != before && member.own_vote() != looking.election.own() {
-        member.voting.enter_round(looking.election.clock());
-        looking.election = open_round(member, now_ms, effects);
-    }
+}
+
+fn next_round(member: &mut Replica, looking: &mut Looking, now_ms: u64, effects: &mut Vec<Effect>) {
+    member.voting.enter_round(looking.election.clock());
+    looking.election = open_round(member, now_ms, effects);
 }

@@ -39,10 +39,8 @@ pub(super) fn look(
 
 /// Starts the next round of an election, with the vote that this server's health allows.
 pub(super) fn open_round(member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Election {
-    member.recovery.stance = member.choose_stance();
-    let (own, health) = (member.own_vote(), member.recovery.report(member.summary()));
-    let is_shown = own == Vote::NONE || health.condition.is_intact() && own.summary() >= health.held();
-    member.recovery.announced = (!is_shown).then_some(health);
+    member.ballot = member.choose_ballot();
+    let own = member.own_vote();
     Election::start(member.voting.round(), own, member.pauses(), now_ms, &member.election_context(), effects)
 }
 
@@ -131,16 +129,17 @@ fn succeed(
     now_ms: u64,
     effects: &mut Vec<Effect>,
 ) -> MemberState {
-    let is_unfit = leader == member.config.server && !member.recovery.condition().is_intact();
+    let is_unfit = leader == member.config.server && !member.trust.condition().is_intact();
     if is_unfit || !member.members.is_electable(leader) {
         return look(member, because, now_ms, effects);
     }
     effects.push(Effect::Look { because });
     member.voting.appoint(leader);
-    member.recovery.has_voted = false;
+    member.trust.promises_above = None;
     let mut state = begin(member, Vec::new(), now_ms, effects);
     if let MemberState::Leading(leading) = &mut state {
-        leading.is_designated = true;
+        // Apache's servers restart their election links now, and would not vote before initLimit.
+        leading.unlinked_gone_ms = now_ms + member.deadlines.init;
     }
     state
 }
@@ -154,8 +153,11 @@ pub(super) fn take_role(
     effects: &mut Vec<Effect>,
 ) -> MemberState {
     member.voting.conclude(elected);
-    member.recovery.has_voted =
+    let has_voted =
         looking.election.own() != Vote::NONE && looking.election.candidate() == Some(elected.vote.leader);
+    if member.trust.conclude(member.config.server, member.summary(), &member.members, has_voted) {
+        member.history.forget_commits();
+    }
     begin(member, std::mem::take(&mut looking.parked), now_ms, effects)
 }
 

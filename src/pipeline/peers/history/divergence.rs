@@ -134,16 +134,16 @@ impl Divergence {
         }
     }
 
-    /// Records the divergence on disk, and logs the reason and the fix.
+    /// Logs why a leader was refused, and the fix. Records a divergence on disk.
     pub(in crate::pipeline::peers) fn record(
         &mut self,
         context: &TurnContext,
         state: &StateMachine,
+        replication: &Replication,
         leader: ServerId,
-        theirs: Zxid,
-        committed: Zxid,
+        (theirs, committed): (Zxid, Zxid),
     ) {
-        let is_new = !std::mem::replace(&mut self.is_recorded, true);
+        let is_new = replication.node().has_diverged() && !std::mem::replace(&mut self.is_recorded, true);
         let reason = match self.rejected.take().filter(|(zxid, _)| *zxid == theirs) {
             Some((_, objection)) => objection.to_string(),
             None => format!(

@@ -7,7 +7,6 @@
 pub(super) mod catch_up;
 mod depth;
 pub(super) mod divergence;
-pub(super) mod joint;
 mod pace;
 pub(super) mod proof;
 mod sources;
@@ -38,10 +37,11 @@ use std::{
 use window::Window;
 use zkfast_config::limits;
 use zkfast_storage::{
+    DataDirs,
     history::LogReader,
     purge::{LogHold, PurgeMark},
 };
-use zkfast_wire::{TxnHeader, Zxid, quorum::Proposals};
+use zkfast_wire::{TxnHeader, Zxid, extension::PeerExtension, quorum::Proposals};
 use zkfast_zab::LinkId;
 
 /// Newest records of a long stretch that are sent from memory, and more of them where the disk is slower than the others'.
@@ -104,7 +104,9 @@ impl History {
 
     /// Returns false if the transaction's timestamp is not in memory.
     fn send_joint(&self, links: &mut impl PeerLinks, link: LinkId, zxid: Zxid) -> bool {
-        self.time_of(zxid).map(|time_ms| links.send(link, &joint::ping(zxid, time_ms))).is_some()
+        self.time_of(zxid)
+            .map(|time_ms| links.send(link, &PeerExtension::Joint { zxid, time_ms }.packet()))
+            .is_some()
     }
 
     /// Records are on their way into the log.
@@ -234,8 +236,8 @@ impl History {
             if std::mem::take(&mut needs_files) {
                 // Here and not before: to list and open files is the thread's work.
                 source.begin_with(LogReader::new(&dirs, after, files_end)?);
-                if let Some(time_ms) = reads_joint.then(|| joint::logged_time(&dirs, after)).flatten() {
-                    joint::ping(after, time_ms).encode(out);
+                if let Some(time_ms) = reads_joint.then(|| logged_time(&dirs, after)).flatten() {
+                    PeerExtension::Joint { zxid: after, time_ms }.packet().encode(out);
                 }
             }
             let more = source.next_piece(out).map_err(|error| {
@@ -273,4 +275,9 @@ impl History {
         log::info!("sending a snapshot at {zxid} to {}", name_of(links, link));
         started
     }
+}
+
+/// The timestamp of a transaction, if the log files have it. Blocks.
+pub(crate) fn logged_time(dirs: &DataDirs, zxid: Zxid) -> Option<i64> {
+    TxnHeader::time_of(LogReader::new(dirs, Zxid(zxid.0.checked_sub(1)?), zxid).ok()?.next_record().ok()??.1)
 }

@@ -66,7 +66,7 @@ impl Proof {
 
 /// The zxid to store for a log that is durable through `durable`; 0 for none. A start takes a log that ends before it as damaged, and
 /// the stored zxid of a recovering member is the evidence of that.
-pub(in crate::pipeline::peers) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
+pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
     let node = replication.node();
     if node.health().condition.has_forgotten() { Zxid::ZERO } else { node.proven().min(durable) }
 }

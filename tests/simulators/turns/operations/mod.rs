@@ -115,6 +115,12 @@ fn five_servers_without_volumes_become_three() {
     check_story(5, &[&[Resize { voters: 3, keeps_disks: false }]]);
 }
 
+/// Danger: two unchanged servers elect a leader, and are no quorum for those that have four lines.
+#[test]
+fn three_servers_become_four() {
+    check_story(3, &[&[Resize { voters: 4, keeps_disks: true }]]);
+}
+
 #[test]
 fn stopped_empty_server_keeps_its_consent() {
     check_story(3, &[LAGGING, &[Wipe(1), Start(1), FollowAdviceStopped]]);
@@ -137,6 +143,7 @@ fn old_consent_does_not_cover_later_writes() {
     let damage = |host| Damage(host, FileDamage::ShortLog);
     let consent = &[Stop(0), damage(0), AcceptLoss(0), Wait, Write, Write];
     check_story(3, &[consent, &[StopAll, damage(1), Start(0), Start(1), Wait, Write]]);
+    check_story(3, &[&[Stop(0), AcceptLoss(0), Check, RestoreByScript, StartAll { gap_ms: 0 }, Wait, Write]]);
 }
 
 #[test]

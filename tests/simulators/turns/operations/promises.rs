@@ -2,7 +2,7 @@
 //!
 //! Each write appends its number to the data of the root, so a state shows its whole history.
 
-use crate::turns::{store, world::World};
+use crate::turns::{server::Server, store, world::World};
 use std::collections::BTreeSet;
 use zkfast_storage::{
     DataDirs,
@@ -42,6 +42,8 @@ pub struct Promises {
     pub unaware: BTreeSet<usize>,
     /// The highest epoch that any server was seen to accept.
     pub highest_epoch: i64,
+    /// A snapshot was falsified.
+    pub has_wrong_tree: bool,
     are_void: bool,
 }
 
@@ -101,7 +103,15 @@ impl Promises {
     }
 
     /// Called after each round.
-    pub fn watch_empty_servers(&mut self, world: &World, voters: usize) {
+    pub fn watch(&mut self, world: &World, voters: usize) {
+        // That damage leaves the empty tree under a later zxid.
+        let is_wrong = |server: &Server| server.is_serving() && !server.tree().holds_data();
+        if self.has_wrong_tree
+            && self.has_consent
+            && (0..voters).filter_map(|host| world.running(host)).any(is_wrong)
+        {
+            self.void("a wrong tree leads, because it was the only one left");
+        }
         self.unaware.retain(|host| *host < voters && !store::is_recovering(world.dirs(*host)));
         let has_promised = |host: &usize| epoch(world.dirs(*host), EpochFile::Accepted) > 0;
         if self.unaware.len() > voters / 2 && self.unaware.iter().any(has_promised) {

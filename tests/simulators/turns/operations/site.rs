@@ -9,7 +9,7 @@ use zkfast_wire::{
 };
 use zkfast_zab::RECOVERY_EPOCH_GAP;
 
-/// An intact, connected quorum serves within this time, which is shorter than initLimit.
+/// An intact, connected quorum serves within this time, which is shorter than syncLimit.
 pub const SERVICE_MS: u64 = 7000;
 
 /// The client's timeout for a reply.
@@ -63,7 +63,7 @@ impl Site {
                 self.world.disturb();
             }
             self.world.go_on();
-            self.promises.watch_empty_servers(&self.world, self.voters);
+            self.promises.watch(&self.world, self.voters);
             if let Some(found) = result(self) {
                 return Some(found);
             }
@@ -173,12 +173,17 @@ impl Site {
         assert!(is_served || self.promises.are_void(), "{message}: {:?}", self.advice());
     }
 
-    /// Every running server returns to service.
+    /// Every server that has all voters in its lines returns to service. As with Apache, any other may not know the leader.
     pub fn require_all(&mut self) {
         self.heal();
-        let running: Vec<_> = (0..self.voters).filter(|host| !self.world.is_halted(*host)).collect();
-        let have_returned =
-            self.await_some(SERVICE_MS, |site| (site.serving() == running).then(|| site.write())?);
+        let is_dynamic = self.world.plan.shape.first_members.is_some();
+        let knows_all = |host: &usize| {
+            is_dynamic || self.world.hosts[*host].lines.iter().any(|lines| lines.members.len() >= self.voters)
+        };
+        let expected: Vec<_> = (0..self.voters).filter(knows_all).collect();
+        let have_returned = self.await_some(SERVICE_MS, |site| {
+            expected.iter().all(|host| site.serving().contains(host)).then(|| site.write())?
+        });
         assert!(
             have_returned.is_some() || self.promises.are_void(),
             "a server stays out: {:?}",

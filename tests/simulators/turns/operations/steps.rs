@@ -23,7 +23,7 @@ use zkfast_wire::{
     Epoch, Request, Zxid,
     request::{ReconfigRequest, SetDataRequest},
 };
-use zkfast_zab::{Condition, RECOVERY_EPOCH_GAP};
+use zkfast_zab::{Condition, Health, RECOVERY_EPOCH_GAP};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
@@ -54,7 +54,7 @@ pub enum Step {
     RestoreBackup {
         except: Option<usize>,
     },
-    /// An older snapshot replaces all snapshots and logs.
+    /// An older snapshot replaces all snapshots and logs of the servers that serve.
     RestoreByScript,
     /// By a reconfig if that is enabled, and otherwise by a rolling restart with other server lines.
     Resize {
@@ -137,6 +137,7 @@ impl Step {
             Self::Wipe(host) => wipe(site, host % voters),
             Self::Damage(host, kind) if site.promises.intact.contains(&(host % voters)) => {
                 site.world.halt(host % voters);
+                site.promises.has_wrong_tree |= matches!(kind, FileDamage::WrongSnapshot);
                 site.world.damage(host % voters, kind);
                 site.promises.note_damage(&site.world, host % voters);
             }
@@ -222,12 +223,12 @@ fn restore_backup(site: &mut Site, except: Option<usize>) {
 /// This is no consent, because log volumes that failed to mount look the same.
 fn restore_by_script(site: &mut Site) {
     site.heal();
-    if site.write().is_none() || site.promises.copies.len() < site.voters {
+    if site.write().is_none() || site.promises.copies.len() <= site.voters / 2 {
         return;
     }
     Step::StopAll.take(site);
     let snapshot = backup(site).snapshots().expect("a backup").pop().expect("a snapshot").path;
-    for host in 0..site.voters {
+    for host in site.promises.copies.clone() {
         let dirs = site.world.open_files(host);
         for file in
             [dirs.logs(), dirs.snapshots()].into_iter().flat_map(|files| files.expect("files of ours"))
@@ -268,6 +269,8 @@ fn resize(site: &mut Site, voters: usize, keeps_disks: bool) {
         if !keeps_disks {
             wipe(site, host);
         }
+        let pause_ms = site.world.random.below(2000);
+        site.wait(pause_ms);
         site.world.hosts[host].lines = Some(lines(voters));
         site.world.resume(host, false);
         site.require_all();
@@ -287,7 +290,12 @@ fn reconfigure(site: &mut Site) {
 }
 
 fn accept_loss(site: &mut Site, host: usize) {
-    if member_state::accept_loss(&site.world.dirs(host).snapshots).is_ok() {
+    let directory = &site.world.dirs(host).snapshots;
+    if site.world.running(host).is_none() && member_state::read(directory).is_none() {
+        member_state::write(directory, Some(&Health::INTACT.to_string())).expect("room");
+    }
+    if member_state::accept_loss(directory).is_ok() {
+        store::stamp(&directory.join(member_state::NAME), site.world.now_ms + 1);
         site.promises.consent();
         site.promises.check_second_consent(&site.world, site.voters);
     }
@@ -295,7 +303,7 @@ fn accept_loss(site: &mut Site, host: usize) {
 
 /// The hosts that a text names directly after these words.
 fn named_after(text: &str, words: &str) -> Vec<usize> {
-    let list = text.split_once(words).map_or("", |(_, rest)| rest).split([' ', ',', '.']);
+    let list = text.split_once(words).map_or("", |(_, rest)| rest).split([' ', ',', '.', '\n']);
     let numbers = list.filter(|word| !["server", "and", "or"].contains(word));
     numbers.map_while(|word| word.parse::<usize>().ok()).map(|id| id - 1).collect()
 }

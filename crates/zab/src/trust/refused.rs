@@ -10,6 +10,13 @@
 use std::collections::BTreeMap;
 use zkfast_wire::ServerId;
 
+/// Refusals of one leader that do not count as a divergence yet: it may have been deposed a moment ago.
+pub(crate) const EXCUSED: u32 = 1;
+
+/// The same for the leader that this server followed last, about 30 s in all. An Apache leader plans a synchronisation from its
+/// applied transactions, which lag behind the commits that it has sent.
+pub(crate) const EXCUSED_OF_OWN_LEADER: u32 = 6;
+
 /// The backoff after the second consecutive refusal. It doubles each time, up to the maximum, because every attempt may cost the
 /// leader a snapshot transfer.
 const PAUSE_MS_MIN: u64 = 1000;
@@ -37,9 +44,9 @@ impl RefusedLeaders {
         self.leaders.get(&leader).is_some_and(|(_, until_ms)| now_ms < *until_ms)
     }
 
-    /// Resets all backoffs, after this server has served clients.
-    pub(crate) fn forget(&mut self) {
-        self.leaders.clear();
+    /// The leaders that were refused repeatedly.
+    pub(crate) fn leaders(&self) -> Vec<ServerId> {
+        self.leaders.iter().filter(|(_, (times, _))| *times > EXCUSED).map(|(leader, _)| *leader).collect()
     }
 }
 
@@ -61,7 +68,6 @@ mod tests {
         }
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
         assert!(!refused.has(ServerId(3), now_ms));
-        refused.forget();
-        assert_eq!(refused.refuse(leader, now_ms), 1);
+        assert_eq!(refused.leaders(), [leader]);
     }
 }

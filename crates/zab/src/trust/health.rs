@@ -34,7 +34,25 @@ const NAMES: [(Condition, &str); 6] = [
     (Condition::Lost, "lost"),
 ];
 
+/// How much a member may have acknowledged beyond the history that it can prove.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Debt {
+    Settled,
+    /// Its log and epochs are whole, and its tree proves nothing.
+    Known,
+    /// Files were lost, so only a lower bound is known.
+    Unknown,
+}
+
 impl Condition {
+    pub(super) const fn debt(self) -> Debt {
+        match self {
+            Self::Intact | Self::Dissenting => Debt::Settled,
+            Self::Suspect | Self::Wrong => Debt::Known,
+            Self::Incomplete | Self::Lost => Debt::Unknown,
+        }
+    }
+
     pub const fn is_intact(self) -> bool {
         matches!(self, Self::Intact | Self::Dissenting)
     }
@@ -49,7 +67,7 @@ impl Condition {
 }
 
 /// A member's condition, and the newest history that it is known to have held.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Health {
     pub condition: Condition,
@@ -58,22 +76,50 @@ pub struct Health {
     /// A suspect's digest minus its leader's; 0 if it is not known.
     pub(crate) delta: i64,
     /// In an incomplete member's notification: the last transaction that it still has.
-    pub(crate) usable: Zxid,
+    usable: Zxid,
+    /// When an operator ran `accept-loss` on this member, by its host's calendar, if it has joined no leader since.
+    pub consent_ms: Option<i64>,
 }
 
 impl Health {
     pub const INTACT: Self = Self::new(Condition::Intact, Zxid::ZERO);
 
     pub const fn new(condition: Condition, last: Zxid) -> Self {
-        Self { condition, epoch: last.epoch(), last, delta: 0, usable: Zxid::ZERO }
+        Self { condition, epoch: last.epoch(), last, delta: 0, usable: Zxid::ZERO, consent_ms: None }
     }
 
-    pub(crate) const fn at(self, held: StateSummary) -> Self {
-        Self { epoch: held.current_epoch, last: held.last, ..self }
+    #[must_use]
+    pub const fn with_consent(self, consent_ms: Option<i64>) -> Self {
+        Self { consent_ms, ..self }
     }
 
-    pub(crate) const fn held(self) -> StateSummary {
+    /// Whether there is nothing to store or to announce.
+    pub const fn is_plain(&self) -> bool {
+        matches!(self.condition, Condition::Intact) && self.consent_ms.is_none()
+    }
+
+    /// The health of a member whose epoch and log now end at `own`.
+    pub(crate) fn at(self, own: StateSummary) -> Self {
+        // A refill may have been interrupted after its snapshot.
+        let last = self.last.max(own.last);
+        match self.condition {
+            Condition::Incomplete => Self { epoch: last.epoch(), last, usable: own.last, ..self },
+            Condition::Lost => Self { epoch: last.epoch(), last, ..self },
+            _ => Self { epoch: own.current_epoch, last: own.last, ..self },
+        }
+    }
+
+    /// The newest history that the member is known to have held.
+    pub(crate) const fn owes(&self) -> StateSummary {
         StateSummary { current_epoch: self.epoch, last: self.last }
+    }
+
+    /// The history that it can prove. currentEpoch says nothing about a log that has lost its end.
+    pub(super) fn has(&self) -> Option<StateSummary> {
+        match self.condition {
+            Condition::Incomplete => Some(Self::new(self.condition, self.usable).owes()),
+            condition => condition.is_intact().then(|| self.owes()),
+        }
     }
 
     /// Reads what `Display` writes, and ignores any words after it.
@@ -86,6 +132,7 @@ impl Health {
             last: Zxid(i64::from_str_radix(words.next()?, 16).ok()?),
             delta: words.next().map_or(Some(0), |word| word.parse().ok())?,
             usable: Zxid(words.next().and_then(|word| i64::from_str_radix(word, 16).ok()).unwrap_or(0)),
+            consent_ms: words.next().and_then(|word| word.strip_prefix("accepted=")?.parse().ok()),
         })
     }
 
@@ -94,25 +141,29 @@ impl Health {
         [config, format!("\n#health {sender} {self}").as_bytes()].concat().into()
     }
 
-    /// Removes that comment. A sender without one is intact, and its vote is at least its own history, unless it abstains.
-    pub(crate) fn take_from(notification: &mut Notification, sender: ServerId) -> Self {
-        let stated = notification.config.as_mut().and_then(|config| {
-            let (before, line) = str::from_utf8(config).ok()?.rsplit_once("\n#health ")?;
-            // An earlier release may repeat another server's text.
-            let health = line.strip_prefix(&format!("{sender} ")).and_then(Self::parse)?;
-            config.truncate(before.len());
-            Some(health)
-        });
-        stated.unwrap_or(match notification.zxid {
+    /// Removes that comment.
+    pub(crate) fn take_from(notification: &mut Notification, sender: ServerId) -> Option<Self> {
+        let config = notification.config.as_mut()?;
+        let (before, line) = str::from_utf8(config).ok()?.rsplit_once("\n#health ")?;
+        // An earlier release may repeat another server's text.
+        let health = line.strip_prefix(&format!("{sender} ")).and_then(Self::parse)?;
+        config.truncate(before.len());
+        Some(health)
+    }
+
+    /// A sender without that comment is intact, and its vote is at least its own history, unless it abstains.
+    pub(crate) const fn implied_by(notification: &Notification) -> Self {
+        match notification.zxid {
             Zxid(..0) => Self::new(Condition::Lost, Zxid::ZERO),
             last => Self { epoch: notification.peer_epoch, last, ..Self::INTACT },
-        })
+        }
     }
 }
 
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, name) = NAMES.iter().find(|(known, _)| *known == self.condition).expect("each has a name");
-        write!(f, "{name} {} {:x} {} {:x}", self.epoch.0, self.last.0, self.delta, self.usable.0)
+        let consent = self.consent_ms.map(|time_ms| format!(" accepted={time_ms}")).unwrap_or_default();
+        write!(f, "{name} {} {:x} {} {:x}{consent}", self.epoch.0, self.last.0, self.delta, self.usable.0)
     }
 }

@@ -10,8 +10,7 @@
 //! | no quorum agrees | none |
 //! | the leader takes no reports | a learner whose DIFF may have omitted transactions requests a snapshot (ZOOKEEPER-4925) |
 
-use bytes::Bytes;
-use zkfast_wire::{Packet, Zxid};
+use zkfast_wire::Zxid;
 
 /// A member obeys at most one repair order in this time.
 const REPAIR_INTERVAL_MS: u64 = 60_000;
@@ -62,38 +61,5 @@ impl Repairs {
     /// The snapshot of this epoch's leader was installed or rejected, or this member is that leader.
     pub(crate) const fn end(&mut self) {
         self.pending = None;
-    }
-}
-
-/// The zxid of a PING that carries a [`RepairMessage`]. It is sent only after the leader has announced `COMPARES_DIGESTS`.
-pub(crate) const MESSAGE_ZXID: Zxid = Zxid(i64::MAX);
-
-/// A message between a zkfast leader and a zkfast learner.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RepairMessage {
-    /// The learner's delta.
-    Report(i64),
-    /// The learner must repair itself.
-    Order,
-}
-
-impl RepairMessage {
-    pub(crate) fn packet(self) -> Packet {
-        let (kind, value): (i32, i64) = match self {
-            Self::Report(delta) => (2, delta),
-            Self::Order => (3, 0),
-        };
-        let data = [&value.to_be_bytes()[..], &kind.to_be_bytes()].concat();
-        Packet::Ping { zxid: MESSAGE_ZXID, touched: Some(data.into()) }
-    }
-
-    /// `None` for a message of a later release.
-    pub(crate) fn decode(data: Option<&Bytes>) -> Option<Self> {
-        let (value, kind) = data?.split_first_chunk()?;
-        match i32::from_be_bytes(*kind.first_chunk()?) {
-            2 => Some(Self::Report(i64::from_be_bytes(*value))),
-            3 => Some(Self::Order),
-            _ => None,
-        }
     }
 }
