@@ -52,7 +52,7 @@ const GROWTH_FACTOR: u64 = 4;
 /// segment tells nothing: a small one (`preAllocSize`) fits into the last corner of a disk.
 const GROWTH_BYTES: u64 = 64 << 20;
 
-/// A large segment takes at most this fraction of the free disk space. Three snapshots need six logs, and two more are in use.
+/// A large segment takes at most this fraction of the free disk space. Three snapshots need three logs, and two more are in use.
 const DISK_SHARE: u64 = 16;
 
 /// The zeros under a batch of so many bytes take the disk longer than the write of an inode, which is all that they spare without a

@@ -1,7 +1,7 @@
 //! Keeps the data directory sufficient for a recovery while other programs delete files in it.
 //!
-//! Cleanup jobs that were written for Apache's server assume that the newest snapshot is recent, and that it needs at most the
-//! newest three logs. This module starts snapshots so that both hold, and the third log grows until its snapshot is complete.
+//! Backup and cleanup jobs that were written for Apache's server assume that the newest snapshot is recent, and that it needs only
+//! the newest log. So each new log starts a snapshot, and a log grows until the next snapshot may start.
 //! A helper thread also checks that the files still exist. If one that a recovery needs is gone, the log rolls and a snapshot is
 //! written from memory.
 
@@ -25,14 +25,6 @@ const POLL_MS: u64 = 50;
 
 /// Between two checks of the directories.
 const CHECK_MS: u64 = 2000;
-
-/// `zkCleanup.sh` keeps at least 3 snapshots, and scripts that imitate it keep as many logs.
-const NEEDED_LOGS_MAX: usize = 3;
-
-/// How many more logs may begin before the newest snapshot needs too many.
-pub(in crate::pipeline) fn logs_left<F: LogDisk>(log: &mut LogWriter<F>, state: &StateMachine) -> usize {
-    NEEDED_LOGS_MAX.saturating_sub(state.snapshots().newest().map_or(0, |zxid| log.files().count_after(zxid)))
-}
 
 /// The files that should exist, as input for the helper thread.
 struct Check {
@@ -85,8 +77,6 @@ pub(in crate::pipeline) struct FileWatch {
     running: Option<Receiver<io::Result<Findings>>>,
     next_poll_ms: u64,
     next_check_ms: u64,
-    /// The last poll at which another log was allowed.
-    logs_left_ms: u64,
     /// Checks that have failed in a row.
     failures: u64,
 }
@@ -100,7 +90,6 @@ impl FileWatch {
             running: None,
             next_poll_ms: 0,
             next_check_ms: context.now_ms + CHECK_MS,
-            logs_left_ms: 0,
             failures: 0,
         }
     }
@@ -121,12 +110,11 @@ impl FileWatch {
         state.snapshots_mut().collect();
         state.snapshots_mut().note_spare_bytes(log.spare_bytes());
         log.let_files_grow_to(state.snapshots().log_file_bytes());
-        let left = logs_left(log, state);
+        let snapshots = state.snapshots();
+        let may_roll = snapshots.allows_new_log()
+            && snapshots.newest().is_some_and(|newest| log.files().count_after(newest) <= 1);
         // After a failure the disk may be full, so the log keeps to its reserved space.
-        log.limit_new_files(if state.snapshots().has_failed() { usize::MAX } else { left });
-        if left > 0 {
-            self.logs_left_ms = now_ms;
-        }
+        log.limit_new_files(if snapshots.has_failed() { usize::MAX } else { may_roll.into() });
         match self.running.as_ref().map(Receiver::try_recv) {
             Some(Ok(findings)) => self.note(findings, log, state),
             Some(Err(TryRecvError::Disconnected)) => self.running = None,
@@ -203,7 +191,7 @@ impl FileWatch {
 
     fn start_snapshot<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &mut StateMachine) {
         // With `txnLogSizeLimitInKb` Apache's snapshots need any number of logs, too.
-        let (has_size_limit, can_grow, files) = (log.has_size_limit(), log.can_grow(), log.files());
+        let (has_size_limit, files) = (log.has_size_limit(), log.files());
         let (snapshots, applied) = (state.snapshots(), state.last_applied());
         let Some(newest) = snapshots.newest().filter(|newest| *newest >= files.deleted_through) else {
             if applied >= files.deleted_through && snapshots.may_start(SnapshotReason::Missing) {
@@ -220,17 +208,14 @@ impl FileWatch {
             }
             return;
         };
-        let needed = files.count_after(newest);
-        let since_ms = (needed == NEEDED_LOGS_MAX && can_grow).then_some(self.logs_left_ms);
         if snapshots.may_start(SnapshotReason::Age) {
             log.roll();
             state.take_snapshot();
         } else if !has_size_limit
-            && needed >= NEEDED_LOGS_MAX
+            && files.count_after(newest) > 1
             && files.count_after(applied) <= 1
-            && snapshots.may_start(SnapshotReason::LogCount { since_ms })
+            && snapshots.may_start(SnapshotReason::NewLog)
         {
-            // No roll: the previous snapshot would need a fourth log.
             state.take_snapshot();
         }
     }

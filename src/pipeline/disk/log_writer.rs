@@ -194,11 +194,6 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.spare_bytes()
     }
 
-    /// Whether the disk lets a file grow past its reserved size.
-    pub(in crate::pipeline) fn can_grow(&self) -> bool {
-        self.log.spare_bytes() > 0
-    }
-
     pub(in crate::pipeline) fn has_size_limit(&self) -> bool {
         self.log.has_size_limit()
     }

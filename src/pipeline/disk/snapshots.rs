@@ -46,6 +46,13 @@ pub const REPLAYED_TRANSACTIONS: u64 = 2_000_000;
 /// The most bytes of log that a restart with a small tree replays, unless `snapSizeLimitInKb` is set.
 pub const REPLAYED_BYTES: u64 = 1 << 30;
 
+/// The size of a log file beside a large tree, in percent of the last snapshot.
+const LOG_FILE_PERCENT: std::ops::Range<u64> = 150..250;
+
+/// A small snapshot counts so many times, up to so many bytes: a longer log costs it little replay time, and saves snapshots.
+const SMALL_TREE_FACTOR: u64 = 8;
+const SMALL_TREE_BYTES: u64 = 64 << 20;
+
 /// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
@@ -68,8 +75,8 @@ pub(in crate::pipeline) enum SnapshotReason {
     Missing,
     /// The newest snapshot is a day old.
     Age,
-    /// The newest snapshot needs its last allowed log, or more. `since_ms` is when that log began, if it can grow during a delay.
-    LogCount { since_ms: Option<u64> },
+    /// The newest snapshot needs more than the newest log.
+    NewLog,
 }
 
 /// How an attempt ended.
@@ -92,8 +99,8 @@ pub(in crate::pipeline) struct Snapshots {
     log_bytes_due: u64,
     /// The size of a log file in this round, in percent of the last snapshot.
     log_file_percent: u64,
-    /// The delay of a snapshot for the third log in this round, in percent of the pause between two snapshots.
-    delay_percent: u64,
+    /// The last transaction of a log that has ended. The next snapshot must contain it, or it would need that log too.
+    requested: Option<Zxid>,
     /// How far the log may outgrow the last snapshot. No log can be purged until the next snapshot is on the disk, too.
     room_bytes: u64,
     random: fastrand::Rng,
@@ -137,7 +144,7 @@ impl Snapshots {
             transactions_due: 0,
             log_bytes_due: 0,
             log_file_percent: 0,
-            delay_percent: 0,
+            requested: None,
             room_bytes: 0,
             random: fastrand::Rng::with_seed(clock.seed()),
             newest: Some(policy.loaded_zxid.min(last)),
@@ -161,8 +168,7 @@ impl Snapshots {
 
     /// Draws the thresholds of the next round.
     fn draw(&mut self) {
-        self.log_file_percent = self.random.u64(75..125);
-        self.delay_percent = self.random.u64(..100);
+        self.log_file_percent = self.random.u64(LOG_FILE_PERCENT);
         let half = (self.policy.transactions / 2).max(1);
         self.transactions_due = half + self.random.u64(..half);
         self.log_bytes_due = match self.policy.log_bytes / 2 {
@@ -183,14 +189,15 @@ impl Snapshots {
     ///
     /// Either limit bounds the replay of a restart. On a large tree under heavy load they alone would have the server write the
     /// whole tree every few seconds; so where nobody has set them a snapshot also waits until the log has outgrown
-    /// the last one. Usually the third log file starts a snapshot before that: see [`Self::log_file_bytes`].
+    /// the last one. Usually a full log file starts a snapshot before that: see [`Self::log_file_bytes`].
     pub(in crate::pipeline) fn is_due(&self) -> bool {
         if self.transactions <= self.transactions_due && self.log_bytes <= self.log_bytes_due {
             return false;
         }
         let least = self.log_file_bytes().min(self.last_bytes());
-        self.log_bytes
-            >= least.saturating_mul(LOG_PER_SNAPSHOT_MAX).min(least.saturating_add(self.room_bytes))
+        self.running.as_ref().is_none_or(BackgroundTask::is_finished)
+            && self.log_bytes
+                >= least.saturating_mul(LOG_PER_SNAPSHOT_MAX).min(least.saturating_add(self.room_bytes))
     }
 
     /// Notes how far the disk lets one log file grow.
@@ -198,16 +205,28 @@ impl Snapshots {
         self.room_bytes = bytes.saturating_mul(LOG_PER_SNAPSHOT_MAX - 1);
     }
 
-    /// Whether `zoo.cfg` sets the schedule.
-    pub(in crate::pipeline) const fn is_configured(&self) -> bool {
-        !self.policy.awaits_growth
+    /// The log has rolled after `last`, because a snapshot [is due](Self::is_due).
+    pub(in crate::pipeline) fn request_after(&mut self, last: Zxid) {
+        self.draw();
+        self.requested.get_or_insert(last);
     }
 
-    /// The size to which log files may grow. A snapshot follows every second file, so with a fixed size the cost of a write would
+    pub(in crate::pipeline) fn is_requested(&self, applied: Zxid) -> bool {
+        self.requested.is_some_and(|last| last <= applied)
+    }
+
+    /// Whether a full log may end: its snapshot can start at once, and is smaller than that log.
+    pub(in crate::pipeline) fn allows_new_log(&self) -> bool {
+        self.log_bytes >= self.last_bytes().saturating_mul(LOG_FILE_PERCENT.start) / 100
+            && self.may_start(SnapshotReason::NewLog)
+    }
+
+    /// The size to which log files may grow. A snapshot follows every file, so with a fixed size the cost of a write would
     /// grow with the tree. The size is random, so that the members do not all write a snapshot at once.
     pub(in crate::pipeline) fn log_file_bytes(&self) -> u64 {
         if self.policy.awaits_growth {
-            self.last_bytes().saturating_mul(self.log_file_percent) / 100
+            let weighted = self.last_bytes().saturating_mul(SMALL_TREE_FACTOR).min(SMALL_TREE_BYTES);
+            weighted.max(self.last_bytes()).saturating_mul(self.log_file_percent) / 100
         } else {
             0
         }
@@ -233,13 +252,10 @@ impl Snapshots {
             SnapshotReason::Missing => 0,
             SnapshotReason::Age if has_failed => self.stale_ms.max(self.ended_ms + long_ms),
             SnapshotReason::Age => self.stale_ms,
-            SnapshotReason::LogCount { .. } if has_failed || !self.policy.awaits_growth => {
-                self.ended_ms + long_ms
-            }
-            SnapshotReason::LogCount { since_ms: None } => self.ended_ms + paced_ms,
-            // Small logs end at the same moment on all members, so each member adds a random delay.
-            SnapshotReason::LogCount { since_ms: Some(since_ms) } => {
-                (self.ended_ms + paced_ms).max(since_ms) + paced_ms * self.delay_percent / 100
+            SnapshotReason::NewLog if has_failed || !self.policy.awaits_growth => self.ended_ms + long_ms,
+            // Small logs fill at the same moment on all members, so the pause is random too.
+            SnapshotReason::NewLog => {
+                self.ended_ms + paced_ms * self.log_file_percent / LOG_FILE_PERCENT.start
             }
         };
         self.running.is_none() && self.clock.now_ms() >= from_ms
@@ -261,7 +277,9 @@ impl Snapshots {
     }
 
     fn start(&mut self, tree: &mut Tree, is_paced: bool) {
-        self.draw();
+        if self.requested.take().is_none() {
+            self.draw();
+        }
         if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
             log::info!("the previous snapshot is still being written: skipping this one");
             return;
@@ -499,21 +517,24 @@ mod tests {
         }
     }
 
-    /// Danger: all members begin their third log together, and then write their snapshots together.
+    /// Danger: snapshots write more bytes than logs, take most of the time, or run on all members at once.
     #[test]
-    fn snapshot_for_the_third_log_starts_after_a_random_delay() {
+    fn new_log_waits_for_its_size_and_a_random_pause() {
         let (data, time) = (tempfile::tempdir().unwrap(), crate::runtime::clock::ManualTime::begin());
-        let policy = SnapshotPolicy { awaits_growth: true, ..SnapshotPolicy::default() };
+        let policy = SnapshotPolicy { awaits_growth: true, loaded_bytes: 1000, ..SnapshotPolicy::default() };
         let (dirs, clock) = (DataDirs::new(data.path(), None), Clock::manual(time));
         let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), clock);
         snapshots.ended_ms += 1000;
-        time.pass(std::time::Duration::from_secs(100));
-        for (waited_ms, expected) in [(0, 0..=50), (4500, 350..=650), (9000, 1000..=1000)] {
-            let started = (0..1000).filter(|_| {
+        for (pass_ms, bytes, expected) in
+            [(9999, 1500, 0..=0), (3000, 1500, 350..=650), (3000, 1500, 1000..=1000), (0, 1499, 0..=0)]
+        {
+            time.pass(std::time::Duration::from_millis(pass_ms));
+            let allowed = (0..1000).filter(|_| {
                 snapshots.draw();
-                snapshots.may_start(SnapshotReason::LogCount { since_ms: Some(clock.now_ms() - waited_ms) })
+                snapshots.count(1, bytes);
+                snapshots.allows_new_log()
             });
-            assert!(expected.contains(&started.count()), "{waited_ms}");
+            assert!(expected.contains(&allowed.count()), "{expected:?}");
         }
     }
 

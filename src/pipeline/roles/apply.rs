@@ -7,7 +7,7 @@ use crate::{
         context::{TurnContext, note_since},
         options::LogDisk,
         owners::Owners,
-        store::{start_snapshot, state::StateMachine},
+        store::state::StateMachine,
     },
     runtime::{messages::ReplyAddress, stage_times::Milestone},
 };
@@ -47,7 +47,11 @@ impl ServingRole {
         self.count_applied(context, &mut store.state, count as u64, committed_ms);
         store.state.publish_metrics();
         if store.state.snapshots().is_due() {
-            start_snapshot(log, &mut store.state);
+            log.roll();
+            store.state.snapshots_mut().request_after(log.appended());
+        }
+        if store.state.snapshots().is_requested(store.state.last_applied()) {
+            store.state.take_snapshot();
         }
     }
 

@@ -9,9 +9,7 @@ pub(super) mod state;
 
 use super::{
     context::TurnContext,
-    disk::{file_watch::logs_left, log_writer::LogWriter},
     memory::memory_guard::MemoryGuard,
-    options::LogDisk,
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -162,12 +160,4 @@ pub(super) fn votes(replication: &Replication, server: ServerId) -> bool {
         .node()
         .membership()
         .is_some_and(|members| votes_in(members.committed()) || members.pending().is_some_and(votes_in))
-}
-
-/// Starts a snapshot, and a new log file with it, unless the default schedule allows no further one.
-pub(super) fn start_snapshot<F: LogDisk>(log: &mut LogWriter<F>, state: &mut StateMachine) {
-    if state.snapshots().is_configured() || !log.can_grow() || logs_left(log, state) > 0 {
-        log.roll();
-    }
-    state.take_snapshot();
 }

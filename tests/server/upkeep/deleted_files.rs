@@ -115,27 +115,29 @@ fn stop_replaces_deleted_files() {
     assert_recovers(home.path(), 1);
 }
 
-/// Danger: a job that keeps the newest three logs destroys the data.
+/// Danger: a backup of the newest snapshot and the newest log has a gap.
 #[test]
-fn newest_snapshot_needs_at_most_three_logs() {
+fn each_new_log_gets_a_snapshot() {
     let home = support::directory();
     let (server, dirs) = start(home.path());
     let (logs, mut version) = (|| dirs.logs().expect("version-2"), 0);
-    while logs().len() < 4 {
-        assert!(version < 4000, "the third log never ends");
+    while logs().len() < 3 {
+        assert!(version < 4000, "a log never ends");
         write(&server, version + 1..=version + 4);
         version += 4;
+        support::await_that("the newest snapshot needs only the newest log", || {
+            let (logs, snapshot) = (logs(), dirs.snapshots().expect("version-2").pop().expect("a snapshot"));
+            first_log_for(&logs, Zxid(snapshot.zxid.0 + 1)) == logs.len() - 1
+        });
     }
-    let needed_from = Zxid(dirs.snapshots().expect("version-2").pop().expect("a snapshot").zxid.0 + 1);
-    assert!(first_log_for(&logs(), needed_from) > 0, "the fourth log began before the snapshot was complete");
     server.kill();
-    logs().iter().rev().skip(3).for_each(|log| fs::remove_file(&log.path).expect("a log"));
+    logs().iter().rev().skip(1).for_each(|log| fs::remove_file(&log.path).expect("a log"));
     assert_recovers(home.path(), version);
 }
 
-/// Danger: further logs begin while a snapshot is slow, and the same job deletes the first of them.
+/// Danger: further logs begin while no snapshot may start.
 #[test]
-fn third_log_grows_while_its_snapshot_is_outstanding() {
+fn log_grows_until_its_snapshot_may_start() {
     let home = support::directory();
     // With a schedule of its own, the server delays the snapshot for a minute.
     let lines = vec!["snapCount=1000000".into()];
@@ -144,7 +146,7 @@ fn third_log_grows_while_its_snapshot_is_outstanding() {
     write(&server, 1..=200);
     server.kill();
     let logs = DataDirs::new(&home.path().join("data"), None).logs().expect("version-2");
-    logs.iter().rev().skip(3).for_each(|log| fs::remove_file(&log.path).expect("a log"));
+    logs.iter().rev().skip(1).for_each(|log| fs::remove_file(&log.path).expect("a log"));
     assert_recovers(home.path(), 200);
 }
 
