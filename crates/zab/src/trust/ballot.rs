@@ -38,7 +38,7 @@ type Row = (&'static str, Option<Debt>, [Option<bool>; 3], VoteDemand);
 const TABLE: [Row; 7] = {
     use {Debt::*, VoteDemand::*};
     let (yes, no, any) = (Some(true), Some(false), None);
-    [   // row          debt            outside  consent  heard all
+    [   // row          debt            outside  consent  all reports
         ("outsider",    None,          [yes,     any,     any], Unmeetable),
         ("intact",      Some(Settled), [no,      any,     any], OwnDebt),
         ("wrong tree",  Some(Known),   [no,      no,      any], OwnDebt),

@@ -32,7 +32,7 @@ pub fn epoch(dirs: &DataDirs, file: EpochFile) -> i64 {
 pub struct Promises {
     /// The history through the last acknowledged write, and that write's zxid.
     acknowledged: (Vec<u8>, Zxid),
-    /// An operator has given up data since then.
+    /// An operator has accepted a loss or restored a backup since then.
     has_consent: bool,
     /// The servers that have taken part in this history, and whose files nobody has changed since.
     pub intact: BTreeSet<usize>,
