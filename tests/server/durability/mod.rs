@@ -63,11 +63,13 @@ fn synced<'a>(calls: &'a [Call], from: usize, path: &Path) -> Option<&'a Call> {
 /// One client, one request at a time: no answer leaves between the naming of a log and the sync of its directory,
 /// since whatever is asked then is in that log.
 fn check_names(calls: &[Call], directory: &Path) -> usize {
+    // After a slow start, a readiness probe that the harness gave up on may be answered at any time.
+    let answers = |call: &Call| call.sends() && !call.arguments.contains("\"Zookeeper version: ");
     let mut count = 0;
     for named in calls.iter().filter(|call| call.renames().is_some_and(|(_, to)| is_log(&to))) {
         let synced = synced(calls, named.end, directory).unwrap_or_else(|| panic!("never synced: {named:?}"));
         let early =
-            calls.iter().find(|call| call.sends() && named.begin < call.begin && call.begin < synced.end);
+            calls.iter().find(|call| answers(call) && named.begin < call.begin && call.begin < synced.end);
         assert!(early.is_none(), "answered before {named:?} was durable: {early:?}");
         count += 1;
     }
