@@ -10,7 +10,11 @@ use zkfast_zab::{
 /// Server `id` of `count`, with so many transactions of epoch 1.
 fn start(id: i64, count: i64, records: u32, condition: Condition) -> Story {
     let lines: String = (1..=count).map(|id| format!("server.{id}=host{id}:1:2\n")).collect();
-    let config = Config::new(ServerId(id), Ensemble::parse(&lines).unwrap());
+    start_with(id, &lines, records, condition)
+}
+
+fn start_with(id: i64, lines: &str, records: u32, condition: Condition) -> Story {
+    let config = Config::new(ServerId(id), Ensemble::parse(lines).unwrap());
     let recovered = RecoveredHistory {
         tail: Tail::with_records(Zxid::ZERO, (1..=records).map(|counter| z(1, counter))),
         accepted_epoch: Some(Epoch(1)),
@@ -53,6 +57,27 @@ fn accepted_loss_elects_the_longest_remaining_log() {
     assert!(!effects.iter().any(is_for_shorter), "{effects:?}");
     exchange_votes(&mut servers);
     assert_eq!(servers[1].node.role(), Role::Leading { established: false, synced_followers: 0 });
+}
+
+/// Danger: an observer that only its own file lists takes the skipped epochs for another ensemble, and stays out.
+#[test]
+fn unlisted_observer_follows_its_voters_after_an_accepted_loss() {
+    let voters = "server.1=host1:1:2\nserver.2=host2:1:2\nserver.3=host3:1:2\n";
+    for (theirs, follows) in [(voters, true), ("server.1=host1:1:2\nserver.2=host2:1:2\n", false)] {
+        let mut story = start_with(4, &format!("{voters}server.4=host4:1:2:observer"), 1, Condition::Intact);
+        let mut votes = story.effects.iter().filter_map(|effect| match effect {
+            Effect::Notify { notification, .. } => Some(notification.clone()),
+            _ => None,
+        });
+        let mut vote = votes.next().expect("it asks the voters");
+        (vote.leader, vote.zxid, vote.peer_epoch) = (ServerId(2), z(1, 1), Epoch(1002));
+        vote.config = Some(theirs.into());
+        for (from, state) in [(1, ServerState::Following), (2, ServerState::Leading)] {
+            vote.state = state;
+            story.on(Event::Notification { from: ServerId(from), notification: vote.clone() });
+        }
+        assert_eq!(story.node.role() != Role::Looking, follows, "{theirs}");
+    }
 }
 
 /// Danger: the candidate takes its own vote, repeated by server 1, for server 1's history, and withdraws in every round.

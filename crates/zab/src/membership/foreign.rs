@@ -7,7 +7,7 @@
 //! No quorum has committed that configuration. It is recognised by the epochs that both commands skip, which also works after later
 //! reconfigs and without `reconfigEnabled`. A removed server that really has missed so many elections is not needed by any quorum.
 
-use super::{Membership, parse};
+use super::{Membership, counts_alike, parse};
 use crate::effect::{Effect, MembersNotice};
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid};
 
@@ -28,7 +28,9 @@ impl Membership {
             // A server that never had a leader is about to join. Half of the gap is left for this side's own elections.
             let is_far_ahead =
                 accepted > Epoch(0) && epoch.0.saturating_sub(accepted.0) >= RECOVERY_EPOCH_GAP / 2;
-            is_far_ahead && !theirs.members.is_empty() && theirs.member(self.me).is_none()
+            // `accept-loss` skips epochs too, and the voters' lines need not list an observer.
+            let has_left = theirs.member(self.me).is_none() && !counts_alike(theirs, self.committed());
+            is_far_ahead && !theirs.members.is_empty() && has_left
         });
         let Some(theirs) = theirs else {
             self.foreign.remove(&from);
