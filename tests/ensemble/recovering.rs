@@ -148,7 +148,7 @@ fn accept_loss_ends_the_wait() {
         let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
         fault(&cluster, 1);
         (0..2).for_each(|index| cluster.launch(index));
-        check_waits(&cluster, 1, "Waiting for server 3");
+        check_waits(&cluster, 1, "Start server 3. To continue without those writes");
         let (is_done, text) = run(&cluster, 0, &["members", "accept-loss"]);
         assert!(!is_done && text.contains("is not recovering"), "{text}");
         assert!(run(&cluster, 1, &["members", "accept-loss"]).0);
@@ -159,6 +159,18 @@ fn accept_loss_ends_the_wait() {
         cluster.launch(2);
         cluster.server(2).await_log(&["not following server"]);
     }
+}
+
+/// Danger: the operator follows the advice, and expects to lose only the latest writes.
+#[test]
+fn wait_warns_if_consent_would_leave_an_empty_tree() {
+    let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
+    wipe(&cluster, 0);
+    damage_newest_log(&cluster, 1);
+    (0..2).for_each(|index| cluster.launch(index));
+    (0..2).for_each(|index| check_waits(&cluster, index, "To continue with an EMPTY tree"));
+    assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
+    check_all_have(&cluster, 0);
 }
 
 /// Danger: a restore script cannot end the wait that it causes; or the new history reuses the zxids of the old one.

@@ -104,6 +104,10 @@ fn explain(wait: &ElectionWait) -> String {
     };
     let running: Vec<_> = wait.absent.iter().copied().filter(|id| !wait.down.contains(id)).collect();
     let is_lost = wait.absent.is_empty() && wait.refused.is_empty();
+    let offer = match wait.would_lose_all {
+        true => "No connected server has usable data. To continue with an EMPTY tree",
+        false => "To continue without those writes",
+    };
     let sentences = [
         about(&wait.refused, " and ", "the data of {} lacks writes that this server has committed")
             .or(about(&wait.recovering, " and ", "the data of {} is empty, incomplete or damaged")),
@@ -111,7 +115,7 @@ fn explain(wait: &ElectionWait) -> String {
         about(&wait.down, " and ", "Start {}"),
         about(&running, " and ", "Check the log of {} (connected, but not voting)"),
         is_lost.then(|| "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup".to_owned()),
-        about(&wait.may_accept_loss, " or ", "To continue without those writes, run `zkfast members accept-loss` on {}"),
+        about(&wait.may_accept_loss, " or ", &format!("{offer}, run `zkfast members accept-loss` on {{}}")),
     ];
     sentences.into_iter().flatten().collect::<Vec<_>>().join(". ")
 }

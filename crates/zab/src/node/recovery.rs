@@ -25,6 +25,8 @@ pub struct ElectionWait {
     pub refused: Vec<ServerId>,
     /// Consent on any one of these voters can end the wait.
     pub may_accept_loss: Vec<ServerId>,
+    /// That consent would give up all znodes.
+    pub would_lose_all: bool,
 }
 
 #[doc(hidden)]
@@ -121,6 +123,7 @@ impl Node {
             down: voters(&|voter, health| health.is_none() && !member.voting.peers_up().contains(voter)),
             refused: member.trust.refused.leaders(),
             may_accept_loss: voters(&|_, health| health.is_some_and(may_accept)),
+            would_lose_all: !electorate.has_data(),
         };
         let lacks_data = !wait.recovering.is_empty()
             && !electorate.is_nothing_lost()

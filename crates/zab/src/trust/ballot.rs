@@ -94,6 +94,12 @@ impl Electorate<'_> {
         self.are_all(|_| true) && self.best(|_| true) >= Some(self.owed())
     }
 
+    /// Whether any of them could lead with more than an empty tree, given consent.
+    pub(crate) fn has_data(&self) -> bool {
+        self.best(|_| true).is_some_and(|best| best.last > Zxid::ZERO)
+            || self.present.values().any(|health| health.condition.debt() == Debt::Known)
+    }
+
     pub(super) fn demand(&self) -> VoteDemand {
         let facts = [self.is_outsider, self.has_consent && !self.is_nothing_lost(), self.are_all(|_| true)];
         rows(self.own.condition.debt(), facts).next().expect("a complete table")
