@@ -33,6 +33,19 @@ fn write(client: &mut Client, bytes: u64) {
     }
 }
 
+/// As [`write`]. On a busy machine, a client that never waits could fill any disk while the snapshot thread runs at low priority.
+fn write_between_snapshots(server: &Server, client: &mut Client, bytes: u64) {
+    for _ in 0..bytes / (8 * MEBIBYTE) {
+        write(client, 8 * MEBIBYTE);
+        support::await_that("the snapshot and its purge are complete", || {
+            client.ping();
+            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("a running server");
+            let mut names = threads.flatten().filter_map(|thread| fs::read(thread.path().join("comm")).ok());
+            !names.any(|name| name == b"snapshot\n")
+        });
+    }
+}
+
 /// P8. Danger: each of a hundred small ensembles takes 128 MiB before anybody writes.
 #[test]
 fn a_new_directory_takes_little_and_apache_opens_it() {
@@ -72,13 +85,14 @@ fn a_server_leaves_room_on_a_small_disk() {
             client.create("/often", b"", 0).expect("create");
         }
         // Twice what the disk has.
-        write(&mut client, 2 * u64::from(DISK_MEBIBYTES) * MEBIBYTE);
+        write_between_snapshots(&server, &mut client, 2 * u64::from(DISK_MEBIBYTES) * MEBIBYTE);
         version = client.exists("/often", false).expect("exists").version;
         assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("0"));
         let (bytes, names) = taken(&disk.file("version-2"));
         println!("{} MiB: {names:?}", bytes / MEBIBYTE);
-        // One may have come since the last purge, and one may be on its way.
-        assert!((3..=5).contains(&snapshots(&names)), "{names:?}");
+        // History is limited by its size, so the number of its snapshots varies.
+        assert!(snapshots(&names) >= 3, "{names:?}");
+        assert!(bytes < u64::from(DISK_MEBIBYTES) * MEBIBYTE * 3 / 4, "{bytes} bytes for {names:?}");
         server.kill();
     }
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
@@ -166,16 +180,7 @@ fn old_snapshots_are_removed_before_a_write_is_refused() {
     for _ in 0..45_000_000 / VALUE_BYTES {
         client.create("/large", &vec![b'v'; VALUE_BYTES], 2).expect("create");
     }
-    for _ in 0..64 {
-        write(&mut client, 8 * MEBIBYTE);
-        // On a busy machine this client could fill any disk while the snapshot thread runs at low priority.
-        support::await_that("the snapshot and its purge are complete", || {
-            client.ping();
-            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("a running server");
-            let mut names = threads.flatten().filter_map(|thread| fs::read(thread.path().join("comm")).ok());
-            !names.any(|name| name == b"snapshot\n")
-        });
-    }
+    write_between_snapshots(&server, &mut client, 512 * MEBIBYTE);
     server.await_log(&["WARN", "nearly full", "snapshot."]);
     let stat = client.exists("/often", false).expect("exists");
     server.kill();
