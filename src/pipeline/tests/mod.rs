@@ -213,11 +213,13 @@ fn pipeline_takes_no_requests_while_waiting_for_core() {
     let mut reader = pipeline.owners.store.state.reader_of(0);
     assert!(reader.rouse());
     pipeline.owners.clients.fanout.send_to_core(0, Delivery::View(Zxid(1)));
+    pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
     while !pipeline.owners.clients.fanout.is_evicted(0) {
         assert!(pipeline.owners.context.now_ms < 10_000, "it is never evicted");
         time.pass(Duration::from_millis(10));
         pipeline.work(&stop).expect("a disk");
     }
+    pipeline.work(&stop).expect("a disk");
     assert!(!pipeline.is_backed_up(), "the other cores are served");
     pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
     pipeline.work(&stop).expect("a disk");

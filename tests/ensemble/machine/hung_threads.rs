@@ -23,10 +23,9 @@ const THREAD: &str = "client-0";
 /// How long one answer may take before a client goes elsewhere.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The log line when the pipeline stops delivering to that core.
-const EVICTED: &str = "client core 0 has not run for ";
+const PAUSED: &str = "client core 0 is paused";
 
-/// A lane holds 4,096 batches. A small run does not fill it, but awaits the eviction that keeps it from filling.
+/// A lane holds 4,096 batches. Only a run at full size fills it.
 fn writes_beside_a_stalled_core() -> usize {
     if support::is_full_size() { 5_000 } else { 200 }
 }
@@ -109,7 +108,7 @@ fn a_stalled_client_core_of_the_leader_stops_nobody() {
         writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
     });
     println!("by the leader, by a follower, by the other one, and again: {outcomes:.1?}");
-    cluster.server(leader).await_log(&[EVICTED]);
+    cluster.server(leader).await_log(&[PAUSED]);
     drop(dying);
     let died = Instant::now();
     let mut looking = Session::new(
@@ -146,9 +145,9 @@ fn the_only_client_core_stalls_and_comes_back() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.server(follower).client(LONG_SESSION_MS).create("/node", b"", 0).expect("a node");
     let Some(hang) = hang::hang_thread(cluster.server(leader).pid(), THREAD) else { return };
-    for when in ["before the eviction", "after the eviction"] {
+    for when in ["before the pause is noticed", "afterwards"] {
         assert_eq!(write_for(cluster.address(follower), "/node", writes).0, writes, "{when}");
-        cluster.server(leader).await_log(&[EVICTED]);
+        cluster.server(leader).await_log(&[PAUSED]);
     }
     // The kernel tells of this one while nobody listens.
     let _waiting = client::dial(cluster.address(leader));
@@ -167,15 +166,13 @@ fn given_up(log: &str) -> Option<(u64, u64)> {
 /// clients go on from where they were, and never hear what they missed.
 #[test]
 fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
-    /// Much is kept within a second on slow machines too, and they last for longer than that on fast ones.
     const WRITES: usize = 24_000;
     const BYTES: usize = 10_000;
-    /// What a core may cost for a second, and what it may cost at all, with what comes until somebody looks.
-    const FEW_MEBIBYTES: u64 = 48;
+    /// Half of what the writes would retain.
     const GROWTH_MEBIBYTES: u64 = 250;
-    /// By the server's own count. From 128 MiB on, it evicts the core at the next check.
+    /// By the server's own count. Its budget is 64 MiB.
     const KEPT_MEBIBYTES_MAX: u64 = 250;
-    let cluster = ensemble(Shape::default());
+    let cluster = ensemble(Shape { lines: vec!["memoryLimit=1g".to_owned()], ..Shape::default() });
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     writer.create("/told", b"old", 0).expect("a node");
@@ -231,8 +228,5 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
     }
     println!("{told} of {} clients heard the event, the others that their connection ended", clients.len());
     assert!(kept < KEPT_MEBIBYTES_MAX, "{kept} MiB were retained for the core before its eviction");
-    // A burst of writes between two checks breaks this bound on a busy machine.
-    if support::skip::measures("a stalled core that retains 48 MiB is evicted within 500 ms") {
-        assert!(kept < FEW_MEBIBYTES || stalled_ms < 500, "{kept} MiB were retained for {stalled_ms} ms");
-    }
+    assert!(stalled_ms > 3500, "a pause of {stalled_ms} ms has disconnected clients");
 }

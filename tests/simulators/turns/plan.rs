@@ -71,6 +71,8 @@ impl Fault {
         Self::Calendar,
     ];
 
+    pub const PAUSES: [Self; 3] = [Self::StalledCore, Self::StalledPipeline, Self::StoppedProcess];
+
     /// Whether it takes more than one server.
     const fn is_between_servers(self) -> bool {
         matches!(self, Self::Partition | Self::OneWay | Self::BreakLink | Self::Reset | Self::Throttle)
@@ -140,7 +142,7 @@ pub struct Plan {
     pub lasting: Option<Lasting>,
     /// In the end a minority dies for good, and the others must serve without it.
     pub leaves_down: bool,
-    /// No client moves and nothing fails but leaders, so no server that lives may disconnect a client.
+    /// No client moves and nothing fails but for leader changes or short pauses, so no server that lives may disconnect a client.
     pub is_calm: bool,
     /// Mean time between two faults, and how long one lasts at most.
     pub fault_every_ms: u64,

@@ -28,7 +28,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::{Epoch, Stat, Zxid, frame};
 
-/// A client core may take nothing for a second before it is given up. Nobody writes more than this in a second here.
+/// The deliveries for a stalled client core between the moment at which its overflow is full and its eviction, at most.
 const DELIVERIES_MAX: usize = 400;
 
 /// Time that passes between two rounds at most when nothing is broken any more.
@@ -360,7 +360,8 @@ impl World {
             (self.refills, self.machines[index].is_damaged) = (self.refills + 1, false);
         }
         self.machines[index].durable = durable.max(self.machines[index].durable);
-        assert!(deliveries <= DELIVERIES_MAX, "{deliveries} deliveries wait for client cores");
+        let overflow_max = 16 * self.plan.shape.lane_slots * self.plan.shape.cores;
+        assert!(deliveries <= overflow_max + DELIVERIES_MAX, "{deliveries} deliveries wait for client cores");
         self.deliveries_max = self.deliveries_max.max(deliveries);
     }
 
@@ -513,6 +514,10 @@ impl World {
         let until_ms = self.now_ms + for_ms;
         self.faults += 1;
         self.fault_ms = self.now_ms..until_ms;
+        if self.plan.is_calm && Fault::PAUSES.contains(&fault) {
+            // Clients are promised to survive one pause at a time.
+            self.next_fault_ms += for_ms + 1000;
+        }
         match fault {
             Fault::Crash => self.crash(index, for_ms),
             Fault::CrashAll => (0..self.machines.len()).for_each(|index| self.crash(index, for_ms / 8)),

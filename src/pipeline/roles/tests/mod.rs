@@ -189,8 +189,8 @@ fn readmitted_core_gets_no_duplicate_transactions() {
     owners.store.replication = Replication::new(Node::alone(zxid(4)), Vec::new());
     owners.clients.sessions.connect_only(SESSION, connection);
     owners.clients.fanout.send(connection, Delivery::View(zxid(1)));
-    for now_ms in (0..2000).step_by(10) {
-        owners.clients.fanout.watch_cores(owners.store.state.tree(), 0, now_ms);
+    for now_ms in (0..5000).step_by(10) {
+        owners.clients.fanout.watch_cores(owners.store.state.tree(), 1 << 30, now_ms);
     }
     assert!(owners.clients.fanout.is_evicted(0));
     pipeline.role.commit(owners, zxid(4));

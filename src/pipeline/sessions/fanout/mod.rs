@@ -182,8 +182,8 @@ impl Fanout {
     /// Asks every core for its rows of a four-letter command.
     pub(in crate::pipeline) fn gather(&mut self, gather: Arc<Gather>) {
         for core in &mut self.cores {
-            // An evicted core has nothing to add. The last rows to be added complete the answer.
-            if !core.is_evicted() {
+            // A stalled core is left out. The last rows to be added complete the answer.
+            if !core.is_stalled() {
                 core.push_and_wake(Delivery::Gather(gather.clone()));
             } else if gather.add(Rows::default()) {
                 return self.return_gathered(gather);
@@ -309,11 +309,12 @@ impl Fanout {
         self.cores.iter().map(CorePort::overflow_count).sum()
     }
 
+    /// Whether a core's overflow is so long that no submission should be taken.
     pub(in crate::pipeline) fn has_overflow(&self) -> bool {
-        self.cores.iter().any(|core| core.overflow_count() > 0)
+        self.cores.iter().any(CorePort::is_full)
     }
 
-    /// Whether a core runs, but is so many bytes behind that no more transactions should be taken.
+    /// Whether a core is so many bytes behind that no more transactions should be taken.
     pub(in crate::pipeline) const fn is_lagging(&self) -> bool {
         self.is_lagging
     }
@@ -342,12 +343,15 @@ impl Fanout {
         for index in 0..self.cores.len() as u16 {
             let core = &mut self.cores[usize::from(index)];
             any |= core.push_overflow();
+            if checks && !core.is_evicted() {
+                core.watch_progress(index, elapsed_ms.min(CHECK_MS_MAX));
+            }
             if core.is_evicted() {
                 if let Some(is_awaited) = core.watch_evicted(index, tree, applied_bytes, self.kept_bytes_max)
                 {
                     self.set_awaited(index, is_awaited);
                 }
-            } else if checks && core.is_stalled(elapsed_ms.min(CHECK_MS_MAX), applied_bytes) {
+            } else if checks && core.must_evict(applied_bytes, self.kept_bytes_max) {
                 for delivery in core.evict(index, tree, applied_bytes) {
                     if let Delivery::Gather(gather) = delivery
                         && gather.add(Rows::default())
@@ -383,8 +387,8 @@ impl Fanout {
     pub(in crate::pipeline) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
         let was_evicted = self.cores[core].readmit(applied_bytes);
         if was_evicted {
-            log::warn!(
-                "client core {core} runs again after a stall; its clients are disconnected and can reconnect. If this repeats, check CPU throttling and swap"
+            log::info!(
+                "client core {core} runs again after a stall; its clients are disconnected and can reconnect"
             );
             self.awaits_core = false;
         }

@@ -1,9 +1,8 @@
 //! The pipeline's end of one client core's lanes, and the eviction of a stalled core.
 //!
-//! A core whose thread gets no CPU does not read its lane, and all writes wait once the lane is full. The core is
-//! evicted after a timeout that shrinks as more memory is retained for it ([`stall_timeout_ms`]). It gets no more
-//! deliveries, and its sessions expire or resume on other cores. When it runs again, it closes its connections and
-//! restarts with a new reader.
+//! A core whose thread gets no CPU does not read its lane. Its deliveries are kept, and writes go on until those fill their
+//! memory budget. Only then is the core evicted, and never before [`STALL_MS`]. It gets no more deliveries, and its sessions expire
+//! or resume on other cores. When it runs again, it closes its connections and restarts with a new reader.
 //!
 //! A core that stalled during a turn may be reading the tree, so old versions are retained for it, up to a budget.
 //! Beyond that the pipeline waits and sends nothing. The rest of the ensemble continues, and clients move there
@@ -14,46 +13,25 @@ use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 
-/// How long a core may take nothing from its lane, though it was rung, milliseconds. A core that is busy takes something
-/// within some ten milliseconds, and it is far less than anybody's session.
-pub(super) const STALL_MS: u64 = 1000;
+/// The longest pause of a core that disconnects nobody, even if writes must wait for it. It is below the usual `syncLimit`.
+pub(super) const STALL_MS: u64 = 4000;
 
-/// The stall timeout when more than [`STALL_BYTES`] are retained for the core. A CPU quota, whose period is usually
-/// 100 ms, causes shorter stalls.
-pub(super) const STALL_MS_COSTLY: u64 = 250;
+/// A pause is logged from this length on.
+const LOGGED_MS: u64 = 1000;
 
-/// Memory that may be kept for a core that takes nothing for [`STALL_MS`], bytes: 45,000 small writes.
-pub(super) const STALL_BYTES: u64 = 32 << 20;
-
-/// The stall timeout when more than [`STALL_BYTES_MAX`] are retained for the core.
-pub(super) const STALL_MS_URGENT: u64 = 50;
-
-/// Memory that may be kept for a core that takes nothing for [`STALL_MS_COSTLY`], bytes: writes at that rate
-/// fill any memory soon.
-pub(super) const STALL_BYTES_MAX: u64 = 128 << 20;
-
-/// For how long a core may take nothing while so much memory is kept for it, milliseconds.
-const fn stall_timeout_ms(kept_bytes: u64) -> u64 {
-    match kept_bytes {
-        ..STALL_BYTES => STALL_MS,
-        STALL_BYTES..STALL_BYTES_MAX => STALL_MS_COSTLY,
-        STALL_BYTES_MAX.. => STALL_MS_URGENT,
-    }
-}
+/// Writes wait once a paused core's overflow is so many times as long as its lane.
+pub(super) const OVERFLOW_LANES: usize = 16;
 
 /// One client core's lanes and overflow queue.
 #[derive(Debug)]
 pub(super) struct CorePort {
     pub(super) lanes: CoreLanes,
-    /// Deliveries that did not fit into the lane. While any core has some, no submission is taken, so this holds at
-    /// most what was already proposed, or proposed by the leader until the core is evicted.
+    /// Deliveries that did not fit into the lane. See [`Self::is_full`].
     overflow: VecDeque<Delivery>,
     /// Deliveries that were pushed into the lane.
     pushed: u64,
     /// How many of them had been taken at the last check.
     taken: u64,
-    /// The applied bytes when it was last seen to take something, or had nothing to take.
-    taken_at_bytes: u64,
     /// Places in its lane that it has not reached, oldest first: a count of deliveries, and the applied bytes when they were made.
     marks: VecDeque<(u64, u64)>,
     /// The applied bytes at the last mark that it has passed.
@@ -86,7 +64,6 @@ impl CorePort {
             overflow: VecDeque::new(),
             pushed: 0,
             taken: 0,
-            taken_at_bytes: 0,
             marks: VecDeque::new(),
             passed_bytes: 0,
             stalled_ms: None,
@@ -140,6 +117,19 @@ impl CorePort {
         self.overflow.len()
     }
 
+    /// Whether no submission should be taken. A core that runs must be able to catch up, because it takes no requests until then.
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        let lane = &self.lanes.deliveries;
+        !self.overflow.is_empty()
+            && (self.stalled_ms.is_none()
+                || self.overflow.len() >= OVERFLOW_LANES * (lane.len() + lane.room()))
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.stalled_ms >= Some(STALL_MS)
+    }
+
     /// Moves the overflow into the lane as far as it fits now; whether any did.
     pub(super) fn push_overflow(&mut self) -> bool {
         let mut moved = false;
@@ -176,20 +166,29 @@ impl CorePort {
         lag_bytes
     }
 
-    /// Whether it has taken nothing for too long, at a check that is so much later than the last one. A core that has something
-    /// to take, and may be asleep because no client waits for that, is woken.
-    pub(super) fn is_stalled(&mut self, elapsed_ms: u64, applied_bytes: u64) -> bool {
+    /// Measures a pause, at a check that is so much later than the last one. A core that has something to take, and may be asleep
+    /// because no client waits for that, is woken.
+    pub(super) fn watch_progress(&mut self, index: u16, elapsed_ms: u64) {
         let waiting = self.lanes.deliveries.len() as u64;
-        let taken = self.pushed - waiting;
-        if waiting == 0 || taken != self.taken {
-            (self.taken, self.taken_at_bytes, self.stalled_ms) = (taken, applied_bytes, None);
-            return false;
+        let (taken, before_ms) = (self.pushed - waiting, self.stalled_ms.take());
+        if std::mem::replace(&mut self.taken, taken) == taken && waiting > 0 {
+            self.must_wake = true;
+            self.stalled_ms = Some(before_ms.map_or(0, |before_ms| before_ms + elapsed_ms));
         }
-        self.must_wake = true;
-        let is_tolerated = Mutation::CoreAwaited.is_on() || Mutation::OverflowUnbounded.is_on();
-        let stalled_ms = self.stalled_ms.map_or(0, |before_ms| before_ms + elapsed_ms);
-        self.stalled_ms = Some(stalled_ms);
-        stalled_ms >= stall_timeout_ms(applied_bytes - self.taken_at_bytes) && !is_tolerated
+        if before_ms < Some(LOGGED_MS) && self.stalled_ms >= Some(LOGGED_MS) {
+            log::warn!(
+                "client core {index} is paused or busy: its clients have waited for {LOGGED_MS} ms. No data is affected. If this \
+                 repeats, check CPU throttling and swap"
+            );
+        }
+    }
+
+    /// Whether the core is stalled, and its memory is needed. After a role has ended it may hold a whole tree, and has no clients
+    /// to keep.
+    pub(super) fn must_evict(&self, applied_bytes: u64, bytes_max: u64) -> bool {
+        self.is_stalled()
+            && (self.is_full() || self.awaits_quiet || applied_bytes - self.passed_bytes >= bytes_max)
+            && !(Mutation::CoreAwaited.is_on() || Mutation::OverflowUnbounded.is_on())
     }
 
     /// Evicts core `index`; returns the deliveries that it will never see.
@@ -210,7 +209,7 @@ impl CorePort {
             "client core {index} has not run for {} ms, and {} MiB are kept for it: going on without it. Its clients have to \
              reconnect. Check that its thread gets a CPU (priorities, CPU sets, a debugger)",
             self.stalled_ms.unwrap_or_default(),
-            (applied_bytes - self.taken_at_bytes) >> 20
+            (applied_bytes - self.passed_bytes) >> 20
         );
         undelivered
     }
@@ -245,7 +244,7 @@ impl CorePort {
         let was_evicted = self.eviction.take().is_some();
         if was_evicted {
             self.awaits_quiet = false;
-            (self.taken_at_bytes, self.stalled_ms) = (applied_bytes, None);
+            (self.passed_bytes, self.stalled_ms) = (applied_bytes, None);
         }
         was_evicted
     }

@@ -54,7 +54,7 @@ impl Bench {
 fn stalled_core_is_evicted_and_restarts() {
     let mut bench = Bench::new(1, 64);
     assert!(!bench.pass(3 * STALL_MS), "there is nothing to take");
-    (0..100).for_each(|_| bench.send());
+    (0..100 + 64 * OVERFLOW_LANES).for_each(|_| bench.send());
     assert!(bench.fanout.has_overflow(), "its lane is full");
     for _ in 0..3 {
         assert!(!bench.pass(STALL_MS - 2 * CHECK_MS));
@@ -72,30 +72,20 @@ fn stalled_core_is_evicted_and_restarts() {
     assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_quiet(0));
 }
 
-/// Danger: a core does not run, and what is written within the second that it has fills the memory; or it loses its clients
-/// because it was without a processor for a moment.
+/// Danger: a paused core stops writes or loses its clients while memory is free, or it keeps memory that is needed.
 #[test]
-fn eviction_timeout_shrinks_with_retained_memory() {
-    // Bytes that are kept in a millisecond, and when it is evicted, milliseconds.
-    for (rate, expected) in [
-        (0, STALL_MS..=STALL_MS + CHECK_MS),
-        // It has cost too much only by then.
-        (STALL_BYTES / 500, 500..=500 + CHECK_MS),
-        (STALL_BYTES / 100, STALL_MS_COSTLY..=STALL_MS_COSTLY + CHECK_MS),
-        (STALL_BYTES, STALL_MS_URGENT..=STALL_MS_URGENT + CHECK_MS),
-    ] {
-        let mut bench = Bench::new(1, 64);
-        bench.send();
-        bench.turn(CHECK_MS, 0);
-        let tolerated_ms = (1..100 * STALL_MS).find(|_| bench.turn(1, rate));
-        assert!(
-            tolerated_ms.is_some_and(|ms| expected.contains(&ms)),
-            "{rate} bytes a millisecond: {tolerated_ms:?} ms"
-        );
-    }
+fn paused_core_is_evicted_only_for_its_memory() {
+    let mut bench = Bench::new(1, 64);
+    (0..200).for_each(|_| bench.send());
+    assert!(bench.fanout.has_overflow(), "a core that runs may catch up");
+    assert!(!bench.pass(10 * STALL_MS) && !bench.turn(10, KEPT_BYTES - 1));
+    assert!(!bench.fanout.has_overflow() && !bench.fanout.is_lagging(), "writes go on");
+    assert!(bench.turn(CHECK_MS, 1));
+
     let mut bench = Bench::new(1, 64);
     bench.send();
-    assert!((0..2).all(|_| !bench.turn(STALL_MS, STALL_BYTES)), "the whole process was paused");
+    assert!(!bench.turn(10, KEPT_BYTES) && !bench.pass(3500) && bench.fanout.is_lagging(), "writes wait");
+    assert!(bench.pass(1000) && !bench.fanout.is_lagging());
 }
 
 /// Danger: a core sleeps, and has a new role's reader in its lane when it gets no CPU any more. Everything is kept for it,
@@ -104,6 +94,7 @@ fn eviction_timeout_shrinks_with_retained_memory() {
 fn undelivered_reader_retains_no_versions() {
     let mut bench = Bench::new(1, 64);
     let _old = bench.tree.reader_of(0);
+    bench.fanout.stop_serving();
     bench.fanout.send_to_core(0, Delivery::Serve(Box::new(bench.tree.reader_of(0))));
     assert!(bench.pass(2 * STALL_MS));
     bench.turn(10, 2 * KEPT_BYTES);
