@@ -207,7 +207,7 @@ pub enum CloseReason {
     /// The leader has not ordered the connection's request and never will: the session moved to another server (C28), or the
     /// leader skipped the request. Earlier replies are still sent.
     PassedOver,
-    /// This server was deposed as the leader before the connection's request was committed. Answered by [`Submission::Closed`].
+    /// Unused: a deposed leader keeps its clients.
     LeaderDeposed,
 }
 

@@ -252,6 +252,32 @@ fn end_large_session(mut owner: Client) {
     owner.close();
 }
 
+/// Danger: a leader is replaced while it counts the subtree of a new quota, which its successor has to count too.
+#[test]
+fn leader_timeout_is_off_until_a_new_quota_is_applied() {
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape(false));
+    assert_leader_stays(&cluster, None, |leader| {
+        let server = cluster.server(leader);
+        let mut client = server.client(LONG_SESSION_MS);
+        client.create("/zookeeper/quota/a", b"", 0).expect("a znode");
+        // Without followers the transaction cannot commit before the leader's pause, which stands for the count.
+        others(leader).into_iter().for_each(|index| cluster.server(index).freeze(true));
+        let proposals = server.monitor("zk_proposal_count");
+        let request = client::create("/zookeeper/quota/a/zookeeper_stats", Some(b""), &[Acl::OPEN], 0);
+        let write = client.submit(OpCode::Create, &request);
+        client.flush().expect("an open connection");
+        support::await_that("it is proposed", || server.monitor("zk_proposal_count") != proposals);
+        // This command takes two turns of the pipeline, so the proposal has been sent.
+        server.four_letter("cons").expect("a reply");
+        server.freeze(true);
+        others(leader).into_iter().for_each(|index| cluster.server(index).freeze(false));
+        // Sleeps because the length of the fault is the point.
+        thread::sleep(Duration::from_millis(2 * u64::from(SHORT_LEADER_TIMEOUT_MS)));
+        server.freeze(false);
+        client.reply(write).expect("a quota");
+    });
+}
+
 #[test]
 fn strain_causes_no_election() {
     support::network::restart_in_user_namespace();

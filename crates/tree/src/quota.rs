@@ -169,6 +169,8 @@ pub(crate) struct Quotas {
     refused: BTreeMap<String, u64>,
     /// All refusals, taken or not.
     pub(crate) refused_count: u64,
+    /// See [`Tree::take_recount`].
+    pub(crate) has_recount: bool,
 }
 
 impl Quotas {
@@ -400,6 +402,13 @@ impl Tree {
         {
             self.quotas.prepare(zxid, quota, difference);
         }
+    }
+
+    /// Whether the creation of a stats node was prepared since the last call. Applying it walks the quota's whole subtree.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_recount(&mut self) -> bool {
+        std::mem::take(&mut self.quotas.has_recount)
     }
 
     /// The last limit that was exceeded since this was asked, for a line of the log.

@@ -29,7 +29,7 @@ pub enum Event {
         /// `TxnHeader`, body and digest, encoded once; opaque here.
         record: Bytes,
     },
-    /// On the leader, before a [`Submit`](Self::Submit): applying that transaction may block the driver for longer than
+    /// On the leader, before a transaction is committed: applying it may block the driver for longer than
     /// `leaderTimeout`.
     LongWork {
         /// The transaction.

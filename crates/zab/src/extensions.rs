@@ -4,8 +4,9 @@
 /// tickTime, so a client whose server finds no leader has time for another server.
 pub const SUSPENSION_MS_MAX: u64 = 2000;
 
-/// A learner whose clients wait is sent up to so many records in place of a snapshot, which would disconnect them.
-pub(crate) const SUSPENSION_RECORDS_MAX: u64 = 65_536;
+/// A learner whose clients wait is sent up to so many records in place of a snapshot, which would disconnect them. About so many
+/// small writes fit into its memory for a suspension.
+pub(crate) const SUSPENSION_RECORDS_MAX: u64 = 400_000;
 
 /// The shortest `leaderTimeout`, milliseconds: four ticks of a node.
 pub const LEADER_TIMEOUT_MS_MIN: u64 = 200;

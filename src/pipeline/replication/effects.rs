@@ -243,6 +243,9 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Hands the packets of this turn to the sockets. The status counts a learner before that learner receives UPTODATE.
     pub(in crate::pipeline) fn flush_links(&mut self) {
+        if self.owners.store.state.take_recount() && self.role.is_leader() {
+            self.step(Event::LongWork { zxid: self.owners.store.state.last_ordered() });
+        }
         self.with_peers(|peers, owners, role| {
             if peers.is_status_stale() {
                 peers.publish_status(&owners.context, &owners.store.replication, role);

@@ -44,6 +44,9 @@ impl ServingRole {
             "applied what is not committed"
         );
         context.note_milestone(Milestone::Applied, through);
+        if let Self::Leader(leader) = self {
+            leader.forget_applied(through);
+        }
         self.count_applied(context, &mut store.state, count as u64, committed_ms);
         store.state.publish_metrics();
         if store.state.snapshots().is_due() {

@@ -5,6 +5,7 @@
 //! Touches from learners keep sessions alive (S11). A session writes through one server at a time (S12).
 
 use super::{
+    forwarded::Forwarded,
     learner_queues::{LearnerRequest, ResumeRecord, work_of_forwarded},
     learners::{LearnersClients, Owner, empty_request},
     moves,
@@ -30,7 +31,7 @@ use crate::{
             state::{Proposal, StateMachine},
         },
     },
-    runtime::messages::{CloseReason, ReplyAddress},
+    runtime::messages::ReplyAddress,
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
@@ -46,6 +47,8 @@ use zkfast_zab::{Event, LinkId, PingRound};
 pub(in crate::pipeline) struct LeaderRole {
     /// Answers that wait until everything proposed ahead of them is applied, oldest first.
     waiting: VecDeque<Waiting>,
+    /// The requests of this server's clients whose transactions are not applied yet, oldest first.
+    ordered: VecDeque<(Zxid, PendingRequest)>,
     pub(super) learners: LearnersClients,
 }
 
@@ -107,29 +110,38 @@ impl LeaderRole {
         self.waiting.push_back(Waiting { after: store.state.last_ordered(), round, answer });
     }
 
-    /// When the role ends: closes the connections that wait for a transaction which is not committed. Only a deposed leader has
-    /// such. The next leader may drop the transaction, and a leader keeps no request that it could send again.
-    pub(super) fn close_uncertain(&self, state: &mut StateMachine, clients: &mut ServedClients) {
-        let resumptions = self.waiting.iter().filter_map(|waiting| match waiting.answer {
-            LaterAnswer::Resumed { connection, session, .. } if waiting.after > state.last_applied() => {
-                Some((session, connection))
-            }
-            _ => None,
-        });
-        let writes = state.pending_replies().map(|(session, reply_to)| (session, reply_to.connection));
-        for (session, connection) in writes.chain(resumptions) {
-            if clients.sessions.connection(session) == Some(connection) {
-                // Its later requests are dropped too: they must not be applied without this one.
-                clients.sessions.leave_any(session);
-                clients.fanout.close(connection, CloseReason::LeaderDeposed);
-            }
+    /// Keeps a request of this server's clients, which has become the transaction `zxid`. A standalone server has no successor.
+    #[inline]
+    pub(super) fn keep(
+        &mut self,
+        context: &TurnContext,
+        zxid: Zxid,
+        request: impl FnOnce() -> PendingRequest,
+    ) {
+        if context.is_member() {
+            self.ordered.push_back((zxid, request()));
         }
-        state.clear_reply_addresses();
     }
 
-    /// Takes the unconfirmed syncs and the answers after them, when the role ends.
-    pub(super) fn take_waiting(&mut self) -> VecDeque<PendingRequest> {
-        self.waiting.drain(..).map(|waiting| PendingRequest::Later(waiting.answer)).collect()
+    pub(super) fn forget_applied(&mut self, applied: Zxid) {
+        self.ordered.drain(..self.ordered.partition_point(|(zxid, _)| *zxid <= applied));
+    }
+
+    /// When the role ends: takes all unanswered requests, as if this server had forwarded them to a leader that is gone. The next
+    /// leader may have any prefix of their transactions.
+    pub(super) fn take_unanswered(&mut self) -> Forwarded {
+        let mut forwarded = Forwarded::default();
+        for Waiting { after, answer, .. } in self.waiting.drain(..) {
+            while let Some((_, request)) = self.ordered.pop_front_if(|(zxid, _)| *zxid <= after) {
+                forwarded.push(request);
+            }
+            match answer.syncs() {
+                Some(_) => drop(forwarded.sync(answer)),
+                None => forwarded.answer_later(answer),
+            }
+        }
+        self.ordered.drain(..).for_each(|(_, request)| forwarded.push(request));
+        forwarded
     }
 
     /// Answers in turn; but while the log waits for free space, the requests of other sessions are not waited for.

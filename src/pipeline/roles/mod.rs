@@ -234,9 +234,12 @@ impl ServingRole {
             Self::Leader(leader) => {
                 clients.fanout.push_batch(store.state.tree());
                 leader.answer_waiting(context, store, clients);
-                leader.close_uncertain(&mut store.state, clients);
-                clients.hold_first(leader.take_waiting());
-                LearnerRole::default()
+                store.state.clear_reply_addresses();
+                let mut forwarded = leader.take_unanswered();
+                while let Some(answer) = forwarded.take_ready() {
+                    clients.answer_now(context, &store.state, answer);
+                }
+                LearnerRole { forwarded, ..LearnerRole::default() }
             }
             Self::Learner(learner) => {
                 clients.fanout.push_batch(store.state.tree());

@@ -7,7 +7,7 @@ use crate::{
         options::LogDisk,
         owners::Owners,
         replication::Replication,
-        sessions::requests::LaterAnswer,
+        sessions::requests::{LaterAnswer, PendingRequest},
         store::{
             ReplicatedStore,
             state::{Proposal, StateMachine},
@@ -15,25 +15,32 @@ use crate::{
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
 };
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid};
 
 impl LeaderRole {
-    /// Adds a drafted write to the batch. Returns false if it has no draft or may be refused, so that it needs
+    /// Adds a drafted write to the batch. Returns its zxid, or `None` if it has no draft or may be refused, so that it needs
     /// [`order_write`](Self::order_write).
     #[inline]
-    pub(super) fn batch_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &mut Write) -> bool {
+    pub(super) fn batch_write<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        write: &mut Write,
+    ) -> Option<Zxid> {
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
-        let Some(draft) = draft.take_if(|draft| {
+        let draft = draft.take_if(|draft| {
             let Owners { context, log, store, .. } = owners;
             store.accepts(draft)
                 && !log.lacks_space(store.state.batch().bytes() + body.len(), context.now_ms)
                 && self.with(owners).may_write(session, Owner::Here)
-        }) else {
-            return false;
-        };
+        })?;
         let Owners { context, store, .. } = owners;
-        store.add_to_batch(context, (session, reply_to.xid.0, op), draft, (body, identities), Some(reply_to));
-        true
+        Some(store.add_to_batch(
+            context,
+            (session, reply_to.xid.0, op),
+            draft,
+            (body, identities),
+            Some(reply_to),
+        ))
     }
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
@@ -60,9 +67,12 @@ impl LeaderRole {
         let proposal =
             Proposal { reply_to: Some(reply_to), session, cxid: reply_to.xid, op, request, identities };
         if op == OpCode::KEEPER {
-            return store.propose_keeper(context, log, &proposal, body);
+            store.propose_keeper(context, log, &proposal, body);
+        } else {
+            store.propose(context, &proposal);
         }
-        store.propose(context, &proposal);
+        let copy = || Write { body: body.clone(), identities: identities.clone(), draft: None, ..*write };
+        self.keep(context, store.state.last_ordered(), || PendingRequest::Write(copy()));
         if closes {
             clients.sessions.closing(session);
         }
@@ -82,6 +92,8 @@ impl LeaderRole {
         let session = clients.sessions.new_id(store.state.tree());
         clients.sessions.connect_only(session, connection);
         self.with(owners).create_session(session, timeout_ms, Some(ReplyAddress { connection, xid: Xid(0) }));
+        let request = || PendingRequest::Open { session, connection, timeout_ms };
+        self.keep(&owners.context, owners.store.state.last_ordered(), request);
     }
 
     /// Proposes the deletion of an empty container, or of a TTL node whose time is over.

@@ -50,6 +50,14 @@ fn is_stale(sessions: &SessionTable, touch: &Touched) -> bool {
     sessions.connection(touch.session).is_some_and(|current| current != touch.connection)
 }
 
+#[inline(always)]
+fn take_write(submission: &mut Submission) -> PendingRequest {
+    let Submission::Write(write) = std::mem::replace(submission, Submission::Quiet) else {
+        unreachable!("a write")
+    };
+    PendingRequest::Write(write)
+}
+
 impl ServingRole {
     /// Dispatches a submission by role:
     ///
@@ -172,13 +180,15 @@ impl ServingRole {
             return false;
         }
         match self {
-            Self::Leader(leader) => leader.batch_write(owners, write),
+            Self::Leader(leader) => {
+                let Some(zxid) = leader.batch_write(owners, write) else { return false };
+                leader.keep(&owners.context, zxid, || take_write(submission));
+                true
+            }
             Self::Learner(learner) if refusal_of(&owners.store, write).is_none() => {
                 let Some(link) = owners.store.replication.node().upstream() else { return false };
                 send(link, request_of(write));
-                if let Submission::Write(write) = std::mem::replace(submission, Submission::Quiet) {
-                    learner.forwarded.push(PendingRequest::Write(write));
-                }
+                learner.forwarded.push(take_write(submission));
                 true
             }
             Self::Learner(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle => false,
@@ -577,11 +587,13 @@ impl ServingRole {
 
     /// The createSession of an upgraded session, for which no client waits.
     fn make_global<F: LogDisk>(&mut self, owners: &mut Owners<F>, session: SessionId, timeout_ms: i32) {
+        let request = PendingRequest::Upgrade { session, timeout_ms };
         match self {
-            Self::Leader(leader) => leader.with(owners).create_session(session, timeout_ms, None),
-            Self::Learner(learner) => {
-                learner.with(owners).forward(PendingRequest::Upgrade { session, timeout_ms })
+            Self::Leader(leader) => {
+                leader.with(owners).create_session(session, timeout_ms, None);
+                leader.keep(&owners.context, owners.store.state.last_ordered(), || request);
             }
+            Self::Learner(learner) => learner.with(owners).forward(request),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => {}
         }
     }

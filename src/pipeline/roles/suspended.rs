@@ -1,8 +1,8 @@
 //! Keeps clients connected during a leader change or a zxid rollover (S25). They keep their watches and sessions, and
 //! their requests are answered in order afterwards. Apache's servers close all connections.
 //!
-//! 1. A learner loses its leader, or a leader steps down with everything committed. It suspends its service and looks for a leader.
-//! 2. Once a later epoch is established, a request that was forwarded before is in that epoch's history, or never will be.
+//! 1. A learner loses its leader, or a leader steps down or is deposed. It suspends its service and looks for a leader.
+//! 2. Once a later epoch is established, a request that was forwarded or proposed before is in that epoch's history, or never will be.
 //! 3. So what is found in the history is answered, and the rest is sent again, once. Not so for a client that has
 //!    [moved](super::moves) to another server: its connection here is closed.
 //!
@@ -30,13 +30,19 @@ use zkfast_tree::Applied;
 use zkfast_wire::OpCode;
 use zkfast_zab::{Event, OUTAGE_MS, SUSPENSION_MS_MAX};
 
+/// A longer time between two checks is a pause of this server, and no sign that a leader is out of reach.
+const CHECK_GAP_MS_MAX: u64 = 200;
+
 /// The requests and undelivered results that are kept during a leader change.
 #[derive(Debug)]
 pub(in crate::pipeline) struct Suspension {
     since_ms: u64,
+    /// The last check of the timeout, and the time that counts towards it.
+    checked_ms: u64,
+    waited_ms: u64,
     /// [`StateMachine::applied_bytes`] when it began.
     since_bytes: u64,
-    /// The requests forwarded to the last leader. Empty if this server was that leader.
+    /// The requests forwarded to the last leader. If this server was that leader, those that it has ordered.
     pub(super) learner: LearnerRole,
     /// To be delivered in this order when the next role is established.
     undelivered: Vec<Undelivered>,
@@ -52,12 +58,17 @@ enum Undelivered {
 
 impl Suspension {
     pub(super) const fn new(learner: LearnerRole, since_ms: u64, since_bytes: u64) -> Self {
-        Self { since_ms, since_bytes, learner, undelivered: Vec::new() }
+        Self { since_ms, checked_ms: since_ms, waited_ms: 0, since_bytes, learner, undelivered: Vec::new() }
     }
 
     /// Once a leader is elected, clients wait twice as long: over a slow link, joining it takes several long round trips.
     /// They wait only briefly if this server has long been without a quorum: it was probably cut off together with its leader.
-    pub(super) fn is_overdue(&self, context: &TurnContext, is_elected: bool, leader_timeout_ms: u64) -> bool {
+    pub(super) fn is_overdue(
+        &mut self,
+        context: &TurnContext,
+        is_elected: bool,
+        leader_timeout_ms: u64,
+    ) -> bool {
         let (now_ms, options) = (context.clock.now_ms(), &context.options);
         let is_cut_off = leader_timeout_ms > 0
             && options.pulse.is_stale(now_ms, options.tick_ms, leader_timeout_ms + OUTAGE_MS);
@@ -66,7 +77,8 @@ impl Suspension {
             (false, true) => SUSPENSION_MS_MAX / 4,
             (false, false) => SUSPENSION_MS_MAX,
         };
-        now_ms - self.since_ms >= limit_ms
+        self.waited_ms += (now_ms - std::mem::replace(&mut self.checked_ms, now_ms)).min(CHECK_GAP_MS_MAX);
+        self.waited_ms >= limit_ms
     }
 
     /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.

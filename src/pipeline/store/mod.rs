@@ -53,13 +53,14 @@ impl ReplicatedStore {
         draft: Draft,
         (body, identities): (&[u8], &[Id<'static>]),
         reply_to: Option<ReplyAddress>,
-    ) {
+    ) -> Zxid {
         let zxid = self.state.batch().next_zxid().or_else(|| self.replication.node().next_zxid());
         let zxid = zxid.expect("no request is taken once the counter is used up");
         let header = TxnHeader { session, cxid, zxid, time_ms: context.wall_ms, kind };
         let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
         let record_bytes = self.state.prepare_draft(&header, draft, body, identities, reply_to);
         self.admission.admit(record_bytes + overhead);
+        zxid
     }
 
     /// Prepares a transaction within the budgets, and returns its record. A valid write for which there is no memory becomes an error.

@@ -2,7 +2,7 @@
 
 use crate::runtime::messages::ReplyAddress;
 use std::collections::VecDeque;
-use zkfast_wire::{SessionId, Zxid, quorum::Proposals};
+use zkfast_wire::{Zxid, quorum::Proposals};
 
 /// Both queues are in zxid order.
 #[derive(Debug, Default)]
@@ -10,7 +10,7 @@ pub(in crate::pipeline) struct PendingTransactions {
     /// None is empty.
     batches: VecDeque<Proposals>,
     /// For the transactions that were prepared for this server's clients.
-    replies: VecDeque<(Zxid, SessionId, ReplyAddress)>,
+    replies: VecDeque<(Zxid, ReplyAddress)>,
     count: usize,
 }
 
@@ -64,14 +64,9 @@ impl PendingTransactions {
     }
 
     #[inline]
-    pub(in crate::pipeline) fn await_reply(
-        &mut self,
-        zxid: Zxid,
-        session: SessionId,
-        reply_to: Option<ReplyAddress>,
-    ) {
+    pub(in crate::pipeline) fn await_reply(&mut self, zxid: Zxid, reply_to: Option<ReplyAddress>) {
         if let Some(reply_to) = reply_to {
-            self.replies.push_back((zxid, session, reply_to));
+            self.replies.push_back((zxid, reply_to));
         }
     }
 
@@ -79,10 +74,6 @@ impl PendingTransactions {
     #[inline]
     pub(in crate::pipeline) fn take_reply(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
         self.replies.pop_front_if(|(oldest, ..)| *oldest == zxid).map(|(.., reply_to)| reply_to)
-    }
-
-    pub(in crate::pipeline) fn replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
-        self.replies.iter().map(|(_, session, reply_to)| (*session, *reply_to))
     }
 
     pub(in crate::pipeline) fn clear_replies(&mut self) {

@@ -234,7 +234,7 @@ impl StateMachine {
         identities: &[Id<'static>],
         reply_to: Option<ReplyAddress>,
     ) -> usize {
-        self.pending.await_reply(header.zxid, header.session, reply_to);
+        self.pending.await_reply(header.zxid, reply_to);
         self.batch.push(
             header.zxid,
             body.len() + RECORD_EXTRA_BYTES,
@@ -274,7 +274,7 @@ impl StateMachine {
 
     fn propose_record(&mut self, zxid: Zxid, proposal: &Proposal<'_>, record: Bytes) -> Bytes {
         self.counters.appended.increment();
-        self.pending.await_reply(zxid, proposal.session, proposal.reply_to);
+        self.pending.await_reply(zxid, proposal.reply_to);
         self.push_pending(Proposals::single(zxid, record.clone()));
         record
     }
@@ -329,14 +329,14 @@ impl StateMachine {
         self.tree.discard_pending();
     }
 
-    /// The sessions and reply addresses of the pending transactions that were prepared for this server's clients.
-    pub(in crate::pipeline) fn pending_replies(&self) -> impl Iterator<Item = (SessionId, ReplyAddress)> {
-        self.pending.replies()
-    }
-
     /// No client waits for a pending transaction any more.
     pub(in crate::pipeline) fn clear_reply_addresses(&mut self) {
         self.pending.clear_replies();
+    }
+
+    /// See [`Tree::take_recount`].
+    pub(in crate::pipeline) fn take_recount(&mut self) -> bool {
+        self.tree.take_recount()
     }
 
     // Applying

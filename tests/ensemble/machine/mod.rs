@@ -9,6 +9,7 @@ pub mod hang;
 pub mod hung_disks;
 mod hung_threads;
 mod load;
+mod pauses;
 mod pinging;
 mod resumed;
 mod state_page;

@@ -137,6 +137,7 @@ impl Tree {
         require(found.is_none(), ErrorCode::NODE_EXISTS)?;
         require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
+        self.quotas.has_recount |= path.starts_with(path::QUOTA) && path.ends_with(quota::STATS);
         let data_bytes = value.data.map_or(0, <[u8]>::len);
         let difference = Difference { count: 1, bytes: data_bytes as i64 };
         self.check_quota(&path, difference)?;

@@ -123,7 +123,7 @@ impl LeaderHeartbeats {
         self.subscribers.values().any(is_lost) && self.is_on(links) && !member.members.decides(is_present)
     }
 
-    /// See [`Event::LongWork`](crate::Event::LongWork). The heartbeat precedes the proposal, and so the work.
+    /// See [`Event::LongWork`](crate::Event::LongWork). The heartbeat precedes the commit, and so the work.
     pub(super) fn announce_long_work(
         &mut self,
         member: &Replica,
