@@ -3,8 +3,8 @@
 //!
 //! Pure: providers that need configuration (which schemes exist at all) come in as [`AclRules`].
 
+use crate::sharded::ShardedTable;
 use crate::x500;
-use hashbrown::HashTable;
 use std::{
     borrow::Cow,
     collections::BTreeSet,
@@ -260,7 +260,7 @@ fn put_segments(segments: &mut [u16; 8], text: &str) -> Option<usize> {
 /// The lists in use, one allocation for each (Java's `ReferenceCountedACLCache`).
 #[derive(Debug)]
 pub(crate) struct AclTable {
-    lists: HashTable<Arc<AclList>>,
+    lists: ShardedTable<Arc<AclList>>,
     /// The same lists in the order of the round-robin sweep.
     sweep: Vec<Arc<AclList>>,
     sweep_at: usize,
@@ -276,7 +276,7 @@ const SWEEP_STEP: usize = 2;
 impl AclTable {
     pub(crate) fn new(hash_seed: u64) -> Self {
         Self {
-            lists: HashTable::new(),
+            lists: ShardedTable::default(),
             sweep: Vec::new(),
             sweep_at: 0,
             last_id: 0,
@@ -286,7 +286,7 @@ impl AclTable {
 
     /// Number of lists, without the open one.
     pub(crate) fn len(&self) -> usize {
-        self.lists.len()
+        self.sweep.len()
     }
 
     /// Every list.
@@ -312,7 +312,7 @@ impl AclTable {
         }
         self.sweep(SWEEP_STEP);
         let id = self.last_id + 1;
-        Some(self.insert(id, list, hash))
+        Some(self.insert(id, list))
     }
 
     /// Takes over a list of a snapshot with its number there. Equal lists under two numbers share one allocation.
@@ -322,15 +322,15 @@ impl AclTable {
             self.last_id = self.last_id.max(id);
             return found.clone();
         }
-        self.insert(id, list, hash)
+        self.insert(id, list)
     }
 
-    fn insert(&mut self, id: i64, list: &[Acl<'_>], hash: u64) -> Arc<AclList> {
+    fn insert(&mut self, id: i64, list: &[Acl<'_>]) -> Arc<AclList> {
         self.last_id = self.last_id.max(id);
         let entries = list.iter().map(|entry| entry.clone().into_owned()).collect();
         let list = Arc::new(AclList::new(id, entries, allowed(list, Perms::READ, &[]), acl_bytes(list)));
         let hasher = &self.hasher;
-        self.lists.insert_unique(hash, list.clone(), |held| hasher.hash_one(&*held.entries));
+        self.lists.insert(list.clone(), |held| hasher.hash_one(&*held.entries));
         self.sweep.push(list.clone());
         list
     }
@@ -347,9 +347,7 @@ impl AclTable {
                 continue;
             }
             let list = self.sweep.swap_remove(self.sweep_at);
-            let hash = self.hash(&list.entries);
-            let found = self.lists.find_entry(hash, |held| Arc::ptr_eq(held, &list));
-            found.expect("every swept list is in the table").remove();
+            self.lists.remove(&list, Arc::ptr_eq, |held| self.hasher.hash_one(&*held.entries));
         }
         before - self.sweep.len()
     }

@@ -32,6 +32,8 @@ pub mod prepare;
 pub mod quota;
 pub mod read;
 pub mod session;
+#[doc(hidden)]
+pub mod sharded;
 pub mod snapshot;
 mod snapshot_index;
 mod watch;

@@ -1,0 +1,75 @@
+//! A hash table that grows and shrinks one shard at a time. Rehashing 5,000,000 paths at once takes over 1 s.
+
+use hashbrown::HashTable;
+
+const SHARDS: usize = 256;
+
+/// As [`HashTable`]: the caller provides the hashes.
+#[derive(Debug)]
+pub struct ShardedTable<T>(Box<[HashTable<T>; SHARDS]>);
+
+impl<T> Default for ShardedTable<T> {
+    fn default() -> Self {
+        Self(Box::new([const { HashTable::new() }; SHARDS]))
+    }
+}
+
+/// Equal shards would all grow at nearly the same moment, so the first is twice as large as the last. `HashTable` uses other bits.
+#[inline]
+fn shard_of(hash: u64) -> usize {
+    let fraction = hash >> 32 & 0xffff;
+    (((2 << 16) + fraction) * fraction * SHARDS as u64 / (3 << 32)) as usize
+}
+
+impl<T> ShardedTable<T> {
+    pub fn find(&self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&T> {
+        self.0[shard_of(hash)].find(hash, is_it)
+    }
+
+    /// Adds an entry that is not in the table.
+    pub fn insert(&mut self, entry: T, hash_of: impl Fn(&T) -> u64) {
+        let hash = hash_of(&entry);
+        self.0[shard_of(hash)].insert_unique(hash, entry, hash_of);
+    }
+
+    /// # Panics
+    /// If the entry is not in the table.
+    pub fn remove(&mut self, entry: &T, is_same: impl Fn(&T, &T) -> bool, hash_of: impl Fn(&T) -> u64) {
+        let hash = hash_of(entry);
+        let shard = &mut self.0[shard_of(hash)];
+        shard.find_entry(hash, |found| is_same(found, entry)).ok().expect("it is in the table").remove();
+        if shard.capacity() > 8 * shard.len().max(8) {
+            shard.shrink_to(2 * shard.len(), hash_of);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{
+        cell::Cell,
+        hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    };
+
+    /// Danger: a few insertions or removals rehash a large part of the table, or an emptied index keeps its memory.
+    #[test]
+    fn rehashing_is_spread_evenly() {
+        const ENTRIES: u32 = 1_000_000;
+        let (mut index, hashed) = (ShardedTable::default(), Cell::new(0));
+        let hash_of = |entry: &u32| {
+            hashed.set(hashed.get() + 1);
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(entry)
+        };
+        for grows in [true, false] {
+            for first in (0..ENTRIES).step_by(10_000) {
+                (first..first + 10_000).for_each(|entry| match grows {
+                    true => index.insert(entry, hash_of),
+                    false => index.remove(&entry, u32::eq, hash_of),
+                });
+                assert!(hashed.take() < 80_000, "at {first}");
+            }
+        }
+        assert!(index.0.iter().all(|shard| shard.capacity() <= 64));
+    }
+}
