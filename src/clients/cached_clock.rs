@@ -47,3 +47,17 @@ impl CachedClock {
         self.now_ns += ns;
     }
 }
+
+/// Limits the time that one stage of a turn spends on all connections together. It begins with the first check.
+#[derive(Default)]
+pub(super) struct TimeSlice {
+    end_ns: Option<u64>,
+}
+
+impl TimeSlice {
+    const NS: u64 = 10_000_000;
+
+    pub(super) fn is_over(&mut self, clock: &CachedClock) -> bool {
+        clock.now_ns > *self.end_ns.get_or_insert(clock.now_ns + Self::NS)
+    }
+}

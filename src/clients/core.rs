@@ -314,7 +314,8 @@ impl Core {
             self.context.clock.refresh();
             self.backpressure.end_delays(self.context.clock.now_ns());
         }
-        if self.has_held() || self.context.memory.has_waiters() {
+        // A queued read must not show a transaction before all of its events are written.
+        if (self.has_held() || self.context.memory.has_waiters()) && !self.downlink.is_interrupted() {
             self.context.clock.refresh();
             self.release_held();
         }
@@ -322,12 +323,14 @@ impl Core {
         if self.replies.list_view().is_some() {
             self.replies.continue_list(&self.context.memory, &mut self.reader, &mut self.connections);
         }
-        if self.watches.has_closing() {
-            self.watches.continue_closing(&self.reader, |slot| self.connections.free_slot(slot));
-            if !self.watches.has_closing() {
+        if self.watches.is_freeing() {
+            let is_listing = self.workers.listings().is_collecting();
+            self.watches.continue_freeing(&self.reader, is_listing, |slot| self.connections.free_slot(slot));
+            if !self.watches.is_freeing() {
                 self.context.memory.request_review();
             }
         }
+        self.watches.end_turn();
         if self.workers.listings().is_active() {
             self.context.clock.refresh();
             self.commands().continue_listings();
@@ -341,7 +344,7 @@ impl Core {
         self.replies.has_dirty()
             || self.replies.list_view().is_some()
             || self.backpressure.awaits_turn()
-            || self.watches.has_closing()
+            || self.watches.is_freeing()
             || self.workers.listings().is_collecting()
     }
 

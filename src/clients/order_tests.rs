@@ -29,6 +29,7 @@ mod lingering;
 mod story;
 mod strain;
 mod tenants;
+mod turns;
 mod watching;
 
 use story::*;

@@ -12,6 +12,7 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
+    cached_clock::TimeSlice,
     core::Core,
     limits::throttle,
     net::{
@@ -25,7 +26,7 @@ use super::{
     workers::Workers,
 };
 use crate::{
-    metrics::CoreCounters,
+    metrics::{CoreCounters, activity::TurnMeter},
     runtime::{
         background::BackgroundTasks,
         inquiry::{Inquiry, LocalConnection},
@@ -43,6 +44,9 @@ use zkfast_tree::Reader;
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
+
+/// Sockets that are flushed or closed between two readings of the clock.
+const FLUSHES_PER_CHECK: usize = 128;
 
 /// Epoll tokens that are not connection ids.
 const BELL: u64 = u64::MAX;
@@ -93,6 +97,7 @@ pub struct ClientCore {
     /// More watchers have an event to send than the last turn flushed.
     has_unflushed_events: bool,
     poller: BusyPoller,
+    meter: TurnMeter,
     reloads: Reloads,
 }
 
@@ -143,6 +148,7 @@ impl ClientCore {
             has_work_left: false,
             has_unflushed_events: false,
             poller: BusyPoller::default(),
+            meter: TurnMeter::default(),
         })
     }
 
@@ -218,13 +224,17 @@ impl ClientCore {
         }
     }
 
-    /// Reads every socket that is queued, a bounded number of times each.
+    /// Reads the queued sockets, a bounded number of times each, for one time slice.
     fn read_queued(&mut self) {
+        let mut slice = TimeSlice::default();
         for _ in 0..self.queued.len() {
             let Some(id) = self.queued.pop_front() else { return };
             self.read(id);
             if self.core.context.memory.is_review_due() {
                 self.review_memory(false);
+            }
+            if slice.is_over(&self.core.context.clock) {
+                return;
             }
         }
     }
@@ -347,8 +357,15 @@ impl ClientCore {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
         self.has_unflushed_events = self.core.take_dirty(&mut ids);
-        for id in ids.drain(..) {
-            if linger::may_linger(&mut self.core.connections, &self.core.backpressure, id) {
+        let (mut slice, mut is_over) = (TimeSlice::default(), false);
+        for (count, id) in (1_usize..).zip(ids.drain(..)) {
+            if count.is_multiple_of(FLUSHES_PER_CHECK) {
+                self.core.context.clock.refresh();
+                is_over = slice.is_over(&self.core.context.clock);
+            }
+            if is_over {
+                self.core.mark_dirty(id);
+            } else if linger::may_linger(&mut self.core.connections, &self.core.backpressure, id) {
                 self.lingering.keep(id, self.core.context.clock.now_ns());
             } else {
                 self.flush(id);
@@ -368,7 +385,7 @@ impl ClientCore {
         }
         self.ids = ids;
         self.core.update_charge(0);
-        self.has_work_left |= !self.queued.is_empty() || self.core.has_work_left();
+        self.has_work_left |= is_over || !self.queued.is_empty() || self.core.has_work_left();
         self.core.publish();
     }
 

@@ -85,6 +85,8 @@ impl NamedCounters {
 #[repr(align(128))]
 pub struct CoreCounters {
     pub(crate) readiness: super::readiness::ReadinessReport,
+    /// The CPU time of the longest turn since `srst`, milliseconds.
+    pub(crate) turn_max_ms: AtomicU64,
     /// The core's current activity.
     pub activity: Activity,
     /// Requests, pings and handshakes received.
@@ -208,6 +210,8 @@ pub(crate) struct MemoryCounters {
 #[repr(align(128))]
 pub struct PipelineCounters {
     pub(crate) readiness: super::readiness::ReadinessReport,
+    /// The CPU time of the longest turn since `srst`, milliseconds.
+    pub(crate) turn_max_ms: AtomicU64,
     /// The pipeline's current activity.
     pub activity: Activity,
     /// The last transaction applied, as the bits of its zxid.

@@ -328,12 +328,14 @@ impl MetricsRegistry {
             core.latencies.reset_extremes();
             core.stages.iter().for_each(|stage| stage.reset_extremes());
             core.response_bytes.reset();
+            core.turn_max_ms.store(0, Relaxed);
         }
         self.pipeline.flush_latency.reset_extremes();
         self.pipeline.flush_records.reset_extremes();
         self.pipeline.snapshot_latency.reset_extremes();
         self.pipeline.latencies().iter().for_each(|latency| latency.reset_extremes());
         self.pipeline.record_bytes.reset();
+        self.pipeline.turn_max_ms.store(0, Relaxed);
     }
 }
 

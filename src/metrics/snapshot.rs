@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 
 use zkfast_wire::{OpCode, ServerId, SessionId, Zxid};
 
@@ -412,6 +413,10 @@ pub struct Totals {
     pub(crate) limited: BTreeMap<LimitedSeries, u64>,
     /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
     pub(crate) client_bytes: [u64; 3],
+    /// The present memory of the tree, with the old versions that snapshots retain.
+    pub(crate) stored_bytes: u64,
+    /// The longest turn of the pipeline, and of any client core.
+    pub(crate) turn_max_ms: [u64; 2],
     /// The gauges of these names in [`PipelineCounters`], which `srst` leaves too.
     pub(crate) extremes: [u64; 3],
     pub(crate) frame_bytes_limit: u64,
@@ -444,6 +449,8 @@ impl Totals {
             quota_refusals: pipeline.quota_refusals.read(),
             ttl_changes: pipeline.ttl_changes.each_ref().map(|gauge| gauge.get()),
             extremes: pipeline.extremes.each_ref().map(|gauge| gauge.get()),
+            stored_bytes: pipeline.memory.tree_bytes.get() + pipeline.memory.pinned_bytes.get(),
+            turn_max_ms: [pipeline.turn_max_ms.load(Relaxed), 0],
             frame_bytes_limit: pipeline.frame_bytes_limit.get(),
             last_backup_seconds: pipeline.last_backup_seconds.get(),
             ..Self::default()
@@ -452,6 +459,7 @@ impl Totals {
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
             core.limited.add_to(&mut totals.limited);
+            totals.turn_max_ms[1] = totals.turn_max_ms[1].max(core.turn_max_ms.load(Relaxed));
             totals.client_bytes[0] += core.watch_memory_bytes.get();
             totals.client_bytes[1] += core.socket_memory_bytes.get();
             totals.client_bytes[2] += core.charged_bytes.get();
@@ -506,6 +514,8 @@ impl Totals {
             namespaces,
             limited,
             client_bytes: self.client_bytes,
+            stored_bytes: self.stored_bytes,
+            turn_max_ms: self.turn_max_ms,
             extremes: self.extremes,
             frame_bytes_limit: self.frame_bytes_limit,
             last_backup_seconds: self.last_backup_seconds,

@@ -17,13 +17,14 @@
 
 use super::{
     Pipeline,
+    disk::log_writer::PAUSE_MS_MIN,
     options::{LogDisk, StopFlag},
     owners::Owners,
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
 use crate::{
-    metrics::Doing,
+    metrics::{Doing, activity::TurnMeter},
     runtime::{
         expectation::{Expectation, LOOK_NS_MAX},
         lanes::{BellEnd, Sleeper},
@@ -79,6 +80,7 @@ pub(super) struct Schedule {
     /// This server was the leader, and hands over before it stops.
     hands_over: bool,
     expectation: Expectation,
+    meter: TurnMeter,
     /// The session of the last write. The pipeline busy-polls only while a single client writes.
     last_writer: SessionId,
     /// Core with which the next drain starts, so that none is always last.
@@ -96,12 +98,24 @@ impl Schedule {
             stop_by_ms: None,
             hands_over: false,
             expectation: Expectation::default(),
+            meter: TurnMeter::default(),
             last_writer: SessionId(0),
             first_core: 0,
             is_own_first: false,
             group: Vec::new(),
         }
     }
+}
+
+#[cold]
+fn log_pause(gap_ms: u64, cpu_ms: u64) {
+    let hint = match 2 * cpu_ms > gap_ms {
+        true => "Look for the end of a very large session, a new quota or a change of role",
+        false => "Check for a paused VM, a CPU limit, swapping or a slow disk",
+    };
+    log::warn!(
+        "the server stood still for {gap_ms} ms, and its pipeline used {cpu_ms} ms of CPU time. No data is affected. {hint}"
+    );
 }
 
 fn draft_of(submission: &Submission) -> Option<&Draft> {
@@ -146,6 +160,11 @@ impl<F: LogDisk> Pipeline<F> {
     pub fn work(&mut self, stop: &StopFlag) -> Result<Work, LogFailure> {
         let now_ms = self.owners.context.clock.now_ms();
         self.owners.context.counters.activity.turn(now_ms);
+        if let Some((gap_ms @ PAUSE_MS_MIN.., cpu_ms)) =
+            self.schedule.meter.note(now_ms, &self.owners.context.counters.turn_max_ms)
+        {
+            log_pause(gap_ms, cpu_ms);
+        }
         if now_ms >= self.schedule.next_tick_ms {
             self.tick();
             self.schedule.next_tick_ms = now_ms + u64::from(self.owners.context.options.tick_ms);

@@ -173,7 +173,7 @@ fn pause_during_a_flush_is_not_blamed_on_the_disk() {
     thread::sleep(Duration::from_secs(4));
     server.signal("CONT");
     client.reply(write).expect("a write");
-    server.await_log(&["this process did not run for"]);
+    server.await_log(&["the server stood still for"]);
     assert!(!server.log_text().contains("fsync-ing"), "{}", server.log_text());
 }
 

@@ -280,6 +280,12 @@ impl Backpressure {
         self.held.pop_front()
     }
 
+    /// Leaves the retry of a connection from [`Self::pop_held`] to the next turn.
+    pub(crate) fn postpone(&mut self, id: ConnectionId) {
+        self.held.push_back(id);
+        self.short_turns = self.short_turns.max(2);
+    }
+
     /// Ends the retry of a held connection.
     pub(crate) fn end_release(&mut self, id: ConnectionId, hold: &mut Hold, was_served: bool) {
         hold.is_overdue = false;

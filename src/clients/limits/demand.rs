@@ -11,6 +11,9 @@ use zkfast_wire::{Decoder, OpCode, Request, jute::leading_buffer};
 /// Bytes of an ACL entry in a reply, roughly.
 pub(crate) const ENTRY_BYTES: usize = 64;
 
+/// A shorter setWatches costs less than its connection's handshake.
+const FEW_WATCHES_BYTES: usize = 512;
+
 /// Whether a read must wait for its turn. If so, later reads with the same demand wait too.
 #[inline(always)]
 pub(crate) fn must_wait(
@@ -50,7 +53,7 @@ pub(crate) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand
             Some(count) => (count > 0, Demand::Walk),
             None => (true, Demand::Pieces),
         },
-        OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= LARGE_MESSAGE_BYTES, Demand::Walk),
+        OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= FEW_WATCHES_BYTES, Demand::Walk),
         OpCode::MultiRead => (
             body.len() >= LARGE_MESSAGE_BYTES || multi_read_bytes(reader, body) >= LARGE_MESSAGE_BYTES,
             Demand::Walk,

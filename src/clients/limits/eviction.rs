@@ -47,18 +47,14 @@ impl Core {
         is_sweep: bool,
         measure_socket: impl FnMut(ConnectionId) -> (usize, bool),
     ) -> Vec<ConnectionId> {
-        // A listing refers to the indices of the watch table.
-        if !self.workers.listings().is_collecting() {
-            let spare_bytes = self.context.memory.margin_bytes() / 4 / self.context.config.client_cores;
-            self.watches.compact(spare_bytes);
-        }
+        self.watches.compact(self.context.memory.margin_bytes() / 4 / self.context.config.client_cores);
         let (mut holders, mut evicted) = (self.measure(measure_socket), Vec::new());
         self.update_charge(0);
         self.context.memory.report();
         let socket_bytes = self.context.counters.socket_memory_bytes.get() as usize;
         self.context.memory.note_in_transit(socket_bytes + self.backpressure.bytes());
         // The watches of a closed connection are removed over several turns, which may free enough.
-        if self.context.memory.must_evict(is_sweep) && !self.watches.has_closing() {
+        if self.context.memory.must_evict(is_sweep) && !self.watches.is_freeing() {
             holders
                 .sort_unstable_by_key(|one| (one.weight >> 12, one.age_ms >= NEW_CONNECTION_MS, !one.age_ms));
             while self.context.memory.must_evict(is_sweep)
@@ -73,7 +69,7 @@ impl Core {
                 }
             }
         } else if is_sweep
-            && !self.watches.has_closing()
+            && !self.watches.is_freeing()
             && let Some(bytes_max) = self.context.memory.lasting_bytes_max()
             && let Some(index) = (0..holders.len()).max_by_key(|index| holders[*index].lasting_bytes)
             && holders[index].lasting_bytes > bytes_max
@@ -84,7 +80,7 @@ impl Core {
             self.evict(&holder);
         }
         let largest = holders.iter().map(|holder| holder.weight).max().unwrap_or(0);
-        self.context.memory.end_review(if self.watches.has_closing() { usize::MAX } else { largest });
+        self.context.memory.end_review(if self.watches.is_freeing() { usize::MAX } else { largest });
         evicted
     }
 
@@ -143,10 +139,10 @@ impl Core {
         self.replies.discard(connection);
         self.backpressure.end_large_frame(&mut connection.hold);
         throttle::forget_outstanding(&self.context, &mut self.backpressure, connection);
-        self.watches.remove_connection(&self.reader, holder.id);
+        let has_no_watches = self.watches.remove_connection(&self.reader, holder.id);
         self.measured_bytes -= holder.measured_bytes;
         self.update_charge(0);
         self.context.memory.report();
-        is_settled
+        is_settled && has_no_watches
     }
 }

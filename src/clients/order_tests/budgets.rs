@@ -216,7 +216,7 @@ fn slot_is_reused_after_its_watches_are_removed() {
     story.core.closed(gone);
     let next = story.client();
     assert!(next.slot != gone.slot && story.core.has_work_left());
-    story.core.end_turn();
+    (0..2).for_each(|_| story.core.end_turn());
     assert_eq!((story.core.context.counters.watches.get(), story.client().slot), (0, gone.slot));
 }
 

@@ -6,9 +6,12 @@
 //! - A client that pipelines write, read, write reads the state after the first write, even if both are in one batch.
 //! - An event precedes every reply that shows its change (W16), including the reply to the write itself (W17).
 //! - A watch that is set between two transactions of a batch fires for the second (W18).
+//!
+//! Events that exceed the budget of a turn continue in the next. Meanwhile the core sends output and checks leases, but answers no request.
 
 use super::{
     answers::{self, Completion},
+    downlink::BatchRest,
     outstanding::{Outcome, WaitsFor},
 };
 use crate::{
@@ -24,9 +27,7 @@ use crate::{
         },
         watches::events::EventFanout,
     },
-    runtime::messages::{
-        CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved,
-    },
+    runtime::messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved},
 };
 use zkfast_config::limits;
 use zkfast_mutation::Mutation;
@@ -51,11 +52,20 @@ impl Core {
             return false;
         }
         self.context.clock.refresh();
+        if let Some(rest) = self.downlink.rest.take() {
+            self.deliver_batch(rest);
+        }
         // Bounded by the lane's capacity. Later deliveries wait for the next turn.
         for _ in 0..limits::COMMIT_LANE_SLOTS {
+            if self.downlink.is_interrupted() {
+                break;
+            }
             let Some(delivery) = self.downlink.pop() else { break };
             match delivery {
-                Delivery::Batch(batch) => self.deliver_batch(&batch),
+                Delivery::Batch(batch) => {
+                    self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
+                    self.deliver_batch(BatchRest { batch, step: 0, change: 0 });
+                }
                 Delivery::Resumed { connection, session, timeout_ms } => {
                     self.resumed(connection, session, timeout_ms);
                 }
@@ -113,13 +123,13 @@ impl Core {
 
     /// Disconnects all clients after this core stalled and was evicted, because it has missed transactions.
     fn start_over(&mut self) {
-        log::warn!("client core {} did not run for a while: closing its connections", self.index());
         self.drop_clients();
         self.uplink.send(Submission::StartedOver);
     }
 
     /// An evicted core must not read the tree, so it discards the deliveries that would.
     pub(crate) fn start_over_evicted(&mut self) {
+        self.downlink.rest = None;
         while let Some(delivery) = self.downlink.pop() {
             match delivery {
                 Delivery::Gather(gather) => self.commands().add_rows(gather),
@@ -136,7 +146,7 @@ impl Core {
         let ids: Vec<ConnectionId> = self.connections.iter().map(|connection| connection.id).collect();
         // Remove all watches now, including those of closing connections: they are registered in a tree that may be replaced
         // before the sockets close.
-        self.watches.clear(&self.reader, ids.iter().map(|id| id.slot));
+        self.watches.clear();
         for id in ids {
             if let Some(connection) = self.connections.get(id)
                 && matches!(connection.phase, Phase::Opening { .. } | Phase::Serving)
@@ -150,12 +160,17 @@ impl Core {
         self.liveness.forget_all(&mut self.connections);
     }
 
-    fn deliver_batch(&mut self, batch: &CommitBatch) {
-        self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
-        for step in &batch.steps {
+    fn deliver_batch(&mut self, BatchRest { batch, step: first, mut change }: BatchRest) {
+        for (index, step) in batch.steps.iter().enumerate().skip(first) {
             self.reader.set_view(step.zxid);
-            if !self.watches.is_empty() && !Mutation::EventsLast.is_on() {
-                self.fire_watches(step);
+            let fired = std::mem::take(&mut change);
+            if !self.watches.is_empty()
+                && !Mutation::EventsLast.is_on()
+                && let change = self.fire_watches(step, fired)
+                && change < step.changes.len()
+            {
+                self.downlink.rest = Some(BatchRest { batch, step: index, change });
+                return;
             }
             if let Some((reply_to, answer)) = &step.answer
                 && reply_to.connection.core == self.index()
@@ -167,15 +182,17 @@ impl Core {
                 self.session_ended(session, closed_by);
             }
             if Mutation::EventsLast.is_on() {
-                self.fire_watches(step);
+                self.fire_watches(step, 0);
             }
         }
     }
 
-    fn fire_watches(&mut self, step: &Step) {
+    /// Fires the changes from index `first` on. Returns the index at which it stopped.
+    fn fire_watches(&mut self, step: &Step, first: usize) -> usize {
         let Self { context, reader, connections, watches, replies, .. } = self;
-        EventFanout { context, reader, connections, watches, replies }
-            .fire_changes(step.changes.iter(), step.zxid);
+        first
+            + EventFanout { context, reader, connections, watches, replies }
+                .fire_changes(&step.changes[first..], step.zxid)
     }
 
     fn answer_step(&mut self, reply_to: ReplyAddress, answer: &Answer, step: &Step) {
@@ -220,7 +237,7 @@ impl Core {
     }
 
     fn close_at_once(&mut self, id: ConnectionId, reason: CloseReason) {
-        if matches!(reason, CloseReason::SessionMoved | CloseReason::LeaderDeposed) {
+        if reason == CloseReason::SessionMoved {
             // Its last touch is out of date: the session may have another timeout where it is now.
             if let Some(connection) = self.connections.get(id) {
                 self.liveness.forget(connection);
@@ -234,9 +251,7 @@ impl Core {
             CloseReason::LocalExpired => "its local session has expired",
             CloseReason::Undecided => "it is not decided yet whether its session goes on",
             CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
-            CloseReason::LeaderDeposed => {
-                "this server was replaced as the leader, and the outcome of its request is unknown"
-            }
+            CloseReason::LeaderDeposed => "this server was replaced as the leader",
             CloseReason::PassedOver => return self.skipped_by_leader(id),
         };
         // `Close` is delivered once for each request in flight.

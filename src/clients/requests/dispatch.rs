@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     clients::{
+        cached_clock::TimeSlice,
         core::Core,
         keeper,
         limits::{demand, rate_limit, throttle},
@@ -566,12 +567,19 @@ impl Core {
         self.backpressure.preempt(connection.id, &mut connection.hold, self.context.clock.now_ns());
     }
 
-    /// Retries each held connection once, starting with the one that was served least recently.
+    /// Retries the held connections for one time slice, starting with the one that was served least recently.
     pub(crate) fn release_held(&mut self) {
         self.context.memory.begin_retries();
+        let mut slice = TimeSlice::default();
         for _ in 0..self.backpressure.held_count() {
             let Some(id) = self.backpressure.pop_held() else { break };
             let Some(mut connection) = self.connections.borrow(id) else { continue };
+            // The ledger counts a wait for memory again in each round.
+            if slice.is_over(&self.context.clock) && connection.hold.wanted_bytes() == 0 {
+                self.backpressure.postpone(id);
+                self.replies.put_back(&mut self.connections, connection);
+                continue;
+            }
             let held_ms = connection
                 .hold
                 .release(self.context.clock.now_ns(), self.context.config.protection.throttled_wait_ms);

@@ -21,6 +21,7 @@ impl ClientCore {
     pub(super) fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         let begun_ns = self.core.context.config.clock.now_ns();
         self.core.context.counters.activity.turn(begun_ns / 1_000_000);
+        self.meter.note(begun_ns / 1_000_000, &self.core.context.counters.turn_max_ms);
         if std::mem::take(&mut self.has_work_left) {
             self.poll_once();
             return;

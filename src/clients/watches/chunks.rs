@@ -3,7 +3,11 @@
 //! A growing `Vec` is copied, and the allocator keeps the old memory for a while: 33 % extra for 1,000,000 watches. Here
 //! entries never move, and only the last chunk has unused space.
 
-use std::ops::{Index, IndexMut};
+use std::{
+    cmp::Reverse,
+    collections::BinaryHeap,
+    ops::{Index, IndexMut},
+};
 
 /// Entries of a piece.
 const LENGTH: usize = 1024;
@@ -41,9 +45,45 @@ impl<T> Chunks<T> {
         self.len += 1;
     }
 
-    /// Whether it holds memory that is worth giving back when nothing is in it any more.
-    pub(crate) fn is_large(&self) -> bool {
-        self.pieces.len() > 4
+    /// Removes the last entry.
+    pub(crate) fn pop(&mut self) {
+        self.len -= 1;
+        self.pieces[self.len / LENGTH].pop();
+        self.pieces.truncate(self.len.div_ceil(LENGTH));
+    }
+}
+
+/// The unused places of an array. The lowest is used first, so that the array's end becomes free.
+#[derive(Debug, Default)]
+pub(crate) struct Vacancies {
+    /// Only the `count` lowest are still in the array.
+    places: BinaryHeap<Reverse<u32>>,
+    count: usize,
+}
+
+impl Vacancies {
+    pub(crate) const fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn push(&mut self, index: u32) {
+        self.places.push(Reverse(index));
+        self.count += 1;
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<u32> {
+        let Reverse(lowest) = self.places.pop()?;
+        self.count_down();
+        Some(lowest)
+    }
+
+    /// A place is in use again, or was removed from the end of the array.
+    pub(crate) fn count_down(&mut self) {
+        self.count -= 1;
+        if self.count == 0 {
+            self.places.clear();
+            self.places.shrink_to(LENGTH);
+        }
     }
 }
 
@@ -77,6 +117,7 @@ mod tests {
         assert_eq!((chunks.len(), chunks[0], chunks[LENGTH as u32]), (5 * LENGTH + 1, 9, LENGTH as u32));
         assert_eq!((chunks.get(5 * LENGTH as u32), chunks.get(5 * LENGTH as u32 + 1)), (Some(&7), None));
         assert_eq!((chunks.get(u32::MAX), first), (None, &raw const chunks[0]));
-        assert!(chunks.is_large() && !Chunks::<u32>::default().is_large());
+        chunks.pop();
+        assert_eq!((chunks.len(), chunks.pieces.len()), (5 * LENGTH, 5));
     }
 }

@@ -28,10 +28,15 @@ pub(crate) struct EventFanout<'a> {
 }
 
 impl EventFanout<'_> {
-    /// Fires the events of one transaction. For each change, the node's own event precedes its parent's (W15).
-    pub(crate) fn fire_changes<'a>(&mut self, changes: impl Iterator<Item = &'a Change>, zxid: Zxid) {
+    /// Fires the events of one transaction. For each change, the node's own event precedes its parent's (W15). Returns the number
+    /// of changes that fit into this turn.
+    pub(crate) fn fire_changes(&mut self, changes: &[Change], zxid: Zxid) -> usize {
         let mut scope = RunScope { zxid, acl: None, parent: None };
-        for change in changes {
+        let mut count = 0;
+        while self.watches.work_left() > 0
+            && let Some(change) = changes.get(count)
+        {
+            count += 1;
             let (own, changes_children) = match change.kind {
                 ChangeKind::Created => (EventKind::NodeCreated, true),
                 ChangeKind::Deleted => (EventKind::NodeDeleted, true),
@@ -43,6 +48,7 @@ impl EventFanout<'_> {
             }
         }
         self.deliver_run(scope.acl);
+        count
     }
 
     /// Adds one event to the present run, or to a new one. It is encoded once.

@@ -14,11 +14,11 @@ mod modes;
 pub(super) mod registry;
 pub(super) mod withheld;
 
-use chunks::Chunks;
-use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+use chunks::{Chunks, Vacancies};
+use hashbrown::{DefaultHashBuilder, HashMap};
 pub use modes::Modes;
 use std::hash::BuildHasher;
-use zkfast_tree::PrefixHasher;
+use zkfast_tree::{PrefixHasher, sharded::ShardedTable};
 use zkfast_wire::EventKind;
 
 /// Index that stands for "none" in chains.
@@ -108,21 +108,21 @@ pub struct WatchTable {
     watches: Chunks<Watch>,
     /// By watch.
     states: Chunks<State>,
-    free_watches: Vec<u32>,
+    free_watches: Vacancies,
     paths: Chunks<Box<str>>,
     /// By path: the first of its watches.
     firsts: Chunks<u32>,
     /// By path: what its recursive watches are.
     below: Chunks<RecursiveCount>,
-    free_paths: Vec<u32>,
+    free_paths: Vacancies,
     /// Paths that are watched recursively.
     recursive_paths: usize,
     /// Number of recursive watches by path, where there are several: where there is one, `below` is enough.
     recursive_counts: HashMap<u32, u32>,
     /// By connection slot.
     watchers: Vec<Watcher>,
-    by_path: HashTable<u32>,
-    by_pair: HashTable<u32>,
+    by_path: ShardedTable<u32>,
+    by_pair: ShardedTable<u32>,
     /// See [`WatchTable::total`].
     total: usize,
     /// The memory of all records and paths.
@@ -195,7 +195,7 @@ impl WatchTable {
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
     ) {
-        if self.by_path.is_empty() {
+        if self.is_empty() {
             return;
         }
         self.begin_event();
@@ -288,18 +288,45 @@ impl WatchTable {
         self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES
     }
 
-    /// A copy without vacant memory. The tree's interests stay as they are.
-    pub(super) fn compacted(&self) -> Self {
+    /// One step towards a table without vacant memory: frees the last record or path, or moves it to a vacant place. Returns the
+    /// work done, which is 0 at the end. Indices of paths change.
+    pub(super) fn shrink(&mut self) -> usize {
+        if self.free_watches.len() > 0 {
+            let last = last_of(&self.watches);
+            let (Watch { slot, path, .. }, modes) = (&self.watches[last], self.states[last].modes());
+            if !modes.is_empty() {
+                return self.add_again(*path, &[(*slot, modes)]);
+            }
+            self.watches.pop();
+            self.states.pop();
+            self.free_watches.count_down();
+        } else if self.free_paths.len() > 0 {
+            let last = last_of(&self.paths);
+            if self.firsts[last] != NONE {
+                let watchers = Vec::from_iter(self.watchers_at(last).1);
+                return self.add_again(last, &watchers);
+            }
+            self.paths.pop();
+            self.firsts.pop();
+            self.below.pop();
+            self.free_paths.count_down();
+        } else {
+            return 0;
+        }
+        1
+    }
+
+    /// Removes watches and adds them again, which gives them the lowest places. Returns the work done.
+    fn add_again(&mut self, path: u32, watchers: &[(u32, Modes)]) -> usize {
         struct Unchanged;
         impl Interests for Unchanged {
             fn watch(&mut self, _: &str, _: bool) {}
             fn unwatch(&mut self, _: &str, _: bool) {}
         }
-        let mut copy = Self::default();
-        for slot in 0..self.watchers.len() as u32 {
-            self.of_connection(slot).for_each(|(path, modes)| copy.add(slot, path, modes, &mut Unchanged));
-        }
-        copy
+        let path = self.paths[path].clone();
+        watchers.iter().for_each(|(slot, modes)| _ = self.remove(*slot, &path, *modes, &mut Unchanged));
+        watchers.iter().for_each(|(slot, modes)| self.add(*slot, &path, *modes, &mut Unchanged));
+        watchers.len() * (2 + path.len() / 256)
     }
 
     /// The memory of a connection's watches, as if no other connection watched their paths.
@@ -335,16 +362,8 @@ impl WatchTable {
         (self.paths.get(path).map_or("", |path| path), watchers)
     }
 
-    fn path_hash(&self, path: &str) -> u64 {
-        self.hasher.hash(path)
-    }
-
-    fn pair_hash(&self, slot: u32, path: u32) -> u64 {
-        self.hasher.inner().hash_one(u64::from(slot) << 32 | u64::from(path))
-    }
-
     pub(super) fn find_path(&self, path: &str) -> Option<u32> {
-        self.by_path.find(self.path_hash(path), |index| *self.paths[*index] == *path).copied()
+        self.by_path.find(self.hasher.hash(path), |index| *self.paths[*index] == *path).copied()
     }
 
     fn find_pair(&self, slot: u32, path: u32) -> Option<u32> {
@@ -356,7 +375,7 @@ impl WatchTable {
             let watch = &self.watches[*index];
             watch.slot == slot && watch.path == path
         };
-        self.by_pair.find(self.pair_hash(slot, path), is_pair).copied()
+        self.by_pair.find(pair_hash(&self.hasher, slot, path), is_pair).copied()
     }
 
     fn new_path(&mut self, path: &str) -> u32 {
@@ -374,9 +393,7 @@ impl WatchTable {
                 last_of(&self.paths)
             }
         };
-        let hash = self.path_hash(path);
-        let Self { by_path, paths, hasher, .. } = self;
-        by_path.insert_unique(hash, index, |index| hasher.hash(&paths[*index]));
+        self.by_path.insert(index, |index| self.hasher.hash(&self.paths[*index]));
         index
     }
 
@@ -421,15 +438,10 @@ impl WatchTable {
 
     /// Puts a record into the index of pairs, if it is not there.
     fn index_pair(&mut self, index: u32) {
-        let Watch { slot, path, .. } = self.watches[index];
         if !self.states[index].is_indexed() {
             self.states[index].set_indexed();
-            let hash = self.pair_hash(slot, path);
-            let Self { by_pair, watches, hasher, .. } = self;
-            by_pair.insert_unique(hash, index, |index| {
-                let watch = &watches[*index];
-                hasher.inner().hash_one(u64::from(watch.slot) << 32 | u64::from(watch.path))
-            });
+            self.by_pair
+                .insert(index, |at| pair_hash(&self.hasher, self.watches[*at].slot, self.watches[*at].path));
         }
     }
 
@@ -448,9 +460,6 @@ impl WatchTable {
             if self.firsts[path] == NONE {
                 interests.unwatch(&self.paths[path], false);
                 self.drop_path(path);
-            }
-            if self.is_empty() && self.watches.is_large() {
-                self.give_back();
             }
         }
     }
@@ -496,17 +505,12 @@ impl WatchTable {
         self.recursive_counts.get_mut(&path).expect("several are counted")
     }
 
-    /// Frees the memory of a large table that has become empty.
-    fn give_back(&mut self) {
-        let (watchers, hasher) = (std::mem::take(&mut self.watchers), self.hasher.clone());
-        *self = Self { watchers, hasher, event: self.event, ..Self::default() };
-    }
-
     fn drop_watch(&mut self, index: u32) {
         let watch = self.watches[index].clone();
         if self.states[index].is_indexed() {
-            let hash = self.pair_hash(watch.slot, watch.path);
-            self.by_pair.find_entry(hash, |found| *found == index).expect("it is marked as indexed").remove();
+            self.by_pair.remove(&index, u32::eq, |at| {
+                pair_hash(&self.hasher, self.watches[*at].slot, self.watches[*at].path)
+            });
         }
         match watch.previous_of_path {
             NONE => self.firsts[watch.path] = watch.next_of_path,
@@ -530,12 +534,14 @@ impl WatchTable {
     }
 
     fn drop_path(&mut self, index: u32) {
-        let path = std::mem::take(&mut self.paths[index]);
-        self.bytes -= path_bytes(path.len());
-        let hash = self.path_hash(&path);
-        self.by_path.find_entry(hash, |found| *found == index).expect("each path is indexed").remove();
+        self.by_path.remove(&index, u32::eq, |index| self.hasher.hash(&self.paths[*index]));
+        self.bytes -= path_bytes(std::mem::take(&mut self.paths[index]).len());
         self.free_paths.push(index);
     }
+}
+
+fn pair_hash(hasher: &PrefixHasher<DefaultHashBuilder>, slot: u32, path: u32) -> u64 {
+    hasher.inner().hash_one(u64::from(slot) << 32 | u64::from(path))
 }
 
 /// The index of the entry that was just appended.

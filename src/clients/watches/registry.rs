@@ -21,8 +21,11 @@ const RUN_BYTES: usize = 16 << 10;
 /// Bytes of a listing that are copied in one turn, if its paths are long.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A table with more watches is not compacted, because the copy would stop the core for over 50 ms.
-const COMPACTED_WATCHES_MAX: usize = 250_000;
+/// More vacant memory is freed even without a memory limit.
+const VACANT_BYTES_MAX: usize = 1 << 20;
+
+/// Writing an event to so many connections costs as much as removing one watch.
+const WATCHERS_PER_WORK: usize = 16;
 
 /// Consecutive events that go to the same connections, which get them in one step each.
 #[derive(Debug, Default)]
@@ -50,6 +53,9 @@ pub(crate) struct WatchRegistry {
     run: EventRun,
     /// The slots of closed connections that have watches left. They are not used again before those are gone.
     closing: VecDeque<u32>,
+    is_shrinking: bool,
+    /// The work of this turn, in watches. Events, removals and shrinking share [`limits::WATCHES_PER_TURN`].
+    work: usize,
 }
 
 impl WatchRegistry {
@@ -64,6 +70,8 @@ impl WatchRegistry {
             watchers: Vec::new(),
             run: EventRun::default(),
             closing: VecDeque::new(),
+            is_shrinking: false,
+            work: 0,
         }
     }
 
@@ -109,13 +117,17 @@ impl WatchRegistry {
         self.bytes
     }
 
-    /// Frees the vacant memory of a table that is mostly vacant, if that exceeds `spare_bytes`.
+    pub(crate) fn work_left(&self) -> usize {
+        limits::WATCHES_PER_TURN.saturating_sub(self.work)
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.work = 0;
+    }
+
+    /// Begins to free the table's vacant memory, if that exceeds `spare_bytes`.
     pub(crate) fn compact(&mut self, spare_bytes: usize) {
-        let is_sparse = self.table.vacant_bytes() > spare_bytes.max(2 * self.table.bytes());
-        if is_sparse && self.table.len() <= COMPACTED_WATCHES_MAX && !self.has_closing() {
-            self.table = self.table.compacted();
-            self.publish_count();
-        }
+        self.is_shrinking |= self.table.vacant_bytes() > spare_bytes.min(VACANT_BYTES_MAX);
     }
 
     /// Returns whether there was such a watch.
@@ -127,16 +139,13 @@ impl WatchRegistry {
 
     /// Removes a connection's watches, or as many as fit into a turn. Returns whether those were all.
     pub(crate) fn remove_connection(&mut self, reader: &Reader, id: ConnectionId) -> bool {
-        self.table.remove_some(
-            id.slot,
-            limits::WATCHES_PER_TURN,
-            &mut TreeInterests { reader, core: self.core },
-        );
+        self.work +=
+            self.table.remove_some(id.slot, self.work_left(), &mut TreeInterests { reader, core: self.core });
         self.publish_count();
         self.table.count_of(id.slot) == 0
     }
 
-    /// As [`Self::remove_connection`], for a closed connection. [`Self::continue_closing`] removes the rest.
+    /// As [`Self::remove_connection`], for a closed connection. [`Self::continue_freeing`] removes the rest.
     pub(crate) fn close(&mut self, reader: &Reader, id: ConnectionId) -> bool {
         let is_done = self.remove_connection(reader, id);
         if !is_done {
@@ -145,13 +154,16 @@ impl WatchRegistry {
         is_done
     }
 
-    pub(crate) fn has_closing(&self) -> bool {
-        !self.closing.is_empty()
+    /// Whether [`Self::continue_freeing`] has work to do.
+    pub(crate) fn is_freeing(&self) -> bool {
+        !self.closing.is_empty() || self.is_shrinking
     }
 
-    /// Removes one turn's worth of the watches of closed connections. `free` gets each slot that has none left.
-    pub(crate) fn continue_closing(&mut self, reader: &Reader, mut free: impl FnMut(u32)) {
-        let mut left = limits::WATCHES_PER_TURN;
+    /// Uses the rest of the turn to remove the watches of closed connections, and then to shrink the table. `free` gets each slot that
+    /// has no watches left. A listing refers to the table's indices, so shrinking waits for it.
+    pub(crate) fn continue_freeing(&mut self, reader: &Reader, is_listing: bool, mut free: impl FnMut(u32)) {
+        // A stream of events must not keep memory from being freed.
+        let mut left = self.work_left().max(limits::WATCHES_PER_TURN / 4);
         while left > 0
             && let Some(slot) = self.closing.front().copied()
         {
@@ -161,14 +173,16 @@ impl WatchRegistry {
                 free(slot);
             }
         }
+        while left > 0 && self.is_shrinking && !is_listing {
+            let work = self.table.shrink();
+            (left, self.is_shrinking) = (left.saturating_sub(work), work > 0);
+        }
         self.publish_count();
     }
 
-    /// Removes all watches at once, of the connections in `slots` and of closed ones.
-    pub(crate) fn clear(&mut self, reader: &Reader, slots: impl Iterator<Item = u32>) {
-        for slot in slots.chain(self.closing.iter().copied()) {
-            self.table.remove_connection(slot, &mut TreeInterests { reader, core: self.core });
-        }
+    /// Removes all watches at once. Their interests end with the core's reader, which is replaced before the next watch is set.
+    pub(crate) fn clear(&mut self) {
+        self.table = WatchTable::default();
         self.publish_count();
     }
 
@@ -215,7 +229,9 @@ impl WatchRegistry {
     /// Triggers the watches for one event. Returns whether there are any.
     pub(crate) fn fire(&mut self, reader: &Reader, path: &str, kind: EventKind) -> bool {
         self.watchers.clear();
+        let before = self.table.len();
         self.table.fire(path, kind, &mut TreeInterests { reader, core: self.core }, &mut self.watchers);
+        self.work += 1 + before - self.table.len() + self.watchers.len() / WATCHERS_PER_WORK;
         !self.watchers.is_empty()
     }
 
@@ -240,6 +256,7 @@ impl WatchRegistry {
     }
 
     pub(crate) fn add_to_run(&mut self, path: &str, kind: EventKind, zxid: Zxid) {
+        self.work += 1;
         watch::put_notification(&mut self.run.encoded, zxid, kind, path);
         self.run.counts[match kind {
             EventKind::NodeCreated => 0,

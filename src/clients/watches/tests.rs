@@ -84,16 +84,17 @@ fn emptied_large_table_frees_memory() {
             table.add(number % 7, &format!("/{number}"), Modes::DATA, &mut noted);
         }
         table.add(3, "/", Modes::RECURSIVE, &mut noted);
-        assert!(table.watches.is_large() && table.len() == 6_001);
+        assert_eq!(table.len(), 6_001);
         for number in 0..6_000_u32 {
             let expected = if number % 7 == 3 { vec![3] } else { [3, number % 7].into_iter().collect() };
             let mut found = fired(&mut table, &mut noted, &format!("/{number}"), EventKind::NodeDataChanged);
             found.sort_by_key(|slot| u32::from(*slot != 3));
             assert_eq!(found, expected, "round {round}");
         }
-        assert_eq!((table.len(), table.watches.is_large()), (1, true));
+        while table.shrink() > 0 {}
+        assert_eq!((table.len(), table.watches.len(), table.paths.len()), (1, 1, 1));
         table.remove_connection(3, &mut noted);
-        assert!(table.is_empty() && !table.watches.is_large() && noted.0.is_empty());
+        assert!(table.is_empty() && noted.0.is_empty());
         assert_eq!((0..7).map(|slot| table.count_of(slot)).sum::<usize>(), 0);
     }
 }
@@ -169,6 +170,7 @@ fn table_matches_naive_model() {
                 assert_eq!(found, expected.into_iter().collect::<Vec<_>>(), "{path} {kind:?}");
             }
         }
+        (0..draw(3)).for_each(|_| _ = table.shrink());
         naive.retain(|_, bits| *bits != 0);
         assert_eq!(table.len(), naive.len());
         let tables = |bits: &u8| usize::from(bits & 13 != 0) + usize::from(bits & 6 != 0);

@@ -305,6 +305,12 @@ metrics! {
     memory_socket_bytes: gauge(totals.client_bytes[1]),
     /// all memory that is charged to clients: connections, requests, replies and watches, bytes
     memory_client_bytes: gauge(totals.client_bytes[2]),
+    /// all memory that is charged against the limit: the tree, old versions for snapshots, and clients, bytes
+    memory_charged_bytes: gauge(totals.stored_bytes + totals.client_bytes[2]),
+    /// CPU time of the pipeline's longest turn since the start or srst, milliseconds
+    pipeline_turn_max_ms: gauge(totals.turn_max_ms[0]),
+    /// CPU time of the longest turn of any client core since the start or srst, milliseconds
+    client_turn_max_ms: gauge(totals.turn_max_ms[1]),
     /// the largest data of one znode, bytes
     largest_znode_bytes: gauge(totals.extremes[0]),
     /// estimated size of the longest list of children, bytes

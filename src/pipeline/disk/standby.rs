@@ -89,9 +89,7 @@ impl<T> Handoff<T> {
             match &*place {
                 Place::Ended => return None,
                 // The other thread has not run either, so its write may be over.
-                _ if gap_ms >= PAUSE_MS_MIN => log::warn!(
-                    "this process did not run for {gap_ms} ms. No data is affected. Check for a paused VM, a CPU limit or swapping"
-                ),
+                _ if gap_ms >= PAUSE_MS_MIN => {}
                 Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }

@@ -313,10 +313,6 @@ impl SessionTable {
             // The whole process was paused (SIGSTOP, a suspended machine). The pings of the meantime lie unread in
             // the sockets: read them first, decide at the next tick. But once only: a server that is paused again and
             // again would keep the locks of dead clients for ever.
-            log::warn!(
-                "the server stood still for {since_ms} ms: no session expires in this tick. Check for CPU starvation, swapping \
-                 or a paused machine"
-            );
             return;
         }
         self.was_postponed = false;
