@@ -9,15 +9,14 @@
 use crate::{
     DataDirs,
     data_dirs::{create_anew, naming, sync_names},
-    log_cursor::are_unused,
+    log_cursor::{LogCursor, are_unused},
     map::FileMap,
-    records::Records,
     segment::{LOG_HEADER, log_name},
     tail,
 };
 use std::{
     fs,
-    io::{self, Write},
+    io::{self, Read, Seek, SeekFrom, Write},
     path::Path,
 };
 use zkfast_wire::Zxid;
@@ -43,21 +42,25 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
         })?;
     }
     let Some(log) = logs.iter().rfind(|log| log.zxid <= kept) else { return Ok(()) };
-    let bytes = FileMap::open(&log.path).map_err(naming(&log.path))?;
-    let (mut begin, mut end, mut first) = (LOG_HEADER.len(), 0, None);
-    for record in Records::new(&bytes) {
-        end = record.end;
-        if record.zxid <= kept {
-            begin = end;
+    let mut cursor = LogCursor::open(log, None).map_err(naming(&log.path))?;
+    // A damaged header must not prevent the copy.
+    cursor.seek(LOG_HEADER.len());
+    cursor.skip_towards(kept);
+    let (mut begin, mut first) = (cursor.offset(), None);
+    while let Ok(zxid) = cursor.advance() {
+        if zxid <= kept {
+            begin = cursor.offset();
         } else {
-            first.get_or_insert(record.zxid);
+            first.get_or_insert(zxid);
         }
     }
+    cursor.read_error.take().map_or(Ok(()), Err).map_err(naming(&log.path))?;
     let Some(first) = first else { return Ok(()) };
     place(&dirs.logs.join(log_name(first)), last, |target| {
-        let mut file = create_anew(target)?;
+        let (mut source, mut file) = (fs::File::open(&log.path)?, create_anew(target)?);
         file.write_all(&LOG_HEADER)?;
-        file.write_all(&bytes[begin..end])?;
+        source.seek(SeekFrom::Start(begin as u64))?;
+        io::copy(&mut source.take((cursor.offset() - begin) as u64), &mut file)?;
         file.sync_all()
     })
 }

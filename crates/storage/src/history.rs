@@ -54,10 +54,12 @@ impl LogReader {
     /// # Errors
     /// The directory cannot be read.
     pub fn new(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Self> {
-        let mut logs = dirs.logs()?;
-        let first = first_log_after(&logs, after);
-        logs.drain(..first.min(logs.len()));
-        Ok(Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through })
+        Ok(Self::of(dirs.logs()?, after, through))
+    }
+
+    fn of(mut logs: Vec<NamedFile>, after: Zxid, through: Zxid) -> Self {
+        logs.drain(..first_log_after(&logs, after));
+        Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through }
     }
 
     /// A reader that goes on after the record `after`, with the checksum of that record; `None` if the logs do not hold it.
@@ -156,7 +158,9 @@ impl LogReader {
         // Without this advice the kernel reads megabytes ahead, and a flush of the log waits for that.
         let cursor =
             File::open(&log.path).and_then(|file| LogCursor::of(file, &log, Some(self.last), Advice::Random));
-        Ok(self.cursor.insert(cursor.map_err(naming(&log.path))?))
+        let cursor = self.cursor.insert(cursor.map_err(naming(&log.path))?);
+        cursor.skip_towards(self.last);
+        Ok(cursor)
     }
 }
 
@@ -182,23 +186,30 @@ pub fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
 /// A directory cannot be read.
 pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Option<(Zxid, Vec<Run>)>> {
     let logs = dirs.logs()?;
-    let bytes_from = |zxid: Zxid| -> u64 {
-        let from = &logs[first_log_after(&logs, zxid).min(logs.len())..];
-        let used = from.iter().take_while(|log| log.zxid <= newest);
-        used.filter_map(|log| fs::metadata(&log.path).ok()).map(|metadata| metadata.len()).sum()
-    };
+    let mut bytes = 0;
+    let beyond_limit = logs[..logs.partition_point(|log| log.zxid <= newest)].iter().rposition(|log| {
+        bytes += fs::metadata(&log.path).map_or(0, |metadata| metadata.len());
+        bytes > bytes_max
+    });
     let snapshots = dirs.snapshots()?;
+    // A break in the history rules out all snapshots before it, so the logs are not read again for each of them.
+    let mut broken_at = Zxid(i64::MIN);
     for snapshot in &snapshots {
-        if snapshot.zxid >= newest || bytes_from(snapshot.zxid) > bytes_max {
+        let is_too_old = beyond_limit.is_some_and(|index| first_log_after(&logs, snapshot.zxid) <= index);
+        if is_too_old || !(broken_at..newest).contains(&snapshot.zxid) {
             continue;
         }
+        let mut reader = LogReader::of(logs.clone(), snapshot.zxid, newest);
+        let Some(runs) = tell(&mut reader)? else {
+            broken_at = reader.last;
+            continue;
+        };
         let mut later = snapshots.iter().filter(|later| later.zxid > snapshot.zxid && later.zxid <= newest);
-        if let Some(runs) = tell(dirs, snapshot.zxid, newest)?
-            && later.all(|later| holds(&runs, later.zxid))
-        {
-            if is_whole(&snapshot.path) {
-                return Ok(Some((snapshot.zxid, runs)));
-            }
+        if let Some(received) = later.rfind(|later| !holds(&runs, later.zxid)) {
+            broken_at = received.zxid;
+        } else if is_whole(&snapshot.path) {
+            return Ok(Some((snapshot.zxid, runs)));
+        } else {
             log::warn!("{} is damaged or unreadable. {NOT_NEEDED}", snapshot.path.display());
         }
     }
@@ -209,9 +220,8 @@ fn holds(runs: &[Run], zxid: Zxid) -> bool {
     runs.iter().any(|(first, last)| *first <= zxid && zxid <= *last)
 }
 
-/// The zxids above `after` through `through`; `None` if the logs have a hole or damage there.
-fn tell(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Option<Vec<Run>>> {
-    let mut reader = LogReader::new(dirs, after, through)?;
+/// All zxids of `reader`; `None` if the logs have a hole or damage there.
+fn tell(reader: &mut LogReader) -> io::Result<Option<Vec<Run>>> {
     let mut runs = Vec::new();
     loop {
         match reader.next_record() {

@@ -21,6 +21,7 @@ pub mod history;
 pub mod lock;
 mod log_config;
 mod log_cursor;
+mod log_index;
 pub mod log_repair;
 pub mod log_scan;
 #[allow(unsafe_code)]

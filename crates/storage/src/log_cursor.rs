@@ -5,6 +5,7 @@
 
 use crate::{
     data_dirs::NamedFile,
+    log_index,
     map::{self, FileMap},
     records::{self, Ending, Record},
     segment::{BLOCK_BYTES, LOG_HEADER, MARK_BYTES, RECORD_OVERHEAD_BYTES, is_own, is_zero},
@@ -94,6 +95,20 @@ impl LogCursor {
 
     pub(crate) fn seek(&mut self, offset: usize) {
         (self.start, self.at, self.filled) = (offset, 0, 0);
+    }
+
+    /// Skips records below `wanted` without reading them, as far as the index allows. Call it before the first record.
+    pub(crate) fn skip_towards(&mut self, wanted: Zxid) {
+        if let (first @ 1.., Some((zxid, offset))) = (self.offset(), log_index::find(&self.path, wanted)) {
+            let before = (self.last, self.read_error.take());
+            self.seek(offset as usize);
+            if self.read_record() == Ok(zxid) {
+                self.at = self.begin;
+            } else {
+                self.seek(first);
+            }
+            (self.last, self.read_error) = before;
+        }
     }
 
     /// Moves to the next record and returns its zxid.

@@ -18,6 +18,7 @@
 use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, first_log_for, sync_names, with_fix},
     log_cursor::{LogCursor, are_unused, previous_log},
+    log_index::LogIndexer,
     records::Ending,
     segment::{FlushMark, LOG_HEADER},
     tail::{self, Verdict},
@@ -229,6 +230,7 @@ pub fn replay<E: From<ReplayError>>(
     }
     for (index, log) in needed[..used].iter().enumerate() {
         let mut cursor = LogCursor::open(log, Some(after)).map_err(io_error("open", &log.path))?;
+        let mut indexer = LogIndexer::new(log.path.clone());
         let mut is_first = true;
         let mut gap_inside = None;
         let ending = loop {
@@ -243,6 +245,9 @@ pub fn replay<E: From<ReplayError>>(
                 continue;
             }
             newest = Some(record.zxid);
+            if cursor.skipped.is_none() {
+                indexer.note(record.zxid, record.offset as u64);
+            }
             if record.zxid <= after {
                 continue;
             }
@@ -380,7 +385,7 @@ pub fn repair(dirs: &DataDirs, replayed: &Replayed) -> Result<(), ReplayError> {
 /// Returns the last zxid that the logs then hold, if any is left.
 ///
 /// # Errors
-/// [`ReplayError`]: nothing is cut unless the file in which `keep` lies can be read up to it.
+/// [`ReplayError`]: nothing is cut unless the file in which `keep` lies can be read up to it, from an indexed record or its start.
 pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError> {
     let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
     let Some(first) = logs.first() else { return Ok(None) };
@@ -391,6 +396,7 @@ pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError
     let index = first_log_for(&logs, keep);
     let (log, later) = (&logs[index], &logs[index + 1..]);
     let mut cursor = LogCursor::open(log, None).map_err(io_error("open", &log.path))?;
+    cursor.skip_towards(keep);
     let (mut end, mut last) = (0, None);
     while last != Some(keep) {
         match cursor.advance() {

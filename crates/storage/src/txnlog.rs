@@ -29,6 +29,7 @@ use crate::{
     disk::{Flusher, LogWrite},
     failure::LogFailure,
     gauges::LogGauges,
+    log_index::LogIndexer,
     preparer::{Answer, Request, Segment, Shared},
     segment::BLOCK_BYTES,
     window::Half,
@@ -40,6 +41,7 @@ use helper::HelperLink;
 use rotation::FileRotation;
 use std::{
     io,
+    path::PathBuf,
     sync::{Arc, atomic::Ordering, mpsc::SyncSender},
     time::{Duration, Instant},
 };
@@ -76,6 +78,9 @@ pub struct TxnLog<F: Flusher = LogDevice> {
     replacement: Replacement,
     watermarks: Watermarks,
     gauges: Arc<LogGauges>,
+    /// `None` on a simulated disk.
+    directory: Option<PathBuf>,
+    indexer: Option<LogIndexer>,
     /// The first failure, which every later call returns.
     failed: Option<LogFailure>,
 }
@@ -101,6 +106,8 @@ impl<F: Flusher> TxnLog<F> {
             replacement: Replacement::Unneeded,
             watermarks: Watermarks::new(last),
             gauges: Arc::default(),
+            directory: None,
+            indexer: None,
             failed: None,
         }
     }
@@ -244,7 +251,12 @@ impl<F: Flusher> TxnLog<F> {
             let rename = self.current.begin(first, previous);
             self.rotation.note_begun(LogStart { first, previous });
             self.gauges.begin_file(first, self.current.segment().reserved_bytes);
+            self.indexer =
+                self.directory.as_ref().map(|path| LogIndexer::new(path.join(self.current.name())));
             self.request(rename);
+        }
+        if let Some(indexer) = &mut self.indexer {
+            indexer.note(first, self.current.written());
         }
         if !self.buffers.filling().fits(transaction_bytes) {
             self.buffers.grow_for(transaction_bytes);

@@ -1,5 +1,6 @@
 //! The storage rooms against real directories.
 
+mod bytes_read;
 mod damage;
 mod golden;
 mod naive_snapshot;

@@ -28,7 +28,7 @@ use zkfast_wire::{
 /// The file header of Apache's logs.
 const LOG_HEADER: [u8; 16] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 
-fn empty() -> (TempDir, DataDirs) {
+pub(super) fn empty() -> (TempDir, DataDirs) {
     let root = tempfile::tempdir().unwrap();
     let dirs = DataDirs::new(root.path(), None);
     dirs.prepare(true).unwrap();
@@ -40,7 +40,7 @@ fn create(zxid: i64) -> Vec<u8> {
     create_with(zxid, b"some data")
 }
 
-fn create_with(zxid: i64, data: &[u8]) -> Vec<u8> {
+pub(super) fn create_with(zxid: i64, data: &[u8]) -> Vec<u8> {
     create_node(zxid, &format!("/n{zxid:04}"), data, CreateTxnMode::Create { ephemeral: false })
 }
 
@@ -60,7 +60,11 @@ fn create_node(zxid: i64, path: &str, data: &[u8], mode: CreateTxnMode) -> Vec<u
 }
 
 /// A log file as another server would have written it.
-fn write_log(dirs: &DataDirs, zxids: impl IntoIterator<Item = i64>, padding_bytes: usize) -> PathBuf {
+pub(super) fn write_log(
+    dirs: &DataDirs,
+    zxids: impl IntoIterator<Item = i64>,
+    padding_bytes: usize,
+) -> PathBuf {
     let mut bytes = LOG_HEADER.to_vec();
     let mut first = None;
     for zxid in zxids {
@@ -493,7 +497,7 @@ fn purge_keeps_what_a_restart_from_any_kept_snapshot_needs() {
 }
 
 /// Writes the snapshot of a tree in which `/n<zxid>` was created by each of these.
-fn write_snapshot(dirs: &DataDirs, zxids: impl IntoIterator<Item = i64>) {
+pub(super) fn write_snapshot(dirs: &DataDirs, zxids: impl IntoIterator<Item = i64>) {
     let mut tree = Tree::new(config());
     for zxid in zxids {
         tree.apply(&Bytes::from(create(zxid))).unwrap();

@@ -74,6 +74,7 @@ impl TxnLog {
             .map_err(|source| LogError::Helper { source })?;
         let mut log = Self::assemble(device, halves, shared, requests, first, last, config.size_limit_kib);
         log.helper.attach(helper);
+        log.directory = Some(config.log_dir);
         log.gauges = config.gauges;
         log.gauges.note_durable(last);
         Ok(log)
