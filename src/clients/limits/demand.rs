@@ -8,8 +8,10 @@ use zkfast_config::limits::LARGE_MESSAGE_BYTES;
 use zkfast_tree::{NodeRef, Reader};
 use zkfast_wire::{Decoder, OpCode, Request, jute::leading_buffer};
 
-/// Bytes of an ACL entry in a reply, roughly.
-pub(crate) const ENTRY_BYTES: usize = 64;
+/// Bytes of a znode's ACL in a reply.
+pub(crate) fn acl_bytes(node: NodeRef<'_>) -> usize {
+    node.acl().iter().map(|entry| 3 * size_of::<i32>() + entry.id.scheme.len() + entry.id.id.len()).sum()
+}
 
 /// Whether a read must wait for its turn. If so, later reads with the same demand wait too.
 #[inline(always)]
@@ -39,9 +41,7 @@ fn of_uncached_read(reader: &Reader, replies: &ReplyWriter, op: OpCode, body: &[
 pub(crate) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand> {
     let (is_much, demand) = match op {
         OpCode::GetData => (node_of(reader, body)?.data_bytes() >= LARGE_MESSAGE_BYTES, Demand::Value),
-        OpCode::GetAcl => {
-            (node_of(reader, body)?.acl().len() * ENTRY_BYTES >= LARGE_MESSAGE_BYTES, Demand::Value)
-        }
+        OpCode::GetAcl => (acl_bytes(node_of(reader, body)?) >= LARGE_MESSAGE_BYTES, Demand::Value),
         OpCode::GetChildren | OpCode::GetChildren2 => {
             let node = node_of(reader, body).filter(lists::is_long)?;
             (true, if lists::needs_pieces(&node) { Demand::Pieces } else { Demand::Walk })

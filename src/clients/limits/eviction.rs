@@ -52,7 +52,10 @@ impl Core {
             let spare_bytes = self.context.memory.margin_bytes() / 4 / self.context.config.client_cores;
             self.watches.compact(spare_bytes);
         }
+        // A cached block leaves the ledger with its last user, and other cores then take its memory.
+        self.replies.trim_caches();
         let (mut holders, mut evicted) = (self.measure(measure_socket), Vec::new());
+        self.context.memory.note_connections(holders.len());
         self.update_charge(0);
         self.context.memory.report();
         let socket_bytes = self.context.counters.socket_memory_bytes.get() as usize;

@@ -1,6 +1,6 @@
 //! The memory ledger: one sum for the whole server, to which each client core reports its connections' memory (row R9).
 //!
-//! in use = [`BASE_BYTES`] + the tree + old versions + the charges of all cores
+//! in use = [`BASE_BYTES`] + [`CORE_BYTES`] for each further core + the tree + old versions + the charges of all cores
 //!
 //! | in use | state | effect |
 //! |---|---|---|
@@ -27,6 +27,9 @@ use zkfast_config::{MemoryBudget, limits};
 
 /// The memory of a server without znodes and clients: code, stacks, lanes, and the log's write buffers.
 const BASE_BYTES: usize = 12 << 20;
+
+/// The memory of each client core after the first: 2 MiB when idle, mostly lanes, and its buffers for reading and sending.
+const CORE_BYTES: usize = 5 << 19;
 
 /// A core reports its charge when that has changed by this much, so short requests access no shared counter.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -66,7 +69,8 @@ impl Ledger {
         let (memory, margin) = (&self.registry.pipeline().memory, margin_bytes(budget));
         // Beyond the tree's share the pipeline slows writes or cancels readers. Closing every client would not help.
         let stored = (memory.tree_bytes.get() + memory.pinned_bytes.get()).min(budget.tree_bytes());
-        (16 * margin).saturating_sub(BASE_BYTES + stored as usize).max(margin)
+        let fixed = BASE_BYTES + CORE_BYTES * self.entries.len().saturating_sub(1);
+        (16 * margin).saturating_sub(fixed + stored as usize).max(margin)
     }
 
     /// The bytes that are left before memory is low. Negative while it is low.
@@ -98,6 +102,8 @@ pub(crate) struct MemoryAccount {
     /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
     credit: Cell<isize>,
     pause: Cell<usize>,
+    /// The number of this core's connections at the last review.
+    connections: Cell<usize>,
     narrows_sockets: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
@@ -115,6 +121,7 @@ impl MemoryAccount {
             overdue: 0.into(),
             shortfall: Cell::default(),
             credit: 0.into(),
+            connections: 0.into(),
             next_warning_ms: 0.into(),
             narrows_sockets: false.into(),
             pause: limits::OUT_BUFFER_BYTES_PAUSE.into(),
@@ -149,7 +156,12 @@ impl MemoryAccount {
         self.narrows_sockets.set((2 * bytes * self.ledger.entries.len()) as isize > self.free.get());
     }
 
-    /// The unsent output at which a connection's requests wait.
+    pub(crate) fn note_connections(&self, count: usize) {
+        self.connections.set(count);
+    }
+
+    /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
+    /// connections may read at once, so this is an equal share of 25 % of the free memory.
     pub(crate) fn pause_bytes(&self) -> usize {
         self.pause.get()
     }
@@ -223,11 +235,9 @@ impl MemoryAccount {
         self.free.set(self.ledger.free_bytes(self.budget));
         self.overdue
             .set(self.ledger.entries.iter().map(|entry| entry.overdue.load(SeqCst)).max().unwrap_or(0));
-        self.pause.set(if self.is_low() {
-            limits::LARGE_MESSAGE_BYTES
-        } else {
-            limits::OUT_BUFFER_BYTES_PAUSE
-        });
+        let connections = self.connections.get().max(1) * self.ledger.entries.len();
+        let share = self.free.get().max(0) as usize / 4 / connections;
+        self.pause.set(share.clamp(limits::LARGE_MESSAGE_BYTES, limits::OUT_BUFFER_BYTES_PAUSE));
         self.credit.set(self.credit.get().min(if self.left_bytes() < 0 { 0 } else { self.full_credit() }));
     }
 

@@ -86,8 +86,7 @@ impl ReplyWriter {
         let before = out.len();
         reply::write(out, header, |out| body(out, &connection.identities));
         let reply_bytes = out.len() - before;
-        self.count_packet(connection);
-        self.counters.response_bytes.note(reply_bytes as u64);
+        self.count_reply(connection, reply_bytes);
     }
 
     /// Writes a reply that carries the zxid `view`.
@@ -109,7 +108,7 @@ impl ReplyWriter {
             return self.write(connection, header, |out, _| out.extend_from_slice(&body));
         }
         let body = self.blocks.insert_as(body.len(), body);
-        self.write_segment(connection, header, body, None);
+        self.write_segment(connection, header, body, None, 0);
     }
 
     /// Writes the reply to a getData. Returns false, and writes nothing, if it must wait for memory.
@@ -140,10 +139,10 @@ impl ReplyWriter {
         let (stat, bytes) = (node.stat(), size_of::<i32>() + node.data_bytes());
         let (key, charge) = ((node.path(), [stat.czxid, stat.mzxid]), memory.reply_charge(bytes));
         if let Some(value) = self.values.find(key) {
-            self.write_segment(connection, header, value, Some(stat));
+            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
         } else if !memory.reserve(connection, charge) {
             return false;
-        } else if bytes < GATHER_BYTES && connection.output.len() < memory.pause_bytes() {
+        } else if bytes < GATHER_BYTES && connection.output.len() + bytes < memory.pause_bytes() {
             self.write(connection, header, |out, _| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);
@@ -153,7 +152,7 @@ impl ReplyWriter {
             jute::put_buffer(&mut value, node.data());
             let value = self.blocks.insert_as(charge, value);
             self.values.insert(key, value, &mut self.blocks);
-            self.write_segment(connection, header, value, Some(stat));
+            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
         }
         true
     }
@@ -184,22 +183,35 @@ impl ReplyWriter {
         node: &NodeRef<'_>,
         stat: Option<Stat>,
     ) -> bool {
-        if !lists::is_long(node) {
-            self.write(connection, header, |out, _| {
+        // A retry uses the size that the first attempt measured.
+        let mut bytes = connection.hold.wanted_bytes();
+        if bytes == 0 && !lists::is_long(node) {
+            connection.output.lend(&mut self.spare);
+            let out = connection.output.tail();
+            let before = out.len();
+            reply::write(out, header, |out| {
                 reply::put_names(out, node.children());
                 stat.iter().for_each(|stat| stat.encode(out));
             });
-        } else if let Some(names) = self.lists.find(node) {
+            bytes = out.len() - before;
+            if bytes < memory.pause_bytes() {
+                self.count_reply(connection, bytes);
+                return true;
+            }
+            // The estimate was too low, because the first name is short. Measuring first would walk every list twice.
+            *out = out[..before].to_vec();
+        }
+        if let Some(names) = self.lists.find(node) {
             self.counters.list_cache_hits.increment();
-            self.write_segment(connection, header, names, stat);
+            self.write_segment(connection, header, names, stat, memory.pause_bytes());
         } else {
-            let charge = memory.reply_charge(lists::estimated_bytes(node));
+            let charge = memory.reply_charge(lists::estimated_bytes(node).max(bytes));
             if !memory.reserve(connection, charge) {
                 return false;
             }
             self.counters.list_cache_misses.increment();
             let names = self.lists.encode(node, header.zxid, charge, &mut self.blocks);
-            self.write_segment(connection, header, names, stat);
+            self.write_segment(connection, header, names, stat, memory.pause_bytes());
         }
         true
     }
@@ -214,16 +226,18 @@ impl ReplyWriter {
         first: i32,
     ) {
         let placeholder = self.lists.begin_count(node, header.zxid, first, &mut self.blocks);
-        self.write_segment(connection, header, placeholder, None);
+        self.write_segment(connection, header, placeholder, None, 0);
     }
 
-    /// Writes a reply whose body is a segment, followed by `stat`.
+    /// Writes a reply whose body is a segment, followed by `stat`. A short segment is copied, which is faster, if the
+    /// output stays below `copied_bytes_max`.
     fn write_segment(
         &mut self,
         connection: &mut Connection,
         header: ReplyHeader,
         names: BlockSegment,
         stat: Option<Stat>,
+        copied_bytes_max: usize,
     ) {
         let other_bytes = ReplyHeader::ENCODED_BYTES + stat.map_or(0, |_| Stat::ENCODED_BYTES);
         let put_header = |out: &mut Vec<u8>, frame_bytes: usize| {
@@ -240,15 +254,14 @@ impl ReplyWriter {
             connection.output.push_shared(names, &mut self.blocks);
         } else {
             put_header(connection.output.tail(), other_bytes + names.len());
-            if connection.output.len() + names.len() < GATHER_BYTES {
+            if connection.output.len() + names.len() < GATHER_BYTES.min(copied_bytes_max) {
                 connection.output.tail().extend_from_slice(self.blocks.bytes(names));
             } else {
                 connection.output.push_shared(names, &mut self.blocks);
             }
         }
         stat.iter().for_each(|stat| stat.encode(connection.output.tail()));
-        self.count_packet(connection);
-        self.counters.response_bytes.note((frame::LENGTH_BYTES + other_bytes + names.len()) as u64);
+        self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + names.len());
     }
 
     /// The view that the core's reader must hold, while a list is being made in pieces.
@@ -345,6 +358,12 @@ impl ReplyWriter {
         connection.output.note_event();
     }
 
+    #[inline(always)]
+    fn count_reply(&self, connection: &mut Connection, bytes: usize) {
+        self.count_packet(connection);
+        self.counters.response_bytes.note(bytes as u64);
+    }
+
     fn count_packet(&self, connection: &mut Connection) {
         connection.stats.sent += 1;
         self.counters.packets_sent.increment();
@@ -361,7 +380,7 @@ impl ReplyWriter {
         }
     }
 
-    /// At each sweep: frees lists and values that were kept only while they were being sent.
+    /// At each review: frees lists and values that were kept only while they were being sent.
     pub(crate) fn trim_caches(&mut self) {
         self.lists.cache.trim(&mut self.blocks);
         self.values.trim(&mut self.blocks);

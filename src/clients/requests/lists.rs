@@ -23,7 +23,7 @@ pub(crate) fn estimated_bytes(node: &NodeRef<'_>) -> usize {
 /// Whether the list of the children of `node` is worth sharing.
 pub(crate) fn is_long(node: &NodeRef<'_>) -> bool {
     node.num_children().unsigned_abs() as usize >= limits::LIST_KEPT_MIN
-        || estimated_bytes(node) >= limits::SEND_BYTES_PER_TURN
+        || estimated_bytes(node) >= limits::LARGE_MESSAGE_BYTES
 }
 
 /// Whether that list takes several turns to encode.

@@ -152,8 +152,7 @@ impl LocalReads<'_> {
             Request::GetChildren(request) => self.list(connection, xid, &request, false),
             Request::GetChildren2(request) => self.list(connection, xid, &request, true),
             Request::GetAcl(path) => {
-                let entries = self.reader.node(&path).map_or(0, |node| node.acl().len());
-                if self.reserve(connection, entries * demand::ENTRY_BYTES) {
+                if self.reserve(connection, self.reader.node(&path).map_or(0, demand::acl_bytes)) {
                     let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
                 }
             }
