@@ -50,7 +50,7 @@ part_sizes() {
     with ZKFAST_SCENES=full ZKFAST_CATCH_UP=1000000 ZKFAST_WATCHES=1000000 ZKFAST_DUMPED_ZNODES=1000000 \
         ZKFAST_RESTORED_ZNODES=100000 \
         long_tests 1 {ensemble,server}::scenes:: ensemble::{catch_up,machine::hung_threads}:: bad_input::tenants:: \
-        watches_take_little dumps_take deleted_subtree
+        watches_take_little dumps_take deleted_subtree server::memory::{crowds,random_clients}::
 }
 
 # Every test that calls `skip::measures`.

@@ -2,7 +2,9 @@
 
 #[path = "../../ensemble/scenes/container.rs"]
 mod container;
+mod crowds;
 mod random_clients;
+mod replies;
 
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
@@ -19,9 +21,13 @@ pub const SHORTAGE: &str = "short of memory";
 const REPLY_BYTES: usize = 4 + 16 + 4 + 68;
 
 fn start(limit: &str) -> (Server, Client, TempDir) {
+    start_with_cores(limit, 2)
+}
+
+fn start_with_cores(limit: &str, cores: u32) -> (Server, Client, TempDir) {
     let (home, lines) =
         (support::directory(), vec![format!("memoryLimit={limit}"), "forceSync=no".to_owned()]);
-    let settings = Settings { cores: 2, lines, has_default_files: true, ..Settings::default() };
+    let settings = Settings { cores, lines, has_default_files: true, ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
     let client = server.client(LONG_SESSION_MS);
     (server, client, home)

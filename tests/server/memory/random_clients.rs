@@ -1,7 +1,13 @@
 //! Seeded mixes of well-behaved clients beside a growing tree, in a memory cgroup, alone and with offenders.
+//!
+//! `ZKFAST_SEED` selects the mix. With `ZKFAST_SCENES=full`, each test plays five seeds with each number of cores.
 
 use super::{
-    MIB, SHORTAGE, assert_nobody_was_hurt, container::Container, create_many, pipeline, tunnel::Tunnel,
+    MIB, SHORTAGE, assert_nobody_was_hurt,
+    container::Container,
+    create_many, pipeline,
+    replies::{self, Read},
+    tunnel::Tunnel,
 };
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric};
 use std::{
@@ -17,6 +23,7 @@ use support::{
 };
 use zkfast_wire::{ErrorCode, OpCode};
 
+const CORES: [u32; 3] = [2, 8, 16];
 const LIMIT_MIB: u64 = 256;
 const VALUES: usize = 60;
 const VALUE_BYTES: usize = 400_000;
@@ -32,10 +39,19 @@ enum Habit {
     Watching,
     Batches,
     Writing,
+    /// Pipelines every kind and size of read.
+    Browsing,
 }
 
-const HABITS: [Habit; 6] =
-    [Habit::Idle, Habit::Slow, Habit::Pausing, Habit::Watching, Habit::Batches, Habit::Writing];
+const HABITS: [Habit; 7] = [
+    Habit::Idle,
+    Habit::Slow,
+    Habit::Pausing,
+    Habit::Watching,
+    Habit::Batches,
+    Habit::Writing,
+    Habit::Browsing,
+];
 
 fn get(dice: &mut Dice) -> Vec<u8> {
     client::path_watch(&format!("/n{}", dice.below(VALUES)), false)
@@ -46,7 +62,7 @@ fn batch(dice: &mut Dice, values: usize) -> Vec<u8> {
 }
 
 /// Runs until `is_over`. Panics if a request fails or the connection is closed.
-fn behave(mut client: Client, habit: Habit, mut dice: Dice, is_over: &AtomicBool) {
+fn behave(mut client: Client, habit: Habit, reads: &[Read], mut dice: Dice, is_over: &AtomicBool) {
     // Sleeps because being slow is the behaviour under test.
     let pause = |ms: usize| thread::sleep(Duration::from_millis(ms as u64));
     let session = client.session;
@@ -65,6 +81,14 @@ fn behave(mut client: Client, habit: Habit, mut dice: Dice, is_over: &AtomicBool
                     assert!(client.reply(xid).expect("a value").len() > VALUE_BYTES);
                     pause(dice.below(400));
                 }
+            }
+            Habit::Browsing => {
+                let mut reads = Vec::from_iter(reads);
+                reads.sort_by_cached_key(|_| dice.next());
+                let xids = Vec::from_iter(reads.iter().map(|read| read.submit(&mut client)));
+                client.flush().expect("an open connection");
+                pause(1000 + dice.below(1000));
+                reads.iter().zip(xids).for_each(|(read, xid)| read.check(&mut client, xid));
             }
             Habit::Batches => {
                 let values = 1 + dice.below(8);
@@ -88,11 +112,21 @@ fn behave(mut client: Client, habit: Habit, mut dice: Dice, is_over: &AtomicBool
     }
 }
 
+/// The seeds and numbers of cores to play. A short run has one seed, and only the numbers in `short`.
+fn rounds(short: &[u32]) -> impl Iterator<Item = (u64, u32)> {
+    let (seeds, cores) = if support::is_full_size() { (5, &CORES[..]) } else { (1, short) };
+    (0..seeds)
+        .flat_map(move |round| cores.iter().map(move |cores| (Dice::seed().wrapping_add(round), *cores)))
+}
+
 /// Runs `meanwhile` and grows the tree beside 18 well-behaved clients. `check` gets the peak memory in percent of the limit.
-fn play(meanwhile: impl FnOnce(&Server, &mut Dice) + Send, check: impl FnOnce(&Server, u64)) {
-    let seed = Dice::seed();
-    println!("seed {seed}");
-    let (mut dice, container) = (Dice::new(seed), Container::new(LIMIT_MIB));
+fn play(
+    (seed, cores): (u64, u32),
+    meanwhile: impl FnOnce(&Server, &mut Dice, &[Read]) + Send,
+    check: impl FnOnce(&Server, u64),
+) {
+    println!("seed {seed}, {cores} cores");
+    let (mut dice, container) = (Dice::new(seed ^ u64::from(cores) << 32), Container::new(LIMIT_MIB));
     let (home, port) = (support::directory(), support::server::free_port());
     let authority = Authority::new(home.path());
     authority.issue("server", "/CN=localhost", authority::SERVER);
@@ -100,30 +134,32 @@ fn play(meanwhile: impl FnOnce(&Server, &mut Dice) + Send, check: impl FnOnce(&S
         format!("secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none"),
         format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
     ];
-    let (cores, launcher) = (2 + dice.below(3) as u32, container.launcher());
+    let launcher = container.launcher();
     let settings = Settings { cores, lines, launcher, has_default_files: true, ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
     let tunnel = Tunnel::open(([127, 0, 0, 1], port).into(), &authority, None);
     let mut writer = server.client(TIMEOUT_MS);
     create_many(&mut writer, VALUES, VALUE_BYTES);
+    let reads = &replies::of_every_kind_and_size(&mut writer, &mut dice);
     let (is_over, mut socket_bytes) = (&AtomicBool::new(false), 0);
     thread::scope(|scope| {
         for number in 0..18 {
-            let habit = HABITS[if number < 12 { number / 2 } else { dice.below(HABITS.len()) }];
+            let habit = HABITS[if number < 2 * HABITS.len() { number / 2 } else { dice.below(HABITS.len()) }];
             let client = Client::connect([server.address, tunnel.address][number % 2], TIMEOUT_MS);
             println!("session {}: {habit:?}", client.session);
             let dice = Dice::new(dice.next());
-            scope.spawn(move || behave(client, habit, dice, is_over));
+            scope.spawn(move || behave(client, habit, reads, dice, is_over));
         }
         let growth = scope.spawn(|| {
-            for _ in 0..50 {
+            // Each core takes 2.5 MiB.
+            for _ in 0..45 - cores * 5 / 2 {
                 writer.create("/filler-", &vec![7; 1_000_000], 2).expect("room for a znode");
                 socket_bytes = socket_bytes.max(metric(&server, "zk_memory_socket_bytes"));
             }
         });
-        let outcomes = [scope.spawn(|| meanwhile(&server, &mut dice)).join(), growth.join()];
+        let outcomes = [scope.spawn(|| meanwhile(&server, &mut dice, reads)).join(), growth.join()];
         is_over.store(true, Relaxed);
-        assert!(outcomes.iter().all(Result::is_ok), "seed {seed}");
+        assert!(outcomes.iter().all(Result::is_ok), "seed {seed}, {cores} cores");
     });
     let percent = (anonymous_peak_kib(&server) * 1024 + socket_bytes) * 100 / (LIMIT_MIB * MIB);
     println!("the peak was {percent} % of the limit");
@@ -132,17 +168,20 @@ fn play(meanwhile: impl FnOnce(&Server, &mut Dice) + Send, check: impl FnOnce(&S
 
 #[test]
 fn well_behaved_clients_are_not_hurt_below_70_percent() {
-    play(
-        |_, _| {},
-        |server, percent| {
-            assert!(percent > 30, "the load is too small: {percent} %");
-            assert_nobody_was_hurt(server);
-        },
-    );
+    for round in rounds(&[2, 16]) {
+        play(
+            round,
+            |_, _, _| {},
+            |server, percent| {
+                assert!(percent > 30, "the load is too small: {percent} %");
+                assert_nobody_was_hurt(server);
+            },
+        );
+    }
 }
 
 /// Together the offenders ask for several times the limit.
-fn offend(server: &Server, dice: &mut Dice) {
+fn offend(server: &Server, dice: &mut Dice, reads: &[Read]) {
     let mut offenders: Vec<Client> = (0..60).map(|_| server.client(LONG_SESSION_MS)).collect();
     let mut leakers = offenders.split_off(58);
     for (number, offender) in offenders.iter_mut().enumerate() {
@@ -150,6 +189,9 @@ fn offend(server: &Server, dice: &mut Dice) {
         if number < 12 || dice.one_in(4) {
             let values = 30 + dice.below(30);
             offender.submit(OpCode::MultiRead, &batch(dice, values));
+        } else if dice.one_in(2) {
+            let read = &reads[dice.below(reads.len())];
+            (0..100).for_each(|_| _ = read.submit(offender));
         } else if dice.one_in(2) {
             (0..100).for_each(|_| _ = offender.submit(OpCode::GetData, &get(dice)));
         } else {
@@ -171,8 +213,10 @@ fn offend(server: &Server, dice: &mut Dice) {
 
 #[test]
 fn offenders_pay_and_the_others_keep_their_connections() {
-    play(offend, |server, _| {
-        assert!(anonymous_peak_kib(server) < LIMIT_MIB << 10, "{} KiB", anonymous_peak_kib(server));
-        server.client(TIMEOUT_MS).get("/n0", false).expect("the server has survived");
-    });
+    for round in rounds(&[8]) {
+        play(round, offend, |server, _| {
+            assert!(anonymous_peak_kib(server) < LIMIT_MIB << 10, "{} KiB", anonymous_peak_kib(server));
+            server.client(TIMEOUT_MS).get("/n0", false).expect("the server has survived");
+        });
+    }
 }
