@@ -1,12 +1,12 @@
 //! The state of a member's service to clients that outlives a role: the lease, and connections that wait for the next epoch.
 
-use crate::{deadlines::overdue, effect::Effect, extensions::SUSPENSION_MS_MAX};
+use crate::effect::Effect;
 use zkfast_wire::{Epoch, ServerId};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientService {
-    /// While clients wait: the epoch in which they were last served, and when that ended.
-    suspended: Option<(Epoch, u64)>,
+    /// While clients wait: the epoch in which they were last served.
+    suspended: Option<Epoch>,
     followed: Option<(ServerId, Epoch)>,
     lease_ms: Option<u64>,
 }
@@ -17,20 +17,19 @@ impl ClientService {
     }
 
     /// Whether waiting clients would keep their connections if this server joined `epoch` now.
-    pub(crate) fn can_resume_in(&self, epoch: Epoch, now_ms: u64) -> bool {
-        self.suspended
-            .is_some_and(|(last, since_ms)| last != epoch && !overdue(now_ms, since_ms, SUSPENSION_MS_MAX))
+    pub(crate) fn can_resume_in(&self, epoch: Epoch) -> bool {
+        self.suspended.is_some_and(|last| last != epoch)
     }
 
     /// Ends the service of `epoch`. Clients wait for the next epoch if `suspends`, and are disconnected otherwise.
-    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.suspended = suspends.then_some((epoch, now_ms));
+    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, effects: &mut Vec<Effect>) {
+        self.suspended = suspends.then_some(epoch);
         effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
     }
 
     /// Ends a suspension. Returns the epoch in which it began.
     pub(crate) fn resume(&mut self) -> Option<Epoch> {
-        self.suspended.take().map(|(epoch, _)| epoch)
+        self.suspended.take()
     }
 
     /// The leader under which this process last served as a learner, and its epoch.
