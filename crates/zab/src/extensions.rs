@@ -1,6 +1,6 @@
 //! The settings and limits of zkfast's additions to Apache's protocol. [`crate::capabilities`] announces them on a link.
 
-/// How long clients wait for the next epoch at most, milliseconds. It is half of the shortest session timeout with Apache's
+/// How long clients wait for an election at most, milliseconds. It is half of the shortest session timeout with Apache's
 /// tickTime, so a client whose server finds no leader has time for another server.
 pub const SUSPENSION_MS_MAX: u64 = 2000;
 

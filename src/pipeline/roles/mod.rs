@@ -267,16 +267,12 @@ impl ServingRole {
     pub(super) fn watch_suspension<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let Owners { context, store, clients, .. } = owners;
         let node = store.replication.node();
-        let is_elected = node.role() != Role::Looking;
+        // Joining an elected leader takes as long as the missed history needs. Only the lease limits that wait.
         if let Self::Suspended(suspension) = self
-            && suspension.is_overdue(context, is_elected, node.extensions().leader_timeout_ms)
+            && node.role() == Role::Looking
+            && suspension.is_overdue(context, node.extensions().leader_timeout_ms)
         {
-            let why = if is_elected {
-                "joining the leader takes too long"
-            } else {
-                "no leader was elected in time"
-            };
-            self.end_suspension(context, clients, why);
+            self.end_suspension(context, clients, "no leader was elected in time");
         }
     }
 

@@ -55,17 +55,13 @@ impl Suspension {
         Self { since_ms, since_bytes, learner, undelivered: Vec::new() }
     }
 
-    /// Once a leader is elected, clients wait twice as long: over a slow link, joining it takes several long round trips.
-    /// They wait only briefly if this server has long been without a quorum: it was probably cut off together with its leader.
-    pub(super) fn is_overdue(&self, context: &TurnContext, is_elected: bool, leader_timeout_ms: u64) -> bool {
+    /// Whether the election takes too long.
+    /// Clients wait only briefly if this server has long been without a quorum: it was probably cut off together with its leader.
+    pub(super) fn is_overdue(&self, context: &TurnContext, leader_timeout_ms: u64) -> bool {
         let (now_ms, options) = (context.clock.now_ms(), &context.options);
         let is_cut_off = leader_timeout_ms > 0
             && options.pulse.is_stale(now_ms, options.tick_ms, leader_timeout_ms + OUTAGE_MS);
-        let limit_ms = match (is_elected, is_cut_off) {
-            (true, _) => 2 * SUSPENSION_MS_MAX,
-            (false, true) => SUSPENSION_MS_MAX / 4,
-            (false, false) => SUSPENSION_MS_MAX,
-        };
+        let limit_ms = if is_cut_off { SUSPENSION_MS_MAX / 4 } else { SUSPENSION_MS_MAX };
         now_ms - self.since_ms >= limit_ms
     }
 
