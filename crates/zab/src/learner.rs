@@ -330,6 +330,9 @@ impl Learner {
         }
         self.activate_announced(member, effects)?;
         self.check_role(member)?;
+        if self.return_to_masters(member, self.received_ms, effects) {
+            return Ok(());
+        }
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
         if self.capabilities.has(Capabilities::HEARTBEATS) && member.extensions.leader_timeout_ms != 0 {
             self.send(PeerExtension::Subscribe.packet(), effects);

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use std::collections::BTreeSet;
-use zkfast_wire::ServerId;
+use zkfast_wire::{Epoch, ServerId};
 
 /// How long an observer waits in the first round for a master that has not replied in the election, milliseconds. Each round doubles it.
 /// Several such masters must fit into [`SUSPENSION_MS_MAX`](crate::SUSPENSION_MS_MAX).
@@ -40,11 +40,20 @@ pub(crate) struct MasterChoice {
     alive: BTreeSet<ServerId>,
     /// The timeout of the current attempt if its master is not among them, milliseconds.
     silent_timeout_ms: u64,
+    /// The epoch whose leader this server has left for the masters since it last served.
+    returned_in: Option<Epoch>,
 }
 
 impl MasterChoice {
     pub(crate) const fn new(settings: ObserverMasters) -> Self {
-        Self { settings, last: None, tries: 0, alive: BTreeSet::new(), silent_timeout_ms: SILENT_MASTER_MS }
+        Self {
+            settings,
+            last: None,
+            tries: 0,
+            alive: BTreeSet::new(),
+            silent_timeout_ms: SILENT_MASTER_MS,
+            returned_in: None,
+        }
     }
 
     /// A voter has sent a notification.
@@ -63,7 +72,15 @@ impl MasterChoice {
     }
 
     pub(crate) const fn note_served(&mut self) {
+        (self.tries, self.returned_in) = (0, None);
+    }
+
+    /// Starts the rounds again, unless they have already failed while `epoch` was established. Returns whether it did.
+    pub(crate) fn restart(&mut self, epoch: Epoch) -> bool {
         self.tries = 0;
+        // Any master may be behind a firewall, so each gets the short timeout.
+        self.alive.clear();
+        self.returned_in.replace(epoch) != Some(epoch)
     }
 
     /// The next attempt goes to the leader.

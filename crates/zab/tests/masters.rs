@@ -174,9 +174,9 @@ fn find_leader(story: &mut Story) {
     story.on(Event::Tick);
 }
 
-/// Connects to the chosen master, which is Apache's, up to its plan.
+/// Connects to the chosen master or the leader, which is Apache's, up to its plan.
 fn connect(story: &mut Story) {
-    story.on(Event::Up { link: LINK, dialled: story.node.observer_master() });
+    story.on(Event::Up { link: LINK, dialled: story.node.observer_master().or(Some(OTHER)) });
     story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: PROTOCOL_VERSION });
     story.on(Event::EpochSaved { file: zkfast_zab::EpochFile::Accepted, epoch: Epoch(2) });
 }
@@ -201,6 +201,23 @@ fn an_observer_tries_the_followers_in_turn_and_then_the_leader() {
         assert_eq!(matches!(story.effects[..], [Effect::DialMaster { .. }]), attempt < 10);
     }
     assert_eq!(story.effects, [Effect::Dial { leader: OTHER }]);
+}
+
+/// Danger: an observer stays with the leader after a slow election, or never serves where no follower is a master.
+#[test]
+fn observer_tries_the_masters_once_more_when_the_epoch_is_established() {
+    let mut story = observer(0);
+    for serves in [false, true] {
+        while let Some(master) = story.node.observer_master() {
+            story.on(Event::DialFailed { leader: master });
+            story.now_ms += 100;
+            story.on(Event::Tick);
+        }
+        connect(&mut story);
+        catch_up(&mut story);
+        assert_eq!(story.effects.iter().any(|effect| matches!(effect, Effect::Serve { .. })), serves);
+        assert_eq!(story.node.observer_master().is_none(), serves);
+    }
 }
 
 /// Danger: an observer waits `syncLimit` for a frozen master, or abandons a distant one that has replied in the election.

@@ -46,6 +46,32 @@ impl Learner {
 
     fn dial_next(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
         let next = self.observes.then(|| choose_master(member, self.leader, now_ms)).flatten();
+        self.dial_choice(next, now_ms, effects);
+    }
+
+    /// At the leader's UPTODATE, an observer that found no master tries them again: none serves before the epoch is established.
+    /// Returns whether it has left the leader.
+    ///
+    /// It cannot leave later without disconnecting its clients, because the leader ties their sessions to this link.
+    pub(super) fn return_to_masters(
+        &mut self,
+        member: &mut Replica,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let may_return = self.observes
+            && self.master.is_none()
+            && member.masters.as_mut().is_some_and(|masters| masters.restart(self.epoch));
+        let next = may_return.then(|| choose_master(member, self.leader, now_ms)).flatten();
+        if next.is_some() {
+            self.disconnect(Trouble::Superseded, now_ms, effects);
+            self.dial_choice(next, now_ms, effects);
+        }
+        next.is_some()
+    }
+
+    /// Dials the result of [`choose_master`].
+    fn dial_choice(&mut self, next: Option<(ServerId, u64)>, now_ms: u64, effects: &mut Vec<Effect>) {
         self.master = next.map(|(master, _)| master);
         let retry_at_ms = next.filter(|(_, delay_ms)| *delay_ms > 0).map(|(_, delay_ms)| now_ms + delay_ms);
         (self.stage, self.started_ms) =
@@ -349,13 +375,17 @@ impl Learner {
     }
 
     fn reconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.disconnect(because, now_ms, effects);
+        self.dial(effects);
+    }
+
+    fn disconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
         effects.push(Effect::Close { link: self.expect_link(), because });
         *self = Self {
             master: self.master,
             relay: self.relay.take(),
             ..Self::new(self.leader, self.observes, now_ms)
         };
-        self.dial(effects);
     }
 
     pub(crate) fn truncated(&mut self, member: &mut Replica, done: Zxid, now_ms: u64) {
