@@ -56,7 +56,7 @@ part_sizes() {
 # Every test that calls `skip::measures`.
 part_timing() {
     with ZKFAST_MEASURE=1 long_tests 1 server::scenes:: ensemble::scenes::{bulk_writes,large_session,slow_snapshot}:: \
-        ensemble::silent_leader:: an_isolated_leader stalled_follower_client_core observer_that_is_20000 interop::sessions::storm::
+        ensemble::silent_leader:: an_isolated_leader stalled_follower_client_core interop::sessions::storm::
 }
 
 part_upgrade() {

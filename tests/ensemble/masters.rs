@@ -1,7 +1,7 @@
 //! Observer masters (Q77): observers learn from followers.
 
 use crate::{
-    LONG_SESSION_MS, SHORT_SESSION, SHORT_SESSION_MS,
+    LONG_SESSION_MS, SHORT_SESSION, SHORT_SESSION_MS, UNREACHED_TICKS,
     history::Syncs,
     leader_changes::{await_that, hand_over, unnoticed},
     load::{Load, Plan},
@@ -28,20 +28,8 @@ fn with_masters(mut shape: Shape, port: u16) -> Shape {
     Shape { observers: 2, hosts: (1..=5).map(|host| Ipv4Addr::new(127, 0, 0, host)).collect(), ..shape }
 }
 
-/// The voters start first: an observer that finds no master in 5 rounds connects to the leader, and stays there.
 fn start(kinds: &[Kind; 5], shape: Shape) -> Cluster {
-    let mut cluster = Cluster::new(kinds, with_masters(shape, server::free_port()));
-    for servers in [0..3, 3..5] {
-        servers.for_each(|index| cluster.launch(index));
-        cluster.await_all();
-    }
-    cluster
-}
-
-/// Makes those 5 rounds outlast a slow election.
-fn with_slow_retries(mut shape: Shape) -> Shape {
-    shape.lines.push("observer.reconnectDelayMs=3000".to_owned());
-    shape
+    Cluster::start(kinds, with_masters(shape, server::free_port()))
 }
 
 fn number(cluster: &Cluster, index: usize, key: &str) -> Option<usize> {
@@ -83,7 +71,7 @@ fn sync(client: &mut Client) {
 /// Danger: an observer loses, repeats or reorders what its clients ask when its master dies, or the leader; or it stays away.
 #[test]
 fn observers_go_on_when_their_master_or_the_leader_is_killed() {
-    let mut cluster = start(&[OURS; 5], with_slow_retries(Shape::default()));
+    let mut cluster = start(&[OURS; 5], Shape::default());
     let load = Load::start(&cluster, Plan { moves_one_in: 10, ..Plan::default() });
     load.await_writes(100);
     let (leader, master) = (cluster.leader(), master_of(&cluster, 3).expect("a master"));
@@ -245,7 +233,15 @@ fn observer_skips_a_frozen_master_after_a_handover() {
 /// Danger: an observer that is far behind at a leader change disconnects its clients, although it catches up without a snapshot.
 #[test]
 fn observer_that_is_20000_writes_behind_keeps_its_clients() {
-    let shape = Shape { observers: 1, proxied: true, sync_limit_ticks: Some(300), ..Shape::default() };
+    // No timeout ends the observer's link while the test holds it back, however long the writes take.
+    let lines = vec![format!("initLimit={UNREACHED_TICKS}"), "leaderTimeout=0".to_owned()];
+    let shape = Shape {
+        observers: 1,
+        proxied: true,
+        lines,
+        sync_limit_ticks: Some(UNREACHED_TICKS),
+        ..Shape::default()
+    };
     let mut cluster = Cluster::start(&[OURS; 4], shape);
     let leader = cluster.leader();
     let mut waiting = cluster.server(3).client(LONG_SESSION_MS);
@@ -258,16 +254,35 @@ fn observer_that_is_20000_writes_behind_keeps_its_clients() {
         writer.flush().expect("an open connection");
         xids.into_iter().for_each(|xid| drop(writer.reply(xid).expect("a set")));
     }
-    cluster.stop(leader);
+    cluster.kill(leader);
+    // The DIFF takes over 5 s.
+    cluster.set_way(cluster.leader(), 3, Way::Rate(400_000));
     cluster.break_links(leader);
-    let measures = support::skip::measures("an observer catches up with 20,000 writes within 2 s");
-    if waiting.try_create("/after").is_none() {
-        // Clients wait for a fixed 2 s, and the leader sends the DIFF at low CPU priority. No other reason is acceptable.
-        assert!(!measures, "the observer disconnected its client");
-        cluster.server(3).await_log(&["clients do not wait"]);
-        waiting = cluster.resume(3, &waiting.ticket()).expect("its session");
+    assert_eq!(waiting.set("/counted", b"", -1).expect("the same connection").version, 20_001);
+}
+
+/// Danger: observers that find no master while an epoch begins stay with the leader, or disconnect their clients to leave it.
+#[test]
+fn observers_return_to_a_master_after_a_slow_leader_change() {
+    let mut cluster = Cluster::new(&[OURS; 5], Shape { observers: 2, proxied: true, ..Shape::default() });
+    [2, 1].into_iter().for_each(|index| cluster.launch(index));
+    assert_eq!(cluster.leader(), 2);
+    // Proxied servers share one address, so only one voter has the port.
+    cluster.set_lines(vec![format!("observerMasterPort={}", server::free_port())]);
+    for index in [0, 3, 4] {
+        cluster.launch(index);
+        cluster.await_all();
     }
-    assert_eq!(waiting.set("/counted", b"", -1).expect("a write").version, 20_001);
+    // The last session gives server 2 the whole history, so it is elected.
+    let clients = [3, 4, 1].map(|index| cluster.server(index).client(LONG_SESSION_MS));
+    // The master needs three round trips to join, which outlast an observer's 5 rounds.
+    cluster.set_way(0, 1, Way::Delay(Duration::from_millis(300)));
+    cluster.kill(2);
+    assert_eq!(cluster.leader(), 1);
+    await_that("the master has both observers", || number(&cluster, 0, "zk_synced_observers") == Some(2));
+    for mut client in clients {
+        client.set("/", b"", -1).expect("the same connection");
+    }
 }
 
 /// Danger: a promoted observer disconnects its clients when it leaves its master for the leader.
@@ -349,7 +364,7 @@ fn on_one_host_the_leader_leaves_the_port_to_a_follower() {
 /// Danger: a demoted master goes on serving, a promoted observer stays behind its master, or does not become one.
 #[test]
 fn masters_follow_the_members() {
-    let cluster = start(&[OURS; 5], with_slow_retries(reconfig::shape()));
+    let cluster = start(&[OURS; 5], reconfig::shape());
     let leader = cluster.leader();
     let load = Load::start(&cluster, Plan::default());
     let line = |index: usize| cluster.server_line(index, index);
