@@ -23,8 +23,11 @@ pub const TICK_MS: u32 = 400;
 /// The default syncLimit in ticks, 10 s. A process that stalls on a busy machine does not reach it.
 pub const SYNC_LIMIT_TICKS: u32 = 25;
 
-/// The default leaderTimeout, which is as long.
+/// leaderTimeout for tests in which an unplanned election would change the roles. It is as long as syncLimit.
 const LEADER_TIMEOUT_MS: u32 = SYNC_LIMIT_TICKS * TICK_MS;
+
+/// The server's own default of leaderTimeout.
+pub const SHIPPED_LEADER_TIMEOUT_MS: u32 = 1000;
 
 /// syncLimit for tests that wait for it, 3.2 s.
 pub const SHORT_SYNC_LIMIT_TICKS: u32 = 8;
@@ -86,6 +89,13 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// The timeouts that users run. A stall may cause an election, so the test must not depend on which server leads.
+    #[must_use]
+    pub fn with_shipped_timeouts(mut self) -> Self {
+        self.lines.extend(["tickTime=2000", "initLimit=10"].map(String::from));
+        Self { sync_limit_ticks: Some(5), leader_timeout_ms: Some(SHIPPED_LEADER_TIMEOUT_MS), ..self }
+    }
+
     /// For tests that wait until a silent server is detected. Both timeouts still outlast a stall of 2 s.
     #[must_use]
     pub fn with_short_timeouts(self) -> Self {

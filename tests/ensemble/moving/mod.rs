@@ -72,7 +72,7 @@ fn sessions_that_move_between_the_cores_of_one_server_keep_their_order() {
 fn sessions_that_move_between_servers_keep_their_order() {
     repeat(|seed| {
         let mut dice = Dice::new(seed);
-        let mut cluster = Cluster::new(&[Kind::under_test(); 3], Shape::default());
+        let mut cluster = Cluster::new(&[Kind::under_test(); 3], Shape::default().with_shipped_timeouts());
         for index in 0..3 {
             server::ask_for_cores(cores(&mut dice));
             cluster.launch(index);

@@ -161,7 +161,7 @@ struct Soak {
 impl Soak {
     fn start(home: &Path, memory_mib: usize, dice: Dice) -> Self {
         Authority::new(home).issue("server", "/CN=server", SERVER);
-        let shape = Shape { observers: 1, sync_limit_ticks: Some(50), ..crate::reconfig::shape() };
+        let shape = Shape { observers: 1, ..crate::reconfig::shape() }.with_shipped_timeouts();
         let mut lines = shape.lines.clone();
         lines.push(format!("memoryLimit={memory_mib}m"));
         lines.extend(
@@ -171,7 +171,6 @@ impl Soak {
                 "ssl.clientAuth=none",
                 "forceSnapshotSync=true",
                 "snapCount=400",
-                "initLimit=150",
                 "maxSessionTimeout=60000",
             ]
             .map(String::from),

@@ -47,8 +47,7 @@ fn await_rows(results: &Receiver<Result<String, String>>) {
 /// leader.
 #[test]
 fn rolling_migration_keeps_rows_and_enables_transactions() {
-    let mut cluster =
-        Cluster::start(&[Kind::Apache; 3], Shape { sync_limit_ticks: Some(25), ..Shape::default() });
+    let mut cluster = Cluster::start(&[Kind::Apache; 3], Shape::default().with_shipped_timeouts());
     let mut clickhouse =
         ClickHouse::start(&cluster.addresses(), Config { top: TRANSACTIONS, ..Config::default() });
     clickhouse.query(CREATE_MAP);

@@ -42,7 +42,7 @@ impl Drop for Writer {
 /// The clients' server is the first one: a follower without weight, which is never elected.
 fn start_cluster() -> Cluster {
     let lines = ["group.1=1:2:3:4", "weight.1=0"].map(String::from).to_vec();
-    Cluster::start(&[Kind::under_test(); 4], Shape { lines, ..Shape::default() })
+    Cluster::start(&[Kind::under_test(); 4], Shape { lines, ..Shape::default() }.with_shipped_timeouts())
 }
 
 /// Q59. Danger: a leader change on another server makes a library report a disconnect or an error, or give up its leadership.
