@@ -15,7 +15,7 @@ use std::{
 };
 use support::{
     DEADLINE, Kind, Server, Settings, await_that, client,
-    cluster::{Cluster, SHORT_LEADER_TIMEOUT_MS, Shape},
+    cluster::{Cluster, SHIPPED_LEADER_TIMEOUT_MS, SHORT_LEADER_TIMEOUT_MS, Shape},
     proxy::Way,
     server::free_port,
 };
@@ -63,12 +63,12 @@ fn while_writing(cluster: &Cluster, servers: &[usize], scene: impl FnOnce()) {
 }
 
 /// Server 3 leads, and each of its log writes takes `delay_ms` longer.
-fn with_slow_disk(delay_ms: u32, leader_timeout_ms: u32) -> Cluster {
+fn with_slow_disk(delay_ms: u32, leader_timeout_ms: u32, force_sync: &str) -> Cluster {
     let strace = format!(
         "strace -D -f --seccomp-bpf -o /dev/null -e trace=pwrite64 -e inject=pwrite64:delay_enter={delay_ms}ms"
     );
     let launchers = vec![vec![], vec![], strace.split(' ').map(String::from).collect()];
-    let shape = shape(&["txnLogWriter=threads".to_owned()]);
+    let shape = shape(&["txnLogWriter=threads".to_owned(), format!("forceSync={force_sync}")]);
     Cluster::start_led_by_last(
         &[Kind::Zkfast; 3],
         Shape { launchers, leader_timeout_ms: Some(leader_timeout_ms), ..shape },
@@ -119,7 +119,7 @@ fn follower_with_hung_disk_releases_its_clients_at_its_memory_bound() {
 /// Danger: a handover disconnects clients who had noticed nothing; or a disk that cannot keep up throttles all writes.
 #[test]
 fn leader_with_very_slow_disk_stays_until_its_log_falls_behind() {
-    let cluster = with_slow_disk(300, SHORT_LEADER_TIMEOUT_MS);
+    let cluster = with_slow_disk(300, SHORT_LEADER_TIMEOUT_MS, "yes");
     assert_leader_stays(&cluster, None, |_| {
         // Sleeps beyond the time after which a slow disk causes a handover.
         let scene = || thread::sleep(Duration::from_millis(7 * u64::from(SHORT_LEADER_TIMEOUT_MS)));
@@ -137,7 +137,7 @@ fn leader_with_very_slow_disk_stays_until_its_log_falls_behind() {
 /// A leader that waits for its disk flushes once for each write of a single client.
 #[test]
 fn writes_do_not_wait_for_the_leaders_slow_disk() {
-    let cluster = with_slow_disk(30, 0);
+    let cluster = with_slow_disk(30, 0, "yes");
     let mut client = cluster.server(2).client(LONG_SESSION_MS);
     let flushes = || {
         cluster
@@ -151,6 +151,32 @@ fn writes_do_not_wait_for_the_leaders_slow_disk() {
         (0..20).for_each(|_| _ = client.set("/", b"", -1).expect("a write"));
         flushes() - before <= 10
     });
+}
+
+/// Danger: a leader with a slow disk stays, because each stall restarts the measurement; or its handover disconnects clients.
+#[test]
+fn leader_with_slow_disk_hands_over() {
+    // On a busy machine a long stall may replace the leader first, or the followers may be slow too. Then the scene is repeated.
+    let has_handed_over = (0..5).any(|_| {
+        // Without fsync, the result does not depend on this machine's disk.
+        let cluster = with_slow_disk(120, SHIPPED_LEADER_TIMEOUT_MS, "no");
+        while_writing(&cluster, &[0, 1, 2], || {
+            let mut stalls = (1..).map(|number| Duration::from_secs(3 * number)).peekable();
+            let begun = Instant::now();
+            while cluster.leader() == 2 && begun.elapsed() < DEADLINE / 2 {
+                if stalls.next_if(|due| begun.elapsed() >= *due).is_some() {
+                    cluster.server(2).signal("STOP");
+                    // Sleeps for the length of the stall.
+                    thread::sleep(Duration::from_millis(250));
+                    cluster.server(2).signal("CONT");
+                }
+                support::cluster::pause_polling(begun);
+            }
+        });
+        cluster.leader() != 2
+            && cluster.log_text(2).lines().any(|line| line.contains("log disk") && line.contains(HANDS_OVER))
+    });
+    assert!(has_handed_over);
 }
 
 #[test]

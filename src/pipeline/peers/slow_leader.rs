@@ -43,6 +43,8 @@ pub(in crate::pipeline) struct SlowLeaderWatch {
     durable: Zxid,
     flushed_ms: u64,
     flush_ms: u64,
+    /// The duration of the flush before it.
+    earlier_flush_ms: u64,
     /// The time for which the disk was slow, less twice the time for which it was not.
     slow_ms: u64,
     loaded_until_ms: u64,
@@ -67,6 +69,7 @@ impl SlowLeaderWatch {
     fn note_flush(&mut self, now_ms: u64) {
         let Some(Sample { proposed_ms, committed_ms, .. }) = self.sample else { return };
         let (disk_ms, quorum_ms) = (now_ms - proposed_ms, committed_ms.unwrap_or(now_ms) - proposed_ms);
+        self.earlier_flush_ms = self.flush_ms;
         self.flush_ms = disk_ms.min(now_ms - std::mem::replace(&mut self.flushed_ms, now_ms));
         let is_slow = disk_ms >= SLOW_MS_MIN.max(SLOW_FACTOR * quorum_ms);
         // In a long backlog, the transaction is known to be slow many flushes before it is durable.
@@ -75,6 +78,11 @@ impl SlowLeaderWatch {
             self.slow_ms =
                 if is_slow { self.slow_ms + span_ms } else { self.slow_ms.saturating_sub(2 * span_ms) };
         }
+    }
+
+    /// One long flush does not count: a disk or process that stalls every few seconds would prevent the handover.
+    fn rejoins_slowly(&self) -> bool {
+        self.flush_ms.min(self.earlier_flush_ms) > REJOIN_FLUSH_MS_MAX
     }
 
     /// Returns the slow part of this server, if it should hand over now. Called at each tick of `zab`.
@@ -92,7 +100,7 @@ impl SlowLeaderWatch {
         if store.admission.in_flight_bytes() >= LOADED_BYTES {
             self.loaded_until_ms = now_ms + LOADED_MS;
         }
-        if self.flush_ms > REJOIN_FLUSH_MS_MAX && !has_backlog {
+        if self.rejoins_slowly() && !has_backlog {
             self.slow_ms = 0;
         }
         let part = if self.slow_ms >= SLOW_TIMEOUTS * node.extensions().leader_timeout_ms {
