@@ -1,12 +1,15 @@
 //! The state of a member's service to clients that outlives a role: the lease, and connections that wait for the next epoch.
 
-use crate::effect::Effect;
+use crate::{deadlines::overdue, effect::Effect};
 use zkfast_wire::{Epoch, ServerId};
+
+/// Half of the default `maxSessionTimeout`. After it hardly any client still waits, so a long DIFF gains nothing.
+const LEASE_MS_MAX: u64 = 20_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientService {
-    /// While clients wait: the epoch in which they were last served.
-    suspended: Option<Epoch>,
+    /// While clients wait: the epoch in which they were last served, and when that ended.
+    suspended: Option<(Epoch, u64)>,
     followed: Option<(ServerId, Epoch)>,
     lease_ms: Option<u64>,
 }
@@ -17,19 +20,20 @@ impl ClientService {
     }
 
     /// Whether waiting clients would keep their connections if this server joined `epoch` now.
-    pub(crate) fn can_resume_in(&self, epoch: Epoch) -> bool {
-        self.suspended.is_some_and(|last| last != epoch)
+    pub(crate) fn can_resume_in(&self, epoch: Epoch, now_ms: u64) -> bool {
+        self.suspended
+            .is_some_and(|(last, since_ms)| last != epoch && !overdue(now_ms, since_ms, LEASE_MS_MAX))
     }
 
     /// Ends the service of `epoch`. Clients wait for the next epoch if `suspends`, and are disconnected otherwise.
-    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, effects: &mut Vec<Effect>) {
-        self.suspended = suspends.then_some(epoch);
+    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.suspended = suspends.then_some((epoch, now_ms));
         effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
     }
 
     /// Ends a suspension. Returns the epoch in which it began.
     pub(crate) fn resume(&mut self) -> Option<Epoch> {
-        self.suspended.take()
+        self.suspended.take().map(|(epoch, _)| epoch)
     }
 
     /// The leader under which this process last served as a learner, and its epoch.

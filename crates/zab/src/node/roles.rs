@@ -107,7 +107,7 @@ pub(super) fn leave(
     };
     if served {
         member.note_served();
-        member.clients.stop(epoch, suspends, effects);
+        member.clients.stop(epoch, suspends, now_ms, effects);
     }
     if let Some(masters) = &mut member.masters {
         masters.forget_alive(member.succession.successor().is_none());
