@@ -48,6 +48,9 @@ const READS_PER_TURN: usize = 2;
 /// Sockets that are flushed or closed between two readings of the clock.
 const FLUSHES_PER_CHECK: usize = 128;
 
+/// All requests wait while events are written over several turns. Sending after each of those would lengthen that wait.
+const EVENT_TURNS_PER_FLUSH: usize = 8;
+
 /// Epoll tokens that are not connection ids.
 const BELL: u64 = u64::MAX;
 const LISTENER: u64 = u64::MAX - 1;
@@ -96,6 +99,8 @@ pub struct ClientCore {
     has_work_left: bool,
     /// More watchers have an event to send than the last turn flushed.
     has_unflushed_events: bool,
+    /// Consecutive turns that have left events unwritten.
+    event_turns: usize,
     poller: BusyPoller,
     meter: TurnMeter,
     reloads: Reloads,
@@ -147,6 +152,7 @@ impl ClientCore {
             next_sweep_ms,
             has_work_left: false,
             has_unflushed_events: false,
+            event_turns: 0,
             poller: BusyPoller::default(),
             meter: TurnMeter::default(),
         })
@@ -356,7 +362,10 @@ impl ClientCore {
     fn end_turn(&mut self) {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
-        self.has_unflushed_events = self.core.take_dirty(&mut ids);
+        self.event_turns = if self.core.downlink.is_interrupted() { self.event_turns + 1 } else { 0 };
+        if self.event_turns.is_multiple_of(EVENT_TURNS_PER_FLUSH) {
+            self.has_unflushed_events = self.core.take_dirty(&mut ids);
+        }
         let (mut slice, mut is_over) = (TimeSlice::default(), false);
         for (count, id) in (1_usize..).zip(ids.drain(..)) {
             if count.is_multiple_of(FLUSHES_PER_CHECK) {
