@@ -69,7 +69,8 @@ impl Ledger {
         let (memory, margin) = (&self.registry.pipeline().memory, margin_bytes(budget));
         // Beyond the tree's share the pipeline slows writes or cancels readers. Closing every client would not help.
         let stored = (memory.tree_bytes.get() + memory.pinned_bytes.get()).min(budget.tree_bytes());
-        let fixed = BASE_BYTES + CORE_BYTES * self.entries.len().saturating_sub(1);
+        // The last entry belongs to the accept thread.
+        let fixed = BASE_BYTES + CORE_BYTES * self.entries.len().saturating_sub(2);
         (16 * margin).saturating_sub(fixed + stored as usize).max(margin)
     }
 
@@ -161,7 +162,7 @@ impl MemoryAccount {
     }
 
     /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
-    /// connections may read at once, so this is an equal share of 25 % of the free memory.
+    /// connections may read at once, so this is an equal share of at most 25 % of the free memory.
     pub(crate) fn pause_bytes(&self) -> usize {
         self.pause.get()
     }
