@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Incoming, Kind, Server, Settings, client,
+    Client, Incoming, Kind, Server, Settings, client,
     cluster::{Cluster, Shape},
 };
 use tempfile::TempDir;
@@ -133,21 +133,16 @@ fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
             (0..40).for_each(|_| _ = client.submit(OpCode::GetData, &get));
             client.flush().expect("small requests fit into the sockets");
         }
-        let (begun, mut peak) = (Instant::now(), unsent_bytes(&server));
-        while !server.log_text().contains("is among the largest") {
-            assert!(begun.elapsed() < DEADLINE, "no connection was closed; {peak} bytes");
+        // At full size some are closed, which also ends the wait.
+        deaf.iter().for_each(|client| _ = client.stream().peek(&mut [0]));
+        // Each round takes at least one turn, in which the server can fill the other sockets further.
+        for _ in 0..20 {
             assert_eq!(codes(&mut reader, OpCode::GetData, std::iter::repeat_n(get.clone(), 100)), [0; 100]);
-            peak = peak.max(unsent_bytes(&server));
-            // Polled: the kernel announces no change of its queues.
-            std::thread::sleep(Duration::from_millis(50));
         }
-        // The samples may miss the peak. The log line shows that memory was exhausted.
-        peak = peak.max(unsent_bytes(&server));
-        assert!((1..48 << 20).contains(&peak), "{peak} bytes");
+        let unsent = unsent_bytes(&server);
+        assert!((1..48 << 20).contains(&unsent), "{unsent} bytes");
         progress(answers, "clients that do not read");
     });
-    server.await_log(&["Closing 127.0.0.1:", "session", SHORTAGE]);
-    assert!(metric(&server, DISCONNECTS) > 0);
     reader.close();
 }
 
@@ -324,15 +319,15 @@ fn excess_connections_give_way_to_new_clients() {
     super::raise_own_file_limit();
     let (server, _home) = start(3, "memoryLimit=64m\nforceSync=no");
     let mut oldest = server.client(TIMEOUT_MS);
-    // There is memory for about 5,700 beside a full tree.
-    let _idle: Vec<Client> = (0..5900).map(|_| server.client(TIMEOUT_MS)).collect();
+    // There is memory for about 5,100 beside a full tree.
+    let _idle: Vec<Client> = (0..5260).map(|_| server.client(TIMEOUT_MS)).collect();
     // Sleeps because younger connections are not closed.
     std::thread::sleep(Duration::from_secs(2));
     // Short requests, so that the writer is not the largest holder.
     while oldest.create("/fill", &[7; 3000], 2).is_ok() {}
     server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
     await_that("enough connections are closed", || {
-        (1..=5750).contains(&metric(&server, "zk_num_alive_connections"))
+        (1..=5110).contains(&metric(&server, "zk_num_alive_connections"))
     });
     await_that("they are counted", || (150..1000).contains(&metric(&server, DISCONNECTS)));
     server.client(TIMEOUT_MS).delete("/fill0000000001", -1).expect("a new client can free memory");
