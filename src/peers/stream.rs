@@ -17,9 +17,6 @@ use zkfast_config::limits;
 /// more to come. It runs on a thread of its own and may block on files; it is dropped early if the link goes down.
 pub type Source = Box<dyn FnMut(&mut Vec<u8>) -> io::Result<bool> + Send>;
 
-/// The scheduler gives it 110 shares; the pipeline has 1024.
-const STREAM_NICE: i32 = 10;
-
 /// The output currently available from a stream.
 pub(super) enum Produced {
     Piece(Bytes),
@@ -39,12 +36,8 @@ pub(super) fn start(source: Source, threads: &Threads, waker: &Waker) -> io::Res
     let (sender, items) = sync_channel(limits::STREAM_PIECES);
     let starved = Arc::new(AtomicBool::new(false));
     let producer = Producer { sender, starved: Arc::clone(&starved), waker: WakeAtEnd(waker.clone()) };
-    threads.start("stream", move || {
-        // On Linux this lowers only this thread's priority, in favour of the pipeline and the clients. If it fails, their latency
-        // suffers.
-        let _ = rustix::process::nice(STREAM_NICE);
-        producer.run(source);
-    })?;
+    // At a lower priority, a learner would never catch up with the writes on a busy host.
+    threads.start("stream", move || producer.run(source))?;
     Ok(StreamEnd { items, starved })
 }
 
