@@ -425,14 +425,16 @@ fn touches_during_a_suspension_reach_the_next_leader() {
 /// Danger: a server that finds no leader keeps what is applied meanwhile without a bound.
 #[test]
 fn suspension_backlog_is_bounded() {
-    for is_over in [false, true] {
+    for (used_mib, missed_mib, is_over) in
+        [(56, 49, false), (56, 50, true), (250, 15, false), (250, 16, true)]
+    {
         let mut fixture = Fixture::new(3);
         fixture.stop_time(1000);
         fixture.follow();
+        fixture.pipeline.owners.context.budget = zkfast_config::MemoryBudget::of(256 << 20);
+        fixture.pipeline.owners.context.counters.memory.used_bytes.set(used_mib << 20);
         fixture.pipeline.carry_out(Effect::Suspend);
-        let budget_bytes = fixture.pipeline.owners.context.budget.old_version_bytes() as u64;
-        let bytes = if is_over { budget_bytes } else { budget_bytes / 2 };
-        fixture.pipeline.owners.store.state.add_applied_bytes(bytes);
+        fixture.pipeline.owners.store.state.add_applied_bytes(missed_mib << 20);
         replay_one(&mut fixture);
         assert_eq!(matches!(&fixture.take_deliveries()[..], [Delivery::StopServing]), is_over);
     }
