@@ -96,6 +96,7 @@ fn only_a_learner_whose_clients_wait_asks_for_records() {
         (3, PROTOCOL_VERSION, 0, false),
         (2, RECORDS_MOVES, 0, false),
         (3, RECORDS_MOVES, SUSPENSION_MS_MAX, true),
+        (3, RECORDS_MOVES, 20_000, false),
     ] {
         let mut story = following(Extensions::ALL, RECORDS_MOVES);
         story.on(Event::Down { link: LINK });

@@ -305,7 +305,7 @@ metrics! {
     memory_socket_bytes: gauge(totals.client_bytes[1]),
     /// all memory that is charged to clients: connections, requests, replies and watches, bytes
     memory_client_bytes: gauge(totals.client_bytes[2]),
-    /// all memory that is charged against the limit: the tree, old versions for snapshots, and clients, bytes
+    /// memory that is charged against the limit, apart from a fixed amount: the tree, old versions for snapshots, and clients, bytes
     memory_charged_bytes: gauge(totals.stored_bytes + totals.client_bytes[2]),
     /// CPU time of the pipeline's longest turn since the start or srst, milliseconds
     pipeline_turn_max_ms: gauge(totals.turn_max_ms[0]),

@@ -49,13 +49,7 @@ impl Drop for Finish<'_> {
 /// Pauses the whole process and then each event loop of the server that `choose` returns, while a client of each server writes.
 fn pause_each_part(choose: fn(&Cluster) -> usize) {
     support::server::ask_for_cores(2);
-    let shape = Shape {
-        observers: 1,
-        lines: vec!["tickTime=2000".to_owned()],
-        sync_limit_ticks: Some(5),
-        leader_timeout_ms: Some(1000),
-        ..Shape::default()
-    };
+    let shape = Shape { observers: 1, ..Shape::default() }.with_shipped_timeouts();
     let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
     // A busy machine adds pauses of its own.
     let length = Duration::from_millis(if support::is_full_size() { 3500 } else { 2000 });
