@@ -6,7 +6,7 @@ use crate::{
     peers::PeerLinks,
     pipeline::{context::TurnContext, replication::Replication, roles::ServingRole},
 };
-use zkfast_wire::ensemble::PeerAddress;
+use zkfast_wire::{Zxid, ensemble::PeerAddress};
 use zkfast_zab::{Membership, Role};
 
 /// When things began, milliseconds of the server's clock.
@@ -111,7 +111,7 @@ impl<L: PeerLinks> Peers<L> {
         let last = node.appended();
         for (server, acked) in node.acknowledged() {
             if let Some(learner) = learners.iter_mut().find(|learner| learner.server == server) {
-                learner.behind = Some(last.0.saturating_sub(acked.0).max(0).cast_unsigned());
+                learner.behind = Some(transactions_behind(acked, last));
             }
         }
         let status = QuorumStatus {
@@ -150,5 +150,23 @@ impl<L: PeerLinks> Peers<L> {
             learners,
         };
         self.options.board.set_quorum(mode, status);
+    }
+}
+
+/// Counts only the last epoch, because the zxids between two epochs are no transactions.
+fn transactions_behind(acked: Zxid, last: Zxid) -> u64 {
+    last.0.saturating_sub(acked.max(Zxid::new(last.epoch(), 0)).0).max(0).cast_unsigned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: until it acknowledges an epoch's first transaction, a follower appears to be 4 billion behind.
+    #[test]
+    fn lag_does_not_include_the_gap_between_epochs() {
+        for (acked, expected) in [(0x1_0000_000b, 3), (0x2_0000_0001, 2), (0x3_0000_0000, 0)] {
+            assert_eq!(transactions_behind(Zxid(acked), Zxid(0x2_0000_0003)), expected);
+        }
     }
 }
