@@ -398,7 +398,6 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
-        self.replies.trim_caches();
         let CoreContext { shared, config, memory, counters, .. } = &self.context;
         counters.readiness.report(shared.obstacle(config.connection_limits, memory.is_low()));
         if let Some(audit) = self.request_log.audit() {

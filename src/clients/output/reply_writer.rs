@@ -23,6 +23,9 @@ use zkfast_wire::{ErrorCode, Id, ReplyHeader, Stat, Xid, Zxid, frame, jute, repl
 /// Unsent bytes up to which a connection gets its own copy of events.
 const COPIED_EVENT_BYTES: usize = 4 << 10;
 
+/// The same for all copies of one run of events. Their page faults take about 2 ms for each MiB.
+const EVENT_COPIES_BYTES: usize = 4 << 20;
+
 /// The output side of one client core.
 #[derive(Debug)]
 pub(crate) struct ReplyWriter {
@@ -306,18 +309,21 @@ impl ReplyWriter {
     }
 
     /// Writes the same `count` events to several connections, one call each. `shared` begins as `None`; they are stored there
-    /// for the first connection that has too much output for a copy. `key` stands for the set of connections.
+    /// for the first connection that has too much output for a copy. `watchers` are the slots of all of them.
     pub(crate) fn write_events(
         &mut self,
         connection: &mut Connection,
         (events, count): (&[u8], u64),
-        key: usize,
+        watchers: &[u32],
         shared: &mut Option<BlockSegment>,
     ) {
-        if connection.output.len() + events.len() <= COPIED_EVENT_BYTES {
+        if connection.output.len() + events.len() <= COPIED_EVENT_BYTES
+            && events.len() * watchers.len() <= EVENT_COPIES_BYTES
+        {
             connection.output.lend(&mut self.spare);
             connection.output.tail().put_slice(events);
         } else {
+            let key = watchers[0] as usize + watchers.len();
             let events = *shared.get_or_insert_with(|| self.blocks.insert_events(key, events));
             connection.output.push_shared(events, &mut self.blocks);
         }

@@ -76,14 +76,13 @@ impl EventFanout<'_> {
     fn deliver_run(&mut self, acl: Readers<'_>) {
         self.watches.end_run(|run| {
             let events = (&run.encoded[..], run.counts.iter().sum());
-            let key = run.watchers[0] as usize + run.watchers.len();
             let (mut shared, mut receivers) = (None, 0);
             for slot in &run.watchers {
                 let Some(connection) = self.connections.at(*slot) else { continue };
                 let may_read =
                     |acl| self.context.config.access.allows(acl, Perms::READ, &connection.identities);
                 if !connection.is_ending() && acl.is_none_or(may_read) {
-                    self.replies.write_events(connection, events, key, &mut shared);
+                    self.replies.write_events(connection, events, &run.watchers, &mut shared);
                     receivers += 1;
                 }
             }

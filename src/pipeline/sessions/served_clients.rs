@@ -170,7 +170,9 @@ impl ServedClients {
             LaterAnswer::Ended { connection, .. } => Delivery::Refused { connection },
             // OP25.
             LaterAnswer::Ephemerals { reply_to, session, prefix } => {
-                let paths = state.tree().ephemerals_of(session).filter(|path| path.starts_with(&*prefix));
+                // An empty box has a dangling pointer, with which glibc's `memcmp` takes 100 ns.
+                let matches = |path: &&str| prefix.is_empty() || path.starts_with(&*prefix);
+                let paths = state.tree().ephemerals_of(session).filter(matches);
                 Delivery::Ephemerals { asker: reply_to, paths: paths.map(Box::from).collect() }
             }
             LaterAnswer::LocalClosed { reply_to, session } => {
