@@ -336,6 +336,10 @@ impl PeerLinks for Links {
         self.context.options = self.context.options.clone().within(budget, frame_bytes_limit);
     }
 
+    fn set_spare_bytes(&mut self, bytes: usize) {
+        self.quorum.spare_bytes = bytes.min(zkfast_config::limits::LINK_QUEUE_BYTES);
+    }
+
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
         self.has_skipped = limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < JUST_NOW;
         if self.has_skipped {

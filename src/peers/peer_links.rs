@@ -20,6 +20,10 @@ pub trait PeerLinks {
     #[doc(hidden)]
     fn set_budget(&mut self, _budget: zkfast_config::MemoryBudget, _frame_bytes_limit: u32) {}
 
+    /// Lets a link's queue exceed its share of the budget, up to `bytes`.
+    #[doc(hidden)]
+    fn set_spare_bytes(&mut self, _bytes: usize) {}
+
     /// Sleeps until a socket, the bell or a thread is ready, a deadline of the links has come, or `limit` is over. With a
     /// `limit` of zero it only looks, and what has just come may be left to the next call. Call [`flush`](Self::flush) before.
     ///

@@ -141,6 +141,8 @@ pub(super) struct QuorumPort {
     given_up: GivenUp,
     /// Links that overflowed while something was queued for them.
     overflowed: Vec<LinkId>,
+    /// See [`PeerLinks::set_spare_bytes`](super::PeerLinks::set_spare_bytes).
+    pub(super) spare_bytes: usize,
     refusal_told: bool,
     pub(super) troubles: LinkTroubles,
     /// Queue statistics of learners that have sent their server id; kept after their links close.
@@ -443,7 +445,7 @@ impl QuorumPort {
         for id in std::mem::take(&mut self.overflowed) {
             // What the socket has just taken does not count.
             let waiting = self.links.get(&id).map_or(0, |link| link.outbox.waiting_bytes());
-            if waiting > context.options.queue_bytes_max {
+            if waiting > context.options.queue_bytes_max.max(self.spare_bytes) {
                 self.fall(id, &LinkTrouble::Overflow(waiting), context);
             }
         }

@@ -50,6 +50,13 @@ impl TurnContext {
         self.now_ms = self.clock.now_ms();
     }
 
+    /// The memory for writes that a paused server has missed, beyond their fixed share: half of what is still free. It shrinks as
+    /// they or anything else grow, so it cannot take the process to its limit.
+    pub(super) fn spare_bytes(&self) -> usize {
+        let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
+        (limit_bytes.saturating_sub(self.counters.memory.used_bytes.get()) / 2) as usize
+    }
+
     pub(super) const fn is_member(&self) -> bool {
         self.registry.is_some()
     }

@@ -509,6 +509,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Called with each tick of `zab`, whose effects the caller carries out.
     pub(super) fn watch_health<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        self.links.set_spare_bytes(owners.context.spare_bytes());
         self.health.check(&owners.context, &mut owners.store.replication, &self.options.board);
     }
 

@@ -112,7 +112,7 @@ impl ServingRole {
             let Owners { context, store, clients, .. } = owners;
             if !is_kept {
                 self.end_suspension(context, clients, "a session moved at the end of the last one");
-            } else if suspension.is_over_budget(&store.state) {
+            } else if suspension.is_over_budget(context, &store.state) {
                 self.end_suspension(context, clients, "the missed transactions exceed the memory budget");
             }
         }

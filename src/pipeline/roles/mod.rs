@@ -249,7 +249,8 @@ impl ServingRole {
                 unreachable!("only a role that served is suspended")
             }
         };
-        *self = Self::Suspended(Suspension::new(learner, context, &store.state));
+        *self =
+            Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes()));
         store.state.discard_prepared();
         clients.sessions.forget_deadlines();
         clients.fanout.note_view(store.state.last_applied());

@@ -40,8 +40,8 @@ pub(in crate::pipeline) struct Suspension {
     /// The last check of the timeout, and the time that counts towards it.
     checked_ms: u64,
     waited_ms: u64,
-    /// [`StateMachine::applied_bytes`] at which it has used up its memory.
-    end_bytes: u64,
+    /// [`StateMachine::applied_bytes`] when it began.
+    since_bytes: u64,
     /// The requests forwarded to the last leader. If this server was that leader, those that it has ordered.
     pub(super) learner: LearnerRole,
     /// To be delivered in this order when the next role is established.
@@ -57,14 +57,8 @@ enum Undelivered {
 }
 
 impl Suspension {
-    /// It may use 25 % of the free memory, within the range of the budget for a stalled thread.
-    pub(super) fn new(learner: LearnerRole, context: &TurnContext, state: &StateMachine) -> Self {
-        let (since_ms, used_bytes) = (context.clock.now_ms(), context.counters.memory.used_bytes.get());
-        let free_bytes = context.budget.limit_bytes().unwrap_or(0).saturating_sub(used_bytes);
-        let [least, most] =
-            [context.budget, MemoryBudget::UNLIMITED].map(|budget| budget.old_version_bytes() as u64);
-        let end_bytes = state.applied_bytes() + (free_bytes / 4).clamp(least, most);
-        Self { since_ms, checked_ms: since_ms, waited_ms: 0, end_bytes, learner, undelivered: Vec::new() }
+    pub(super) const fn new(learner: LearnerRole, since_ms: u64, since_bytes: u64) -> Self {
+        Self { since_ms, checked_ms: since_ms, waited_ms: 0, since_bytes, learner, undelivered: Vec::new() }
     }
 
     /// Whether the election takes too long.
@@ -79,8 +73,9 @@ impl Suspension {
     }
 
     /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.
-    pub(super) fn is_over_budget(&self, state: &StateMachine) -> bool {
-        state.applied_bytes() > self.end_bytes
+    pub(super) fn is_over_budget(&self, context: &TurnContext, state: &StateMachine) -> bool {
+        let [least, most] = [context.budget, MemoryBudget::UNLIMITED].map(MemoryBudget::old_version_bytes);
+        state.applied_bytes() - self.since_bytes > context.spare_bytes().clamp(least, most) as u64
     }
 
     /// Keeps an applied transaction for later. False if it is in doubt whose it is: then the suspension must end.

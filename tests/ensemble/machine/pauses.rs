@@ -86,6 +86,31 @@ fn paused_leader_keeps_its_clients() {
     pause_each_part(Cluster::leader);
 }
 
+/// Danger: the missed writes get only a fixed share of a small memory limit, although most of the memory is free.
+#[test]
+fn paused_servers_keep_their_clients_while_the_missed_writes_fit_into_memory() {
+    let lines = vec!["memoryLimit=256m".to_owned(), "forceSync=no".to_owned()];
+    let cluster = Cluster::start(
+        &[Kind::Zkfast; 4],
+        Shape {
+            observers: 1,
+            lines,
+            sync_limit_ticks: Some(100),
+            leader_timeout_ms: Some(40_000),
+            ..Shape::default()
+        },
+    );
+    let paused = [cluster.follower(), OBSERVER].map(|index| cluster.server(index));
+    let mut writer = cluster.server(cluster.leader()).client(SESSION_MS);
+    let clients = paused.map(|server| server.client(SESSION_MS));
+    paused.iter().for_each(|server| server.freeze(true));
+    (0..35).for_each(|_| _ = writer.set("/", &vec![7; 1_000_000], -1).expect("a quorum"));
+    paused.iter().for_each(|server| server.freeze(false));
+    for (version, mut client) in (35..).zip(clients) {
+        client.set("/", b"", version).expect("the same connection");
+    }
+}
+
 #[test]
 fn paused_follower_keeps_its_clients() {
     pause_each_part(Cluster::follower);

@@ -426,7 +426,7 @@ fn touches_during_a_suspension_reach_the_next_leader() {
 #[test]
 fn suspension_backlog_is_bounded() {
     for (used_mib, missed_mib, is_over) in
-        [(56, 49, false), (56, 50, true), (250, 15, false), (250, 16, true)]
+        [(156, 49, false), (156, 50, true), (250, 15, false), (250, 16, true)]
     {
         let mut fixture = Fixture::new(3);
         fixture.stop_time(1000);
