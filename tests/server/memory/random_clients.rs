@@ -41,9 +41,11 @@ enum Habit {
     Writing,
     /// Pipelines every kind and size of read.
     Browsing,
+    /// Leaves a burst of watch events unread for a while.
+    Notified,
 }
 
-const HABITS: [Habit; 7] = [
+const HABITS: [Habit; 8] = [
     Habit::Idle,
     Habit::Slow,
     Habit::Pausing,
@@ -51,6 +53,7 @@ const HABITS: [Habit; 7] = [
     Habit::Batches,
     Habit::Writing,
     Habit::Browsing,
+    Habit::Notified,
 ];
 
 fn get(dice: &mut Dice) -> Vec<u8> {
@@ -59,6 +62,13 @@ fn get(dice: &mut Dice) -> Vec<u8> {
 
 fn batch(dice: &mut Dice, values: usize) -> Vec<u8> {
     client::multi(&Vec::from_iter((0..values).map(|_| (OpCode::GetData, get(dice)))))
+}
+
+/// Creates a znode with a long path and a persistent watch. Returns a multi that causes `events` events of about 1 kB.
+fn burst(client: &mut Client, events: usize) -> Vec<u8> {
+    let path = client.create(&format!("/{:01000}", 0), b"", 2).expect("a znode").0;
+    client.call(OpCode::AddWatch, &client::path_version(&path, 0)).expect("a watch");
+    client::multi(&vec![(OpCode::SetData, client::set(&path, None, -1)); events])
 }
 
 /// Runs until `is_over`. Panics if a request fails or the connection is closed.
@@ -70,8 +80,18 @@ fn behave(mut client: Client, habit: Habit, reads: &[Read], mut dice: Dice, is_o
         let watch = |number| client::path_watch(&format!("/{session}-{number}"), true);
         pipeline(&mut client, (OpCode::Exists, ErrorCode::NO_NODE), 10_000 + dice.below(20_000), watch);
     }
+    let ephemerals = matches!(habit, Habit::Browsing).then(|| replies::of_ephemerals(&mut client, &mut dice));
     loop {
         match habit {
+            Habit::Notified => {
+                let events = 1 << dice.below(10);
+                let body = burst(&mut client, events);
+                let xid = client.submit(OpCode::Multi, &body);
+                client.flush().expect("an open connection");
+                pause(1000 + dice.below(1000));
+                (0..events).for_each(|_| _ = client.event());
+                client.reply(xid).expect("a multi");
+            }
             Habit::Idle | Habit::Watching => {}
             Habit::Slow | Habit::Pausing => {
                 let xids = [(); 6].map(|()| client.submit(OpCode::GetData, &get(&mut dice)));
@@ -83,7 +103,7 @@ fn behave(mut client: Client, habit: Habit, reads: &[Read], mut dice: Dice, is_o
                 }
             }
             Habit::Browsing => {
-                let mut reads = Vec::from_iter(reads);
+                let mut reads = Vec::from_iter(reads.iter().chain(&ephemerals));
                 reads.sort_by_cached_key(|_| dice.next());
                 let xids = Vec::from_iter(reads.iter().map(|read| read.submit(&mut client)));
                 client.flush().expect("an open connection");
@@ -189,6 +209,9 @@ fn offend(server: &Server, dice: &mut Dice, reads: &[Read]) {
         if number < 12 || dice.one_in(4) {
             let values = 30 + dice.below(30);
             offender.submit(OpCode::MultiRead, &batch(dice, values));
+        } else if dice.one_in(8) {
+            let read = replies::of_ephemerals(offender, dice);
+            (0..100).for_each(|_| _ = read.submit(offender));
         } else if dice.one_in(2) {
             let read = &reads[dice.below(reads.len())];
             (0..100).for_each(|_| _ = read.submit(offender));

@@ -21,11 +21,15 @@ pub enum Shape {
     Acl,
     /// A multiRead of a value and a list.
     Batch,
+    /// ClickHouse Keeper's filtered list, list with data, or recursive list.
+    Keeper(i32),
+    /// getEphemerals. Only the session that created the znodes gets this reply.
+    Ephemerals,
 }
 
 /// A request, and the reply that it got from an idle server.
 pub struct Read {
-    op: OpCode,
+    op: i32,
     body: Vec<u8>,
     reply: Vec<u8>,
 }
@@ -34,9 +38,10 @@ impl Read {
     /// Creates the znodes for a reply of about `bytes`.
     pub fn new(writer: &mut Client, shape: Shape, bytes: usize) -> Self {
         let path = writer.create("/read-", b"", 2).expect("a znode").0;
+        let flags = matches!(shape, Shape::Ephemerals).into();
         let fill = |writer: &mut Client, name_bytes: usize| {
             let create =
-                |number| client::create(&format!("{path}/{number:0name_bytes$}"), None, &[Acl::OPEN], 0);
+                |number| client::create(&format!("{path}/{number:0name_bytes$}"), None, &[Acl::OPEN], flags);
             pipeline(writer, (OpCode::Create, ErrorCode::OK), bytes.div_ceil(name_bytes), create);
         };
         let body = client::path_watch(&path, false);
@@ -64,23 +69,46 @@ impl Read {
                 writer.call(OpCode::SetAcl, &client::set_acl(&path, &acl, -1)).expect("an ACL");
                 (OpCode::GetAcl, client::path_alone(&path))
             }
+            Shape::Keeper(op) => {
+                fill(writer, 700);
+                let options: &[u8] = match op {
+                    500 => &[0, 1],
+                    506 => &[0, 0, 1, 1],
+                    _ => &i32::MAX.to_be_bytes(),
+                };
+                return Self::record(writer, op, [&client::path_alone(&path), options].concat(), bytes);
+            }
+            Shape::Ephemerals => {
+                fill(writer, 700);
+                (OpCode::GetEphemerals, client::path_alone(&path))
+            }
             Shape::Batch => {
                 let [value, list] =
                     [Shape::Value, Shape::List].map(|part| Self::new(writer, part, bytes.div_ceil(2)).body);
                 (OpCode::MultiRead, client::multi(&[(OpCode::GetData, value), (OpCode::GetChildren, list)]))
             }
         };
-        let reply = writer.call(op, &body).expect("a reply");
-        assert!(reply.len() >= bytes, "{shape:?}: {} of {bytes} bytes", reply.len());
+        Self::record(writer, op.to_i32(), body, bytes)
+    }
+
+    fn record(writer: &mut Client, op: i32, body: Vec<u8>, bytes: usize) -> Self {
+        let xid = writer.submit_code(op, &body);
+        writer.flush().expect("an open connection");
+        let reply = writer.reply(xid).expect("a reply");
+        assert!(reply.len() >= bytes, "operation {op}: {} of {bytes} bytes", reply.len());
         Self { op, body, reply }
     }
 
     pub fn submit(&self, client: &mut Client) -> i32 {
-        client.submit(self.op, &self.body)
+        client.submit_code(self.op, &self.body)
     }
 
     pub fn check(&self, client: &mut Client, xid: i32) {
-        assert!(client.reply(xid).expect("a reply") == self.reply, "{:?}: the reply differs", self.op);
+        assert!(
+            client.reply(xid).expect("a reply") == self.reply,
+            "operation {}: the reply differs",
+            self.op
+        );
     }
 }
 
@@ -90,5 +118,17 @@ pub fn of_every_kind_and_size(writer: &mut Client, dice: &mut Dice) -> Vec<Read>
     for shape in [Shape::Value, Shape::List, Shape::UnevenList, Shape::WideList, Shape::Acl, Shape::Batch] {
         reads.extend(SIZES.map(|sizes| Read::new(writer, shape, sizes.start + dice.below(sizes.len()))));
     }
+    let shapes = [500, 506, 507].map(Shape::Keeper).into_iter().cycle().skip(dice.below(3));
+    reads.extend(
+        shapes
+            .zip(SIZES)
+            .map(|(shape, sizes)| Read::new(writer, shape, sizes.start + dice.below(sizes.len()))),
+    );
     reads
+}
+
+/// A getEphemerals of a random size, for the session of `owner`.
+pub fn of_ephemerals(owner: &mut Client, dice: &mut Dice) -> Read {
+    let sizes = &SIZES[dice.below(SIZES.len())];
+    Read::new(owner, Shape::Ephemerals, sizes.start + dice.below(sizes.len()))
 }
