@@ -48,7 +48,7 @@ impl Reloader {
         if self.purging.is_none() {
             log::info!(
                 "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
-                 zoo.cfg removes old ones every hour",
+                 zoo.cfg removes old ones every hour, and historyRetention=24h keeps a day for undo",
                 self.dirs.snapshots.display()
             );
         }
@@ -87,10 +87,10 @@ impl Reloader {
                     .warnings
                     .push(format!("cannot start the purge thread: {error}. Restart the server."));
             } else if self.purging.is_none() {
-                self.current
-                    .cfg
-                    .warnings
-                    .push("nothing is purged now. Set autopurge.purgeInterval=1.".to_owned());
+                self.current.cfg.warnings.push(
+                    "nothing is purged now. Set autopurge.purgeInterval=1 and historyRetention=24h."
+                        .to_owned(),
+                );
             }
         }
         let [applied, pending] = [false, true].map(|needs_restart| -> Value {

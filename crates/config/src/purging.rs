@@ -31,18 +31,22 @@ pub(crate) fn read(set: &mut Settings) -> (u32, u64) {
 }
 
 /// `historyRetention`: the age up to which a purge keeps snapshots and logs. An operator who has set `autopurge.*` gets no default.
+/// An unusable value sets no age limit, because any guess could delete history that the operator meant to keep.
 pub(crate) fn history(set: &mut Settings, has_autopurge: bool) -> Duration {
-    let default_ms = if has_autopurge { 0 } else { 24 * HOUR_MS };
-    // Elsewhere -1 often means "for ever", so it must not erase the history.
-    let ms = match set.text("historyRetention").filter(|text| text.starts_with('-')) {
-        Some(text) => {
+    let ms = match set.text("historyRetention") {
+        // Elsewhere -1 often means "for ever".
+        Some(text) if text.starts_with('-') => {
             Err(ConfigError::new(format!("historyRetention={text} is negative"), "Write an age, such as 7d."))
         }
-        None => interval_ms(set, "historyRetention", default_ms),
+        Some(text) if text.ends_with('M') => Err(ConfigError::new(
+            format!("historyRetention={text} could mean months or minutes"),
+            "Write days, such as 30d, or minutes, such as 30m.",
+        )),
+        _ => interval_ms(set, "historyRetention", if has_autopurge { 0 } else { 24 * HOUR_MS }),
     };
     Duration::from_millis(ms.unwrap_or_else(|ConfigError { what, cure, .. }| {
-        set.warn(format!("{what}; the line has no effect. {cure}"));
-        default_ms
+        set.warn(format!("{what}; history of any age is kept, within its share of the disk. {cure}"));
+        u64::MAX
     }))
 }
 

@@ -63,6 +63,7 @@ fn reloaded_settings_take_effect() {
         "maxClientCnxn=5",
         "logLevel=loud",
         "historyRetention=1y",
+        "historyRetention=1M",
         "historyRetention=-1",
     ] {
         let output = reload(&config, &format!("4lw.commands.whitelist=conf\n{invalid}"), 1);
@@ -101,6 +102,26 @@ fn purging_follows_a_reload() {
         await_that("snapshots are kept", || client.set("/", b"", -1).is_ok() && count() >= 8);
         reload(&config, purge, 0);
         await_that("they are purged", || count() == left);
+    }
+}
+
+/// Danger: a start reads a month as a minute, or replaces an age that it cannot read by a shorter one.
+#[test]
+fn unclear_history_retention_keeps_the_history() {
+    let (home, flags) = (support::directory(), zkfast_config::JavaFlags::default());
+    let file = home.path().join("zoo.cfg");
+    for (age, is_clear) in [("1M", false), ("2w", false), ("-1", false), ("1m", true), ("7D", true)] {
+        fs::write(
+            &file,
+            format!("dataDir=/d\nclientPort=1\nautopurge.purgeInterval=1\nhistoryRetention={age}"),
+        )
+        .unwrap();
+        let live = zkfast_config::reload::LiveConfig::of(
+            zkfast_config::ZooCfg::read(&file, &flags, None).unwrap(),
+            &flags,
+        );
+        let warns = live.cfg.warnings.iter().any(|warning| warning.contains("history of any age is kept"));
+        assert_eq!([warns, live.history.as_secs() > 365 * 86_400], [!is_clear; 2], "{age}");
     }
 }
 

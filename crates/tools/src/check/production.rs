@@ -30,7 +30,11 @@ pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) ->
             "at least 3 voters, each on its own host",
             "Add servers on other hosts.",
         ),
-        (is_purged, "old snapshots and logs are purged", "Set autopurge.purgeInterval=1."),
+        (
+            is_purged,
+            "old snapshots and logs are purged",
+            "Set autopurge.purgeInterval=1 and historyRetention=24h.",
+        ),
         (
             !cfg.create_database,
             "an empty dataDir counts as lost data",
