@@ -40,6 +40,14 @@ pub(crate) fn client_name(identities: &[Id<'_>]) -> String {
     scheme.chars().chain([':']).chain(user.chars().take(NAME_CHARS_MAX).map(printable)).collect()
 }
 
+/// The names of the client that made a change: its SASL login, its first password and its certificate, else its address. One name
+/// would not do: many users can share a certificate, and anybody can claim a digest user's name.
+pub(crate) fn author_names(identities: &[Id<'_>]) -> String {
+    let logins = ["sasl", "digest", "x509"].map(|scheme| identities.iter().find(|id| id.scheme == scheme));
+    let names = Vec::from_iter(logins.into_iter().flatten().map(|id| client_name(std::slice::from_ref(id))));
+    if names.is_empty() { client_name(identities) } else { names.join("+") }
+}
+
 /// The counters of one thread, the most recently used first. Only requests that are limited take the lock.
 #[derive(Debug, Default)]
 pub(crate) struct LimitedClients(Mutex<VecDeque<(LimitedSeries, u64)>>);

@@ -2,7 +2,7 @@
 //!
 //! A connection is recorded at its first write, so opening a session and reading cost nothing.
 
-use crate::{metrics::limited::client_name, runtime::memory};
+use crate::{metrics::limited::author_names, runtime::memory};
 use std::{
     io,
     net::SocketAddr,
@@ -55,7 +55,7 @@ impl SessionLog {
         let describe = move |(session, zxid, peer, identities): WritingClient| {
             let public: Vec<_> = identities.iter().filter(|id| !is_secret(id)).cloned().collect();
             let address = SocketAddr::new(peer.ip().to_canonical(), peer.port()).to_string();
-            SessionClient { session, zxid, address, user: client_name(&public) }
+            SessionClient { session, zxid, address, user: author_names(&public) }
         };
         let thread = thread::Builder::new().name("session-log".to_owned()).spawn(move || {
             memory::stay_small();
