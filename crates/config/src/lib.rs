@@ -14,6 +14,8 @@ pub mod client;
 mod client_limits;
 mod compat;
 pub mod cpus;
+#[doc(hidden)]
+pub mod digest;
 pub mod effective;
 pub mod encoding;
 pub mod ensemble;

@@ -9,10 +9,6 @@ use crate::clients::{
     reporting::request_log::RequestLog,
     workers::Workers,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
-use sha1::{Digest, Sha1};
-use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
-use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
 use zkfast_config::{
@@ -21,27 +17,7 @@ use zkfast_config::{
 };
 use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, RequestHeader, Xid};
 
-/// The identity that `user:password` proves: the user and a digest of the whole (A4).
-///
-/// Bytes that are no UTF-8 are read as Java's `new String(bytes)` reads them.
-pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String {
-    let text = String::from_utf8_lossy(credentials);
-    let user = text.split(':').next().unwrap_or_default();
-    let digest = match algorithm {
-        DigestAlgorithm::Sha1 => STANDARD.encode(Sha1::digest(text.as_bytes())),
-        DigestAlgorithm::Sha224 => STANDARD.encode(Sha224::digest(text.as_bytes())),
-        DigestAlgorithm::Sha256 => STANDARD.encode(Sha256::digest(text.as_bytes())),
-        DigestAlgorithm::Sha384 => STANDARD.encode(Sha384::digest(text.as_bytes())),
-        DigestAlgorithm::Sha512 => STANDARD.encode(Sha512::digest(text.as_bytes())),
-        DigestAlgorithm::Sha512To224 => STANDARD.encode(Sha512_224::digest(text.as_bytes())),
-        DigestAlgorithm::Sha512To256 => STANDARD.encode(Sha512_256::digest(text.as_bytes())),
-        DigestAlgorithm::Sha3To224 => STANDARD.encode(Sha3_224::digest(text.as_bytes())),
-        DigestAlgorithm::Sha3To256 => STANDARD.encode(Sha3_256::digest(text.as_bytes())),
-        DigestAlgorithm::Sha3To384 => STANDARD.encode(Sha3_384::digest(text.as_bytes())),
-        DigestAlgorithm::Sha3To512 => STANDARD.encode(Sha3_512::digest(text.as_bytes())),
-    };
-    format!("{user}:{digest}")
-}
+pub use zkfast_config::digest::digest_identity;
 
 /// Whether `id` is from digest credentials without a colon. Their user name is the whole secret.
 pub(crate) fn reveals_secret(id: &Id<'_>, algorithm: DigestAlgorithm) -> bool {
