@@ -87,6 +87,19 @@ pub fn scan_skipping<E>(
     base: Zxid,
     covered: Option<Zxid>,
     on_read: OnRead<'_>,
+    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+) -> Result<Vec<Finding>, E> {
+    scan_with(logs, (base, covered), true, on_read, visit)
+}
+
+/// The same. Without `checks_ends`, a file whose records end in the usual way is not mapped, so it takes no memory. Records that are
+/// lost there show only as a hole before the next file.
+#[doc(hidden)]
+pub fn scan_with<E>(
+    logs: &[NamedFile],
+    (base, covered): (Zxid, Option<Zxid>),
+    checks_ends: bool,
+    on_read: OnRead<'_>,
     mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
 ) -> Result<Vec<Finding>, E> {
     let (mut last, mut skipped) = (None, Vec::new());
@@ -123,7 +136,8 @@ pub fn scan_skipping<E>(
                 }
             };
             on_read(length.saturating_sub(reported as u64));
-            let finding = match is_being_written {
+            let is_usual = cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
+            let finding = match is_being_written || is_usual && !checks_ends {
                 true => cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?,
                 false => check_end(&mut cursor, ending, &logs[index..])?,
             };
