@@ -415,7 +415,7 @@ pub enum FileVerb {
     Backup(BackupArguments),
     /// Create data directories from a backup or a snapshot, for one server or an ensemble.
     Restore(RestoreArguments),
-    /// Show who changed or deleted a znode or a subtree, and how to undo a delete.
+    /// Show who changed or deleted a znode or a subtree, and how to undo each change.
     History(HistoryArguments),
     /// Apply changes in zoo.cfg to the running server. Prints which changes need a restart.
     Reload(ReloadArguments),

@@ -101,13 +101,17 @@ fn delete_is_undone(lines: &[&str]) {
     assert!(
         output.contains(&line)
             && output.contains("Searched 0x100000001 (")
-            && output.matches("undo:").count() == 1,
+            && output.matches("--only delete").count() == 1,
         "{output}"
     );
     assert!(!std::fs::read_to_string(&sessions).unwrap().contains("secret"));
     assert!(history(2, "").contains("For the clients of server 2, run this there"));
     assert!(history(2, &format!("--sessions {}", sessions.display())).contains(&line));
-    let undo = output.lines().find_map(|line| line.strip_prefix("  undo: ")).unwrap();
+    let undo = output
+        .lines()
+        .skip_while(|text| !text.contains(&line))
+        .find_map(|line| line.strip_prefix("  undo: "))
+        .unwrap();
     assert_eq!(zkfast(undo, 0).matches("conflict /").count(), 3);
 
     let mut app = cluster.server(1).client(30_000);

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     error::ToolError,
-    files::{output::Printer, place::ToolInput, point::HistoryPoint, undo},
+    files::{output::Printer, place::ToolInput, point::HistoryPoint},
     text::format::FormatOption,
 };
 use std::{env, fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
@@ -19,18 +19,16 @@ use zkfast_storage::{
 use zkfast_tree::Tree;
 use zkfast_wire::{TxnHeader, Zxid};
 
-/// The tree at `until`, or else the newest, and its time if that is known. `source` is only read. With `undone_through`,
-/// later transactions are applied too: see [`undo::apply_without_deletes`].
+/// The tree at `until`, or else the newest, and its time if that is known. `source` is only read.
 pub(crate) fn load(
     source: &Path,
     data_log_dir: Option<&Path>,
     until: Option<HistoryPoint>,
-    undone_through: Option<Zxid>,
     whole_log: bool,
 ) -> Result<(Tree, Option<i64>), ToolError> {
     let mut printer = Printer::new(FormatOption::default());
-    let mut input = ToolInput::of(source, data_log_dir)?;
-    let SavedState { mut tree, time_ms, .. } = match &mut input {
+    let input = ToolInput::of(source, data_log_dir)?;
+    let SavedState { mut tree, time_ms, .. } = match &input {
         ToolInput::File(FileKind::Backup) => load_backup(source, until, false, &printer)?,
         ToolInput::File(FileKind::Snapshot) if until.is_none() => load_snapshot(source, &printer)?,
         // Through a temporary backup, so that the same rules decide which transactions are committed.
@@ -40,15 +38,15 @@ pub(crate) fn load(
             let directory = directory.map_err(ToolError::at(&env::temp_dir()))?;
             let backup = directory.path().join("backup");
             let superseded = dirs.superseded();
-            let zxid = until
-                .and_then(|until| zxid_at(until, superseded.iter().map(|(_, part)| part).chain([&*dirs])));
+            let zxid =
+                until.and_then(|until| zxid_at(until, superseded.iter().map(|(_, part)| part).chain([dirs])));
             // Such a folder has no record of what was committed.
             let older =
                 superseded.iter().find(|(end, _)| zxid.is_some_and(|zxid| zxid < *end)).map(|(_, part)| part);
             let whole_log = whole_log || older.is_some();
             let options =
                 CopyOptions { from: source, data_log_dir, history: until.is_some(), whole_log, until: zxid };
-            *dirs = older.unwrap_or(dirs).clone();
+            let dirs = older.unwrap_or(dirs);
             copy_files(dirs, &options, &mut BackupWriter::create(&backup, "{}")?, &printer)?;
             let until = zxid.map(HistoryPoint::Zxid).or(until);
             load_backup(&backup, until, false, &printer).map_err(|error| match error {
@@ -63,10 +61,6 @@ pub(crate) fn load(
     };
     printer.end_bar();
     check_digest(&mut tree, &printer);
-    if let Some(last) = undone_through {
-        undo::apply_without_deletes(&mut tree, last, (&input, source), &mut printer)?;
-        printer.end_bar();
-    }
     Ok((tree, time_ms))
 }
 

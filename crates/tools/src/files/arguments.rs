@@ -4,6 +4,7 @@ use super::point::{self, HistoryPoint};
 use crate::text::format::FormatOption;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
+use zkfast_wire::TxnHeader;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum LogVerb {
@@ -46,12 +47,19 @@ fn znode(text: &str) -> Result<String, &'static str> {
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct RangeOptions {
-    /// Only from this zxid (0x100000007) or time (2026-03-01T14:05:00Z) on.
-    #[arg(long, value_name = "POINT", value_parser = point::parse)]
+    /// Only from this zxid (0x100000007), time (2026-03-01T14:05:00Z) or age (30m, 1h, 7d) on.
+    #[arg(long, value_name = "POINT", value_parser = point::parse_or_age)]
     pub(super) since: Option<HistoryPoint>,
-    /// Only up to this zxid or time.
-    #[arg(long, value_name = "POINT", value_parser = point::parse)]
+    /// Only up to this zxid, time or age.
+    #[arg(long, value_name = "POINT", value_parser = point::parse_or_age)]
     pub(super) until: Option<HistoryPoint>,
+}
+
+impl RangeOptions {
+    pub(super) fn holds(&self, &TxnHeader { zxid, time_ms, .. }: &TxnHeader) -> bool {
+        self.since.is_none_or(|since| since.compare(zxid, time_ms).is_le())
+            && self.until.is_none_or(|until| until.compare(zxid, time_ms).is_ge())
+    }
 }
 
 #[derive(Clone, Debug, Args)]
@@ -69,6 +77,9 @@ pub struct HistoryArguments {
     pub(super) data_log_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(super) range: RangeOptions,
+    /// Print the old and the new data and ACL of each znode.
+    #[arg(long)]
+    pub(super) diff: bool,
     /// How many of the newest changes are printed. Recursive deletes are left out last.
     #[arg(long, value_name = "N", default_value_t = 200)]
     pub(super) limit: usize,

@@ -1,36 +1,54 @@
-//! Groups transactions into the lines of `zkfast history`. Pure.
+//! Groups transactions into the lines of `zkfast history`, and lines into the groups that one command undoes. Pure.
 //!
 //! A *run* is what one session does in the same way to the children of one parent, without a long pause. A long run is one line.
 //! The delete of a parent takes over the run that deleted its children, so a recursive delete is one line in any order.
 //! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's consumer.
+//!
+//! A *group* has all runs of one session and kind between two zxids, so these name it exactly. A session that opens, runs one
+//! command and closes is a *step* of a script. The steps of one user on one host form a group too.
 
-use super::log::{has_failed, path_of};
-use std::collections::{BTreeMap, HashSet};
-use zkfast_client::path::relative;
-use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid, txn::CreateTxnMode};
+use super::{
+    replay::{LoggedChange, created_mode},
+    undo::Accident,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    mem,
+};
+use zkfast_client::path::{relative, split};
+use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid};
 
 /// A longer pause ends a run.
 const PAUSE_MS_MAX: i64 = 60_000;
 
-/// A longer run is printed as one line.
+/// A longer pause ends a script. It allows for the start of a JVM.
+const STEP_PAUSE_MS_MAX: i64 = 10_000;
+
+/// A longer run or group is printed as one line.
 const LISTED_MAX: usize = 16;
+
+/// The znodes of one line that `--diff` shows.
+pub(super) const SAMPLES_MAX: usize = 100;
 
 pub(super) const DELETE: &str = "delete";
 
-/// The key of a run of deletes that no delete of the parent takes over.
+/// The key of the runs of deletes that no delete of the parent takes over.
 const EARLIER_DELETES: &str = "earlier";
-
-/// Parent, session and action.
-type RunKey = (String, SessionId, &'static str);
 
 /// One line.
 #[derive(Clone, Debug)]
 pub(super) struct GroupedChange {
     pub(super) action: &'static str,
+    /// That of its transactions; `None` if they differ.
+    pub(super) kind: Option<&'static str>,
+    /// The first of its `sessions`.
     pub(super) session: SessionId,
+    pub(super) sessions: BTreeSet<SessionId>,
     pub(super) path: String,
-    /// It stands for changes to several children of `path`.
+    /// It stands for changes to several descendants of `path`, and for none to `path` itself.
     pub(super) is_children: bool,
+    /// The paths of its first wanted znodes.
+    pub(super) samples: BTreeSet<String>,
     pub(super) count: u64,
     /// The zxid and the time of its first and its last transaction.
     pub(super) first: (Zxid, i64),
@@ -39,33 +57,86 @@ pub(super) struct GroupedChange {
     pub(super) is_ephemeral: bool,
     /// The position of its first change, which also orders the parts of a multi.
     order: u64,
-    has_descendants: bool,
-    is_wanted: bool,
+    /// It stands for changes to `path` and to descendants.
+    pub(super) has_descendants: bool,
 }
 
 impl GroupedChange {
     pub(super) fn is_recursive_delete(&self) -> bool {
-        self.has_descendants && !self.is_children
+        self.has_descendants && self.action == DELETE
     }
 
-    /// Adds `other`, unless it is far away in time.
-    fn absorb(&mut self, other: &Self) -> bool {
-        if self.first.1.max(other.first.1) > self.last.1.min(other.last.1).saturating_add(PAUSE_MS_MAX) {
-            return false;
+    /// Negative if the two overlap.
+    fn pause_ms(&self, other: &Self) -> i64 {
+        self.first.1.max(other.first.1).saturating_sub(self.last.1.min(other.last.1))
+    }
+
+    fn absorb(&mut self, other: &Self) {
+        let length = self.path.len();
+        while let (None, Some((parent, _))) = (relative(&self.path, &other.path), split(&self.path)) {
+            (self.path, self.is_children) = (parent.to_owned(), true);
         }
+        let is_deeper = self.is_children || other.is_children || length != other.path.len();
+        self.is_children &= other.is_children || self.path != other.path;
+        self.has_descendants =
+            !self.is_children && (is_deeper || self.has_descendants || other.has_descendants);
+        self.action = if self.action == other.action { self.action } else { "multi" };
+        self.kind = self.kind.filter(|_| self.kind == other.kind);
+        self.sessions.extend(&other.sessions);
+        self.samples.extend(other.samples.iter().take(SAMPLES_MAX - self.samples.len()).cloned());
         (self.first, self.last) = (self.first.min(other.first), self.last.max(other.last));
         self.order = self.order.min(other.order);
         self.count += other.count;
         self.is_ephemeral &= other.is_ephemeral;
-        self.is_wanted |= other.is_wanted;
-        true
     }
 }
 
-struct ChangeRun {
-    sum: GroupedChange,
+/// A run or a group.
+pub(super) struct ChangeGroup {
+    pub(super) sum: GroupedChange,
     /// The wanted changes, up to one more than [`LISTED_MAX`].
-    listed: Vec<GroupedChange>,
+    pub(super) lines: Vec<GroupedChange>,
+}
+
+impl ChangeGroup {
+    fn of(sum: GroupedChange) -> Self {
+        Self { lines: Vec::from_iter((!sum.samples.is_empty()).then(|| sum.clone())), sum }
+    }
+
+    fn joined(mut self, more: Self) -> Self {
+        self.sum.absorb(&more.sum);
+        self.lines.extend(more.lines);
+        self.lines.truncate(LISTED_MAX + 1);
+        self
+    }
+
+    fn into_lines(mut self) -> Vec<GroupedChange> {
+        self.lines.sort_by_key(|line| line.order);
+        if self.lines.len() > LISTED_MAX { vec![self.sum] } else { self.lines }
+    }
+}
+
+/// The open runs of one session and kind, by parent.
+#[derive(Default)]
+struct OpenRuns {
+    runs: BTreeMap<String, ChangeGroup>,
+    last_ms: i64,
+}
+
+impl OpenRuns {
+    fn add(&mut self, parent: String, more: ChangeGroup) {
+        self.last_ms = self.last_ms.max(more.sum.last.1);
+        let run = self.runs.remove(&parent).into_iter().chain([more]).reduce(ChangeGroup::joined);
+        self.runs.extend(run.map(|run| (parent, run)));
+    }
+
+    fn into_group(self) -> Option<ChangeGroup> {
+        self.runs
+            .into_values()
+            .flat_map(ChangeGroup::into_lines)
+            .map(ChangeGroup::of)
+            .reduce(ChangeGroup::joined)
+    }
 }
 
 /// The changes to one subtree.
@@ -73,131 +144,221 @@ struct ChangeRun {
 pub(super) struct ChangeList {
     root: String,
     limit: usize,
-    runs: BTreeMap<RunKey, ChangeRun>,
+    /// The user and the host of each session, as far as they are known.
+    authors: HashMap<SessionId, String>,
+    open: BTreeMap<(SessionId, &'static str), OpenRuns>,
+    /// When each session was opened that may still be a step.
+    opened_ms: HashMap<SessionId, i64>,
+    /// By author and kind.
+    scripts: BTreeMap<(Option<String>, Option<&'static str>), ChangeGroup>,
+    writers: BTreeSet<SessionId>,
     /// The existing ephemerals whose creation the logs show.
     ephemerals: HashSet<String>,
     change_count: u64,
-    /// In the order in which lines beyond the limit are dropped: oldest first, and recursive deletes last.
-    lines: BTreeMap<(bool, Zxid, usize), GroupedChange>,
+    /// In the order in which groups beyond the limit are dropped: oldest first, and recursive deletes last.
+    groups: BTreeMap<(bool, Zxid, u64), ChangeGroup>,
     line_count: usize,
+    /// The number of lines that the limit has dropped.
+    pub(super) dropped: usize,
     next_expiry_ms: i64,
 }
 
 impl ChangeList {
-    pub(super) fn new(root: &str, limit: usize) -> Self {
-        Self { root: root.to_owned(), limit, ..Self::default() }
+    pub(super) fn new(root: &str, limit: usize, authors: HashMap<SessionId, String>) -> Self {
+        Self { root: root.to_owned(), limit, authors, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, header: &TxnHeader, txn: &Txn<'_>) {
+    /// Of a transaction that is not `is_wanted`, only the start or the end of a session counts.
+    pub(super) fn add(&mut self, header: &TxnHeader, txn: &Txn<'_>, is_wanted: bool) {
         if header.time_ms >= self.next_expiry_ms {
-            self.next_expiry_ms = header.time_ms.saturating_add(PAUSE_MS_MAX);
+            self.next_expiry_ms = header.time_ms.saturating_add(STEP_PAUSE_MS_MAX);
             self.end_runs(header.time_ms.saturating_sub(PAUSE_MS_MAX));
         }
-        let action = match txn {
-            Txn::Multi(parts) if !has_failed(parts) => {
-                return parts.iter().for_each(|part| self.add(header, part));
-            }
-            Txn::CloseSession { paths } => {
-                return paths
-                    .iter()
-                    .flatten()
-                    .for_each(|path| self.add_change(header, "closeSession", path, txn));
-            }
-            Txn::Create(_) => "create",
-            Txn::Delete { .. } => DELETE,
-            Txn::DeleteContainer { .. } => "deleteContainer",
-            Txn::SetData(_) | Txn::Reconfig(_) => "set",
-            Txn::SetAcl { .. } => "setAcl",
-            Txn::Multi(_) | Txn::Check { .. } | Txn::CreateSession { .. } | Txn::Error(_) => return,
-        };
-        self.add_change(header, action, path_of(txn).unwrap_or_default(), txn);
+        if is_wanted {
+            LoggedChange::all(header, txn).iter().for_each(|change| self.add_change(change));
+        }
+        match txn {
+            Txn::CreateSession { .. } => self.opened_ms.extend([(header.session, header.time_ms)]),
+            Txn::CloseSession { .. } => self.close(header.session),
+            _ => {}
+        }
     }
 
-    fn add_change(&mut self, header: &TxnHeader, action: &'static str, path: &str, txn: &Txn<'_>) {
+    fn add_change(&mut self, &LoggedChange { header, kind, action, path, part }: &LoggedChange<'_>) {
         // A delete beside the subtree may belong to the recursive delete of an ancestor.
         if self.root != "/" && path.split('/').nth(1) != self.root.split('/').nth(1) {
             return;
         }
-        let is_ephemeral = match txn {
+        let is_ephemeral = match part {
             Txn::Create(create) => {
-                matches!(
-                    create.mode,
-                    CreateTxnMode::Create { ephemeral: true } | CreateTxnMode::Create2 { ephemeral: true }
-                ) && self.ephemerals.insert(path.to_owned())
+                created_mode(create.mode).is_none() && self.ephemerals.insert(path.to_owned())
             }
             Txn::Delete { .. } | Txn::CloseSession { .. } => self.ephemerals.remove(path),
             _ => false,
         };
         self.change_count += 1;
         let (session, at) = (header.session, (header.zxid, header.time_ms));
+        self.writers.insert(session);
         let mut change = GroupedChange {
             action,
+            kind: Some(kind),
             session,
+            sessions: [session].into(),
             path: path.to_owned(),
             is_children: false,
+            samples: BTreeSet::from_iter(relative(&self.root, path).map(|_| path.to_owned())),
             count: 1,
             first: at,
             last: at,
             is_ephemeral,
             order: self.change_count,
             has_descendants: false,
-            is_wanted: self.root == "/" || relative(&self.root, path).is_some(),
         };
-        let parent = path.rfind('/').map_or("/", |end| &path[..end.max(1)]);
-        if action == DELETE {
-            let children =
-                (path.to_owned(), SessionId(i64::MIN), "")..(format!("{path}\0"), SessionId(i64::MIN), "");
-            for ((_, by, kind), run) in self.runs.extract_if(children, |_, _| true).collect::<Vec<_>>() {
-                if (by, kind) != (session, DELETE) || !change.absorb(&run.sum) {
-                    self.end_run(run);
+        let parent = split(path).map_or("/", |(parent, _)| parent);
+        match self.open.get_mut(&(session, DELETE)) {
+            Some(open) if kind == DELETE => {
+                open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum))
+            }
+            Some(open) if open.runs.contains_key(parent) => self.end_deletes(session),
+            _ => {}
+        }
+        if !change.samples.is_empty() || kind == DELETE {
+            self.open.entry((session, kind)).or_default().add(parent.to_owned(), ChangeGroup::of(change));
+        }
+    }
+
+    /// Adds the session's last deletes to its earlier ones. Recursive deletes form a group of their own instead.
+    fn end_deletes(&mut self, session: SessionId) {
+        let Some(deletes) = self.open.remove(&(session, DELETE)) else { return };
+        let is_recursive = deletes.runs.values().flat_map(|run| &run.lines).any(|line| line.has_descendants);
+        if is_recursive {
+            let earlier = self.open.remove(&(session, EARLIER_DELETES));
+            earlier
+                .into_iter()
+                .chain([deletes])
+                .filter_map(OpenRuns::into_group)
+                .for_each(|group| self.end(group));
+        } else {
+            let earlier = self.open.entry((session, EARLIER_DELETES)).or_default();
+            deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run));
+        }
+    }
+
+    fn close(&mut self, session: SessionId) {
+        if self.open.contains_key(&(session, EARLIER_DELETES)) {
+            self.end_deletes(session);
+        }
+        let own = self.open.extract_if((session, "")..(session, "~"), |_, _| true);
+        let groups = Vec::from_iter(own.filter_map(|(_, open)| open.into_group()));
+        let opened_ms = self.opened_ms.remove(&session).filter(|_| groups.len() == 1);
+        for mut group in groups {
+            let sum = &group.sum;
+            let is_one_command = sum.first == sum.last || sum.has_descendants;
+            if !is_one_command
+                || opened_ms.is_none_or(|ms| sum.first.1.saturating_sub(ms) > STEP_PAUSE_MS_MAX)
+            {
+                self.end(group);
+                continue;
+            }
+            let key = (self.authors.get(&session).cloned(), sum.kind);
+            match self.scripts.remove(&key) {
+                // A script that returns to one of its first znodes has started again.
+                Some(script)
+                    if script.sum.pause_ms(sum) <= STEP_PAUSE_MS_MAX
+                        && script.sum.samples.is_disjoint(&sum.samples) =>
+                {
+                    group = script.joined(group)
                 }
+                Some(script) => self.end(script),
+                None => {}
             }
-            change.has_descendants = change.count > 1;
-        } else if let Some(run) = self.runs.remove(&(parent.to_owned(), session, DELETE)) {
-            self.extend_run((parent.to_owned(), session, EARLIER_DELETES), run);
-        }
-        if change.is_wanted || action == DELETE {
-            let listed = Vec::from_iter(change.is_wanted.then(|| change.clone()));
-            self.extend_run((parent.to_owned(), session, action), ChangeRun { sum: change, listed });
+            self.scripts.insert(key, group);
         }
     }
 
-    fn extend_run(&mut self, key: RunKey, more: ChangeRun) {
-        if let Some(run) = self.runs.get_mut(&key)
-            && run.sum.absorb(&more.sum)
+    /// A second change of one znode splits a short group, because the first change may have been right.
+    fn end(&mut self, group: ChangeGroup) {
+        self.opened_ms.remove(&group.sum.session);
+        let mut pieces = Vec::<ChangeGroup>::new();
+        for line in group.into_lines() {
+            let open = pieces
+                .pop_if(|open| line.first <= open.sum.last || open.sum.samples.is_disjoint(&line.samples));
+            pieces.extend(open.into_iter().chain([ChangeGroup::of(line)]).reduce(ChangeGroup::joined));
+        }
+        for piece in pieces {
+            self.line_count += piece.lines.len();
+            let is_recursive = piece.lines.iter().any(GroupedChange::is_recursive_delete);
+            self.groups.insert((is_recursive, piece.sum.last.0, piece.sum.order), piece);
+        }
+        while self.line_count > self.limit
+            && let Some((key, oldest)) = self.groups.pop_first()
         {
-            if run.sum.path != more.sum.path {
-                (run.sum.path, run.sum.is_children) = (key.0, true);
-            }
-            run.listed.extend(more.listed);
-            run.listed.truncate(LISTED_MAX + 1);
-        } else if let Some(earlier) = self.runs.insert(key, more) {
-            self.end_run(earlier);
-        }
-    }
-
-    fn end_run(&mut self, run: ChangeRun) {
-        for line in if run.listed.len() > LISTED_MAX { vec![run.sum] } else { run.listed } {
-            self.line_count += 1;
-            self.lines.insert((line.is_recursive_delete(), line.last.0, self.line_count), line);
-            if self.lines.len() > self.limit {
-                self.lines.pop_first();
+            // The command of a group must not undo a line that is left out, so the group first shrinks to one line.
+            self.line_count -= oldest.lines.len();
+            if self.line_count < self.limit {
+                self.line_count += 1;
+                self.groups.insert(key, ChangeGroup::of(oldest.sum));
+            } else {
+                self.dropped += oldest.lines.len();
             }
         }
     }
 
-    /// Ends the runs that have had no change after `time_ms`.
+    /// Ends the runs and the scripts that have had no change after `time_ms`.
     pub(super) fn end_runs(&mut self, time_ms: i64) {
-        for (_, run) in self.runs.extract_if(.., |_, run| run.sum.last.1 <= time_ms).collect::<Vec<_>>() {
-            self.end_run(run);
+        // A busy session never pauses. Its group is one line anyway, so its runs need not pile up.
+        for (_, open) in
+            self.open.iter_mut().filter(|(key, open)| key.1 != DELETE && open.runs.len() > LISTED_MAX)
+        {
+            mem::take(open).into_group().into_iter().for_each(|group| open.add(String::new(), group));
+        }
+        let deletes = self.open.iter().filter(|((_, kind), open)| *kind == DELETE && open.last_ms <= time_ms);
+        for session in Vec::from_iter(deletes.map(|((session, _), _)| *session)) {
+            self.end_deletes(session);
+        }
+        let runs = self
+            .open
+            .extract_if(.., |_, open| open.last_ms <= time_ms)
+            .filter_map(|(_, open)| open.into_group());
+        let scripts = self.scripts.extract_if(.., |_, script| script.sum.last.1 <= time_ms);
+        for group in Vec::from_iter(runs.chain(scripts.map(|(_, script)| script))) {
+            self.end(group);
         }
     }
 
-    /// The lines of the ended runs, oldest first, and the number of lines that the limit has dropped.
-    pub(super) fn finish(self) -> (Vec<GroupedChange>, usize) {
-        let dropped = self.line_count - self.lines.len();
-        let mut lines = Vec::from_iter(self.lines.into_values());
-        lines.sort_by_key(|line| line.order);
-        (lines, dropped)
+    /// The ended groups, oldest first. Also the sum of each *series*: groups of several kinds that one session made without a long
+    /// pause, or that one script made at the same time.
+    pub(super) fn finish(&mut self) -> (Vec<ChangeGroup>, Vec<GroupedChange>) {
+        let mut groups = Vec::from_iter(mem::take(&mut self.groups).into_values());
+        groups.sort_by_key(|group| group.sum.order);
+        let mut series = Vec::<GroupedChange>::new();
+        let script = |sum: &GroupedChange| (sum.sessions.len() > 1).then(|| self.authors.get(&sum.session));
+        for sum in groups.iter().map(|group| &group.sum).filter(|sum| !sum.is_ephemeral) {
+            match series.iter_mut().rfind(|all| match script(sum) {
+                None => all.session == sum.session && all.pause_ms(sum) <= PAUSE_MS_MAX,
+                author => script(all) == author && sum.first < all.last,
+            }) {
+                Some(all) => all.absorb(sum),
+                None => series.push(sum.clone()),
+            }
+        }
+        series.retain(|all| all.kind.is_none());
+        (groups, series)
+    }
+
+    /// The conditions that select a line. A server numbers its sessions in order, so a script needs few ranges.
+    pub(super) fn accident<'a>(&self, line: &'a GroupedChange) -> Accident<'a> {
+        let mut sessions = Vec::<std::ops::RangeInclusive<SessionId>>::new();
+        for &session in &line.sessions {
+            let open = sessions.pop_if(|open| self.writers.range(..session).next_back() == Some(open.end()));
+            sessions.push(open.map_or(session, |open| *open.start())..=session);
+        }
+        Accident {
+            root: &line.path,
+            zxids: line.first.0..=line.last.0,
+            sessions,
+            kind: line.kind,
+            only_deletes: false,
+        }
     }
 }

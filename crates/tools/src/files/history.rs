@@ -1,26 +1,27 @@
-//! `zkfast history`: who changed a subtree, when and from where, and the command that undoes each delete.
+//! `zkfast history`: who changed a subtree, when and from where, and the command that undoes each accident.
 
 use super::{
     arguments::HistoryArguments,
-    changes::{ChangeList, DELETE, GroupedChange},
+    changes::{ChangeList, DELETE, GroupedChange, SAMPLES_MAX},
     log::{self, LogSpan},
-    output::{Printer, escaped},
-    place::{self, ToolInput},
+    output::{Printer, acl_text, data_text, escaped},
+    place::ToolInput,
     point::time_text,
+    replay::{FollowedNodes, HistoryPart, PastState},
+    undo::{Accident, KINDS},
 };
 use crate::{error::ToolError, installation::scripts, secure::shell_word};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 use zkfast_config::{ZooCfg, ensemble::HostPort, zoo_cfg::is_any};
-use zkfast_storage::{
-    misnamed::FileKind,
-    proven,
-    session_log::{self, SessionClient},
-};
+use zkfast_storage::session_log::{self, SessionClient};
+use zkfast_tree::acl::masked;
 use zkfast_wire::{SessionId, Zxid};
 
 pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCode, ToolError> {
@@ -33,65 +34,84 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         source: source.to_owned(),
         log_dir: arguments.data_log_dir.clone(),
         server: arguments.server.clone(),
-        committed: proven::ALL,
         states: Vec::new(),
     };
-    // Each input comes with the zxid of its oldest snapshot.
-    let mut inputs = Vec::new();
-    match ToolInput::of(source, arguments.data_log_dir.as_deref())? {
-        ToolInput::Directories(dirs) => {
-            clients.extend(
-                session_log::read(&dirs.snapshots.join("..").join(session_log::NAME)).unwrap_or_default(),
-            );
-            // A relative path in zoo.cfg would tie the command to this working directory.
-            if source.is_file() && (dirs.snapshots.is_relative() || dirs.logs.is_relative()) {
-                undo.source = dirs.snapshots.with_file_name("");
-                undo.log_dir = (dirs.logs != dirs.snapshots).then(|| dirs.logs.with_file_name(""));
-            }
-            undo.committed = proven::read(&dirs.snapshots);
-            undo.server = undo.server.or_else(|| client_address(source));
-            for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs]) {
-                if !part.logs.exists() || place::files(&part).is_ok_and(|(_, logs)| logs.is_empty()) {
-                    continue;
-                }
-                inputs.push((
-                    place::files(&part)?.0.first().map(|oldest| oldest.zxid),
-                    ToolInput::Directories(part),
-                ));
-            }
+    let input = ToolInput::of(source, arguments.data_log_dir.as_deref())?;
+    if let ToolInput::Directories(dirs) = &input {
+        clients.extend(
+            session_log::read(&dirs.snapshots.join("..").join(session_log::NAME)).unwrap_or_default(),
+        );
+        // A relative path in zoo.cfg would tie the command to this working directory.
+        if source.is_file() && (dirs.snapshots.is_relative() || dirs.logs.is_relative()) {
+            undo.source = dirs.snapshots.with_file_name("");
+            undo.log_dir = (dirs.logs != dirs.snapshots).then(|| dirs.logs.with_file_name(""));
         }
-        file @ ToolInput::File(kind) => {
-            inputs.push((matches!(kind, FileKind::Backup).then_some(Zxid::ZERO), file))
-        }
+        undo.server = undo.server.or_else(|| client_address(source));
     }
-    let (mut changes, mut spans) = (ChangeList::new(&arguments.path, arguments.limit), Vec::new());
-    for (oldest, input) in inputs {
-        let span = log::read(&input, source, &arguments.range, &mut printer, |_, (header, txn, _)| {
-            changes.add(&header, &txn);
+    let author = |client: &SessionClient| {
+        (client.session, format!("{} {}", client.user, client.address.trim_end_matches(char::is_numeric)))
+    };
+    let mut changes = ChangeList::new(&arguments.path, arguments.limit, clients.iter().map(author).collect());
+    let (parts, mut spans) = (HistoryPart::all(source, input)?, Vec::new());
+    for part in &parts {
+        let span = log::read(&part.input, source, None, &mut printer, |_, (header, txn, _)| {
+            changes.add(&header, &txn, arguments.range.holds(&header));
             Ok(())
         })?;
         changes.end_runs(i64::MAX);
-        undo.states.extend(oldest.zip(span).map(|(oldest, span)| oldest..span.last.0));
+        undo.states.push(part.oldest.zip(span).map(|(oldest, span)| oldest..span.last.0).unwrap_or_default());
         spans.extend(span);
     }
-    let (lines, dropped) = changes.finish();
+    let ((groups, series), dropped) = (changes.finish(), changes.dropped);
+    let lines = Vec::from_iter(groups.iter().flat_map(|group| &group.lines));
+    let mut diffs = vec![LineDiff::new(); lines.len()];
+    for (index, part) in parts.iter().enumerate().filter(|_| arguments.diff) {
+        let own = lines.iter().zip(&mut diffs).filter(|(line, _)| undo.part_of(line) == Some(index));
+        fill_diffs(
+            part,
+            own.map(|(line, diff)| (*line, changes.accident(line), diff)).collect(),
+            &mut printer,
+        )?;
+    }
 
     let clients: BTreeMap<_, _> =
         clients.iter().map(|client| ((client.session, client.zxid), client)).collect();
     let (mut text, mut rows, mut servers) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for line in &lines {
-        let known = clients.range((line.session, Zxid(i64::MIN))..(line.session, line.first.0));
-        let (client, command) = (known.map(|(_, client)| *client).next_back(), undo.command(line));
-        servers.extend((client.is_none() && line.session != SessionId(0)).then_some(server_of(line.session)));
-        text.push(as_text(line, client));
-        text.extend(command.iter().map(|command| format!("  undo: {command}")));
-        rows.push(json!({
-            "time": time_text(line.first.1), "zxid": line.first.0.to_string(), "lastZxid": line.last.0.to_string(),
-            "action": action(line), "path": line.path, "children": line.is_children, "count": line.count,
-            "session": line.session.to_string(), "server": server_of(line.session), "address": client.map(|client| &client.address),
-            "user": client.map(|client| &client.user), "undo": command,
-        }));
+    let (mut diffs, command) = (diffs.iter(), |line| undo.command(line, &changes.accident(line)));
+    for group in &groups {
+        let (whole, count) = (command(&group.sum), group.lines.len());
+        for (line, diff) in group.lines.iter().zip(&mut diffs) {
+            let known = clients.range((line.session, Zxid(i64::MIN))..(line.session, line.last.0));
+            let client = known
+                .map(|(_, client)| *client)
+                .reduce(|old, new| if new.zxid < line.first.0 { new } else { old });
+            servers.extend(
+                (client.is_none() && line.session != SessionId(0)).then_some(server_of(line.session)),
+            );
+            text.push(as_text(line, client));
+            let diff = arguments.diff.then(|| describe_diff(diff, &mut text));
+            rows.push(json!({
+                "time": time_text(line.first.1), "zxid": line.first.0.to_string(), "lastZxid": line.last.0.to_string(),
+                "action": action(line), "path": line.path, "children": line.is_children, "count": line.count,
+                "session": line.session.to_string(), "server": server_of(line.session), "address": client.map(|client| &client.address),
+                "user": client.map(|client| &client.user), "undo": command(line), "undoGroup": whole, "diff": diff,
+            }));
+        }
+        text.extend(
+            (whole.is_some() && count > 1).then(|| {
+                format!("  One command reverses these {count} lines ({} changes).", group.sum.count)
+            }),
+        );
+        text.extend(whole.map(|command| format!("  undo: {command}")));
     }
+    text.extend(series.iter().filter_map(|all| {
+        Some(format!(
+            "To reverse all {} changes of {} at once: {}",
+            all.count,
+            sessions_text(all),
+            command(all)?
+        ))
+    }));
     text.extend(lines.is_empty().then(|| format!("No change to {} was found.", escaped(&arguments.path))));
     text.extend(
         (dropped > 0)
@@ -110,6 +130,63 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     printer.finish()
 }
 
+/// The states of a line's znodes before and after it.
+type LineDiff = BTreeMap<String, [PastState; 2]>;
+
+fn fill_diffs(
+    part: &HistoryPart<'_>,
+    mut lines: Vec<(&GroupedChange, Accident<'_>, &mut LineDiff)>,
+    printer: &mut Printer,
+) -> Result<(), ToolError> {
+    let Some(first) = lines.iter().map(|(line, ..)| line.first.0).min() else { return Ok(()) };
+    let mut nodes = FollowedNodes::<Vec<usize>>::new();
+    for (index, (line, ..)) in lines.iter().enumerate() {
+        line.samples.iter().for_each(|path| nodes.entry(path.clone()).or_default().1.push(index));
+    }
+    let base = part.load(&mut nodes, first, printer)?;
+    part.follow(&mut nodes, base, printer, |change, [old, new], indexes| {
+        for index in indexes {
+            let (_, accident, diff) = &mut lines[*index];
+            if accident.includes(change) {
+                diff.entry(change.path.to_owned()).or_insert([old.clone(), None])[1].clone_from(new);
+            }
+        }
+    })?;
+    Ok(())
+}
+
+/// Adds the lines of `diff` to `text`, and returns it as JSON.
+fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for (path, states) in diff {
+        let data = states.each_ref().map(|state| Some(data_text(state.as_ref()?.data.as_deref(), true)));
+        let acl = states
+            .each_ref()
+            .map(|state| Some(acl_text(&Vec::from_iter(state.as_ref()?.acl.iter().map(masked)))));
+        let [old_acl, new_acl] = states.each_ref().map(|state| Some(&state.as_ref()?.acl));
+        for (differs, field, [old, new]) in
+            [(data[0] != data[1], "data", data), (old_acl != new_acl, "acl", acl)]
+        {
+            if differs {
+                rows.push(json!({ "path": path, "field": field, "old": old, "new": new }));
+                let [old, new] = [old, new].map(|value| value.unwrap_or("(no znode)".to_owned()));
+                text.push(format!("    {} {field}: {old} -> {new}", escaped(path)));
+            }
+        }
+    }
+    text.extend(
+        (diff.len() == SAMPLES_MAX).then(|| format!("    A line shows at most {SAMPLES_MAX} znodes.")),
+    );
+    rows
+}
+
+fn sessions_text(line: &GroupedChange) -> String {
+    match line.sessions.len() - 1 {
+        0 => format!("session {}", line.session),
+        more => format!("session {} and {more} more", line.session),
+    }
+}
+
 /// The id of the server that created the session (row S1).
 fn server_of(session: SessionId) -> u8 {
     session.0.to_be_bytes()[0]
@@ -120,19 +197,22 @@ fn action(line: &GroupedChange) -> &'static str {
 }
 
 fn as_text(line: &GroupedChange, client: Option<&SessionClient>) -> String {
-    let (session, path) = (line.session, escaped(&line.path));
+    let (session, path) = (sessions_text(line), escaped(&line.path));
     let path = if line.is_children { format!("{}/*", path.trim_end_matches('/')).into() } else { path };
     let count = match line.count {
         1 => String::new(),
         count if line.action == DELETE => format!(" ({count} znodes)"),
+        count if line.has_descendants => {
+            format!(" and below ({count} times until {})", time_text(line.last.1))
+        }
         count => format!(" ({count} times until {})", time_text(line.last.1)),
     };
     let who = match client {
         Some(client) => {
-            format!("{} from {}, session {session}", escaped(&client.user), escaped(&client.address))
+            format!("{} from {}, {session}", escaped(&client.user), escaped(&client.address))
         }
-        None if session == SessionId(0) => "the leader".to_owned(),
-        None => format!("session {session} of server {}", server_of(session)),
+        None if line.session == SessionId(0) => "the leader".to_owned(),
+        None => format!("{session} of server {}", server_of(line.session)),
     };
     format!("{} {} {} {path}{count} by {who}", time_text(line.first.1), line.first.0, action(line))
 }
@@ -150,23 +230,26 @@ fn client_address(config: &Path) -> Option<String> {
     )
 }
 
-/// Writes the commands that restore deleted znodes.
+/// Writes the undo commands.
 struct Undo {
     source: PathBuf,
     log_dir: Option<PathBuf>,
     server: Option<String>,
-    /// The source marks the transactions through this one as committed.
-    committed: Zxid,
-    /// The states that the source can restore.
+    /// The states that each part of the source has.
     states: Vec<std::ops::Range<Zxid>>,
 }
 
 impl Undo {
-    fn command(&self, line: &GroupedChange) -> Option<String> {
-        let zxid = line.first.0;
-        if line.action != DELETE
+    /// The index of the part that has the state before `line`.
+    fn part_of(&self, line: &GroupedChange) -> Option<usize> {
+        self.states.iter().rposition(|states| states.contains(&Zxid(line.first.0.0 - 1)))
+    }
+
+    fn command(&self, line: &GroupedChange, accident: &Accident<'_>) -> Option<String> {
+        if line.kind.is_some_and(|kind| !KINDS.contains(&kind))
             || line.is_ephemeral
-            || !self.states.iter().any(|states| states.contains(&Zxid(zxid.0 - 1)))
+            || zkfast_client::path::relative("/zookeeper", &line.path).is_some()
+            || self.states[self.part_of(line)?].end < line.last.0
         {
             return None;
         }
@@ -174,14 +257,17 @@ impl Undo {
             |path: &Path| shell_word(&std::path::absolute(path).unwrap_or(path.to_owned()).to_string_lossy());
         let mut words = vec!["zkfast cli".to_owned()];
         words.extend(self.server.iter().map(|server| format!("-server {}", shell_word(server))));
-        let last = if line.last.0 > zxid { format!("..{}", line.last.0) } else { String::new() };
-        words.push(format!(
-            "restore --missing {} {} --undo {zxid}{last}",
-            shell_word(&line.path),
-            file(&self.source)
-        ));
+        let (root, zxids) = (shell_word(&line.path), range_text(&accident.zxids));
+        words.push(format!("restore {root} {} --undo {zxids}", file(&self.source)));
+        words.extend(line.kind.filter(|_| line.first != line.last).map(|kind| format!("--only {kind}")));
+        let sessions = Vec::from_iter(accident.sessions.iter().map(range_text));
+        words.extend((line.sessions.len() > 1).then(|| format!("--by {}", sessions.join(","))));
         words.extend(self.log_dir.iter().map(|dir| format!("--data-log-dir {}", file(dir))));
-        words.extend((zxid > self.committed).then(|| "--whole-log".to_owned()));
         Some(words.join(" "))
     }
+}
+
+fn range_text<T: Display + PartialEq>(range: &RangeInclusive<T>) -> String {
+    let (first, last) = (range.start(), range.end());
+    if first == last { first.to_string() } else { format!("{first}..{last}") }
 }

@@ -1,7 +1,7 @@
 //! `zkfast log dump` and `zkfast log repair`.
 
 use super::{
-    arguments::{LogDumpArguments, LogRepairArguments, RangeOptions},
+    arguments::{LogDumpArguments, LogRepairArguments},
     output::{JsonFields, Printer, acl_text, data_text, escaped, put, put_data},
     place::{self, ToolInput},
     point::time_text,
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use std::{path::Path, process::ExitCode};
 use zkfast_storage::{
     backup_file::{BackupItem, BackupReader},
+    data_dirs::first_log_after,
     lock::{DirectoryLock, LOCK_NAME},
     log_repair::{LogSurvey, LossPolicy, LostStretch},
     log_scan::{self, Finding, LogEvent},
@@ -27,10 +28,9 @@ use zkfast_wire::{
 pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.source;
     let mut printer = Printer::streaming(arguments.format);
-    let span =
-        read(&ToolInput::of(path, None)?, path, &arguments.range, &mut printer, |printer, decoded| {
-            print(printer, arguments, decoded)
-        })?;
+    let span = read(&ToolInput::of(path, None)?, path, None, &mut printer, |printer, decoded| {
+        if arguments.range.holds(&decoded.0) { print(printer, arguments, decoded) } else { Ok(()) }
+    })?;
     // An empty result must not suggest that nothing ever happened.
     if arguments.subtree.path != "/" || arguments.range.since.or(arguments.range.until).is_some() {
         printer.flush()?;
@@ -63,11 +63,11 @@ impl std::fmt::Display for LogSpan {
 
 type DecodedRecord<'a> = (TxnHeader, Txn<'a>, Option<TxnDigest>);
 
-/// Visits the transactions within `range`, and reports gaps and damage. `path` is the name of `input`.
+/// Visits the transactions, and reports gaps and damage. `path` is the name of `input`. With `after`, older logs are not read.
 pub(super) fn read(
     input: &ToolInput,
     path: &Path,
-    range: &RangeOptions,
+    after: Option<Zxid>,
     printer: &mut Printer,
     mut visit: impl FnMut(&mut Printer, DecodedRecord<'_>) -> Result<(), ToolError>,
 ) -> Result<Option<LogSpan>, ToolError> {
@@ -77,11 +77,9 @@ pub(super) fn read(
             Ok(decoded) => decoded,
             Err(error) => return printer.report(&undecodable(path, record, error)),
         };
-        let at @ (zxid, time_ms) = (decoded.0.zxid, decoded.0.time_ms);
+        let at = (decoded.0.zxid, decoded.0.time_ms);
         span.get_or_insert(LogSpan { first: at, last: at }).last = at;
-        let is_outside = range.since.is_some_and(|since| since.compare(zxid, time_ms).is_gt())
-            || range.until.is_some_and(|until| until.compare(zxid, time_ms).is_lt());
-        if is_outside { Ok(()) } else { visit(printer, decoded) }
+        if Some(at.0) > after { visit(printer, decoded) } else { Ok(()) }
     };
     let (logs, base) = match input {
         ToolInput::File(FileKind::Backup) => return read_backup(path, printer, decode).map(|()| span),
@@ -101,11 +99,18 @@ pub(super) fn read(
         }
         other => return Err(other.refuse(path, "a log")),
     };
-    printer.stage("reading", Some(place::bytes(&logs)));
-    log_scan::scan(&logs, base, &printer.on_read(), |event| match event {
-        LogEvent::Record(record, path) => decode(printer, record, path),
-        LogEvent::Finding(finding) => printer.report(&finding),
-    })?;
+    let logs = &logs[after.map_or(0, |after| first_log_after(&logs, after))..];
+    printer.stage("reading", Some(place::bytes(logs)));
+    log_scan::scan_with(
+        logs,
+        (after.unwrap_or(base), after),
+        after.is_none(),
+        &printer.on_read(),
+        |event| match event {
+            LogEvent::Record(record, path) => decode(printer, record, path),
+            LogEvent::Finding(finding) => printer.report(&finding),
+        },
+    )?;
     Ok(span)
 }
 

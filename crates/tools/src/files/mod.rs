@@ -10,6 +10,7 @@ pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod place;
 pub(crate) mod point;
+pub(crate) mod replay;
 pub(crate) mod snapshot;
 pub(crate) mod undo;
 pub(crate) mod verify;

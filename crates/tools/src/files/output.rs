@@ -32,7 +32,7 @@ pub(crate) struct Printer {
     pub(crate) bar: ProgressBar,
     /// Shows the bar after a while; dropping the sender ends it.
     timer: Option<(Sender<()>, JoinHandle<()>)>,
-    has_damage: bool,
+    pub(super) has_damage: bool,
     has_warnings: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use time::{Date, Month};
-use zkfast_config::calendar::date_time;
+use zkfast_config::calendar::{date_time, wall_ms};
 use zkfast_wire::Zxid;
 
 const FORMS: &str = "write a zxid such as 0x100000007, or a time such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00.250+01:00";
@@ -54,6 +54,18 @@ pub(crate) fn parse(text: &str) -> Result<HistoryPoint, &'static str> {
         .find(['Z', 'z', 'U', '+', '-'])
         .ok_or("name the time zone: add Z for UTC, or an offset such as +01:00")?;
     time_ms(date, rest[..zone].trim_end(), &rest[zone..]).map(HistoryPoint::Time).ok_or(FORMS)
+}
+
+/// As [`parse`], or an age such as `1h`. A restore takes no age, because a second run would restore another state.
+pub(super) fn parse_or_age(text: &str) -> Result<HistoryPoint, String> {
+    let age_ms = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(|(unit, seconds)| {
+        Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds * 1000)
+    });
+    // A zxid without 0x, such as 10000000d, would lie before 1970.
+    match age_ms.map(|age_ms| wall_ms() - age_ms) {
+        Some(time_ms @ 0..) => Ok(HistoryPoint::Time(time_ms)),
+        _ => parse(text).map_err(|hint| format!("{hint}; or write an age such as 90s, 30m, 1h or 7d")),
+    }
 }
 
 fn time_ms(date: &str, clock: &str, zone: &str) -> Option<i64> {

@@ -1,43 +1,159 @@
-//! Computes the state that a tree would have without one session's deletes.
+//! Computes the inverse of an *accident*, a set of transactions, from a server's files.
 //!
-//! The state before the first delete would not do: a recursive delete takes many transactions, and other clients write between them.
+//! Any other change wins over the accident, for data and ACL separately. The logs are read to their end, so an earlier undo is such
+//! a change too. That is why a second undo does not revive a job that the application has finished since the first.
 
-use super::{arguments::RangeOptions, log, output::Printer, place::ToolInput, point::HistoryPoint};
-use crate::error::ToolError;
-use std::path::Path;
-use zkfast_tree::Tree;
-use zkfast_wire::{Txn, Zxid};
+use super::{
+    log,
+    output::Printer,
+    place::ToolInput,
+    replay::{FollowedNodes, HistoryPart, LoggedChange, PastNode, PastState},
+};
+use crate::{error::ToolError, text::format::FormatOption};
+use std::{iter, ops::RangeInclusive, path::Path, rc::Rc};
+use zkfast_client::path;
+use zkfast_wire::{SessionId, Zxid};
 
-/// Applies the transactions of `input` that follow the tree's state, through `last`. The first of them names the session.
-pub(crate) fn apply_without_deletes(
-    tree: &mut Tree,
-    last: Zxid,
-    (input, source): (&ToolInput, &Path),
-    printer: &mut Printer,
-) -> Result<(), ToolError> {
-    let [since, until] = [Zxid(tree.last_applied().0 + 1), last].map(|zxid| Some(HistoryPoint::Zxid(zxid)));
-    let (mut session, mut reached) = (None, None);
-    log::read(input, source, &RangeOptions { since, until }, printer, |_, (mut header, txn, _)| {
-        let is_own = *session.get_or_insert(header.session) == header.session;
-        reached = Some(header.zxid);
-        let parts = match txn {
-            Txn::Multi(parts) if !log::has_failed(&parts) => parts,
-            other => vec![other],
-        };
-        for part in parts {
-            // Another client may have deleted a parent once it was empty.
-            if let Txn::Delete { path } | Txn::DeleteContainer { path } = &part
-                && (is_own || tree.node(path).is_some_and(|node| node.num_children() > 0))
-            {
-                continue;
-            }
-            let mut record = Vec::new();
-            header.kind = part.kind();
-            part.encode_record(&header, &mut record);
-            tree.apply(&record.into()).map_err(ToolError::at(source))?;
+/// The kinds of transaction that can be undone.
+pub(crate) const KINDS: [&str; 5] = ["create", "delete", "set", "setAcl", "multi"];
+
+/// The changes that meet all of these conditions.
+pub(crate) struct Accident<'a> {
+    pub(crate) root: &'a str,
+    pub(crate) zxids: RangeInclusive<Zxid>,
+    /// If empty, [`Self::invert`] takes the session of the first transaction.
+    pub(crate) sessions: Vec<RangeInclusive<SessionId>>,
+    pub(crate) kind: Option<&'a str>,
+    pub(crate) only_deletes: bool,
+}
+
+/// What an accident did to one znode.
+#[derive(Default)]
+pub(crate) struct NodeInverse {
+    /// The states without the accident and with it, at its last change of this znode.
+    pub(crate) before: PastState,
+    pub(crate) after: PastState,
+    /// `before`, with the later changes of other clients.
+    pub(crate) target: PastState,
+    /// The sequence counter that the accident has deleted.
+    pub(crate) counter: u32,
+    /// The server has deleted this container or TTL node. It returns only if a child does.
+    pub(crate) is_reaped: bool,
+    is_touched: bool,
+}
+
+impl NodeInverse {
+    fn add_own(&mut self, [old, new]: [&PastState; 2]) {
+        if !std::mem::replace(&mut self.is_touched, true) {
+            self.target.clone_from(old);
         }
-        Ok(())
-    })?;
-    let missing = || ToolError::Failed(format!("{} does not have transaction {last}", source.display()));
-    (reached == Some(last)).then_some(()).ok_or_else(missing)
+        (self.before, self.after) = (self.target.clone(), new.clone());
+        if let (Some(old), None) = (old, new) {
+            self.counter = self.counter.max(old.stat.cversion.cast_unsigned());
+        }
+    }
+
+    fn add_foreign(&mut self, action: &str, new: &PastState) {
+        self.target = match (action, self.target.as_deref(), new) {
+            ("set", Some(kept), Some(new)) => {
+                Some(Rc::new(PastNode { data: new.data.clone(), ..kept.clone() }))
+            }
+            ("setAcl", Some(kept), Some(new)) => {
+                Some(Rc::new(PastNode { acl: new.acl.clone(), ..kept.clone() }))
+            }
+            _ => new.clone(),
+        };
+    }
+}
+
+/// The znodes of an accident and their ancestors, as of the source's last transaction.
+pub(crate) struct AccidentInverse {
+    pub(crate) nodes: FollowedNodes<NodeInverse>,
+    /// The time of the accident's last change.
+    pub(crate) time_ms: i64,
+}
+
+impl Accident<'_> {
+    pub(super) fn includes(&self, change: &LoggedChange<'_>) -> bool {
+        self.zxids.contains(&change.header.zxid)
+            && self.sessions.iter().any(|sessions| sessions.contains(&change.header.session))
+            && self.kind.map_or(KINDS.contains(&change.kind), |kind| kind == change.kind)
+            && (!self.only_deletes || change.action == "delete")
+            && path::relative(self.root, change.path).is_some()
+            && path::relative("/zookeeper", change.path).is_none()
+    }
+
+    /// `live` is the server's last zxid.
+    pub(crate) fn invert(
+        mut self,
+        source: &Path,
+        log_dir: Option<&Path>,
+        live: Zxid,
+    ) -> Result<AccidentInverse, ToolError> {
+        let (first, last, name) = (*self.zxids.start(), *self.zxids.end(), source.display());
+        let failed = |what: String| ToolError::Failed(format!("{name} {what}. Nothing was changed."));
+        let printer = &mut Printer::new(FormatOption::default());
+        let parts = HistoryPart::all(source, ToolInput::of(source, log_dir)?)?;
+        let index = parts.iter().rposition(|part| part.oldest.is_some_and(|oldest| oldest < first));
+        let index = index.ok_or_else(|| failed(format!("has no snapshot and logs from before {first}")))?;
+        let (part, later) = (&parts[index], &parts[index + 1..]);
+
+        let (mut nodes, mut missing) = (FollowedNodes::<NodeInverse>::new(), vec![first, last]);
+        let mut time_ms = None;
+        log::read(&part.input, source, Some(Zxid(first.0 - 1)), printer, |_, (header, txn, _)| {
+            missing.retain(|zxid| *zxid != header.zxid);
+            if self.sessions.is_empty() {
+                self.sessions.push(header.session..=header.session);
+            }
+            for change in LoggedChange::all(&header, &txn).iter().filter(|change| self.includes(change)) {
+                time_ms = Some(header.time_ms);
+                for path in iter::successors(Some(change.path), |path| Some(path::split(path)?.0)) {
+                    nodes.entry(path.to_owned()).or_default();
+                }
+            }
+            Ok(())
+        })?;
+        missing.first().map_or(Ok(()), |zxid| Err(failed(format!("does not have transaction {zxid}"))))?;
+        let time_ms = time_ms
+            .ok_or_else(|| failed(format!("has no such change to {}; see 'zkfast history'", self.root)))?;
+
+        printer.note(format_args!("reading the history of {} nodes in {name}", nodes.len()));
+        let mut has_hole = false;
+        let mut visit = |change: &LoggedChange<'_>, [old, new]: [&PastState; 2], node: &mut NodeInverse| {
+            // An ephemeral node belongs to its session, and may be a lock.
+            let is_lock = change.action == "create" && new.as_ref().is_some_and(|new| new.mode.is_none());
+            let is_reaped = change.action == "deleteContainer" && change.header.zxid > first;
+            if self.includes(change) && !is_lock {
+                // Apache's logs do not show every gap, but the versions do.
+                let writes = |node: &PastNode| node.stat.version.wrapping_add(node.stat.aversion);
+                has_hole |= change.action != "create"
+                    && old.as_ref().is_none_or(|old| {
+                        new.as_ref().is_some_and(|new| writes(new) != writes(old).wrapping_add(1))
+                    });
+            } else if !is_reaped {
+                return node.add_foreign(change.action, new);
+            }
+            node.is_reaped = is_reaped;
+            node.add_own([old, new]);
+        };
+        let base = part.load(&mut nodes, first, printer)?;
+        let end = part.follow(&mut nodes, base, printer, &mut visit)?;
+        for part in later {
+            part.follow(&mut nodes, part.oldest.unwrap_or(end), printer, &mut visit)?;
+        }
+        if has_hole || printer.has_damage {
+            return Err(failed(format!(
+                "has damaged or missing transactions after {base}; use another member's files"
+            )));
+        }
+        if end < live {
+            printer.note(format_args!(
+                "warning: {name} lacks transactions after {end}. A node that they created and deleted again is restored too"
+            ));
+        }
+        for (now, node) in nodes.values_mut().filter(|(_, node)| !node.is_touched) {
+            node.target.clone_from(now);
+        }
+        Ok(AccidentInverse { nodes, time_ms })
+    }
 }

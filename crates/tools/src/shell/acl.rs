@@ -131,7 +131,7 @@ fn set_recursively(shell: &mut Shell, root: &str, acl: &[Acl<'_>], version: i32)
 pub(super) fn add_auth(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let scheme = invocation.operand(0).unwrap_or_default();
     shell.client().add_auth(scheme, invocation.operand(1).map(str::as_bytes)).at("")?;
-    shell.session.is_authenticated |= scheme == "digest";
+    shell.session.passwords.extend(invocation.operand(1).filter(|_| scheme == "digest").map(str::to_owned));
     Ok(())
 }
 

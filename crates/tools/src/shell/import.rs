@@ -1,11 +1,12 @@
 //! `import`: creates a subtree from what `export` wrote.
 //!
-//! The file is read twice: it is checked to its end before the first write.
+//! The file is checked to its end before the first write, also for ACLs that need a login.
 
 use super::{
     acl,
     error::{AtPath, CommandError, CommandResult},
     export::KEEPER_WARNING,
+    identity::ShellIdentity,
     output::counted,
     sequence, signals,
     state::Shell,
@@ -21,7 +22,7 @@ use std::{
     io::{self, BufRead, BufReader, Read, Seek},
 };
 use zkfast_client::{CreateMode, path};
-use zkfast_wire::{Acl, ErrorCode, Request, request::PathWatch};
+use zkfast_wire::{Acl, ErrorCode, Perms, Request, request::PathWatch};
 
 /// The longest line. A value of 1 MiB takes up to 6 MiB as JSON, and some servers allow larger ones.
 const LINE_BYTES_MAX: u64 = 256 << 20;
@@ -209,11 +210,13 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let mut reader = ExportReader::open(name, &file)?;
     // For each parent, the sequence counter that follows the names of its children.
     let (mut counters, mut above_limit) = (BTreeMap::new(), BTreeMap::new());
+    let mut is_protected = false;
     let (destination, mut all, mut is_keeper) = (path::under(&shell.servers.chroot, root), 0_u64, false);
     while let Some(entry) = reader.next_to_import(&destination)? {
         shell.check_interrupt()?;
         all += 1;
         is_keeper |= entry.acl.is_empty();
+        is_protected |= !entry.acl.is_empty() && entry.acl != [Acl::OPEN];
         if let Some((parent, child)) = path::split(&entry.path)
             && let Some(counter) = sequence::counter_after(child)
         {
@@ -244,19 +247,27 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         shell.output.note(KEEPER_WARNING);
     }
 
-    let mut importer = Importer { root, overwrites, counters, writer: SubtreeWriter::default() };
+    let (importer, identity) = (Importer { root, overwrites, counters }, ShellIdentity::of(shell));
+    if is_protected && shell.session.passwords.is_empty() {
+        importer.visit(shell, ExportReader::open(name, &file)?, |node| {
+            node.extra_entries(shell, &identity).map(drop)
+        })?;
+    }
+    let mut writer = SubtreeWriter::new(shell);
     signals::deferred(shell, |shell| {
-        importer.copy(shell, ExportReader::open(name, &file)?).inspect_err(|_| {
+        let written =
+            importer.visit(shell, ExportReader::open(name, &file)?, |node| writer.write(shell, node));
+        written.and_then(|()| writer.finish(shell)).inspect_err(|_| {
             // No node may keep more permissions than the file gives it.
-            importer.writer.abandon(shell);
-            let done = counted(importer.writer.written, "node");
+            writer.abandon(shell);
+            let done = counted(writer.written, "node");
             shell.output.note(&format!(
                 "The import stopped after {done} of {all}. 'import -f' completes it. Protected nodes need a login for that."
             ));
-            importer.writer.warn_of_extra_entries(shell);
+            writer.warn_of_extra_entries(shell);
         })
     })?;
-    let written = importer.writer.written;
+    let written = writer.written;
     shell.output.text_note(&format!("Imported {} into {root}.", counted(written, "node")));
     shell.output.json(|| json!({ "path": root, "nodes": written }))
 }
@@ -265,11 +276,15 @@ struct Importer<'a> {
     root: &'a str,
     overwrites: bool,
     counters: BTreeMap<String, u32>,
-    writer: SubtreeWriter,
 }
 
 impl Importer<'_> {
-    fn copy(&mut self, shell: &Shell, mut reader: ExportReader<'_>) -> CommandResult {
+    fn visit(
+        &self,
+        shell: &Shell,
+        mut reader: ExportReader<'_>,
+        mut visit: impl FnMut(&TargetNode<'_>) -> CommandResult,
+    ) -> CommandResult {
         let destination = path::under(&shell.servers.chroot, self.root);
         let mut next = reader.next_to_import(&destination)?;
         while next.is_some() {
@@ -289,13 +304,13 @@ impl Importer<'_> {
                     false if path == "/" => NodeChange::NONE,
                     false => NodeChange::Create(CreateMode::Persistent),
                 };
-                let counter = self.counters.remove(&path).unwrap_or(0);
-                let node =
-                    TargetNode { path, data: data.as_deref(), acl: &acl, has_children, counter, change };
-                self.writer.write(shell, &node)?;
+                let counter = self.counters.get(&path).copied().unwrap_or(0);
+                let (data, for_children) =
+                    (data.as_deref(), if has_children { Perms::CREATE } else { Perms(0) });
+                visit(&TargetNode { path, data, acl: &acl, for_children, counter, change, expected: None })?;
             }
         }
-        self.writer.finish(shell)
+        Ok(())
     }
 
     fn existing(&self, shell: &Shell, batch: &[(Entry, bool)]) -> Result<Vec<bool>, CommandError> {

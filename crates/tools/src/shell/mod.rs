@@ -9,6 +9,7 @@ mod commands;
 mod editor;
 mod error;
 mod export;
+mod identity;
 mod import;
 mod members;
 mod nodes;
@@ -25,6 +26,7 @@ mod state;
 mod subtree;
 mod syntax;
 mod transaction;
+mod undo;
 mod watches;
 mod writer;
 

@@ -10,7 +10,8 @@ use super::{
     state::Shell,
     subtree,
     syntax::Invocation,
-    writer::{self, NodeChange, SubtreeWriter},
+    undo,
+    writer::{self, BATCH_NODES, NodeChange, SubtreeWriter},
 };
 use crate::{
     backup::saved_state,
@@ -21,7 +22,7 @@ use crate::{
     },
 };
 use serde_json::json;
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 use zkfast_client::{CreateMode, path};
 use zkfast_wire::{Acl, ErrorCode, Zxid};
 
@@ -30,7 +31,9 @@ pub(super) const OPTIONS_HELP: &str = "
  -n                  Print the changes and write nothing
  -until point        The last zxid or time to include, such as 0x100000007 or 2026-03-01T14:05:00Z
  -before zxid        The first zxid to leave out
- -undo first[..last] The state after these zxids, without the deletes of the first one's session
+ -undo first[..last] Reverse the changes that the first zxid's session made in this range, and no others
+ -by sessions        With -undo: the changes of these sessions instead, such as 0x1a,0x1c..0x2f
+ -only kind          With -undo: only the transactions of one kind: create, delete, set, setAcl or multi
  -missing            Only create missing nodes, and list the existing ones that differ
  -delete             Also delete nodes that the source does not have, except ephemeral ones
  -from path          The subtree's path in the source, if it differs
@@ -38,17 +41,17 @@ pub(super) const OPTIONS_HELP: &str = "
  -data-log-dir dir   The dataLogDir of a data directory
  -whole-log          Also use transactions that a data directory does not mark as committed";
 
-/// The point to load, and the last zxid of `-undo`.
-fn history_point(invocation: &Invocation) -> Result<(Option<HistoryPoint>, Option<Zxid>), &'static str> {
+/// Progress is reported after this many batches of nodes.
+const REPORT_BATCHES: usize = 40;
+
+/// The point to load.
+fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, &'static str> {
     let before = |text| point::zxid(text).map(|zxid| Some(HistoryPoint::Zxid(Zxid(zxid.0 - 1))));
     match ["until", "before", "undo"].map(|name| invocation.value(name)) {
-        [None, None, None] => Ok((None, None)),
-        [Some(text), None, None] => Ok((Some(point::parse(text)?), None)),
-        [None, Some(text), None] => Ok((before(text)?, None)),
-        [None, None, Some(text)] => {
-            let (first, last) = text.split_once("..").unwrap_or((text, text));
-            Ok((before(first)?, Some(point::zxid(last)?)))
-        }
+        [None, None, None] => Ok(None),
+        [Some(text), None, None] => point::parse(text).map(Some),
+        [None, Some(text), None] => before(text),
+        [None, None, Some(text)] => before(text.split_once("..").map_or(text, |(first, _)| first)),
         [.., None] => Err("use either -until or -before"),
         [.., Some(_)] => Err("use -undo without -until and -before"),
     }
@@ -56,7 +59,7 @@ fn history_point(invocation: &Invocation) -> Result<(Option<HistoryPoint>, Optio
 
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, source) = (invocation.path(), invocation.operand(1).unwrap_or_default());
-    let (until, undone_through) = history_point(invocation)
+    let until = history_point(invocation)
         .map_err(|hint| CommandError::invalid(format!("Invalid point in time: {hint}.")))?;
     let counter_max = sequence::limit(invocation)?;
     let rules = RestoreRules { only_missing: invocation.has("missing"), counter_max };
@@ -72,14 +75,24 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let log_dir = invocation.value("data-log-dir").map(Path::new);
     shell.check_input(source)?;
-    let loaded = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))
-        .and_then(|file| {
-            saved_state::load(file, log_dir, until, undone_through, invocation.has("whole-log"))
-        });
-    let (tree, time_ms) = loaded.map_err(|error| match error {
+    let failed = |error| match error {
         ToolError::Failed(message) | ToolError::Usage(message) => CommandError::Invalid(message),
         ToolError::Output(error) => CommandError::Output(error),
-    })?;
+    };
+    let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))
+        .map_err(failed)?;
+    // Under another path there is nothing to reverse, so that path gets a copy of the state before the accident.
+    if let Some(accident) = undo::accident(invocation, saved_root)?.filter(|_| saved_root == server_root) {
+        shell.client().sync(root).at(root)?;
+        let (last, live) = (*accident.zxids.end(), shell.client().last_zxid());
+        let inverse = accident.invert(file, log_dir, live).map_err(failed)?;
+        shell.client().sync(root).at(root)?;
+        let plan = undo::plan(shell, &inverse, rules)?;
+        let state = format!("without {}", invocation.value("undo").unwrap_or_default());
+        return execute(shell, invocation, plan, &state, (last, Some(time_text(inverse.time_ms))));
+    }
+    let (tree, time_ms) =
+        saved_state::load(file, log_dir, until, invocation.has("whole-log")).map_err(failed)?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
     let top = tree.node(saved_root).filter(|top| create_mode(*top).is_some()).ok_or_else(|| {
@@ -96,20 +109,36 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
+    execute(shell, invocation, plan, &format!("as of {state}"), (zxid, time))
+}
+
+/// Previews or applies the plan, and prints a summary.
+fn execute(
+    shell: &mut Shell,
+    invocation: &Invocation,
+    mut plan: RestorePlan<'_>,
+    state: &str,
+    (zxid, time): (Zxid, Option<String>),
+) -> CommandResult {
+    let root = invocation.path();
     warn(shell, &plan)?;
     let is_preview = invocation.has("n");
     if is_preview {
         preview(shell, &plan)?;
     } else {
+        plan.writes.iter().try_for_each(|node| node.extra_entries(shell, &plan.identity).map(drop))?;
         require_ttl_support(shell, &plan)?;
-        signals::deferred(shell, |shell| apply(shell, &plan))?;
+        signals::deferred(shell, |shell| apply(shell, &mut plan, invocation.has("undo")))?;
     }
 
     let created = plan.writes.iter().filter(|node| matches!(node.change, NodeChange::Create(_))).count();
-    let changed = plan.writes.iter().filter(|node| node.change != NodeChange::NONE).count() - created;
-    let (deleted, kept) = (plan.deletions.len(), plan.kept.len());
+    let removed = plan.writes.iter().filter(|node| node.change == NodeChange::Delete).count();
+    let changed =
+        plan.writes.iter().filter(|node| node.change != NodeChange::NONE).count() - created - removed;
+    let deleted = plan.deletions.len() + removed;
+    let kept = plan.kept.len() + if invocation.has("undo") { plan.conflicts.len() } else { 0 };
     shell.output.text_note(&format!(
-        "{} {root} as of {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer kept; left out {}.",
+        "{} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer kept; left out {}.",
         if is_preview { "Would restore" } else { "Restored" },
         counted(plan.ephemerals, "ephemeral node"),
     ));
@@ -169,6 +198,8 @@ fn preview(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
             NodeChange::Create(_) => print("create", path, None),
             NodeChange::Update { data: false, acl: false } => Ok(()),
             NodeChange::Update { data, acl } => print("change", path, difference(data, acl)),
+            NodeChange::Finish { data } => print("change", path, difference(data, true)),
+            NodeChange::Delete => print("delete", path, None),
         }?;
         if node.counter > 0 {
             print("counter", path, Some(&node.counter.to_string()))?;
@@ -195,22 +226,34 @@ fn require_ttl_support(shell: &Shell, plan: &RestorePlan<'_>) -> CommandResult {
     Ok(())
 }
 
-fn apply(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    let mut writer = SubtreeWriter::default();
-    let written = plan.writes.iter().try_for_each(|node| writer.write(shell, node));
+/// With `keeps_newer`, a node that another client changes meanwhile moves from the plan's writes to its conflicts.
+fn apply(shell: &mut Shell, plan: &mut RestorePlan<'_>, keeps_newer: bool) -> CommandResult {
+    let (mut writer, mut conflicts, all) = (SubtreeWriter::new(shell), BTreeSet::new(), plan.writes.len());
+    writer.conflicts = keeps_newer.then(BTreeSet::new);
+    let written = plan.writes.chunks_mut(BATCH_NODES).enumerate().try_for_each(|(index, batch)| {
+        if index > 0 && index.is_multiple_of(REPORT_BATCHES) {
+            shell.output.text_note(&format!("Writing node {} of {all}.", index * BATCH_NODES));
+        }
+        undo::cancel_outdated(shell, batch, &mut conflicts)?;
+        batch.iter().try_for_each(|node| writer.write(shell, node))
+    });
     // Deletions come last, because the server removes a container that becomes empty.
     let outcome = written.and_then(|()| writer.finish(shell)).and_then(|()| {
         subtree::delete_paths(shell, plan.deletions.iter().map(String::as_str), subtree::DELETE_BATCH)
     });
     if let Err(error) = &outcome {
-        // The next run may need the extra ACL entries. After an error they stay only if they name this session's identities.
+        // The next run may need the extra ACL entries.
         if matches!(error, CommandError::Interrupted) {
             writer.suspend(shell);
-        } else if !shell.session.is_authenticated {
-            writer.abandon(shell);
         }
         shell.output.note("The restore is incomplete. Run the same command again to complete it.");
         writer.warn_of_extra_entries(shell);
     }
-    outcome
+    conflicts.extend(outcome.map(|()| writer.conflicts.unwrap_or_default())?);
+    plan.writes.retain(|node| !conflicts.contains(&node.path));
+    for path in conflicts {
+        print_change(shell, "conflict", &path, Some("changed meanwhile"))?;
+        plan.conflicts.push((path, "changed meanwhile"));
+    }
+    Ok(())
 }

@@ -2,18 +2,20 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
+    identity::ShellIdentity,
     sequence,
     state::Shell,
-    writer::{self, NodeChange, TargetNode},
+    writer::{NodeChange, TargetNode},
 };
+use crate::files::replay::mode_of;
 use std::{
     collections::{BTreeSet, HashSet},
     iter,
     time::Duration,
 };
 use zkfast_client::{ClientError, CreateMode, PendingReply, Walk, WalkOptions, path};
-use zkfast_tree::{NodeRef, acl::masked, owned::Owner};
-use zkfast_wire::{Acl, ErrorCode, Request, SessionId, request::PathWatch};
+use zkfast_tree::{NodeRef, acl::masked};
+use zkfast_wire::{Acl, ErrorCode, Perms, Request, SessionId, request::PathWatch};
 
 /// Nodes that are read together. With data of 1 MiB a node, this bounds the memory.
 const READ_NODES: usize = 128;
@@ -30,6 +32,7 @@ pub(super) struct RestoreRules {
 #[derive(Default)]
 pub(super) struct RestorePlan<'a> {
     rules: RestoreRules,
+    pub(super) identity: ShellIdentity,
     /// Existing nodes that differ from the source and stay as they are, each with the difference.
     pub(super) conflicts: Vec<(String, &'static str)>,
     /// Nodes that are overwritten although they changed after they were saved.
@@ -55,12 +58,7 @@ pub(super) fn is_system(path: &str) -> bool {
 
 /// `None` for an ephemeral node.
 pub(super) fn create_mode(node: NodeRef<'_>) -> Option<CreateMode> {
-    match node.owner() {
-        Owner::Nobody => Some(CreateMode::Persistent),
-        Owner::Container => Some(CreateMode::Container),
-        Owner::Ttl(ttl_ms) => Some(CreateMode::Ttl(ttl_ms)),
-        Owner::Session(_) => None,
-    }
+    mode_of(node.owner())
 }
 
 /// Names the parts of a node that differ.
@@ -74,7 +72,7 @@ pub(super) fn difference(data: bool, acl: bool) -> Option<&'static str> {
 }
 
 /// `None` if the node's ACL forbids the read.
-fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(super) fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match read {
         Err(ClientError::Refused(ErrorCode::NO_AUTH)) => Ok(None),
         read => read.map(Some),
@@ -87,14 +85,6 @@ fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
     let matches = |acl: &[Acl<'static>]| acl == live || acl.iter().map(masked).eq(live.iter().cloned());
     let mut seen = BTreeSet::new();
     matches(saved) || matches(&saved.iter().filter(|entry| seen.insert(*entry)).cloned().collect::<Vec<_>>())
-}
-
-/// Whether `live` is the ACL with which an interrupted run has created `target`.
-fn has_extra_entry(shell: &Shell, target: &TargetNode<'_>, live: &[Acl<'static>]) -> bool {
-    let Some(extra) = writer::extra_entry(shell, target) else { return false };
-    // The server expands the entry to one for each identity.
-    let mut starts = (1..live.len()).rev().take_while(|start| live[*start].perms == extra.perms);
-    starts.any(|start| is_same_acl(target.acl, &live[..start]))
 }
 
 /// The saved counter, which also covers deleted and ephemeral children. 0 if creating the children reaches it.
@@ -116,6 +106,10 @@ fn counter_after_children(saved: NodeRef<'_>) -> u32 {
 }
 
 impl<'a> RestorePlan<'a> {
+    pub(super) fn empty(shell: &Shell, rules: RestoreRules) -> Self {
+        Self { rules, identity: ShellIdentity::of(shell), ..Self::default() }
+    }
+
     /// The writes that make `root` on the server equal to `top`, without deleting anything.
     pub(super) fn new(
         shell: &Shell,
@@ -123,7 +117,7 @@ impl<'a> RestorePlan<'a> {
         root: &str,
         rules: RestoreRules,
     ) -> Result<Self, CommandError> {
-        let mut plan = Self { rules, ..Self::default() };
+        let mut plan = Self::empty(shell, rules);
         let top_path = if top.is_root() { "/" } else { top.path() };
         let mut unvisited = vec![top];
         let mut nodes = iter::from_fn(|| {
@@ -157,7 +151,8 @@ impl<'a> RestorePlan<'a> {
                     path,
                     data: saved.data(),
                     acl: saved.acl(),
-                    has_children: saved.num_children() > 0,
+                    for_children: Perms(0),
+                    expected: None,
                     counter: counter_to_restore(saved),
                     change: NodeChange::Create(mode),
                 };
@@ -183,6 +178,13 @@ impl<'a> RestorePlan<'a> {
                 if target.change != NodeChange::NONE || target.counter > 0 {
                     plan.writes.push(target);
                 }
+            }
+        }
+        let mut parents = HashSet::new();
+        for node in plan.writes.iter_mut().rev() {
+            node.for_children = if parents.remove(&*node.path) { Perms::CREATE } else { Perms(0) };
+            if let (NodeChange::Create(_), Some((parent, _))) = (node.change, path::split(&node.path)) {
+                parents.insert(parent);
             }
         }
         Ok(plan)
@@ -211,8 +213,9 @@ impl<'a> RestorePlan<'a> {
                 "{path} is now an ephemeral node. Nothing was restored; delete it, or stop its client."
             )));
         }
-        let is_unfinished =
-            acl.as_ref().is_some_and(|(acl, stat)| stat.aversion == 0 && has_extra_entry(shell, target, acl));
+        let is_unfinished = acl.as_ref().is_some_and(|(acl, stat)| {
+            stat.aversion == 0 && self.identity.has_extended(shell, target.acl, acl)
+        });
         let is_newer = stat.is_none_or(|stat| stat.mtime_ms >= saved.persisted().mtime_ms);
         if stat.is_none_or(|stat| sequence::counter_of(stat) >= target.counter) {
             target.counter = 0;

@@ -69,8 +69,8 @@ impl CommandHistory {
 /// What the current session has done.
 #[derive(Default)]
 pub(super) struct SessionFacts {
-    /// It has an identity that the ACL scheme `auth` stands for.
-    pub(super) is_authenticated: bool,
+    /// The `user:password` of each digest login.
+    pub(super) passwords: Vec<String>,
     pub(super) has_made_ephemerals: bool,
     has_been_disconnected: bool,
     has_sent_digest: bool,
@@ -104,10 +104,7 @@ impl Shell {
     pub(super) fn new(options: &ShellOptions, client_options: ClientOptions, output: ShellOutput) -> Self {
         Self {
             client: Arc::new(Mutex::new(Client::new(options.servers.clone(), client_options.clone()))),
-            session: SessionFacts {
-                is_authenticated: client_options.sasl.is_some(),
-                ..SessionFacts::default()
-            },
+            session: SessionFacts::default(),
             client_options,
             digest: options.digest.clone(),
             server_text: options.server_text.clone(),
@@ -146,7 +143,8 @@ impl Shell {
                 outcome.at(path)?;
                 if let Some(digest) = self.digest.as_ref().filter(|_| !self.session.has_sent_digest) {
                     self.client().add_auth("digest", Some(digest.as_bytes())).at(path)?;
-                    (self.session.has_sent_digest, self.session.is_authenticated) = (true, true);
+                    self.session.has_sent_digest = true;
+                    self.session.passwords.push(digest.clone());
                 }
                 return self.print_events();
             }
@@ -160,8 +158,7 @@ impl Shell {
         self.print_events()?;
         *self.client() = Client::new(servers.clone(), self.client_options.clone());
         (self.server_text, self.servers) = (text.to_owned(), servers);
-        let is_authenticated = self.client_options.sasl.is_some();
-        self.session = SessionFacts { is_authenticated, ..SessionFacts::default() };
+        self.session = SessionFacts::default();
         Ok(())
     }
 

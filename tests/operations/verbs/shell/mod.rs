@@ -10,6 +10,7 @@ mod secured;
 mod sessions;
 mod terminal;
 mod transfer;
+mod undo;
 
 use serde_json::Value;
 use std::{

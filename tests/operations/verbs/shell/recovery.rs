@@ -15,7 +15,7 @@ use support::{DEADLINE, Kind, Settings};
 
 /// Sends `signal` to `command` once it has created `path`.
 fn interrupt(bench: &Bench, command: &str, path: &str, signal: &str) -> Running {
-    let mut shell = Running::start(&mut bench.command(&[]));
+    let mut shell = Running::start(bench.command(&[]).env("ZKFAST_LOGIN", "carol:pw"));
     shell.send(command);
     let mut client = bench.server.client(40_000);
     let began = Instant::now();
@@ -38,7 +38,7 @@ fn duplicate_acl_entry_is_removed() {
     assert_eq!(as_carol(&bench, "restore /a b\ngetAcl /a").out, saved);
 }
 
-/// Danger: a signal silently leaves a protected node open to everybody.
+/// Danger: a signal silently leaves a protected node with the temporary entry.
 #[test]
 fn interrupted_import_removes_its_acl_entry() {
     let bench = Bench::new();
@@ -56,13 +56,17 @@ fn interrupted_import_removes_its_acl_entry() {
 #[test]
 fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
     let bench = bench(Kind::Zkfast);
-    bench
-        .script("create /s\ncreate /s/n0000002000\nsetAcl /s world:anyone:r\nexport /s file\nimport /a file")
-        .ok();
+    as_carol(
+        &bench,
+        "create /s\ncreate /s/n0000002000\nsetAcl /s world:anyone:r\nexport /s file\nimport /a file",
+    );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let relay = listener.local_addr().expect("an address").to_string();
-    let mut shell =
-        Running::start(&mut bench.command(&["-server", &relay, "restore", "/b", "data", "-from", "/a"]));
+    let mut shell = Running::start(
+        bench
+            .command(&["-server", &relay, "restore", "/b", "data", "-from", "/a"])
+            .env("ZKFAST_LOGIN", "carol:pw"),
+    );
     let (client, _) = listener.accept().expect("the shell");
     let server = TcpStream::connect(bench.server.address).expect("the server");
     thread::scope(|scope| {
@@ -74,9 +78,9 @@ fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
         let _ = server.shutdown(Shutdown::Both);
     });
     assert_eq!(shell.exit_code(), None);
-    shell.expect("world:anyone");
+    shell.expect("this login");
     shell.expect("  /b");
-    bench.run("restore /b data -from /a").ok();
+    as_carol(&bench, "restore /b data -from /a");
     assert_eq!(bench.run("getAcl /b").ok(), bench.run("getAcl /a").ok());
 }
 

@@ -215,22 +215,24 @@ fn numbers_of_deleted_children_are_not_issued_again() {
     let ids =
         "create /app/ids\ncreate -s /app/ids/n\ndelete /app/ids/n0000000000\nsetAcl /app/ids world:anyone:cr";
     bench.script(&format!("{}delete /app/queue/item-0000000004\n{ids}", queue())).ok();
-    bench.run("restore /copy data -from /app").ok();
+    as_carol(&bench, "restore /copy data -from /app");
     assert_eq!(bench.run("create -s /copy/queue/item-").err, "Created /copy/queue/item-0000000005\n");
     assert_eq!(bench.run("create -s /copy/ids/n").err, "Created /copy/ids/n0000000001\n");
     assert_eq!(bench.run("getAcl /copy/ids").ok(), bench.run("getAcl /app/ids").ok());
 
-    bench.run("restore -counter-max 4 /small data -from /app").fails(0, "/small/queue is not raised to 5");
+    as_carol(&bench, "restore -counter-max 4 /small data -from /app")
+        .fails(0, "/small/queue is not raised to 5");
     assert_eq!(bench.run("create -s /small/queue/item-").err, "Created /small/queue/item-0000000004\n");
 }
 
 /// Danger: a restore depends on zkfast's server, or reports success for nodes that it could not compare.
 #[test]
-fn protected_queue_is_restored_into_apache_without_a_login() {
+fn protected_queue_is_restored_into_apache_with_another_login() {
     let (source, apache) = (bench(Kind::Zkfast), bench(Kind::Apache));
     as_carol(&source, &(queue() + "create -t 3600000 /app/ttl\nsetAcl /app/queue auth::cra"));
     let restore = format!("restore /app {}/data", source.home.path().display());
-    apache.run(&restore).ok();
+    apache.run(&restore).fails(1, "Nothing was changed. Log in as digest:carol");
+    apache.script(&format!("addauth digest dave:pw\n{restore}")).ok();
     assert_eq!(as_carol(&apache, "export /app").out, as_carol(&source, "export /app").out);
     assert_eq!(as_carol(&apache, "create -s /app/queue/item-").err, "Created /app/queue/item-0000000005\n");
     apache.run(&restore).fails(1, "permission to compare 1 existing node, such as /app/queue");
@@ -242,10 +244,10 @@ fn sequential_creates_follow_imported_children() {
     let bench = Bench::new();
     let more = "setAcl /app/queue world:anyone:cr\ncreate /app/n0000002000\ncreate /app/1772366400\nexport /app app.jsonl";
     bench.script(&(queue() + more)).ok();
-    let imported = bench.run("import /copy app.jsonl");
+    let imported = as_carol(&bench, "import /copy app.jsonl");
     assert_eq!(bench.run("export /copy").ok().replace("/copy", "/app"), bench.run("export /app").ok());
     assert_eq!(bench.run("create -s /copy/queue/item-").err, "Created /copy/queue/item-0000000005\n");
     assert_eq!(bench.run("create -s /copy/n").err, "Created /copy/n0000002001\n");
     imported.fails(0, "add -counter-max 1772366401");
-    bench.run("import -counter-max 4 /small app.jsonl").fails(0, "/small/queue is not raised to 5");
+    as_carol(&bench, "import -counter-max 4 /small app.jsonl").fails(0, "/small/queue is not raised to 5");
 }

@@ -46,6 +46,18 @@ fn tls_and_a_password_come_from_the_client_configuration() {
 
     let identities = run(&named, &[trust, key], "right.jaas", "whoami").ok();
     assert!(identities.contains("x509: CN=client\n") && identities.contains("sasl: alice\n"), "{identities}");
+    // The certificate is shared, so it neither names the author alone nor gets temporary access.
+    let import = "create -p /a/b\nsetAcl /a world:anyone:r\nexport /a file\nimport /sasl file";
+    run(&named, &[trust, key], "right.jaas", import).ok();
+    run(&named, &[trust, key], "", "import /digest file").fails(1, "Nothing was changed");
+    run(&named, &[trust, key], "", "addauth digest bob:pw\nimport /digest file").ok();
+    let tool =
+        |words: [&str; 2]| script::transcript(Command::new(support::program()).args(words).arg(at("data")));
+    let log = tool(["log", "dump"]);
+    assert!(log.contains("sasl:alice") && log.contains("digest:bob") && !log.contains("x509"), "{log}");
+    support::await_that("the author", || {
+        tool(["history", "/a"]).contains("by sasl:alice+x509:CN=client from")
+    });
     let large = "x".repeat(900_000);
     assert!(run(&named, &[trust], "", &format!("create /large {large}\nget /large")).ok() == large + "\n");
     assert_eq!(run(&named, &[trust], "server.jaas", "whoami").ok(), "Auth scheme: User\nip: 127.0.0.1\n");

@@ -72,8 +72,8 @@ fn a_round_trip_to_apache_and_back_keeps_data_acls_and_names() {
     let exported = source.script(&format!("{LOGIN}export /app app.jsonl"));
     assert_eq!(exported.err, "Exported 12 nodes of /app; left out 2 ephemeral nodes.\n");
     assert_eq!(fs::metadata(&file).expect("the export").permissions().mode() & 0o777, 0o600);
-    // Without any identity: restrictive ACLs must not stand in the way of the children.
-    let imported = apache.run(&format!("import /moved {}", file.display()));
+    // With a login that the ACLs do not name: restrictive ACLs must not stand in the way of the children.
+    let imported = apache.script(&format!("addauth digest dave:pw\nimport /moved {}", file.display()));
     assert_eq!((imported.code, imported.err.as_str()), (0, "Imported 12 nodes into /moved.\n"));
     assert!(contents(&mut carol(&apache), "/moved") == expected);
 

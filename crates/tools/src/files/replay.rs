@@ -1,0 +1,235 @@
+//! Follows a few znodes through a server's history, without a tree: one pass over a snapshot, then the logs after it.
+
+use super::{
+    log::{self, has_failed, path_of},
+    output::Printer,
+    place::{self, ToolInput},
+};
+use crate::error::ToolError;
+use std::{
+    collections::{HashMap, VecDeque},
+    io::{self, Read},
+    path::Path,
+    rc::Rc,
+    sync::Arc,
+};
+use zkfast_client::{CreateMode, path};
+use zkfast_storage::{
+    backup_file::{BackupItem, BackupReader},
+    misnamed::FileKind,
+    snapshot::InvalidSnapshot,
+    snapshot_scan::{self, SnapshotEntry, StoredNode},
+};
+use zkfast_tree::owned::Owner;
+use zkfast_wire::{Acl, StatPersisted, Txn, TxnHeader, Zxid, txn::CreateTxnMode};
+
+/// A znode at one point of the history. Of `stat`, only the versions, `czxid` and `mzxid` are maintained.
+#[derive(Clone)]
+pub(crate) struct PastNode {
+    pub(crate) data: Option<Rc<[u8]>>,
+    pub(crate) acl: Arc<[Acl<'static>]>,
+    /// `None` for an ephemeral node.
+    pub(crate) mode: Option<CreateMode>,
+    pub(crate) stat: StatPersisted,
+}
+
+/// `None` while the znode does not exist.
+pub(crate) type PastState = Option<Rc<PastNode>>;
+
+/// The followed znodes by path, each with its current state and the caller's notes.
+pub(crate) type FollowedNodes<T> = HashMap<String, (PastState, T)>;
+
+/// `None` for an ephemeral node.
+pub(crate) fn mode_of(owner: Owner) -> Option<CreateMode> {
+    match owner {
+        Owner::Nobody => Some(CreateMode::Persistent),
+        Owner::Container => Some(CreateMode::Container),
+        Owner::Ttl(ttl_ms) => Some(CreateMode::Ttl(ttl_ms)),
+        Owner::Session(_) => None,
+    }
+}
+
+/// `None` for an ephemeral node.
+pub(super) fn created_mode(mode: CreateTxnMode) -> Option<CreateMode> {
+    match mode {
+        CreateTxnMode::Create { ephemeral } | CreateTxnMode::Create2 { ephemeral } => {
+            (!ephemeral).then_some(CreateMode::Persistent)
+        }
+        CreateTxnMode::Container => Some(CreateMode::Container),
+        CreateTxnMode::Ttl { ttl_ms } => Some(CreateMode::Ttl(ttl_ms)),
+    }
+}
+
+/// What one transaction did to one znode.
+pub(super) struct LoggedChange<'a> {
+    pub(super) header: &'a TxnHeader,
+    /// The action of all parts of the transaction, or `multi` if they differ.
+    pub(super) kind: &'static str,
+    pub(super) action: &'static str,
+    pub(super) path: &'a str,
+    pub(super) part: &'a Txn<'a>,
+}
+
+impl<'a> LoggedChange<'a> {
+    pub(super) fn all(header: &'a TxnHeader, txn: &'a Txn<'a>) -> Vec<Self> {
+        let change = |action, path| Self { header, kind: action, action, path, part: txn };
+        let action = match txn {
+            Txn::Multi(parts) if !has_failed(parts) => {
+                let mut all = Vec::from_iter(parts.iter().flat_map(|part| Self::all(header, part)));
+                if all.iter().any(|part| part.action != all[0].action) {
+                    all.iter_mut().for_each(|part| part.kind = "multi");
+                }
+                return all;
+            }
+            Txn::CloseSession { paths } => {
+                return paths.iter().flatten().map(|path| change("closeSession", &**path)).collect();
+            }
+            Txn::Create(_) => "create",
+            Txn::Delete { .. } => "delete",
+            Txn::DeleteContainer { .. } => "deleteContainer",
+            Txn::SetData(_) | Txn::Reconfig(_) => "set",
+            Txn::SetAcl { .. } => "setAcl",
+            Txn::Multi(_) | Txn::Check { .. } | Txn::CreateSession { .. } | Txn::Error(_) => {
+                return Vec::new();
+            }
+        };
+        vec![change(action, path_of(txn).unwrap_or_default())]
+    }
+
+    fn applied_to(&self, old: Option<&PastNode>) -> PastState {
+        let owned = |acl: &[Acl<'_>]| acl.iter().cloned().map(Acl::into_owned).collect();
+        let mzxid = self.header.zxid;
+        Some(Rc::new(match self.part {
+            Txn::Create(create) => PastNode {
+                data: create.data.map(Rc::from),
+                acl: owned(&create.acl),
+                mode: created_mode(create.mode),
+                stat: StatPersisted { czxid: mzxid, mzxid, ..StatPersisted::default() },
+            },
+            Txn::SetData(set) | Txn::Reconfig(set) => {
+                let stat = StatPersisted { mzxid, version: set.version, ..old?.stat };
+                PastNode { data: set.data.map(Rc::from), stat, ..old?.clone() }
+            }
+            Txn::SetAcl { acl, version, .. } => {
+                let stat = StatPersisted { aversion: *version, ..old?.stat };
+                PastNode { acl: owned(acl), stat, ..old?.clone() }
+            }
+            _ => return None,
+        }))
+    }
+}
+
+/// A range of a source's history without a gap. A member begins a new one when it receives a snapshot.
+pub(super) struct HistoryPart<'a> {
+    pub(super) source: &'a Path,
+    pub(super) input: ToolInput,
+    /// The zxid of its oldest snapshot.
+    pub(super) oldest: Option<Zxid>,
+}
+
+impl<'a> HistoryPart<'a> {
+    /// The parts that have logs, oldest first.
+    pub(super) fn all(source: &'a Path, input: ToolInput) -> Result<Vec<Self>, ToolError> {
+        let ToolInput::Directories(dirs) = input else {
+            let oldest = matches!(input, ToolInput::File(FileKind::Backup)).then_some(Zxid::ZERO);
+            return Ok(vec![Self { source, input, oldest }]);
+        };
+        let mut parts = Vec::new();
+        for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs]) {
+            if part.logs.exists() && !place::files(&part)?.1.is_empty() {
+                let oldest = place::files(&part)?.0.first().map(|oldest| oldest.zxid);
+                parts.push(Self { source, input: ToolInput::Directories(part), oldest });
+            }
+        }
+        Ok(parts)
+    }
+
+    /// Sets `nodes` to their states in the newest snapshot that has no trace of `first`. Returns the zxid of that snapshot.
+    pub(super) fn load<T>(
+        &self,
+        nodes: &mut FollowedNodes<T>,
+        first: Zxid,
+        printer: &Printer,
+    ) -> Result<Zxid, ToolError> {
+        let mut scan = |plain: &mut dyn Read| {
+            nodes.values_mut().for_each(|(state, _)| *state = None);
+            snapshot_scan::scan::<InvalidSnapshot>(plain, |entry| {
+                if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry
+                    && let Some((state, _)) = nodes.get_mut(path)
+                {
+                    let mode = mode_of(Owner::decode(stat.ephemeral_owner, true));
+                    *state = Some(Rc::new(PastNode { data: data.map(Rc::from), acl, mode, stat }));
+                }
+                Ok(())
+            })
+        };
+        if let ToolInput::Directories(dirs) = &self.input {
+            for file in place::files(dirs)?.0.iter().rev().filter(|file| file.zxid < first) {
+                printer.stage("reading a snapshot", Some(place::bytes([file])));
+                let plain = printer.open_snapshot(&file.path).map_err(InvalidSnapshot::Io);
+                match plain.and_then(|mut plain| scan(&mut plain)) {
+                    Ok(facts) if facts.newest < first => return Ok(file.zxid),
+                    Ok(_) => {}
+                    Err(reason) => {
+                        printer.note(format_args!("warning: skipping {}: {reason}", file.path.display()))
+                    }
+                }
+            }
+        } else {
+            let mut reader = BackupReader::open(self.source)?;
+            printer.stage("reading a snapshot", None);
+            if let Some(span) = reader.index(|_| {}).spans.iter().rfind(|span| span.base.exact_from < first) {
+                reader.seek(span);
+                scan(&mut SnapshotPieces(Some(reader), VecDeque::new()))
+                    .map_err(ToolError::at(self.source))?;
+                return Ok(span.base.zxid);
+            }
+        }
+        Err(ToolError::Failed(format!(
+            "{} has no usable snapshot from before {first}",
+            self.source.display()
+        )))
+    }
+
+    /// Applies the transactions after `base` to `nodes`, and visits each change with the old and the new state. Returns the last zxid.
+    pub(super) fn follow<T>(
+        &self,
+        nodes: &mut FollowedNodes<T>,
+        base: Zxid,
+        printer: &mut Printer,
+        mut visit: impl FnMut(&LoggedChange<'_>, [&PastState; 2], &mut T),
+    ) -> Result<Zxid, ToolError> {
+        let span = log::read(&self.input, self.source, Some(base), printer, |_, (header, txn, _)| {
+            for change in LoggedChange::all(&header, &txn) {
+                if let Txn::Create(create) = change.part
+                    && let Some((Some(parent), _)) =
+                        path::split(change.path).and_then(|(parent, _)| nodes.get_mut(parent))
+                {
+                    Rc::make_mut(parent).stat.cversion = parent.stat.cversion.max(create.parent_cversion);
+                }
+                if let Some((state, notes)) = nodes.get_mut(change.path) {
+                    let new = change.applied_to(state.as_deref());
+                    visit(&change, [state, &new], notes);
+                    *state = new;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(span.map_or(base, |span| span.last.0))
+    }
+}
+
+/// The snapshot at the position of a backup's reader, and the unread rest of one piece.
+struct SnapshotPieces(Option<BackupReader>, VecDeque<u8>);
+
+impl Read for SnapshotPieces {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if let Some(reader) = self.0.as_mut().filter(|_| self.1.is_empty()) {
+            match reader.next_item().map_err(io::Error::other)? {
+                Some(BackupItem::SnapshotPiece(piece)) => self.1.extend(piece),
+                _ => self.0 = None,
+            }
+        }
+        self.1.read(out)
+    }
+}
