@@ -18,9 +18,10 @@ x-server: &server
     start_period: 60s
 
 x-environment: &environment
-  ZOO_SERVERS: server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181
+  # No client ports here: Curator would replace its connect string with these names, which the host cannot resolve.
+  ZOO_SERVERS: server.1=zoo1:2888:3888 server.2=zoo2:2888:3888 server.3=zoo3:2888:3888
   ZOO_AUTOPURGE_PURGEINTERVAL: "1"
-  ZOO_CFG_EXTRA: historyRetention=24h
+  ZOO_CFG_EXTRA: clientPort=2181 historyRetention=24h
   # All clients on the host arrive from one address.
   ZOO_MAX_CLIENT_CNXNS: "0"
 

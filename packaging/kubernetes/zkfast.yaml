@@ -89,11 +89,12 @@ spec:
           envFrom:
             - secretRef: {name: zkfast-admin, optional: true}
           env:
+            # No client ports here: Curator would replace its connect string with these hosts and ports.
             - name: ZOO_SERVERS
               value: >-
-                server.1=zkfast-0.zkfast-members:2888:3888;2181
-                server.2=zkfast-1.zkfast-members:2888:3888;2181
-                server.3=zkfast-2.zkfast-members:2888:3888;2181
+                server.1=zkfast-0.zkfast-members:2888:3888
+                server.2=zkfast-1.zkfast-members:2888:3888
+                server.3=zkfast-2.zkfast-members:2888:3888
             - {name: ZOO_INIT_LIMIT, value: "10"}
             - {name: ZOO_SYNC_LIMIT, value: "5"}
             - {name: ZOO_AUTOPURGE_PURGEINTERVAL, value: "1"}
@@ -102,6 +103,7 @@ spec:
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
             - name: ZOO_CFG_EXTRA
               value: >-
+                clientPort=2181
                 quorumListenOnAllIPs=true
                 admin.snapshot.enabled=false
                 admin.restore.enabled=false

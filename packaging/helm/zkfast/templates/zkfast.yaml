@@ -93,11 +93,12 @@ spec:
           envFrom:
             - secretRef: {name: {{ include "zkfast.adminSecret" . }}, optional: {{ not .Values.admin.enabled }}}
           env:
+            # No client ports here: Curator would replace its connect string with these hosts and ports.
             - name: ZOO_SERVERS
               value: >-
                 {{- range until (int .Values.replicas) }}
                 {{- $role := ternary ":observer" "" (ge . (sub $.Values.replicas $.Values.observers)) }}
-                server.{{ add1 . }}={{ $name }}-{{ . }}.{{ $name }}-members:2888:3888{{ $role }};2181
+                server.{{ add1 . }}={{ $name }}-{{ . }}.{{ $name }}-members:2888:3888{{ $role }}
                 {{- end }}
             - {name: ZOO_INIT_LIMIT, value: "10"}
             - {name: ZOO_SYNC_LIMIT, value: "5"}
@@ -107,6 +108,7 @@ spec:
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
             - name: ZOO_CFG_EXTRA
               value: >-
+                clientPort=2181
                 quorumListenOnAllIPs=true
                 admin.snapshot.enabled={{ .Values.admin.enabled }}
                 admin.restore.enabled=false
