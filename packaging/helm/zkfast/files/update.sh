@@ -66,7 +66,7 @@ while :; do
             else print (old ? old : "done")
         }')
     case $next in
-        done) echo "All pods are up to date and ready."; exit ;;
+        done) echo "All pods are up to date and ready."; break ;;
         wait) reason="not all pods are available" ;;
         *)
             pod=${next% *}

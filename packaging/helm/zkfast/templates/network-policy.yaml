@@ -37,4 +37,10 @@ spec:
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: {{ quote .Values.networkPolicy.monitoringNamespace }}}
       ports: [{port: 7000}]
+    {{- if .Values.admin.enabled }}
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: {{ $name }}-update}
+      ports: [{port: 2181}]
+    {{- end }}
 {{- end }}

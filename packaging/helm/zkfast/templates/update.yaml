@@ -57,7 +57,13 @@ spec:
             - -c
             - |
               {{- .Files.Get "files/update.sh" | trim | nindent 14 }}
+          {{- if .Values.admin.enabled }}
+              {{- .Files.Get "files/client-ports.sh" | trim | nindent 14 }}
+          envFrom:
+            - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
+          {{- end }}
           env:
+            - {name: ZKFAST_SERVER, value: "{{ $name }}-members:2181"}
             - {name: STATEFULSET, value: {{ $name }}}
             - {name: TIMEOUT, value: "{{ int .Values.update.podTimeoutSeconds }}"}
             - {name: ZKFAST_SERVICE_ACCOUNT_DIR, value: /var/run/secrets/kubernetes.io/serviceaccount}

@@ -37,6 +37,10 @@ metadata:
   labels: {app.kubernetes.io/name: {{ $name }}}
 spec:
   maxUnavailable: {{ .Values.disruptionBudget.maxUnavailable }}
+  {{- if and (eq (int .Values.replicas) 1) (semverCompare ">=1.27-0" .Capabilities.KubeVersion.Version) }}
+  # By default, a budget that requires no healthy pod refuses to evict a broken one, so no update could repair it.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
 ---
