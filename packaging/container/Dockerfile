@@ -31,14 +31,14 @@ ENV ZOO_CONF_DIR=/conf \
     ZOO_AUTOPURGE_SNAPRETAINCOUNT=3
 
 # The library is for Kerberos. Health checks and hooks that were written for the official image call curl, nc, ps or wget.
-# The update job of the Helm chart calls curl and jq.
+# The update job of the Helm chart calls curl and jq. A user that the runtime assigns, as on OpenShift, is in the group root.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends curl jq libgssapi-krb5-2 netcat-openbsd procps wget \
     && apt-get clean \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 1000 zookeeper \
     && useradd --uid 1000 --gid zookeeper --no-create-home --home-dir /data --shell /usr/sbin/nologin zookeeper \
-    && install -d -o zookeeper -g zookeeper /conf /data /datalog /logs
+    && install -d -o zookeeper -g root -m 775 /conf /data /datalog /logs
 
 COPY LICENSE /usr/local/LICENSE
 RUN --mount=type=bind,from=program,target=/program \
@@ -46,10 +46,18 @@ RUN --mount=type=bind,from=program,target=/program \
     && if [ -f /program/loadgen ]; then cp /program/loadgen /usr/local/bin; fi \
     && if [ -f /program/THIRD-PARTY-LICENSES.txt ]; then cp /program/THIRD-PARTY-LICENSES.txt /usr/local; fi
 COPY packaging/container/docker-entrypoint.sh /docker-entrypoint.sh
+COPY packaging/container/other-images.sh /other-images.sh
+COPY packaging/container/healthcheck.sh /opt/bitnami/scripts/zookeeper/healthcheck.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkServer.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkServer-initialize.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkCli.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkCleanup.sh
+# The paths that Bitnami's chart runs and mounts.
+RUN mkdir /opt/bitnami/zookeeper \
+    && ln -s /docker-entrypoint.sh /entrypoint.sh \
+    && ln -s /conf /opt/bitnami/zookeeper/conf \
+    && ln -s /logs /opt/bitnami/zookeeper/logs \
+    && ln -s /usr/local/bin /opt/bitnami/zookeeper/bin
 
 # As in the official image, the scripts are in ./bin.
 WORKDIR /usr/local

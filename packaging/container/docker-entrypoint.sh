@@ -5,11 +5,27 @@ set -euf
 
 stop() { echo "docker-entrypoint.sh: $*" >&2; exit 2; }
 
+# The commands of Bitnami's and Confluent's images.
+case ${1:-} in /run.sh | /opt/bitnami/scripts/zookeeper/run.sh | /etc/confluent/docker/run) set -- zkServer.sh start-foreground ;; esac
+
+# Their variables and volumes. other-images.sh runs this script again, with further lines of zoo.cfg in ZKFAST_TRANSLATED.
+official='(CONF|DATA|DATA_LOG|LOG)_DIR|MY_ID|TICK_TIME|(INIT|SYNC)_LIMIT|MAX_CLIENT_CNXNS|(STANDALONE|ADMINSERVER)_ENABLED|CFG_EXTRA'
+official="^ZOO_($official|AUTOPURGE_(PURGEINTERVAL|SNAPRETAINCOUNT)|4LW_COMMANDS_WHITELIST|LOG4J_PROP|DATADIR_AUTOCREATE_DISABLE|SERVERS=.*)="
+# Kubernetes sets these for a Service with a name such as zookeeper.
+service_links='^[^=]*(_SERVICE_(HOST|PORT)|_PORT_[0-9]+_(TCP|UDP)|_PORT=(tcp|udp)://)'
+others=$(env | grep -E '^(ZOO_|ZOOKEEPER_|ALLOW_ANONYMOUS_LOGIN|ALLOW_EMPTY_PASSWORD)[A-Za-z0-9_]*=.' |
+    grep -vE "$official|$service_links" | cut -d = -f 1 | sort)
+if [ -n "$others" ] || [ -d /bitnami/zookeeper ] || { [ -d /var/lib/zookeeper/data ] && [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; }; then
+    [ -n "${ZKFAST_TRANSLATED+set}" ] || exec "$(dirname "$0")/other-images.sh" "$others" "$0" "$@"
+fi
+translated=${ZKFAST_TRANSLATED:-}
+unset ZKFAST_TRANSLATED
+
 # Volumes come with root as their owner; the server does not run as root.
 case "$(id -u) ${1:-}" in
     "0 zkServer.sh" | "0 zkfast")
         chown -R zookeeper "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"
-        exec setpriv --reuid zookeeper --regid zookeeper --init-groups "$0" "$@"
+        ZKFAST_TRANSLATED=$translated exec setpriv --reuid zookeeper --regid zookeeper --init-groups "$0" "$@"
         ;;
 esac
 
@@ -27,7 +43,7 @@ configuration() {
         standaloneEnabled "$ZOO_STANDALONE_ENABLED" \
         admin.enableServer "$ZOO_ADMINSERVER_ENABLED"
     for line in ${ZOO_SERVERS:-server.1=localhost:2888:3888;2181} \
-        ${ZOO_4LW_COMMANDS_WHITELIST:+"4lw.commands.whitelist=$ZOO_4LW_COMMANDS_WHITELIST"} ${ZOO_CFG_EXTRA:-}; do
+        ${ZOO_4LW_COMMANDS_WHITELIST:+"4lw.commands.whitelist=$ZOO_4LW_COMMANDS_WHITELIST"} ${translated:+"$translated"} ${ZOO_CFG_EXTRA:-}; do
         printf '%s\n' "$line"
     done
 }
