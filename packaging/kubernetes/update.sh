@@ -2,12 +2,13 @@
 # Replaces the pods that have an old template, one at a time. It evicts them, so the disruption budget applies, also against a
 # concurrent node drain. It can be interrupted and run again.
 #
-#   [STATEFULSET=zkfast] [TIMEOUT=1800] update.sh [options of kubectl, such as -n NAMESPACE]
+#   [STATEFULSET=zkfast] [SELECTOR=LABEL=VALUE,...] [TIMEOUT=1800] update.sh [options of kubectl, such as -n NAMESPACE]
 #
 # The original is in the Helm chart, whose update job runs it. packaging/kubernetes has a generated copy.
 set -eu
 
 name=${STATEFULSET:-zkfast}
+selector=${SELECTOR:-app.kubernetes.io/name=$name}
 # Seconds to wait for each pod: as long as the startup probe.
 timeout=${TIMEOUT:-1800}
 
@@ -17,7 +18,7 @@ if [ -z "${ZKFAST_SERVICE_ACCOUNT_DIR:-}" ]; then
     pod_fields=$pod_fields'{.status.conditions[?(@.type=="Ready")].status},{.metadata.deletionTimestamp}'
     get_budget() { kubectl "$@" get poddisruptionbudget "$name" -o 'jsonpath={.metadata.namespace}'; }
     get_set() { kubectl "$@" get statefulset "$name" -o "jsonpath=$set_fields"; }
-    get_pods() { kubectl "$@" get pods -l "app.kubernetes.io/name=$name" -o "jsonpath={range .items[*]}$pod_fields{\"\\n\"}{end}"; }
+    get_pods() { kubectl "$@" get pods -l "$selector" -o "jsonpath={range .items[*]}$pod_fields{\"\\n\"}{end}"; }
     evict() { echo "$eviction" | kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f -; }
 else
     # The job makes the same requests with curl and jq, because kubectl's own image has no shell.
@@ -39,7 +40,7 @@ else
             '[.metadata.generation, .status.observedGeneration, .spec.replicas, .status.availableReplicas, .status.updateRevision] | join(",")'
     }
     get_pods() {
-        get api/v1 "pods?labelSelector=app.kubernetes.io/name=$name" '.items[] | [.metadata.name, .metadata.uid,
+        get api/v1 "pods?labelSelector=$selector" '.items[] | [.metadata.name, .metadata.uid,
             .metadata.labels["controller-revision-hash"], [.status.conditions[]? | select(.type == "Ready")][0].status,
             .metadata.deletionTimestamp] | join(",")'
     }

@@ -71,12 +71,13 @@ spec:
             matchLabels: {app.kubernetes.io/name: zkfast}
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: zkfast
           image: zkfast:0.2.0
@@ -84,7 +85,8 @@ spec:
           command:
             - sh
             - -c
-            - name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
+            - |-
+              name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
           # The super user, for backups, handovers and scaling.
           envFrom:
             - secretRef: {name: zkfast-admin, optional: true}
@@ -118,17 +120,23 @@ spec:
             - {name: metrics, containerPort: 7000}
           # The port opens when the state is loaded, which may take up to half an hour here.
           startupProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 2
             failureThreshold: 900
+            httpGet:
+              path: /livez
+              port: admin
+            periodSeconds: 2
           # It does not ask for a quorum: a restart would not bring one back.
           livenessProbe:
-            httpGet: {path: /livez, port: admin}
+            failureThreshold: 6
+            httpGet:
+              path: /livez
+              port: admin
             periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet:
+              path: /readyz
+              port: admin
             periodSeconds: 2
             timeoutSeconds: 2
           resources:
@@ -140,8 +148,10 @@ spec:
               memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data, subPath: data}
             - {name: data, mountPath: /datalog, subPath: datalog}

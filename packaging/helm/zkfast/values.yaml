@@ -2,12 +2,25 @@
 
 # The name of the StatefulSet and of the clients' Service. Default: the name of the release.
 fullnameOverride: ""
+# Makes the default name RELEASE-NAMEOVERRIDE. Set it in a subchart, whose parent may use the release's name itself.
+# Changing the name of an installation starts an empty ensemble.
+nameOverride: ""
+# Labels of all resources and pods.
+commonLabels: {}
+
+# Uses the names, labels, user and directories of Bitnami's chart. See docs/bitnami.md.
+bitnami:
+  enabled: false
+  clusterDomain: cluster.local
 
 image:
+  # Used unless the repository names a registry. global.imageRegistry takes precedence.
+  registry: ""
   repository: zkfast
   # Default: the chart's appVersion.
   tag: ""
-  # A list such as [{name: registry-login}].
+  pullPolicy: ""
+  # A list such as [{name: registry-login}]. global.imagePullSecrets are added.
   pullSecrets: []
 
 # The number of servers. To change it later, follow docs/kubernetes.md, "Scale".
@@ -20,7 +33,12 @@ reconfiguredVoters: 0
 # Each server's volume. Kubernetes refuses to change these values after the installation.
 storage:
   size: 20Gi
-  # Default: the cluster's default class.
+  # Default: global.storageClass, or else the cluster's default class. With null, global.storageClass does not apply.
+  className: ""
+# A second volume for each server's transaction log. It cannot be added or removed later.
+logStorage:
+  enabled: false
+  size: 20Gi
   className: ""
 
 resources:
@@ -33,14 +51,46 @@ config: []
 env: []
 # Annotations of the servers' pods. A change restarts the servers.
 podAnnotations: {}
+podLabels: {}
+# Additions to the servers' pods, as in a pod's specification.
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
+# Fields that replace those of the servers' probes, such as {periodSeconds: 5}. {enabled: false} removes one of the first two.
+startupProbe: {}
+livenessProbe: {}
+readinessProbe: {}
+
+# With false, the cluster must assign the user and the fsGroup, as OpenShift does.
+fixedUser: true
+# Fields that replace those of the chart's security contexts, such as {runAsUser: 2000}.
+podSecurityContext: {}
+containerSecurityContext: {}
+
+# The account of the servers and the backup job. Its token is not mounted.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
+
+# The clients' Service. Clients outside the cluster also need networkPolicy.allowExternal.
+service:
+  # ClusterIP (the default), NodePort or LoadBalancer.
+  type: ""
+  annotations: {}
+  loadBalancerSourceRanges: []
 
 # Two members on one node can take the quorum with it. Set this to false only for a trial.
 onePodPerNode: true
+# The servers' affinity. A podAntiAffinity here replaces onePodPerNode.
+affinity: {}
 # ScheduleAnyway prefers an even spread over zones. DoNotSchedule requires it, and needs a zone label on the nodes.
 zoneSpread: ScheduleAnyway
-# These two apply to the jobs too.
+# These three apply to the jobs too.
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
 
 disruptionBudget:
   # How many pods node drains may stop at once. Above 1, it must be less than half of the voters.
@@ -48,12 +98,15 @@ disruptionBudget:
 
 networkPolicy:
   enabled: true
+  # Admits clients from any address.
+  allowExternal: false
   # The namespace that may read the metrics.
   monitoringNamespace: monitoring
 
 tls:
-  # A Secret with PEM files. Setting it opens port 2281 for clients with TLS.
+  # A Secret with the three entries below, or with tls.key, tls.crt and ca.crt. Setting it opens the port for clients with TLS.
   secretName: ""
+  port: 2281
   # The Secret's entry that holds the servers' key and certificate.
   keyStore: server.pem
   # Its entries with the authorities that are trusted for clients, and for members. Do not let the latter sign for clients.
@@ -61,9 +114,17 @@ tls:
   quorumTrustStore: ca.pem
   # Whether clients present a certificate: need, want or none.
   clientAuth: need
-  # With false, the Service and the NetworkPolicy offer clients only port 2281.
+  # With false, the Service and the NetworkPolicy offer clients only the TLS port.
   plainClients: true
   # TLS between the servers: none, accept, use or require. On a running ensemble, move one step in each upgrade.
+  quorum: none
+
+sasl:
+  # A Secret with the entry jaas.conf, and any keytabs. It is mounted at /sasl.
+  secretName: ""
+  # Logins of clients: none, accept or require.
+  clients: accept
+  # Logins between the servers: none, accept, use or require. On a running ensemble, move one step in each upgrade.
   quorum: none
 
 admin:

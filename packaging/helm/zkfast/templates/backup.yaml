@@ -5,16 +5,17 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}-backups
-  labels: {app.kubernetes.io/name: {{ $name }}-backup}
+  labels: {{ include "zkfast.labels" (list . "backup") }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
-  {{- include "zkfast.claim" .Values.backup.storage | nindent 2 }}
+  {{- $existing := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print $name "-backups") }}
+  {{- include "zkfast.claim" (list . .Values.backup.storage $existing) | nindent 2 }}
 ---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $name }}-backup
-  labels: {app.kubernetes.io/name: {{ $name }}-backup}
+  labels: {{ include "zkfast.labels" (list . "backup") }}
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
@@ -26,14 +27,17 @@ spec:
       template:
         metadata:
           # Not the members' label, by which the services and the disruption budget select pods.
-          labels: {app.kubernetes.io/name: {{ $name }}-backup}
+          labels: {{ include "zkfast.labels" (list . "backup") }}
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
+          {{- with include "zkfast.serviceAccount" . }}
+          serviceAccountName: {{ quote . }}
+          {{- end }}
           {{- include "zkfast.pod" . | nindent 10 }}
           containers:
             - name: backup
-              image: {{ include "zkfast.image" . }}
+              image: {{ include "zkfast.image" (list . "") }}
               workingDir: /backups
               # Old backups are deleted only after the new one is verified.
               command:
@@ -48,16 +52,19 @@ spec:
                 - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
               env:
                 - name: MEMBERS
-                  value: {{ range until (int .Values.replicas) }}{{ if . }},{{ end }}http://{{ $name }}-{{ . }}.{{ $name }}-members:8080{{ end }}
+                  value: {{ range until (int .Values.replicas) }}{{ if . }},{{ end }}http://{{ $name }}-{{ . }}.{{ include "zkfast.members" $ }}:8080{{ end }}
                 - {name: KEEP, value: "{{ int .Values.backup.keep }}"}
+                {{- include "zkfast.saslVariable" . | nindent 16 }}
               resources:
                 {{- toYaml .Values.backup.resources | nindent 16 }}
               {{- include "zkfast.container" . | nindent 14 }}
               volumeMounts:
                 - {name: backups, mountPath: /backups}
                 - {name: tmp, mountPath: /tmp}
+                {{- include "zkfast.saslMount" . | nindent 16 }}
           volumes:
             - {name: tmp, emptyDir: {}}
+            {{- include "zkfast.saslVolume" . | nindent 12 }}
             - name: backups
               persistentVolumeClaim: {claimName: {{ $name }}-backups}
 {{- end }}

@@ -18,20 +18,70 @@
 {{- if and (not .Values.tls.secretName) (or (ne .Values.tls.quorum "none") (not .Values.tls.plainClients)) }}
   {{- fail "tls.quorum and tls.plainClients need tls.secretName." }}
 {{- end }}
+{{- $sasl := merge (dict) (.Values.sasl | default dict) (dict "clients" "accept" "quorum" "none") }}
+{{- if and (not $sasl.secretName) (or (eq $sasl.clients "require") (ne $sasl.quorum "none")) }}
+  {{- fail "sasl.clients and sasl.quorum need sasl.secretName." }}
+{{- end }}
+{{- if not (dig "enabled" true (.Values.readinessProbe | default dict)) }}
+  {{- fail "Without the readinessProbe, an update or a node drain can lose the quorum. Leave it enabled." }}
+{{- end }}
 {{- range .Values.env }}
+  {{- if and $sasl.secretName (eq .name "JDK_JAVA_OPTIONS") }}
+    {{- fail "With sasl.secretName, the chart sets JDK_JAVA_OPTIONS itself. Put your flags into JVMFLAGS." }}
+  {{- end }}
   {{- if has .name (list "ZOO_SERVERS" "ZOO_MY_ID" "ZOO_INIT_LIMIT" "ZOO_SYNC_LIMIT" "ZOO_AUTOPURGE_PURGEINTERVAL" "ZOO_CFG_EXTRA") }}
     {{- fail (printf "The chart sets %s itself. Remove it from env, and put lines of zoo.cfg into config." .name) }}
   {{- end }}
 {{- end }}
 
-{{- /* From 3 voters to 5, servers 1 and 2 could form a quorum by the old list while 3, 4 and 5 form one by the new list. */}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  {{- range (first .spec.template.spec.containers).env }}
-    {{- if eq .name "ZOO_SERVERS" }}
-      {{- $running := sub (len (splitList "=" .value)) (len (splitList ":observer" .value)) }}
-      {{- if and (ne $voters $running) (ne $voters (int $.Values.reconfiguredVoters)) }}
-        {{- fail (printf "This upgrade changes the voters from %d to %d. Follow docs/kubernetes.md, \"Scale\"." $running $voters) }}
-      {{- end }}
+{{- /* Under another name, Helm would delete Bitnami's StatefulSet and start an empty ensemble. */}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and (.Values.bitnami).enabled (not $set) }}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+    {{- $labels := .spec.selector.matchLabels | default dict }}
+    {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "zookeeper") }}
+      {{- fail (printf "This release has the StatefulSet %s. Set fullnameOverride to that name." .metadata.name) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- with $set.spec }}
+  {{- /* Kubernetes would refuse the StatefulSet, but only after Helm has pointed the Services away from the running pods. */}}
+  {{- if ne (toJson .selector.matchLabels) (include "zkfast.selector" $ | printf "{%s}" | fromYaml | toJson) }}
+    {{- fail (printf "The StatefulSet %s selects other labels: %s. Check nameOverride and bitnami.enabled." $name (toJson .selector.matchLabels)) }}
+  {{- end }}
+  {{- $env := dict }}
+  {{- range (first .template.spec.containers).env }}{{ $_ := set $env .name (.value | default "") }}{{ end }}
+
+  {{- /* From 3 voters to 5, servers 1 and 2 could form a quorum by the old list while 3, 4 and 5 form one by the new list. */}}
+  {{- with $env.ZOO_SERVERS }}
+    {{- $running := sub (len (regexFindAll "\\S+" . -1)) (len (regexFindAll ":observer" . -1)) }}
+    {{- if and (ne $voters $running) (ne $voters (int $.Values.reconfiguredVoters)) }}
+      {{- fail (printf "This upgrade changes the voters from %d to %d. Follow docs/kubernetes.md, \"Scale\"." $running $voters) }}
+    {{- end }}
+  {{- end }}
+
+  {{- /* The upgrade from Bitnami's chart. Each row is a requirement, and whether it is violated. */}}
+  {{- if and ($.Values.bitnami).enabled $env.ZOO_PORT_NUMBER }}
+    {{- $on := dict }}
+    {{- range $key, $value := $env }}{{ $_ := set $on $key (has $value (list "yes" "true")) }}{{ end }}
+    {{- $claims := list }}
+    {{- range list .volumeClaimTemplates (include "zkfast.claims" $ | fromYamlArray) }}
+      {{- $each := list }}
+      {{- range . }}{{ $each = append $each (list .metadata.name .spec.resources.requests.storage .spec.storageClassName | join " ") }}{{ end }}
+      {{- $claims = append $claims (join ", " $each) }}
+    {{- end }}
+    {{- $first := printf "%s-0.%s-headless.%s.svc.%s:2888:3888" $name $name $.Release.Namespace $.Values.bitnami.clusterDomain }}
+    {{- range $requirement, $isViolated := dict
+      (printf "storage and logStorage like the existing claims (%s)" (first $claims)) (ne (first $claims) (last $claims))
+      (printf "server 1 at %s" $first) (not (regexMatch (printf "^%s(::1)?( |$)" $first) (get $env "ZOO_SERVERS")))
+      "client port 2181" (ne $env.ZOO_PORT_NUMBER "2181")
+      "sasl.secretName and sasl.clients" (and $on.ZOO_ENABLE_AUTH (or (not $sasl.secretName) (eq $sasl.clients "none")))
+      "sasl.quorum=require" (and $on.ZOO_ENABLE_QUORUM_AUTH (ne $sasl.quorum "require"))
+      "tls.secretName" (and $on.ZOO_TLS_CLIENT_ENABLE (not $.Values.tls.secretName))
+      "the same tls.port" (and $on.ZOO_TLS_CLIENT_ENABLE (ne ($env.ZOO_TLS_PORT_NUMBER | default "3181") (include "zkfast.tlsPort" $)))
+      "tls.quorum=require" (and $on.ZOO_TLS_QUORUM_ENABLE (ne $.Values.tls.quorum "require")) }}
+      {{- if $isViolated }}{{ fail (printf "Taking over this ensemble needs %s. See docs/bitnami.md." $requirement) }}{{ end }}
     {{- end }}
   {{- end }}
 {{- end }}

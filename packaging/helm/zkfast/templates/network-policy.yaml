@@ -5,32 +5,36 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "zkfast.labels" (list . "") }}
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: { {{- include "zkfast.selector" . -}} }
   policyTypes: [Ingress]
   # Probes come from the pod's own node, which is always admitted.
   ingress:
     - from:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: {{ $name }}}
+            matchLabels: { {{- include "zkfast.selector" . -}} }
       ports: [{port: 2181}, {port: 2888}, {port: 3888}, {port: 8080}]
     - from:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: {{ $name }}-backup}
       ports: [{port: 2181}, {port: 8080}]
+    {{- if .Values.networkPolicy.allowExternal }}
+    - ports:
+    {{- else }}
     # Clients: all pods of this namespace, and of namespaces with this label.
     - from:
         - podSelector: {}
         - namespaceSelector:
             matchLabels: {zkfast-client: "true"}
       ports:
+    {{- end }}
         {{- if .Values.tls.plainClients }}
         - {port: 2181}
         {{- end }}
         {{- if .Values.tls.secretName }}
-        - {port: 2281}
+        - {port: {{ include "zkfast.tlsPort" . }}}
         {{- end }}
     # Prometheus.
     - from:

@@ -4,10 +4,10 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
-  labels: {{ merge (dict) .Values.serviceMonitor.labels (dict "app.kubernetes.io/name" $name) | toJson }}
+  labels: {{ merge (dict) .Values.serviceMonitor.labels (include "zkfast.labels" (list . "") | fromYaml) | toJson }}
 spec:
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: { {{- include "zkfast.selector" . -}} }
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval }}

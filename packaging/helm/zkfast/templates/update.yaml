@@ -1,14 +1,17 @@
 {{- if .Values.update.enabled }}
 {{- $name := include "zkfast.name" . -}}
+{{- $logsIn := and .Values.admin.enabled (.Values.sasl).secretName -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}-update
+  labels: {{ include "zkfast.labels" (list . "update") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-update
+  labels: {{ include "zkfast.labels" (list . "update") }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $name }}]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get], resourceNames: [{{ $name }}]}
@@ -25,6 +28,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}-update
+  labels: {{ include "zkfast.labels" (list . "update") }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-update}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-update, namespace: {{ quote .Release.Namespace }}}
@@ -33,6 +37,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-update
+  labels: {{ include "zkfast.labels" (list . "update") }}
   annotations:
     # An installation waits for its pods too, and replaces those that it has adopted.
     helm.sh/hook: post-install,post-upgrade,post-rollback
@@ -43,7 +48,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}-update}
+      labels: {{ include "zkfast.labels" (list . "update") }}
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}-update
@@ -51,7 +56,7 @@ spec:
       containers:
         - name: update
           # If the servers' new image cannot be pulled, this job does not start, and no server is stopped.
-          image: {{ .Values.update.image | default (include "zkfast.image" .) }}
+          image: {{ include "zkfast.image" (list . .Values.update.image) }}
           command:
             - sh
             - -c
@@ -63,12 +68,22 @@ spec:
             - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
           {{- end }}
           env:
-            - {name: ZKFAST_SERVER, value: "{{ $name }}-members:2181"}
+            - {name: ZKFAST_SERVER, value: "{{ include "zkfast.members" $ }}:2181"}
             - {name: STATEFULSET, value: {{ $name }}}
+            - {name: SELECTOR, value: {{ include "zkfast.selector" . | replace ":" "=" | replace "\"" "" | nospace | quote }}}
             - {name: TIMEOUT, value: "{{ int .Values.update.podTimeoutSeconds }}"}
             - {name: ZKFAST_SERVICE_ACCOUNT_DIR, value: /var/run/secrets/kubernetes.io/serviceaccount}
+            {{- if $logsIn }}
+            {{- include "zkfast.saslVariable" . | nindent 12 }}
+            {{- end }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {cpu: 500m, memory: 64Mi}
           {{- include "zkfast.container" . | nindent 10 }}
+      {{- if $logsIn }}
+          volumeMounts:
+            {{- include "zkfast.saslMount" . | nindent 12 }}
+      volumes:
+        {{- include "zkfast.saslVolume" . | nindent 8 }}
+      {{- end }}
 {{- end }}

@@ -1,40 +1,55 @@
 {{- $name := include "zkfast.name" . -}}
 {{- $tls := .Values.tls -}}
+{{- $sasl := merge (dict) (.Values.sasl | default dict) (dict "clients" "accept" "quorum" "none") -}}
+{{- $service := .Values.service | default dict -}}
+{{- $domain := "" -}}
+{{- if (.Values.bitnami).enabled }}{{ $domain = printf ".%s.svc.%s" .Release.Namespace .Values.bitnami.clusterDomain }}{{ end -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-members
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  name: {{ include "zkfast.members" $ }}
+  labels: {{ include "zkfast.labels" (list . "") }}
 spec:
   clusterIP: None
   # A member is ready only with a quorum, and needs the others' names to get one.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: {{ $name }}}
+  selector: { {{- include "zkfast.selector" . -}} }
   ports:
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}
     - {name: metrics, port: 7000}
+    {{- if (.Values.bitnami).enabled }}
+    - {name: client, port: 2181}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "zkfast.labels" (list . "") }}
+  {{- with $service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
-  selector: {app.kubernetes.io/name: {{ $name }}}
+  {{- range $key, $value := omit $service "annotations" }}
+  {{- if $value }}
+  {{ $key }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
+  selector: { {{- include "zkfast.selector" . -}} }
   ports:
     {{- if $tls.plainClients }}
     - {name: client, port: 2181}
     {{- end }}
     {{- if $tls.secretName }}
-    - {name: client-tls, port: 2281}
+    - {name: client-tls, port: {{ include "zkfast.tlsPort" . }}}
     {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "zkfast.labels" (list . "") }}
 spec:
   maxUnavailable: {{ .Values.disruptionBudget.maxUnavailable }}
   {{- if and (eq (int .Values.replicas) 1) (semverCompare ">=1.27-0" .Capabilities.KubeVersion.Version) }}
@@ -42,15 +57,15 @@ spec:
   unhealthyPodEvictionPolicy: AlwaysAllow
   {{- end }}
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: { {{- include "zkfast.selector" . -}} }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {{ include "zkfast.labels" (list . "") }}
 spec:
-  serviceName: {{ $name }}-members
+  serviceName: {{ include "zkfast.members" $ }}
   # ZOO_SERVERS has a line for each. Changing this number alone does not change the ensemble.
   replicas: {{ .Values.replicas }}
   # One after the other, the first pod would wait for a quorum for ever.
@@ -60,39 +75,54 @@ spec:
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 10
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: { {{- include "zkfast.selector" . -}} }
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}}
+      labels: {{ include "zkfast.labels" (list . "" .Values.podLabels) }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       automountServiceAccountToken: false
-      {{- if .Values.onePodPerNode }}
+      {{- with include "zkfast.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- if or .Values.onePodPerNode .Values.affinity }}
       affinity:
+      {{- end }}
+      {{- range $kind, $rules := .Values.affinity }}
+        {{ $kind }}: {{ toJson $rules }}
+      {{- end }}
+      {{- if and .Values.onePodPerNode (not (hasKey (.Values.affinity | default dict) "podAntiAffinity")) }}
         podAntiAffinity:
           # Two members on one node would take the quorum with it.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: {{ $name }}}
+                matchLabels: { {{- include "zkfast.selector" . -}} }
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.zoneSpread }}
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: {{ $name }}}
+            matchLabels: { {{- include "zkfast.selector" . -}} }
       {{- include "zkfast.pod" . | nindent 6 }}
+      {{- with .Values.initContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
         - name: zkfast
-          image: {{ include "zkfast.image" . }}
+          image: {{ include "zkfast.image" (list . "") }}
           # The pod {{ $name }}-0 is server 1.
           command:
             - sh
             - -c
-            - name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
+            - |-
+              {{- if $tls.secretName }}
+              {{- .Files.Get "files/certificate.sh" | trim | nindent 14 }}
+              {{- end }}
+              name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
           # The super user, for backups, handovers and scaling.
           envFrom:
             - secretRef: {name: {{ include "zkfast.adminSecret" . }}, optional: {{ not .Values.admin.enabled }}}
@@ -102,11 +132,18 @@ spec:
               value: >-
                 {{- range until (int .Values.replicas) }}
                 {{- $role := ternary ":observer" "" (ge . (sub $.Values.replicas $.Values.observers)) }}
-                server.{{ add1 . }}={{ $name }}-{{ . }}.{{ $name }}-members:2888:3888{{ $role }}
+                server.{{ add1 . }}={{ $name }}-{{ . }}.{{ include "zkfast.members" $ }}{{ $domain }}:2888:3888{{ $role }}
                 {{- end }}
             - {name: ZOO_INIT_LIMIT, value: "10"}
             - {name: ZOO_SYNC_LIMIT, value: "5"}
             - {name: ZOO_AUTOPURGE_PURGEINTERVAL, value: "1"}
+            {{- if and (.Values.bitnami).enabled (not (.Values.logStorage).enabled) }}
+            - {name: ZOO_DATA_LOG_DIR, value: /data}
+            {{- end }}
+            {{- if $tls.secretName }}
+            - {name: KEY_STORE, value: {{ quote $tls.keyStore }}}
+            {{- end }}
+            {{- include "zkfast.saslVariable" . | nindent 12 }}
             # A new pod's own name may still resolve to the address of the old one, hence all addresses.
             # The probes need the AdminServer, through which any pod could otherwise download and replace all data.
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
@@ -122,7 +159,7 @@ spec:
                 reconfigEnabled={{ .Values.admin.enabled }}
                 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
                 {{- if $tls.secretName }}
-                secureClientPort=2281
+                secureClientPort={{ include "zkfast.tlsPort" . }}
                 ssl.keyStore.location=/tls/{{ $tls.keyStore }}
                 ssl.trustStore.location=/tls/{{ $tls.clientTrustStore }}
                 ssl.clientAuth={{ $tls.clientAuth }}
@@ -133,6 +170,15 @@ spec:
                 ssl.quorum.keyStore.location=/tls/{{ $tls.keyStore }}
                 ssl.quorum.trustStore.location=/tls/{{ $tls.quorumTrustStore }}
                 {{- end }}
+                {{- if and $sasl.secretName (ne $sasl.clients "none") }}
+                authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
+                sessionRequireClientSASLAuth={{ eq $sasl.clients "require" }}
+                {{- end }}
+                {{- if ne $sasl.quorum "none" }}
+                quorum.auth.enableSasl=true
+                quorum.auth.learnerRequireSasl={{ ne $sasl.quorum "accept" }}
+                quorum.auth.serverRequireSasl={{ eq $sasl.quorum "require" }}
+                {{- end }}
                 {{- range .Values.config }}
                 {{ . }}
                 {{- end }}
@@ -142,33 +188,30 @@ spec:
           ports:
             - {name: client, containerPort: 2181}
             {{- if $tls.secretName }}
-            - {name: client-tls, containerPort: 2281}
+            - {name: client-tls, containerPort: {{ include "zkfast.tlsPort" . }}}
             {{- end }}
             - {name: quorum, containerPort: 2888}
             - {name: election, containerPort: 3888}
             - {name: admin, containerPort: 8080}
             - {name: metrics, containerPort: 7000}
           # The port opens when the state is loaded, which may take up to half an hour here.
-          startupProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 2
-            failureThreshold: 900
+          {{- list . "startupProbe" "{httpGet: {path: /livez, port: admin}, periodSeconds: 2, failureThreshold: 900}"
+            | include "zkfast.probe" | nindent 10 }}
           # It does not ask for a quorum: a restart would not bring one back.
-          livenessProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: admin}
-            periodSeconds: 2
-            timeoutSeconds: 2
+          {{- list . "livenessProbe" "{httpGet: {path: /livez, port: admin}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}"
+            | include "zkfast.probe" | nindent 10 }}
+          {{- list . "readinessProbe" "{httpGet: {path: /readyz, port: admin}, periodSeconds: 2, timeoutSeconds: 2}"
+            | include "zkfast.probe" | nindent 10 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           {{- include "zkfast.container" . | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data, subPath: data}
+            {{- if (.Values.logStorage).enabled }}
+            - {name: data-log, mountPath: /datalog}
+            {{- else }}
             - {name: data, mountPath: /datalog, subPath: datalog}
+            {{- end }}
             - {name: data, mountPath: /logs, subPath: logs}
             # Empty in each new pod, so that zoo.cfg follows the variables.
             - {name: conf, mountPath: /conf}
@@ -177,6 +220,13 @@ spec:
             {{- if $tls.secretName }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- include "zkfast.saslMount" . | nindent 12 }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+        {{- range .Values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - {name: conf, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
@@ -184,8 +234,9 @@ spec:
         - name: tls
           secret: {secretName: {{ quote $tls.secretName }}, defaultMode: 0440}
         {{- end }}
+        {{- include "zkfast.saslVolume" . | nindent 8 }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        {{- include "zkfast.claim" .Values.storage | nindent 8 }}
+    {{- include "zkfast.claims" . | nindent 4 }}
