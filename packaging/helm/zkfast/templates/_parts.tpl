@@ -50,6 +50,14 @@ app.kubernetes.io/name: {{ include "zkfast.name" . }}
 {{- with .Values.serviceAccount }}{{ if .name }}{{ .name }}{{ else if .create }}{{ include "zkfast.name" $ }}{{ end }}{{ end }}
 {{- end }}
 
+{{/* Kubernetes restores a removed serviceAccountName from the deprecated serviceAccount, even if Helm has deleted that account. */}}
+{{- define "zkfast.podAccount" -}}
+{{- with include "zkfast.serviceAccount" . | default (ternary "" "default" (empty (.Values.bitnami).enabled)) -}}
+serviceAccountName: {{ quote . }}
+serviceAccount: {{ quote . }}
+{{- end }}
+{{- end }}
+
 {{/* YAML from a list of two maps: defaults, and the keys that replace them. A null removes a key. */}}
 {{- define "zkfast.override" -}}
 {{- $result := first . }}

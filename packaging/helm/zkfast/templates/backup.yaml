@@ -31,9 +31,7 @@ spec:
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
-          {{- with include "zkfast.serviceAccount" . }}
-          serviceAccountName: {{ quote . }}
-          {{- end }}
+          {{- include "zkfast.podAccount" . | nindent 10 }}
           {{- include "zkfast.pod" . | nindent 10 }}
           containers:
             - name: backup

@@ -68,7 +68,9 @@ spec:
             - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
           {{- end }}
           env:
-            - {name: ZKFAST_SERVER, value: "{{ include "zkfast.members" $ }}:2181"}
+            # Not the Service, which may still lead to a removed member.
+            - name: ZKFAST_SERVER
+              value: {{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ include "zkfast.members" $ }}:2181{{ end }}
             - {name: STATEFULSET, value: {{ $name }}}
             - {name: SELECTOR, value: {{ include "zkfast.selector" . | replace ":" "=" | replace "\"" "" | nospace | quote }}}
             - {name: TIMEOUT, value: "{{ int .Values.update.podTimeoutSeconds }}"}

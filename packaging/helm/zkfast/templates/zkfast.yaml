@@ -84,9 +84,7 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
-      {{- with include "zkfast.serviceAccount" . }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
+      {{- include "zkfast.podAccount" . | nindent 6 }}
       {{- if or .Values.onePodPerNode .Values.affinity }}
       affinity:
       {{- end }}
