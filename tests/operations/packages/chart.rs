@@ -1,16 +1,20 @@
 //! The Helm chart, and the manifests that are generated from it. No cluster is needed.
 
 use super::{
-    container::image_variables,
-    isolated,
     manifest::{self, list, spec, text},
-    packaging,
+    packaging, run_pods,
 };
 use serde_json::{Value, json};
 use std::{fs, process::Command};
 use support::{script, tools};
 
 const SECURED: &str = "admin.enabled=true,backup.enabled=true,tls.secretName=keys,tls.quorum=require";
+const ADDITIONS: &str = "sasl.secretName=logins,commonLabels.team=a,podLabels.tier=b,priorityClassName=high,image.pullPolicy=Never,\
+    serviceAccount.create=true,service.type=NodePort,service.annotations.a=b,logStorage.enabled=true,fixedUser=false,\
+    extraVolumes[0].name=more,extraVolumeMounts[0].name=more,extraVolumeMounts[0].mountPath=/more,initContainers[0].name=first,\
+    sidecars[0].name=second,livenessProbe.tcpSocket.port=client,startupProbe.enabled=false,readinessProbe.periodSeconds=7,\
+    affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=zone,networkPolicy.allowExternal=true,\
+    podSecurityContext.fsGroup=5,containerSecurityContext.readOnlyRootFilesystem=false";
 
 fn helm(arguments: &[&str], values: &str) -> Command {
     let mut helm = Command::new(tools::require("conda/bin/helm"));
@@ -55,7 +59,8 @@ fn chart_with_all_options_passes_lint_and_schema() {
     let values = format!(
         "{SECURED},fullnameOverride=zoo,replicas=6,observers=1,disruptionBudget.maxUnavailable=2,storage.className=fast,\
          tls.plainClients=false,serviceMonitor.enabled=true,zoneSpread=DoNotSchedule,onePodPerNode=false,nodeSelector.disk=ssd,\
-         tolerations[0].key=zoo,image.pullSecrets[0].name=login,podAnnotations.a=b,env[0].name=A,env[0].value=b,config[0]=snapCount=9"
+         tolerations[0].key=zoo,image.pullSecrets[0].name=login,podAnnotations.a=b,env[0].name=A,env[0].value=b,config[0]=snapCount=9,\
+         {ADDITIONS}"
     );
     for values in ["", "replicas=1", &values] {
         script::transcript(&mut helm(&["lint", "--strict"], values));
@@ -69,7 +74,7 @@ fn chart_with_all_options_passes_lint_and_schema() {
     fs::write(&file, &known).expect("a file");
     let mut validator = Command::new(tools::require("python/bin/kubernetes-validate"));
     let report = script::transcript(validator.arg("--strict").arg(file));
-    assert_eq!(report.matches(" passed for resource ").count(), 11, "{report}");
+    assert_eq!(report.matches(" passed for resource ").count(), 12, "{report}");
     for name in ["/name\":\"zkfast", "zkfast-members", "zkfast-admin", "zkfast-backup", "zkfast-update"] {
         assert!(!known.contains(name), "{name}");
     }
@@ -94,6 +99,8 @@ fn unsafe_values_are_refused() {
         ("storage.size=20GB", "size"),
         ("backup.keep=0", "keep"),
         ("tls.quorum=require", "tls.secretName"),
+        ("sasl.clients=require", "sasl.secretName"),
+        ("readinessProbe.enabled=false", "lose the quorum"),
         ("tls.secretname=keys", "secretname"),
         ("fullnameOverride=a.b", "fullnameOverride"),
     ] {
@@ -135,23 +142,113 @@ fn update_job_replaces_one_member_at_a_time() {
 /// Danger: a documented command fails in a real pod, for example because it cannot write to `/tmp`.
 #[test]
 fn documented_commands_run_with_the_pods_mounts_and_user() {
-    let Some(mut pods) = isolated("chart.sh") else { return };
-    let home = support::directory();
-    let (three, five) = (render(SECURED), render(&format!("{SECURED},replicas=5,observers=2")));
-    for (file, owner) in [
-        ("three.json", spec(&three, "StatefulSet")),
-        ("five.json", spec(&five, "StatefulSet")),
-        ("backup.json", &spec(&three, "CronJob")["jobTemplate"]["spec"]),
-    ] {
-        fs::write(home.path().join(file), owner["template"]["spec"].to_string()).expect("a file");
+    run_pods("chart.sh", &[]);
+}
+
+/// Danger: Curator replaces its connect string with names that it cannot resolve, or with the plain port.
+#[test]
+fn curator_clients_survive_an_update() {
+    tools::require("apache/lib");
+    run_pods("curator.sh", &["fresh"]);
+}
+
+/// Danger: with `reconfigEnabled`, the ensemble keeps publishing the client ports of the released chart.
+#[test]
+fn curator_clients_survive_an_update_of_an_upgraded_installation() {
+    tools::require("apache/lib");
+    run_pods("curator.sh", &["upgraded"]);
+}
+
+/// Danger: no update can replace a broken single server; or a drain evicts a second member of an ensemble.
+#[test]
+fn only_a_single_server_is_always_evicted_when_broken() {
+    for (values, policy) in [("replicas=1", json!("AlwaysAllow")), ("", Value::Null)] {
+        assert_eq!(spec(&render(values), "PodDisruptionBudget")["unhealthyPodEvictionPolicy"], policy);
     }
-    let root = home.path().to_str().expect("UTF-8");
-    pods.args(
-        image_variables(home.path())
-            .iter()
-            .map(|(name, value)| format!("{name}={}", value.replace(root, ""))),
-    )
-    .env("program", support::program())
-    .env("repository", support::repository());
-    script::transcript(pods.current_dir(home.path()));
+}
+
+/// Danger: a value is accepted and ignored, or displaces a default that protects the quorum.
+#[test]
+fn values_reach_the_pod_and_the_service() {
+    let resources = render(ADDITIONS);
+    assert!(resources.iter().all(|resource| resource["metadata"]["labels"]["team"] == "a"));
+    let service =
+        resources.iter().find(|resource| resource["spec"]["type"] == "NodePort").expect("a Service");
+    assert_eq!(service["metadata"]["annotations"]["a"], "b");
+    assert_eq!(spec(&resources, "NetworkPolicy")["ingress"][2], json!({"ports": [{"port": 2181}]}));
+    let pod = &spec(&resources, "StatefulSet")["template"];
+    assert_eq!(
+        pod["metadata"]["labels"],
+        json!({"app.kubernetes.io/name": "zkfast", "team": "a", "tier": "b"})
+    );
+    assert_eq!(pod["spec"]["affinity"].as_object().expect("an affinity").len(), 2);
+    for (path, expected) in [
+        ("/priorityClassName", json!("high")),
+        ("/serviceAccountName", json!("zkfast")),
+        ("/securityContext/runAsUser", Value::Null),
+        ("/securityContext/fsGroup", json!(5)),
+        ("/initContainers/0/name", json!("first")),
+        ("/volumes/3/name", json!("more")),
+        ("/containers/1/name", json!("second")),
+        ("/containers/0/volumeMounts/6/mountPath", json!("/more")),
+        ("/containers/0/imagePullPolicy", json!("Never")),
+        ("/containers/0/securityContext/readOnlyRootFilesystem", json!(false)),
+        ("/containers/0/startupProbe", Value::Null),
+        ("/containers/0/livenessProbe/httpGet", Value::Null),
+        ("/containers/0/readinessProbe/periodSeconds", json!(7)),
+        ("/containers/0/readinessProbe/httpGet/path", json!("/readyz")),
+    ] {
+        assert_eq!(pod["spec"].pointer(path).unwrap_or(&Value::Null), &expected, "{path}");
+    }
+}
+
+/// Danger: `helm upgrade --reuse-values` fails or changes the pods, because the released chart lacked these values.
+#[test]
+fn values_of_the_released_chart_suffice() {
+    let absent = "nameOverride commonLabels bitnami image.registry image.pullPolicy logStorage podLabels extraVolumes extraVolumeMounts \
+        initContainers sidecars startupProbe livenessProbe readinessProbe fixedUser podSecurityContext containerSecurityContext \
+        serviceAccount service affinity priorityClassName networkPolicy.allowExternal tls.port sasl ";
+    assert_eq!(render(&(absent.replace(' ', "=null,") + SECURED)), render(SECURED));
+}
+
+/// Danger: a subchart takes its parent's names, or ignores the parent's registry and storage class.
+#[test]
+fn subchart_has_its_own_names_and_uses_global_values() {
+    let home = support::directory();
+    let (charts, file) = (home.path().join("charts"), home.path().join("all.yaml"));
+    fs::create_dir(&charts).expect("a directory");
+    script::transcript(Command::new("cp").arg("-R").arg(packaging("helm/zkfast")).arg(charts));
+    fs::write(home.path().join("Chart.yaml"), "{apiVersion: v2, name: app, version: 1.0.0}").expect("a file");
+    let values = "global.imageRegistry=mirror.example,global.storageClass=fast,global.imagePullSecrets[0]=login,\
+        zkfast.nameOverride=zoo,zkfast.image.tag=a,zkfast.update.image=own.example/tools";
+    let mut helm = Command::new(tools::require("conda/bin/helm"));
+    fs::write(&file, script::transcript(helm.args(["template", "app", "--set", values]).arg(home.path())))
+        .expect("a file");
+    let resources = manifest::read(&file);
+    assert!(resources.iter().all(|resource| text(&resource["metadata"]["name"]).starts_with("app-zoo")));
+    let (set, job) = (spec(&resources, "StatefulSet"), spec(&resources, "Job"));
+    assert_eq!(set["selector"]["matchLabels"], json!({"app.kubernetes.io/name": "app-zoo"}));
+    assert_eq!(set["volumeClaimTemplates"][0]["spec"]["storageClassName"], "fast");
+    for (owner, image) in [(set, "mirror.example/zkfast:a"), (job, "own.example/tools")] {
+        assert_eq!(owner["template"]["spec"]["containers"][0]["image"], image);
+        assert_eq!(owner["template"]["spec"]["imagePullSecrets"], json!([{"name": "login"}]));
+    }
+}
+
+/// Danger: Kubernetes refuses the upgrade from Bitnami's chart. The expected fields are those of its version 13.8.8.
+#[test]
+fn immutable_fields_can_match_those_of_bitnami() {
+    let resources = render("bitnami.enabled=true,logStorage.enabled=true");
+    let set = spec(&resources, "StatefulSet");
+    assert_eq!(set["serviceName"], "zkfast-zookeeper-headless");
+    assert_eq!(set["template"]["spec"]["serviceAccountName"], "default", "Helm deletes the old account");
+    assert!(
+        list(&set["volumeClaimTemplates"])
+            .map(|claim| text(&claim["metadata"]["name"]))
+            .eq(["data", "data-log"])
+    );
+    let expected = "app.kubernetes.io/component=zookeeper,app.kubernetes.io/instance=zkfast,app.kubernetes.io/name=zookeeper";
+    let labels: Value = expected.split(',').filter_map(|label| label.split_once('=')).collect();
+    assert_eq!(set["selector"]["matchLabels"], labels);
+    assert!(spec(&resources, "Job").to_string().contains(expected));
 }

@@ -20,3 +20,6 @@ for id in 1 2 3; do
     retry ip netns exec "$set-$id" "${words[@]}"
 done
 retry "$program" members list --server zoo1:2181 | grep '3 of 3 voters'
+# Curator would connect to these client addresses, which the host cannot resolve.
+members=$(retry "$program" cli --server zoo1:2181 config)
+[[ $members = *zoo3* && $members != *';'* ]]

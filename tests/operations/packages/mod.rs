@@ -6,6 +6,7 @@ mod deb;
 mod image;
 mod kubernetes;
 mod manifest;
+mod other_images;
 mod readiness;
 
 use std::{path::PathBuf, process::Command};
@@ -29,4 +30,13 @@ fn isolated(name: &str) -> Option<Command> {
     let mut command = unshare();
     command.arg("bash").arg(script::test_file(&format!("operations/packages/{name}")));
     Some(command)
+}
+
+/// Runs a script of this folder that uses `imitated-pods.sh`.
+fn run_pods(name: &str, arguments: &[&str]) {
+    support::tools::require("conda/bin/helm");
+    let Some(mut pods) = isolated(name) else { return };
+    let home = support::directory();
+    pods.args(arguments).env("program", support::program()).env("repository", support::repository());
+    script::transcript(pods.current_dir(home.path()));
 }

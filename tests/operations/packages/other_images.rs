@@ -1,0 +1,33 @@
+//! The image and the chart in the place of Bitnami's and Confluent's.
+
+use super::run_pods;
+use support::tools;
+
+/// Danger: a variable is dropped without a message, or a server starts empty beside its old data.
+#[test]
+fn variables_and_volumes_are_translated_or_reported() {
+    run_pods("variables.sh", &["files"]);
+}
+
+/// Danger: Confluent's variables start three standalone servers.
+#[test]
+fn confluent_variables_form_an_ensemble() {
+    run_pods("variables.sh", &["ensemble"]);
+}
+
+/// Danger: the image does not run in Bitnami's pods, or the chart does not find their data.
+#[test]
+fn chart_takes_over_from_the_image_in_bitnami_pods() {
+    tools::require("apache/lib");
+    run_pods("bitnami.sh", &["image", "chart"]);
+}
+
+/// Danger: the steps of docs/bitnami.md lose a session, a write or an ACL.
+#[test]
+#[ignore = "--long apache39"]
+fn apache_in_bitnami_pods_migrates_and_rolls_back() {
+    tools::require("apache/3.9");
+    for target in ["chart", "image"] {
+        run_pods("bitnami.sh", &["apache", target, "apache"]);
+    }
+}

@@ -1,0 +1,97 @@
+#!/bin/bash
+# Runs the image as Docker does, as root, with Bitnami's and Confluent's variables and volumes.
+# $1 is "files" to check what the entry point writes and reports, or "ensemble" to start Confluent's three servers.
+set -euxo pipefail
+
+set=zoo service=compose
+# shellcheck source=tests/operations/packages/imitated-pods.sh
+. "${0%/*}/imitated-pods.sh"
+
+echo zookeeper:x:1000:1000::: > passwd
+echo zookeeper:x:1000: > group
+mount --bind passwd /etc/passwd
+mount --bind group /etc/group
+jq -n '{securityContext: {runAsUser: 0}, containers: [{command: []}]}' > container.json
+has_formed() { zkfast members list --server zoo-1:32181 | grep '3 of 3 voters'; }
+
+if [ "$1" = ensemble ]; then
+    create_logins
+    cp client.jaas image
+    for id in 1 2 3; do
+        create $id container.json
+        mkdir -p zoo-$id/var/lib/zookeeper/{data,log}
+        enter zoo-$id ZOOKEEPER_SERVER_ID=$id ZOOKEEPER_CLIENT_PORT=32181 'ZOOKEEPER_SERVERS=zoo-1:2888:3888;zoo-2:2888:3888;zoo-3:2888:3888' \
+            ZOOKEEPER_AUTH_PROVIDER_SASL=org.apache.zookeeper.server.auth.SASLAuthenticationProvider \
+            'KAFKA_OPTS=-Djava.security.auth.login.config=/client.jaas -Dzookeeper.sessionRequireClientSASLAuth=true' \
+            /docker-entrypoint.sh /etc/confluent/docker/run &
+    done
+    CLIENT_JVMFLAGS=-Djava.security.auth.login.config=client.jaas retry has_formed
+    retry compgen -G 'zoo-1/var/lib/zookeeper/log/version-2/log.*'
+    if zkfast cli --server zoo-1:32181 ls / || passes 1 8080/livez; then exit 1; fi
+    exit
+fi
+
+# In the place of the server, a script prints its user and its configuration.
+cat > image/usr/local/bin/zkServer.sh <<'END'
+#!/bin/sh
+echo "user=$(id -u)" && cat /conf/* && echo "myid=$(cat "$ZOO_DATA_DIR/myid")"
+END
+create 0 container.json
+restart() { enter zoo-0 "$@" /docker-entrypoint.sh zkServer.sh > out 2>&1 || echo "exit=$?" >> out; cat out >&2; }
+run() { find zoo-0/{conf,data} -type f -delete && restart "$@"; }
+has() { for line; do grep -qxF -- "$line" out; done; }
+lacks() { if grep -E "$1" out; then exit 1; fi; }
+stops() { has exit=2; grep "^docker-entrypoint.sh: .*$1" out; }
+
+run ALLOW_ANONYMOUS_LOGIN=yes ZOO_SERVER_ID=2 ZOO_SERVERS=a:2888:3888,0.0.0.0:2888:3888 ZOO_AUTOPURGE_INTERVAL=4 ZOO_CFG_a_b=c
+has user=1000 myid=2 'server.2=0.0.0.0:2888:3888;2181' autopurge.purgeInterval=4 initLimit=10 a.b=c dataDir=/data
+lacks 'localhost|entrypoint|Interval=0'
+run 'ZOO_SERVERS=[::1]:1:2::5 b:1:2:observer::7' ZOO_PORT_NUMBER=2182 ZOO_HEAP_SIZE=512
+has 'server.5=[::1]:1:2;2182' 'server.7=b:1:2:observer;2182'
+grep 'ZOO_HEAP_SIZE is ignored' out
+tls=(ZOO_TLS_CLIENT_ENABLE=true ZOO_TLS_CLIENT_KEYSTORE_FILE=/k 'ZOO_TLS_CLIENT_KEYSTORE_PASSWORD=a b*')
+restart "${tls[@]}"
+stops 'ZOO_TLS.*zoo.cfg lacks'
+run "${tls[@]}"
+restart "${tls[@]}"
+has secureClientPort=3181 clientPort=2181 ssl.keyStore.location=/k 'ssl.keyStore.password=a b*' admin.serverAddress=127.0.0.1
+lacks entrypoint
+run ZOOKEEPER_SECURE_CLIENT_PORT=2182 ZOOKEEPER_SSL_CIPHER_SUITES=a ZOOKEEPER_SSL_OCPS=true ZOOKEEPER_TICK_TIME=9 'ZOOKEEPER_GROUPS=1:2;3'
+has secureClientPort=2182 ssl.ciphersuites=a ssl.ocsp=true tickTime=9 group.2=3
+lacks '2181|entrypoint'
+
+# The variables of a Kubernetes Service, and stray ones, do not change a container for the official image.
+run ZOO_MY_ID=1
+mv out official
+run ZOOKEEPER_CLIENT_PORT=tcp://a:1 ZOOKEEPER_SERVICE_PORT_CLIENT_TLS=1 ZOOKEEPER_PORT_1_TCP_ADDR=a
+diff official out
+run ZOO_MY_ID=1 ALLOW_ANONYMOUS_LOGIN=yes
+diff official out
+
+for variable in ALLOW_ANONYMOUS_LOGIN=no ZOO_ENABLE_AUTH=on ZOO_SERVERS=a,b ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl \
+    'ZOOKEEPER_SERVERS=a:1:2;b:1:2' ZOO_ENABLE_AUTH_FILE=/missing; do
+    run "$variable"
+    stops "${variable%=*}"
+done
+run ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=hidden
+stops ZOO_SERVER_PASSWORDS
+lacks hidden
+
+install -D /dev/null zoo-0/var/lib/zookeeper/data/version-2/snapshot.0
+run ZOOKEEPER_CLIENT_PORT=2181
+stops 'log volume'
+mkdir -p zoo-0/var/lib/zookeeper/log/version-2
+run
+has dataDir=/var/lib/zookeeper/data dataLogDir=/var/lib/zookeeper/log
+
+install -d -o 1234 zoo-0/bitnami/zookeeper/data/version-2
+run
+has user=1234 data{,Log}Dir=/bitnami/zookeeper/data
+run ZOO_SERVER_ID=2 ZOO_SERVERS=a:1:2,b:1:2
+stops 'another id'
+rm zoo-0/conf/zoo.cfg -f
+chown 1000 zoo-0/conf
+install -D /dev/null zoo-0/data/version-2/snapshot.0
+restart ALLOW_ANONYMOUS_LOGIN=yes
+has dataDir=/data
+grep 'using the data in /data' out
