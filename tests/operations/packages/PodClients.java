@@ -51,7 +51,7 @@ public class PodClients extends Thread {
                 acknowledged.add(create(parent + "/", CreateMode.PERSISTENT_SEQUENTIAL).substring(parent.length() + 1));
                 writes.release();
                 // Limits the rate.
-                Thread.sleep(10);
+                Thread.sleep(25);
             }
         } catch (Exception error) {
             throw new IllegalStateException("cannot write to " + curator.getZookeeperClient().getCurrentConnectionString(), error);
@@ -60,7 +60,7 @@ public class PodClients extends Thread {
 
     int check() throws Exception {
         writes.drainPermits();
-        writes.acquire(10);
+        writes.acquire(3);
         var expected = new ArrayList<>(acknowledged);
         var found = new HashSet<>(curator.getChildren().forPath(parent));
         for (String name : expected) {

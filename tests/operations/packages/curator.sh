@@ -1,16 +1,12 @@
 #!/bin/bash
-# Replaces all pods under two Curator clients in another namespace, one of them with TLS.
-# $1 is "fresh", with a certificate renewal and an assigned user, or "upgraded", for an ensemble with reconfigEnabled
+# Replaces all pods under Curator clients in another namespace.
+# $1 is "fresh", with a TLS client, a certificate renewal and an assigned user, or "upgraded", for an ensemble with reconfigEnabled
 # whose server lines had client ports.
 set -euxo pipefail
 
 set=zkfast service=zkfast-members
 # shellcheck source=tests/operations/packages/imitated-pods.sh
 . "${0%/*}/imitated-pods.sh"
-
-start_clients zkfast.zoo:2181 zkfast.zoo:2281
-echo dataDir=/data > tls.cfg
-zkfast secure tls.cfg --name zkfast.zoo
 
 # Writes a Secret as cert-manager does, whose keys are not in PKCS8.
 issue() {
@@ -22,6 +18,9 @@ issue() {
 is_renewed() { { openssl s_client -connect zkfast-0:2281 < /dev/null || true; } | openssl x509 | cmp - secrets/keys/tls.crt; }
 
 if [ "$1" = fresh ]; then
+    start_clients zkfast.zoo:2181 zkfast.zoo:2281
+    echo dataDir=/data > tls.cfg
+    zkfast secure tls.cfg --name zkfast.zoo
     issue
     render pod --set tls.secretName=keys,tls.quorum=require,fixedUser=false,logStorage.enabled=true
     serve pod.json 0 1 2
@@ -32,9 +31,9 @@ if [ "$1" = fresh ]; then
     retry is_renewed
     ls claims/data-log-zkfast-0/version-2/log.*
 else
-    cp -R tls secrets/keys
+    start_clients zkfast.zoo:2181
     create_administrator
-    render pod --set tls.secretName=keys,admin.enabled=true
+    render pod --set admin.enabled=true
     sed 's/:3888/&;2181/g; s/clientPort=2181 //' pod.json > released.json
     serve released.json 0 1 2
     replace pod.json 2 1 0

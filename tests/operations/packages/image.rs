@@ -25,7 +25,9 @@ impl Image {
         for line in dockerfile.rsplit("\nFROM ").next().expect("a stage").lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["COPY", source, target] => {
-                    fs::copy(support::repository().join(source), root.join(&target[1..])).expect(line);
+                    let target = root.join(&target[1..]);
+                    fs::create_dir_all(target.parent().expect("a directory")).expect(line);
+                    fs::copy(support::repository().join(source), target).expect(line);
                 }
                 ["WORKDIR", directory] => prelude += &format!("cd .{directory}\n"),
                 _ => {}

@@ -3,7 +3,7 @@
 # shellcheck shell=bash disable=SC2154  # mod.rs sets $program and $repository
 
 umask 022
-entry_point=$repository/packaging/container/docker-entrypoint.sh tools=$repository/target/tools
+entry_point=$repository/packaging/container/docker-entrypoint.sh tools=$(realpath "$repository/target/tools")
 # shellcheck source=tests/operations/packages/pod-network.sh
 . "${BASH_SOURCE%/*}/pod-network.sh"
 ln zkServer.sh zkfast
@@ -22,10 +22,12 @@ done < <(grep -oE 'ln -s [^ ]+ [^ ]+' "$dockerfile")
 # Renders the chart with Helm's options $2..., and writes the pods' specifications to $1.json, $1-update.json and $1-backup.json.
 render() {
     "$tools/conda/bin/helm" template "$set" "$repository/packaging/helm/zkfast" --namespace zoo "${@:2}" |
-        "$tools/python/bin/python" -c 'import json, sys, yaml; json.dump({r["kind"]: r for r in yaml.safe_load_all(sys.stdin)}, sys.stdout)' > all
-    jq .StatefulSet.spec.template.spec all > "$1.json"
-    jq .Job.spec.template.spec all > "$1-update.json"
-    jq .CronJob.spec.jobTemplate.spec.template.spec all > "$1-backup.json"
+        "$tools/python/bin/python" -c '
+import json, sys, yaml
+for resource in yaml.safe_load_all(sys.stdin):
+    if suffix := {"StatefulSet": ".json", "Job": "-update.json", "CronJob": "-backup.json"}.get(resource["kind"]):
+        with open(sys.argv[1] + suffix, "w") as file:
+            json.dump(resource["spec"].get("jobTemplate", resource)["spec"]["template"]["spec"], file)' "$1"
 }
 
 create_administrator() {
@@ -43,37 +45,48 @@ create_logins() {
         QuorumServer 'user_member="shared"' QuorumLearner 'username="member" password="shared"' | tee client.jaas > secrets/logins/jaas.conf
 }
 
+mount_all() { mount --all --fstab fstab --options X-mount.mkdir; }
+
 # Creates pod $1 anew from the first container of the specification in the file $2. Only its claims and its address persist.
 create() {
-    local - pod=$set-$1 root kind name path below source file
+    local - pod=$set-$1 kind name path below source file
     local user group volume_group directory read_only variables secret command
     set +x
-    [ -e "/run/netns/$pod" ] || connect "$1"
+    if [ -d "$pod" ]; then
+        rm -rf "$pod".volumes/*/*
+        [ "${specifications[$1]}" != "$2" ] || return 0
+        xargs umount --lazy < "$pod.mounts"
+    else
+        connect "$1"
+        cp -al image "$pod"
+        for path in /usr /bin /lib /lib64 /etc /dev /proc /sys; do
+            if [ -e $path ]; then echo "$path $PWD/$pod$path none rbind"; fi
+        done > fstab
+        echo "$PWD/image/usr/local $PWD/$pod/usr/local none bind" >> fstab
+        mount_all
+    fi
+    specifications[$1]=$2
+    : > "$pod.mounts"
     # As on OpenShift, a pod without a user gets one that the image does not know.
     eval "$(jq -r '.containers[0] as $c | .securityContext + $c.securityContext | @sh "user=\(.runAsUser // 123456)
         group=\(.runAsGroup // 0) volume_group=\(.fsGroup // 123456) read_only=\(.readOnlyRootFilesystem)
         directory=\($c.workingDir // "/") command=(\($c.command)) secret=\($c.envFrom[0].secretRef.name)
         variables=(\([$c.env[]? | "\(.name)=\(.value)"]))"' "$2")"
     for file in "secrets/$secret"/*; do [ ! -f "$file" ] || variables+=("${file##*/}=$(< "$file")"); done
-    root=$(mktemp -u "$pod.XXXXXX")
-    cp -al image "$root"
-    ln -sfn "$root" "$pod"
-    [ "$read_only" != true ] || chmod a-w "$root"/{conf,data,datalog,logs}
-    for path in /usr /bin /lib /lib64 /etc /dev /proc /sys; do
-        if [ -e $path ]; then mount --mkdir --rbind $path "$root$path"; fi
-    done
-    mount --bind image/usr/local "$root/usr/local"
+    [ "$read_only" != true ] || chmod a-w "$pod"/{conf,data,datalog,logs}
     while read -r kind name path below; do
         case $kind in
             claim) source=claims/$name-$pod/$below ;;
-            empty) source=$root.volumes/$name/$below ;;
+            empty) source=$pod.volumes/$name${below//\//-} ;;
             *) source=secrets/$name && chgrp -R "$volume_group" "$source" && chmod "$(printf %o "$kind")" "$source"/* ;;
         esac
         [ -e "$source" ] || install -d -g "$volume_group" -m 2775 "$source"
-        mount --mkdir --bind "$source" "$root$path"
+        echo "$PWD/$source $PWD/$pod$path none bind"
+        echo "$pod$path" >> "$pod.mounts"
     done < <(jq -r 'INDEX(.volumes[]?; .name) as $volumes | .containers[0].volumeMounts[]? | $volumes[.name] as $volume |
         (if $volume.secret then [$volume.secret | .defaultMode, .secretName] elif $volume.emptyDir then ["empty", .name]
-        else ["claim", .name] end) + [.mountPath, .subPath] | join(" ")' "$2")
+        else ["claim", .name] end) + [.mountPath, .subPath] | join(" ")' "$2") > fstab
+    mount_all
     declare -p user group volume_group directory variables command > "$pod.settings"
 }
 
@@ -101,7 +114,7 @@ stop_container() {
     wait "${running[$1]}" || [ $? = 143 ]
 }
 
-await_ready() { await "$1" 8080/readyz; }
+await_ready() { curl --silent --fail --noproxy '*' --max-time 5 --retry 60 --retry-delay 1 --retry-all-errors "http://10.0.0.1$1:8080/readyz"; }
 
 # Starts the servers $2... from the specification in the file $1.
 serve() {
@@ -128,6 +141,7 @@ start_clients() {
     for pod in 0 1 2; do echo "10.0.0.1$pod $set.zoo $set-$pod.$service.zoo.svc.cluster.local"; done > client-hosts
     coproc clients {
         java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -cp "$tools/apache/lib/*" -Djdk.net.hosts.file=client-hosts \
+            "-XX:SharedArchiveFile=$tools/apache/classes.jsa" -Xlog:disable \
             -Dorg.slf4j.simpleLogger.defaultLogLevel=error "$repository/tests/operations/packages/PodClients.java" "$@"
     }
 }
