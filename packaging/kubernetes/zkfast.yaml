@@ -48,7 +48,8 @@ spec:
   # With Parallel, a RollingUpdate deletes a pod even while another is down, and ignores the disruption budget (kubernetes#96218).
   # update.sh replaces the pods instead. The null lets this file be applied over a set with RollingUpdate.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
-  minReadySeconds: 10
+  # CoreDNS may return a replaced pod's old address for 30 s. Stopping the next server within that time can stall the election.
+  minReadySeconds: 35
   selector:
     matchLabels: {app.kubernetes.io/name: zkfast}
   template:
