@@ -48,7 +48,8 @@ spec:
   # With Parallel, a RollingUpdate deletes a pod even while another is down, and ignores the disruption budget (kubernetes#96218).
   # update.sh replaces the pods instead. The null lets this file be applied over a set with RollingUpdate.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
-  minReadySeconds: 10
+  # CoreDNS may return a replaced pod's old address for 30 s. Stopping the next server within that time can stall the election.
+  minReadySeconds: 35
   selector:
     matchLabels: {app.kubernetes.io/name: zkfast}
   template:
@@ -71,12 +72,13 @@ spec:
             matchLabels: {app.kubernetes.io/name: zkfast}
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: zkfast
           image: zkfast:0.2.0
@@ -84,16 +86,18 @@ spec:
           command:
             - sh
             - -c
-            - name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
+            - |-
+              name=`uname -n`; ZOO_MY_ID=`expr "${name##*-}" + 1` exec /docker-entrypoint.sh zkServer.sh start-foreground
           # The super user, for backups, handovers and scaling.
           envFrom:
             - secretRef: {name: zkfast-admin, optional: true}
           env:
+            # No client ports here: Curator would replace its connect string with these hosts and ports.
             - name: ZOO_SERVERS
               value: >-
-                server.1=zkfast-0.zkfast-members:2888:3888;2181
-                server.2=zkfast-1.zkfast-members:2888:3888;2181
-                server.3=zkfast-2.zkfast-members:2888:3888;2181
+                server.1=zkfast-0.zkfast-members:2888:3888
+                server.2=zkfast-1.zkfast-members:2888:3888
+                server.3=zkfast-2.zkfast-members:2888:3888
             - {name: ZOO_INIT_LIMIT, value: "10"}
             - {name: ZOO_SYNC_LIMIT, value: "5"}
             - {name: ZOO_AUTOPURGE_PURGEINTERVAL, value: "1"}
@@ -102,6 +106,7 @@ spec:
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
             - name: ZOO_CFG_EXTRA
               value: >-
+                clientPort=2181
                 quorumListenOnAllIPs=true
                 admin.snapshot.enabled=false
                 admin.restore.enabled=false
@@ -116,17 +121,23 @@ spec:
             - {name: metrics, containerPort: 7000}
           # The port opens when the state is loaded, which may take up to half an hour here.
           startupProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 2
             failureThreshold: 900
+            httpGet:
+              path: /livez
+              port: admin
+            periodSeconds: 2
           # It does not ask for a quorum: a restart would not bring one back.
           livenessProbe:
-            httpGet: {path: /livez, port: admin}
+            failureThreshold: 6
+            httpGet:
+              path: /livez
+              port: admin
             periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet:
+              path: /readyz
+              port: admin
             periodSeconds: 2
             timeoutSeconds: 2
           resources:
@@ -138,8 +149,10 @@ spec:
               memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data, subPath: data}
             - {name: data, mountPath: /datalog, subPath: datalog}
