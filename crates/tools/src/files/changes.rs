@@ -57,6 +57,7 @@ pub(super) struct GroupedChange {
     pub(super) is_ephemeral: bool,
     /// The position of its first change, which also orders the parts of a multi.
     order: u64,
+    is_step: bool,
     /// It stands for changes to `path` and to descendants.
     pub(super) has_descendants: bool,
 }
@@ -212,6 +213,7 @@ impl ChangeList {
             last: at,
             is_ephemeral,
             order: self.change_count,
+            is_step: false,
             has_descendants: false,
         };
         let parent = split(path).map_or("/", |(parent, _)| parent);
@@ -260,6 +262,8 @@ impl ChangeList {
                 self.end(group);
                 continue;
             }
+            group.lines.iter_mut().chain([&mut group.sum]).for_each(|line| line.is_step = true);
+            let sum = &group.sum;
             let key = (self.authors.get(&session).cloned(), sum.kind);
             match self.scripts.remove(&key) {
                 // A script that returns to one of its first znodes has started again.
@@ -326,24 +330,31 @@ impl ChangeList {
         }
     }
 
-    /// The ended groups, oldest first. Also the sum of each *series*: groups of several kinds that one session made without a long
-    /// pause, or that one script made at the same time.
+    /// The ended groups, oldest first. Also the sum of each *series*: several groups that one session or one script made without a
+    /// long pause.
     pub(super) fn finish(&mut self) -> (Vec<ChangeGroup>, Vec<GroupedChange>) {
         let mut groups = Vec::from_iter(mem::take(&mut self.groups).into_values());
         groups.sort_by_key(|group| group.sum.order);
-        let mut series = Vec::<GroupedChange>::new();
-        let script = |sum: &GroupedChange| (sum.sessions.len() > 1).then(|| self.authors.get(&sum.session));
+        let mut series = Vec::<(GroupedChange, usize)>::new();
+        let script = |sum: &GroupedChange| sum.is_step.then(|| self.authors.get(&sum.session));
         for sum in groups.iter().map(|group| &group.sum).filter(|sum| !sum.is_ephemeral) {
-            match series.iter_mut().rfind(|all| match script(sum) {
+            match series.iter_mut().rfind(|(all, _)| match script(sum) {
                 None => all.session == sum.session && all.pause_ms(sum) <= PAUSE_MS_MAX,
-                author => script(all) == author && sum.first < all.last,
+                author => script(all) == author && all.pause_ms(sum) <= STEP_PAUSE_MS_MAX,
             }) {
-                Some(all) => all.absorb(sum),
-                None => series.push(sum.clone()),
+                Some((all, groups)) => {
+                    all.absorb(sum);
+                    *groups += 1;
+                }
+                None => series.push((sum.clone(), 1)),
             }
         }
-        series.retain(|all| all.kind.is_none());
-        (groups, series)
+        (groups, series.into_iter().filter_map(|(all, groups)| (groups > 1).then_some(all)).collect())
+    }
+
+    /// Whether `line` joins sessions whose users are not known.
+    pub(super) fn may_mix_users(&self, line: &GroupedChange) -> bool {
+        line.sessions.len() > 1 && !self.authors.contains_key(&line.session)
     }
 
     /// The conditions that select a line. A server numbers its sessions in order, so a script needs few ranges.

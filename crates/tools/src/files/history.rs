@@ -102,6 +102,10 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
                 format!("  One command reverses these {count} lines ({} changes).", group.sum.count)
             }),
         );
+        text.extend((whole.is_some() && changes.may_mix_users(&group.sum)).then(|| {
+            "  Warning: these sessions may belong to different users. Check the command with -n first."
+                .to_owned()
+        }));
         text.extend(whole.map(|command| format!("  undo: {command}")));
     }
     text.extend(series.iter().filter_map(|all| {
@@ -169,7 +173,7 @@ fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
         {
             if differs {
                 rows.push(json!({ "path": path, "field": field, "old": old, "new": new }));
-                let [old, new] = [old, new].map(|value| value.unwrap_or("(no znode)".to_owned()));
+                let [old, new] = [old, new].map(|value| value.map_or("(no znode)".to_owned(), shortened));
                 text.push(format!("    {} {field}: {old} -> {new}", escaped(path)));
             }
         }
@@ -178,6 +182,16 @@ fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
         (diff.len() == SAMPLES_MAX).then(|| format!("    A line shows at most {SAMPLES_MAX} znodes.")),
     );
     rows
+}
+
+/// A value for the text output. JSON has all of it.
+fn shortened(value: String) -> String {
+    match value.char_indices().nth(1000) {
+        Some((end, _)) => {
+            format!("{}... ({} more bytes in the JSON output)", &value[..end], value.len() - end)
+        }
+        None => value,
+    }
 }
 
 fn sessions_text(line: &GroupedChange) -> String {

@@ -12,7 +12,8 @@ use super::{
 use crate::{error::ToolError, text::format::FormatOption};
 use std::{iter, ops::RangeInclusive, path::Path, rc::Rc};
 use zkfast_client::path;
-use zkfast_wire::{SessionId, Zxid};
+use zkfast_tree::acl::allowed;
+use zkfast_wire::{Perms, SessionId, Zxid};
 
 /// The kinds of transaction that can be undone.
 pub(crate) const KINDS: [&str; 5] = ["create", "delete", "set", "setAcl", "multi"];
@@ -39,13 +40,21 @@ pub(crate) struct NodeInverse {
     pub(crate) counter: u32,
     /// The server has deleted this container or TTL node. It returns only if a child does.
     pub(crate) is_reaped: bool,
+    /// The old data stays out of `target`, because it was protected and any client could read it now.
+    pub(crate) is_withheld: bool,
+    was_protected: bool,
     is_touched: bool,
+}
+
+fn is_public(node: &PastNode) -> bool {
+    allowed(&node.acl, Perms::READ.or(Perms::ADMIN), &[])
 }
 
 impl NodeInverse {
     fn add_own(&mut self, [old, new]: [&PastState; 2]) {
         if !std::mem::replace(&mut self.is_touched, true) {
             self.target.clone_from(old);
+            self.was_protected = old.as_ref().is_some_and(|old| !is_public(old));
         }
         (self.before, self.after) = (self.target.clone(), new.clone());
         if let (Some(old), None) = (old, new) {
@@ -63,6 +72,27 @@ impl NodeInverse {
             }
             _ => new.clone(),
         };
+    }
+
+    /// Sets the final target. With `overrides`, the accident's inverse wins over later changes, except in an ephemeral node.
+    fn conclude(&mut self, now: &PastState, overrides: bool) {
+        if overrides && !self.is_reaped && now.as_ref().is_none_or(|now| now.mode.is_some()) {
+            self.target = match (&self.before, &self.after, now) {
+                (None, None, _) => now.clone(),
+                (Some(before), Some(after), Some(now)) => Some(Rc::new(PastNode {
+                    data: if before.data == after.data { now } else { before }.data.clone(),
+                    acl: if before.acl == after.acl { now } else { before }.acl.clone(),
+                    ..PastNode::clone(now)
+                })),
+                (before, ..) => before.clone(),
+            };
+        }
+        let reveals =
+            |target: &PastNode| is_public(target) && now.as_ref().is_none_or(|now| now.data != target.data);
+        self.is_withheld = self.was_protected && self.target.as_deref().is_some_and(reveals);
+        if self.is_withheld || !self.is_touched {
+            self.target.clone_from(now);
+        }
     }
 }
 
@@ -83,12 +113,13 @@ impl Accident<'_> {
             && path::relative("/zookeeper", change.path).is_none()
     }
 
-    /// `live` is the server's last zxid.
+    /// `live` is the server's last zxid. With `overrides`, later changes of the same znodes are reversed too.
     pub(crate) fn invert(
         mut self,
         source: &Path,
         log_dir: Option<&Path>,
         live: Zxid,
+        overrides: bool,
     ) -> Result<AccidentInverse, ToolError> {
         let (first, last, name) = (*self.zxids.start(), *self.zxids.end(), source.display());
         let failed = |what: String| ToolError::Failed(format!("{name} {what}. Nothing was changed."));
@@ -151,9 +182,7 @@ impl Accident<'_> {
                 "warning: {name} lacks transactions after {end}. A node that they created and deleted again is restored too"
             ));
         }
-        for (now, node) in nodes.values_mut().filter(|(_, node)| !node.is_touched) {
-            node.target.clone_from(now);
-        }
+        nodes.values_mut().for_each(|(now, node)| node.conclude(now, overrides));
         Ok(AccidentInverse { nodes, time_ms })
     }
 }

@@ -34,6 +34,7 @@ pub(super) const OPTIONS_HELP: &str = "
  -undo first[..last] Reverse the changes that the first zxid's session made in this range, and no others
  -by sessions        With -undo: the changes of these sessions instead, such as 0x1a,0x1c..0x2f
  -only kind          With -undo: only the transactions of one kind: create, delete, set, setAcl or multi
+ -force              With -undo: also overwrite later changes of the same nodes, such as another undo
  -missing            Only create missing nodes, and list the existing ones that differ
  -delete             Also delete nodes that the source does not have, except ephemeral ones
  -from path          The subtree's path in the source, if it differs
@@ -85,7 +86,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if let Some(accident) = undo::accident(invocation, saved_root)?.filter(|_| saved_root == server_root) {
         shell.client().sync(root).at(root)?;
         let (last, live) = (*accident.zxids.end(), shell.client().last_zxid());
-        let inverse = accident.invert(file, log_dir, live).map_err(failed)?;
+        let inverse = accident.invert(file, log_dir, live, invocation.has("force")).map_err(failed)?;
         shell.client().sync(root).at(root)?;
         let plan = undo::plan(shell, &inverse, rules)?;
         let state = format!("without {}", invocation.value("undo").unwrap_or_default());
@@ -121,12 +122,16 @@ fn execute(
     (zxid, time): (Zxid, Option<String>),
 ) -> CommandResult {
     let root = invocation.path();
-    warn(shell, &plan)?;
+    warn(shell, &plan, invocation.has("undo"))?;
     let is_preview = invocation.has("n");
+    let access = plan.writes.iter().try_for_each(|node| node.extra_entries(shell, &plan.identity).map(drop));
     if is_preview {
         preview(shell, &plan)?;
+        if let Err(CommandError::Invalid(message)) = access {
+            shell.output.note(&format!("Warning: without -n, the command would fail. {message}"));
+        }
     } else {
-        plan.writes.iter().try_for_each(|node| node.extra_entries(shell, &plan.identity).map(drop))?;
+        access?;
         require_ttl_support(shell, &plan)?;
         signals::deferred(shell, |shell| apply(shell, &mut plan, invocation.has("undo")))?;
     }
@@ -166,7 +171,7 @@ fn print_change(shell: &mut Shell, change: &str, path: &str, detail: Option<&str
 }
 
 /// Says what the plan overwrites or leaves out, before anything is written.
-fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
+fn warn(shell: &mut Shell, plan: &RestorePlan<'_>, is_undo: bool) -> CommandResult {
     for (path, counter) in &plan.low_counters {
         sequence::warn_above_limit(shell, path, *counter);
     }
@@ -179,8 +184,12 @@ fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
         print_change(shell, "conflict", path, Some(difference))?;
     }
     if !plan.conflicts.is_empty() {
+        let advice = match is_undo {
+            true => "'zkfast history --diff' shows the later changes. To overwrite them, add -force",
+            false => "To read the saved values, restore under another path with -from",
+        };
         shell.output.text_note(&format!(
-            "Keeping {} with a conflict. To read the saved values, restore under another path with -from.",
+            "Keeping {} with a conflict. {advice}.",
             counted(plan.conflicts.len() as u64, "node")
         ));
     }
@@ -246,7 +255,7 @@ fn apply(shell: &mut Shell, plan: &mut RestorePlan<'_>, keeps_newer: bool) -> Co
         if matches!(error, CommandError::Interrupted) {
             writer.suspend(shell);
         }
-        shell.output.note("The restore is incomplete. Run the same command again to complete it.");
+        shell.output.note("The restore is incomplete. Run the same command again to complete it. Remove the cause first, and use the same login.");
         writer.warn_of_extra_entries(shell);
     }
     conflicts.extend(outcome.map(|()| writer.conflicts.unwrap_or_default())?);

@@ -40,8 +40,12 @@ pub(super) fn accident<'a>(
     }
     let kind = invocation.value("only");
     let Some(zxids) = invocation.value("undo") else {
-        let is_misused = kind.is_some() || invocation.has("by");
-        return if is_misused { Err(CommandError::invalid("-only and -by need -undo.")) } else { Ok(None) };
+        let is_misused = kind.is_some() || invocation.has("by") || invocation.has("force");
+        return if is_misused {
+            Err(CommandError::invalid("-only, -by and -force need -undo."))
+        } else {
+            Ok(None)
+        };
     };
     if kind.is_some_and(|kind| !KINDS.contains(&kind)) {
         return Err(CommandError::invalid(format!("-only takes one of: {}.", KINDS.join(", "))));
@@ -74,6 +78,9 @@ fn decide(
     live: Option<Stat>,
     is_unfinished: bool,
 ) -> (NodeChange, Option<&'static str>) {
+    if node.is_withheld {
+        return (NodeChange::NONE, Some("readable by anyone now; restore its ACL first"));
+    }
     let is_current = match (now, live) {
         (Some(now), Some(live)) if now.stat.czxid == live.czxid => {
             [now.stat.mzxid == live.mzxid, now.stat.aversion == live.aversion]

@@ -138,6 +138,8 @@ fn script_with_a_session_for_each_step_has_one_command() {
     bench.run(&undo_of(&history(&bench, "/jobs"), "delete /jobs/* (250 znodes)")).ok();
     let jobs = bench.server.client(40_000).children("/jobs", false).unwrap().0;
     assert_eq!(jobs.len(), 250);
+    fs::remove_file(bench.home.path().join("data/zkfast_sessions.log")).unwrap();
+    assert!(tool(&bench, "history /jobs data").ok().contains("may belong to different users"));
     assert!(jobs.iter().all(|job| ![1, 2].contains(&(job.parse::<u32>().unwrap() % 27))));
 }
 
@@ -156,6 +158,44 @@ fn second_run_of_a_script_has_its_own_command() {
     }
     bench.run(&undo_of(&history(&bench, "/a --diff"), "-> \"bad\"")).fails(0, "20 changed");
     assert_eq!(bench.run("get /a/19").ok(), "good\n");
+}
+
+/// Danger: no command reverses a script that changes a znode twice, or an accident that precedes another undo.
+#[test]
+fn stacked_changes_are_undone_at_once_or_by_force() {
+    let bench = bench(&[]);
+    as_carol(&bench, "create /a\ncreate /a/x good\ncreate /a/y good\ncreate /a/lock good");
+    for (path, value) in [("/a/x", "1"), ("/a/x", "2"), ("/a/y", "1"), ("/a/y", "2")] {
+        let mut step = bench.server.client(40_000);
+        step.set(path, value.as_bytes(), -1).unwrap();
+        step.close();
+    }
+    bench.run(&undo_of(&history(&bench, "/a"), "all 4 changes")).ok();
+    assert_eq!(bench.script("get /a/x\nget /a/y").ok(), "good\ngood\n");
+
+    bench.run("deleteall /a").ok();
+    let undo = undo_of(&history(&bench, "/a"), "deleteall");
+    bench.script("create /a\ncreate /a/x\ndelete /a/x\ncreate /a/y bad\ncreate /a/new").ok();
+    let mut holder = bench.server.client(40_000);
+    holder.create("/a/lock", b"held", 1).unwrap();
+    bench.run(&undo).fails(0, "add -force");
+    assert_eq!(bench.run(&format!("{undo} --force")).ok(), "conflict /a/lock (data)\n");
+    assert_eq!(
+        bench.script("get /a/x\nget /a/y\nget /a/lock\nls /a").ok(),
+        "good\ngood\nheld\n[lock, new, x, y]\n"
+    );
+}
+
+/// Danger: the undo of a set puts a secret back into a znode that has been opened since.
+#[test]
+fn protected_data_returns_only_after_its_acl() {
+    let bench = bench(&[]);
+    as_carol(&bench, "create /a secret auth::cdrwa\nset /a harmless\nsetAcl /a world:anyone:cdrwa");
+    let output = history(&bench, "/a");
+    let [data, acl] = [" set /a", " setAcl /a"].map(|words| undo_of(&output, words));
+    assert!(as_carol(&bench, &format!("{data} --force")).out.contains("restore its ACL first"));
+    assert_eq!(bench.run("get /a").ok(), "harmless\n");
+    assert_eq!(as_carol(&bench, &format!("{acl}\n{data}\nget /a")).out, "secret\n");
 }
 
 /// Danger: an undo depends on zkfast's server or on its files.
@@ -222,6 +262,7 @@ fn client_without_a_login_never_gets_at_a_protected_znode() {
             bench.run(&line).fails(1, "Nothing was changed. Log in as digest:carol or a super user");
             assert_eq!(bench.run("ls /").ok(), "[zookeeper]\n");
             if command.is_none() {
+                bench.run(&format!("{line} -n")).fails(0, "the command would fail");
                 cut_after(&bench, &format!("{dave}\n{line}"), 9000).fails(1, "temporary ACL entry");
             }
             // Of two logins, only one gets the entry.
