@@ -52,8 +52,10 @@ COPY packaging/apache-script.sh /usr/local/bin/zkServer.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkServer-initialize.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkCli.sh
 COPY packaging/apache-script.sh /usr/local/bin/zkCleanup.sh
-# The paths that Bitnami's chart runs and mounts.
-RUN mkdir /opt/bitnami/zookeeper \
+# The paths that Bitnami's and Confluent's pods run and mount.
+RUN mkdir -p /opt/bitnami/zookeeper /etc/confluent/docker \
+    && ln -s /docker-entrypoint.sh /etc/confluent/docker/run \
+    && ln -s /docker-entrypoint.sh /opt/bitnami/scripts/zookeeper/entrypoint.sh \
     && ln -s /docker-entrypoint.sh /entrypoint.sh \
     && ln -s /conf /opt/bitnami/zookeeper/conf \
     && ln -s /logs /opt/bitnami/zookeeper/logs \

@@ -6,7 +6,7 @@ set -euf
 stop() { echo "docker-entrypoint.sh: $*" >&2; exit 2; }
 
 # The commands of Bitnami's and Confluent's images.
-case ${1:-} in /run.sh | /opt/bitnami/scripts/zookeeper/run.sh | /etc/confluent/docker/run) set -- zkServer.sh start-foreground ;; esac
+case ${1:-$0} in /run.sh | /opt/bitnami/scripts/zookeeper/run.sh | /etc/confluent/docker/run) set -- zkServer.sh start-foreground ;; esac
 
 # Their variables and volumes. other-images.sh runs this script again, with further lines of zoo.cfg in ZKFAST_TRANSLATED.
 official='(CONF|DATA|DATA_LOG|LOG)_DIR|MY_ID|TICK_TIME|(INIT|SYNC)_LIMIT|MAX_CLIENT_CNXNS|(STANDALONE|ADMINSERVER)_ENABLED|CFG_EXTRA'
@@ -16,7 +16,7 @@ service_links='^[^=]*(_SERVICE_(HOST|PORT)|_PORT_[0-9]+_(TCP|UDP)|_PORT=(tcp|udp
 others=$(env | grep -E '^(ZOO_|ZOOKEEPER_|ALLOW_ANONYMOUS_LOGIN|ALLOW_EMPTY_PASSWORD)[A-Za-z0-9_]*=.' |
     grep -vE "$official|$service_links" | cut -d = -f 1 | sort)
 if [ -n "$others" ] || [ -d /bitnami/zookeeper ] || { [ -d /var/lib/zookeeper/data ] && [ ! -f "$ZOO_CONF_DIR/zoo.cfg" ]; }; then
-    [ -n "${ZKFAST_TRANSLATED+set}" ] || exec "$(dirname "$0")/other-images.sh" "$others" "$0" "$@"
+    [ -n "${ZKFAST_TRANSLATED+set}" ] || exec "$(dirname "$(readlink -f "$0")")/other-images.sh" "$others" "$0" "$@"
 fi
 translated=${ZKFAST_TRANSLATED:-}
 unset ZKFAST_TRANSLATED

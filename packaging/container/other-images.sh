@@ -75,13 +75,17 @@ has_data() { [ -n "$(find "$1/version-2" -name "${2:-*}.*" -print -quit 2> /dev/
 
 # Uses the other image's directories $1 and $2, unless the server was given a directory or already has data there.
 use_directories() {
-    if [ "$ZOO_DATA_DIR" != /data ] || has_data /data; then
+    if [[ $ZOO_DATA_DIR = "$1" && $ZOO_DATA_LOG_DIR = /datalog && ! -d /datalog/version-2 ]]; then
+        : # The variable only repeats the other image's default.
+    elif [ "$ZOO_DATA_DIR" != /data ] || has_data /data; then
         [ "$ZOO_DATA_DIR" = "$1" ] || warn "using the data in $ZOO_DATA_DIR. To use $1, set ZOO_DATA_DIR=$1 and ZOO_DATA_LOG_DIR=$2."
         return
     fi
     volume=$1 ZOO_DATA_DIR=$1 ZOO_DATA_LOG_DIR=$2
     if has_data "$1" snapshot && [ ! -d "$2/version-2" ]; then
         stop "$1 has snapshots, but the transaction log is not in $2, so recent writes would be lost. Mount the old log volume too."
+    elif has_data "$1" snapshot && ! has_data "$2" log; then
+        warn "$2 has no transaction log. If the old server had a separate log volume, stop this one and mount it."
     fi
 }
 
@@ -89,9 +93,9 @@ use_directories() {
 translate_servers() {
     local entry id=0 lines=()
     if take "$2"; then export ZOO_MY_ID=$value; fi
-    take "$1" && [[ $value != *=* ]] || return 0
+    take "$1" && [[ "$1 $value" != "ZOO_SERVERS "*=* ]] || return 0
     for entry in ${value//[,;]/ }; do
-        [[ $entry =~ ^(.+:[0-9]+:[0-9]+(:observer|:participant)?)(::([0-9]+))?$ ]] || stop "$1: '$entry' is not HOST:PORT:PORT."
+        [[ $entry =~ ^([^=]+:[0-9]+:[0-9]+(:observer|:participant)?)(::([0-9]+))?$ ]] || stop "$1: '$entry' is not HOST:PORT:PORT."
         id=${BASH_REMATCH[4]:-$((id + 1))}
         lines+=("server.$id=${BASH_REMATCH[1]}$3")
     done
@@ -107,7 +111,11 @@ translate_servers() {
 
 # Prints the JAAS section $1, whose options follow as NAME=VALUE.
 section() {
-    local option
+    local option valid='^[A-Za-z0-9_.$-]+=([^"\\]|\\.)*$'
+    for option in "${@:2}"; do
+        [[ $option =~ $valid && $option != *\$\{* ]] ||
+            stop "the JAAS section $1 cannot hold ${option%%=*}. A name has letters, digits and _.-; a password needs \\ before \" and \\, and has no \${."
+    done
     printf '%s { org.apache.zookeeper.server.auth.DigestLoginModule required' "$1"
     # Backslashes keep their meaning as escapes, as in Bitnami's image.
     for option in "${@:2}"; do printf ' %s="%s"' "${option%%=*}" "${option#*=}"; done
@@ -209,8 +217,8 @@ translate_confluent() {
     if take ZOOKEEPER_LOG4J_ROOT_LOGLEVEL; then export ZKFAST_LOG=${ZKFAST_LOG:-${value,,}}; fi
     export SERVER_JVMFLAGS="${KAFKA_OPTS:-} ${EXTRA_ARGS:-} ${SERVER_JVMFLAGS:-}"
     if [ -d /var/lib/zookeeper ]; then
-        # A new log goes to the image's volume if only the data directory is mounted.
-        [ -d $log ] || mountpoint -q /var/lib/zookeeper || log=$ZOO_DATA_LOG_DIR
+        # If only the data directory is mounted, a new log goes there, so that it outlives the container.
+        [ -d $log ] || mountpoint -q /var/lib/zookeeper || log=${ZOO_DATA_LOG_DIR/#\/datalog//var/lib/zookeeper/data/log}
         use_directories /var/lib/zookeeper/data "$log"
     fi
     translate_servers ZOOKEEPER_SERVERS ZOOKEEPER_SERVER_ID ''
@@ -245,14 +253,16 @@ restrict_root() {
 # A container that is configured for the official image keeps that image's defaults.
 is_official=${ZOO_MY_ID:-}
 [[ ${ZOO_SERVERS:-} != *=* ]] || is_official=1
-# Many Compose files mix the variables of several images, so the list of servers and the volume take precedence.
+# Many Compose files mix the variables of several images, so the list of servers, security settings and data take precedence.
 is_confluent() {
-    [[ -z ${ZOO_SERVERS:-} && ! -d /bitnami ]] || return
-    [ -z "${ZOOKEEPER_SERVERS:-}" ] || return 0
-    [[ -z $is_official && $names != *ZOO_SERVER* ]] || return
+    [ -z "${ZOO_SERVERS:-}" ] || return
+    [ -z "${ZOOKEEPER_SERVERS:-}${unused[ZOOKEEPER_SECURE_CLIENT_PORT]:-}${unused[ZOOKEEPER_CLIENT_PORT]:+${KAFKA_OPTS:-}}" ] || return 0
+    if has_data /var/lib/zookeeper/data && ! has_data /data && [ ! -d /bitnami/zookeeper/data ]; then return 0; fi
+    [[ ! -d /bitnami && -z $is_official && $names != *ZOO_SERVER* ]] || return
     [ -d /var/lib/zookeeper/data ] || grep -qxE 'ZOOKEEPER_((SECURE_)?CLIENT_PORT|SERVER_ID)' <<< "$names"
 }
 if is_confluent; then
+    is_official=
     translate_confluent
     is_on ALLOW_ANONYMOUS_LOGIN || [ -z "$value" ] || unused[ALLOW_ANONYMOUS_LOGIN]=1
     owner=1000:1000 plain_port=2181
@@ -261,6 +271,15 @@ else
     translate_bitnami
     owner=1001:0 plain_port=2181
     [[ -z $is_foreign || -n $is_official ]] || export ZOO_4LW_COMMANDS_WHITELIST=${ZOO_4LW_COMMANDS_WHITELIST:-srvr,mntr}
+fi
+for name in ZOO_HEAP_SIZE ZOOKEEPER_{REQUIRE_CLIENT_AUTH_SCHEME,JAAS_LOGIN_RENEW}; do
+    [ -z "${unused[$name]:-}" ] || warn "$name is ignored: it is no setting of ZooKeeper."
+    skip $name
+done
+if [[ ! -f $ZOO_CONF_DIR/zoo.cfg && "${ZOO_CFG_EXTRA:-}" != *dataDir=* ]] && ! has_data "${settings[dataDir]:-$ZOO_DATA_DIR}"; then
+    for old in /bitnami/zookeeper/data /var/lib/zookeeper/data "${ZOOKEEPER_DATA_DIR:-}"; do
+        ! has_data "$old" || stop "the server would start empty, although $old has data. Set ZOO_DATA_DIR and ZOO_DATA_LOG_DIR."
+    done
 fi
 for name in $names; do
     [ -z "${unused[$name]:-}" ] || not_applied "$name" "this image does not support it here (put keys of zoo.cfg into ZOO_CFG_EXTRA)"

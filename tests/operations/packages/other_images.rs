@@ -22,6 +22,12 @@ fn chart_takes_over_from_the_image_in_bitnami_pods() {
     run_pods("bitnami.sh", &["image", "chart"]);
 }
 
+/// Danger: an upgrade starts an empty ensemble, or drops the log, a restriction or the clients' port.
+#[test]
+fn harmful_takeovers_are_refused() {
+    run_pods("upgrade-checks.sh", &[]);
+}
+
 /// Danger: the steps of docs/bitnami.md lose a session, a write or an ACL.
 #[test]
 #[ignore = "--long apache39"]

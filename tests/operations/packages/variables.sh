@@ -68,14 +68,22 @@ diff official out
 run ZOO_MY_ID=1 ALLOW_ANONYMOUS_LOGIN=yes
 diff official out
 
-for variable in ALLOW_ANONYMOUS_LOGIN=no ZOO_ENABLE_AUTH=on ZOO_SERVERS=a,b ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl \
-    'ZOOKEEPER_SERVERS=a:1:2;b:1:2' ZOO_ENABLE_AUTH_FILE=/missing; do
+for variable in ALLOW_ANONYMOUS_LOGIN=no ZOO_ENABLE_AUTH=on ZOO_SERVERS=a,b ZOOKEEPER_ENFORCE_AUTH=true \
+    'ZOOKEEPER_SERVERS=server.1=a:1:2' 'ZOOKEEPER_SERVERS=a:1:2;b:1:2' ZOO_ENABLE_AUTH_FILE=/missing; do
     run "$variable"
-    stops "${variable%=*}"
+    stops "${variable%%=*}"
 done
 run ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=hidden
 stops ZOO_SERVER_PASSWORDS
 lacks hidden
+for password in 'hidden"' "hidden\\" "hidden\${a}"; do
+    run ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a "ZOO_SERVER_PASSWORDS=$password"
+    stops 'cannot hold user_a'
+    lacks hidden
+done
+run ZOO_MY_ID=1 ZOOKEEPER_SECURE_CLIENT_PORT=2182 ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl
+has secureClientPort=2182
+lacks 2181
 
 install -D /dev/null zoo-0/var/lib/zookeeper/data/version-2/snapshot.0
 run ZOOKEEPER_CLIENT_PORT=2181
@@ -83,10 +91,19 @@ stops 'log volume'
 mkdir -p zoo-0/var/lib/zookeeper/log/version-2
 run
 has dataDir=/var/lib/zookeeper/data dataLogDir=/var/lib/zookeeper/log
+run ZOO_MY_ID=1
+has dataDir=/var/lib/zookeeper/data
+run ZOO_SERVERS=a:1:2,b:1:2
+stops 'would start empty'
+rm -r zoo-0/var/lib/zookeeper/{log,data/*}
+run
+has dataLogDir=/var/lib/zookeeper/data/log
 
 install -d -o 1234 zoo-0/bitnami/zookeeper/data/version-2
 run
 has user=1234 data{,Log}Dir=/bitnami/zookeeper/data
+run ZOO_DATA_DIR=/bitnami/zookeeper/data
+has dataLogDir=/bitnami/zookeeper/data
 run ZOO_SERVER_ID=2 ZOO_SERVERS=a:1:2,b:1:2
 stops 'another id'
 rm zoo-0/conf/zoo.cfg -f

@@ -58,13 +58,13 @@ serviceAccount: {{ quote . }}
 {{- end }}
 {{- end }}
 
-{{/* YAML from a list of two maps: defaults, and the keys that replace them. A null removes a key. */}}
+{{/* YAML from a list of two maps: defaults, and the keys that replace them. A null removes a key. "enabled" is no field of Kubernetes. */}}
 {{- define "zkfast.override" -}}
 {{- $result := first . }}
 {{- range $key, $value := last . }}
   {{- if kindIs "invalid" $value }}{{ $_ := unset $result $key }}{{ else }}{{ $_ := set $result $key $value }}{{ end }}
 {{- end }}
-{{- toYaml $result }}
+{{- omit $result "enabled" | toYaml }}
 {{- end }}
 
 {{/* The settings that all pods share. */}}
@@ -106,7 +106,7 @@ imagePullPolicy: {{ . }}
 {{- if pick $given "exec" "tcpSocket" "grpc" }}{{ $_ := unset $probe "httpGet" }}{{ end }}
 {{- if dig "enabled" true $given }}
 {{- index . 1 }}:
-  {{- include "zkfast.override" (list $probe (omit $given "enabled")) | nindent 2 }}
+  {{- include "zkfast.override" (list $probe $given) | nindent 2 }}
 {{- end }}
 {{- end }}
 
@@ -124,7 +124,7 @@ imagePullPolicy: {{ . }}
 {{/* The specification of a volume claim, from a list: the context, a size with a className, and the existing claim if any. */}}
 {{- define "zkfast.claim" -}}
 {{- $wanted := index . 1 }}
-{{- $class := (first .).Values.global | default dict | dig "storageClass" "" }}
+{{- $class := ((first .).Values.global).storageClass | default ((first .).Values.global).defaultStorageClass | default "" }}
 {{- /* Kubernetes refuses to change the class, so the global one applies only to new claims. */}}
 {{- if and $class (last .) }}{{ $class = dig "spec" "storageClassName" nil (last .) }}{{ if eq (toString $class) "" }}{{ $class = "-" }}{{ end }}{{ end }}
 {{- if not (kindIs "string" $wanted.className) }}{{ $class = "" }}{{ end -}}

@@ -34,13 +34,15 @@
   {{- end }}
 {{- end }}
 
-{{- /* Under another name, Helm would delete Bitnami's StatefulSet and start an empty ensemble. */}}
+{{- /* Under another name, Helm would delete the running StatefulSet and start an empty ensemble. */}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- if and (.Values.bitnami).enabled (not $set) }}
+{{- if and .Release.IsUpgrade (not $set) }}
   {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
-    {{- $labels := .spec.selector.matchLabels | default dict }}
-    {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "zookeeper") }}
-      {{- fail (printf "This release has the StatefulSet %s. Set fullnameOverride to that name." .metadata.name) }}
+    {{- $notes := .metadata.annotations | default dict }}
+    {{- $isEnsemble := has (first .spec.template.spec.containers).name (list "zkfast" "zookeeper") }}
+    {{- if and $isEnsemble (eq (get $notes "meta.helm.sh/release-name") $.Release.Name) (ne (get $notes "helm.sh/resource-policy") "keep") }}
+      {{- fail (cat "This upgrade would start an empty ensemble in the place of" .metadata.name "(check bitnami.enabled, nameOverride and"
+        "fullnameOverride). To add a second ensemble, annotate the first StatefulSet with helm.sh/resource-policy=keep.") }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -57,7 +59,7 @@
   {{- with $env.ZOO_SERVERS }}
     {{- $running := sub (len (regexFindAll "\\S+" . -1)) (len (regexFindAll ":observer" . -1)) }}
     {{- if and (ne $voters $running) (ne $voters (int $.Values.reconfiguredVoters)) }}
-      {{- fail (printf "This upgrade changes the voters from %d to %d. Follow docs/kubernetes.md, \"Scale\"." $running $voters) }}
+      {{- fail (printf "This upgrade changes the voters from %d to %d. Correct replicas, or follow docs/kubernetes.md, \"Scale\"." $running $voters) }}
     {{- end }}
   {{- end }}
 
@@ -72,10 +74,27 @@
       {{- $claims = append $claims (join ", " $each) }}
     {{- end }}
     {{- $first := printf "%s-0.%s-headless.%s.svc.%s:2888:3888" $name $name $.Release.Namespace $.Values.bitnami.clusterDomain }}
+    {{- $old := first .template.spec.containers }}
+    {{- $service := (lookup "v1" "Service" $.Release.Namespace $name).spec | default dict }}
+    {{- $ports := list }}
+    {{- range $service.ports }}{{ if eq .name "tcp-client" }}{{ $ports = append $ports (int .port) }}{{ end }}{{ end }}
+    {{- $dropped := list }}
+    {{- range $old.env }}
+      {{- if and (regexMatch "^(ZOO_CFG_|(SERVER_)?JVMFLAGS)" .name) (or .value .valueFrom) (not (contains (quote .name) (toJson $.Values.env))) }}
+        {{- $dropped = append $dropped .name }}
+      {{- end }}
+    {{- end }}
+    {{- $isCustom := or (ne .podManagementPolicy "Parallel") $old.envFrom (contains "/zoo.cfg" (toJson $old.volumeMounts))
+      (regexMatch "\"(labels|annotations)\":" (toJson .volumeClaimTemplates)) (and $env.ZOO_DATA_LOG_DIR (lt (len .volumeClaimTemplates) 2)) }}
     {{- range $requirement, $isViolated := dict
       (printf "storage and logStorage like the existing claims (%s)" (first $claims)) (ne (first $claims) (last $claims))
-      (printf "server 1 at %s" $first) (not (regexMatch (printf "^%s(::1)?( |$)" $first) (get $env "ZOO_SERVERS")))
-      "client port 2181" (ne $env.ZOO_PORT_NUMBER "2181")
+      (printf "minServerId 1, and server 1 at %s" $first) (not (regexMatch (printf "^%s(::1)?( |$)" $first) (get $env "ZOO_SERVERS")))
+      "the route \"Replace only the image\", because of its configuration, claims or podManagementPolicy" $isCustom
+      (printf "%s in env" (join ", " $dropped)) $dropped
+      "client port 2181" (or (ne $env.ZOO_PORT_NUMBER "2181") (without $ports 2181))
+      (printf "service.type=%v" $service.type) (ne ($service.type | default "ClusterIP") (($.Values.service).type | default "ClusterIP"))
+      "tls.plainClients=false" (and $service (not $ports) $.Values.tls.plainClients)
+      (printf "tls.clientAuth=%v" $env.ZOO_TLS_CLIENT_AUTH) (and $on.ZOO_TLS_CLIENT_ENABLE (ne (get $env "ZOO_TLS_CLIENT_AUTH") $.Values.tls.clientAuth))
       "sasl.secretName and sasl.clients" (and $on.ZOO_ENABLE_AUTH (or (not $sasl.secretName) (eq $sasl.clients "none")))
       "sasl.quorum=require" (and $on.ZOO_ENABLE_QUORUM_AUTH (ne $sasl.quorum "require"))
       "tls.secretName" (and $on.ZOO_TLS_CLIENT_ENABLE (not $.Values.tls.secretName))

@@ -171,7 +171,9 @@ spec:
                 {{- end }}
                 {{- if and $sasl.secretName (ne $sasl.clients "none") }}
                 authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
-                sessionRequireClientSASLAuth={{ eq $sasl.clients "require" }}
+                {{- end }}
+                {{- if eq $sasl.clients "require" }}
+                sessionRequireClientSASLAuth=true
                 {{- end }}
                 {{- if ne $sasl.quorum "none" }}
                 quorum.auth.enableSasl=true
