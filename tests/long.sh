@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2154  # tests/run sources this file, and sets $target
 # The parts of `tests/run --long`. A variable that is already set overrides its value here.
 
-# The last release, from which the part `upgrade` starts.
+# The last release, from which the parts `upgrade` and `kubernetes` start.
 released=3d87877
 # The part `docs` takes hours, and runs only when it is named.
-default_parts=(seeds faults soak sizes timing upgrade apache39 applications vm install release aarch64 dockerfile)
+default_parts=(seeds faults soak sizes timing upgrade apache39 applications vm install release aarch64 dockerfile kubernetes)
 
 # Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
 with() (
@@ -59,7 +59,8 @@ part_timing() {
         ensemble::silent_leader:: an_isolated_leader stalled_follower_client_core interop::sessions::storm::
 }
 
-part_upgrade() {
+# Runs a command with the last release in ZKFAST_OLD_PROGRAM.
+with_released() {
     local source=$target/released/$released
     if [ -z "${ZKFAST_OLD_PROGRAM:-}" ]; then
         git cat-file -e "$released^{commit}" || { echo "The upgrade test needs a clone with the commit $released."; return 127; }
@@ -67,7 +68,11 @@ part_upgrade() {
         git archive "$released" | tar -x -C "$source" || return
         (cd "$source" && cargo build --locked --target-dir target) || return
     fi
-    with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" run_tests --show-output rolling_upgrade
+    with "ZKFAST_OLD_PROGRAM=$source/target/debug/zkfast" "$@"
+}
+
+part_upgrade() {
+    with_released run_tests --show-output rolling_upgrade
 }
 
 # The comparisons, mixed ensembles and migrations again, with Apache 3.9 as the peer.
@@ -124,6 +129,12 @@ part_aarch64() {
 part_dockerfile() {
     [ "$EUID" = 0 ] && [ "$may_download" = yes ] || return 127
     tests/operations/packages/dockerfile.sh
+}
+
+part_kubernetes() {
+    [ "$EUID" = 0 ] && [ "$may_download" = yes ] || return 127
+    [ -n "${ZKFAST_PROGRAM:-}" ] || cargo build --locked --release || return
+    with_released "ZKFAST_PROGRAM=$target/release/zkfast" "ZKFAST_OLD_COMMIT=$released" tests/kubernetes/run
 }
 
 part_docs() {
