@@ -274,7 +274,7 @@ else
 fi
 for name in ZOO_HEAP_SIZE ZOOKEEPER_{REQUIRE_CLIENT_AUTH_SCHEME,JAAS_LOGIN_RENEW}; do
     [ -z "${unused[$name]:-}" ] || warn "$name is ignored: it is no setting of ZooKeeper."
-    skip $name
+    skip "$name"
 done
 if [[ ! -f $ZOO_CONF_DIR/zoo.cfg && "${ZOO_CFG_EXTRA:-}" != *dataDir=* ]] && ! has_data "${settings[dataDir]:-$ZOO_DATA_DIR}"; then
     for old in /bitnami/zookeeper/data /var/lib/zookeeper/data "${ZOOKEEPER_DATA_DIR:-}"; do
