@@ -31,6 +31,10 @@ pub const IN_PLACE_BYTES_MAX: usize = 16 * 1024;
 /// Performs the writes of a log. Its `Display` output describes the write method.
 pub struct LogDevice {
     engine: Engine,
+    /// The engine has a write that was not taken back.
+    is_busy: bool,
+    /// Always empty under a log. A caller of an earlier release may start a second write, which waits for the first.
+    displaced: Vec<EndedWrite>,
     /// See [`LogConfig::writes_in_place`].
     is_in_place: bool,
     /// Why io_uring is unavailable, although it would suit this disk.
@@ -93,7 +97,15 @@ impl LogDevice {
             // No worker of the kernel's takes part in these.
             Engine::Ring(_) | Engine::Threads(_) => Durability::Dsync,
         };
-        Ok(Self { engine, is_in_place: config.writes_in_place, refusal, wake, durability })
+        Ok(Self {
+            engine,
+            is_busy: false,
+            displaced: Vec::new(),
+            is_in_place: config.writes_in_place,
+            refusal,
+            wake,
+            durability,
+        })
     }
 
     pub fn take_due(&mut self) -> Option<DueWrite> {
@@ -134,27 +146,35 @@ impl Flusher for LogDevice {
     type File = Arc<SegmentFile>;
 
     fn start(&mut self, write: LogWrite) -> Result<(), LogFailure> {
+        if self.is_busy {
+            let ended = self.wait().and_then(|()| self.finished())?;
+            self.displaced.extend(ended);
+        }
         let is_in_place = self.is_in_place && write.is_alone && write.length <= IN_PLACE_BYTES_MAX;
         match &mut self.engine {
             Engine::Ring(ring) => ring.queue(write)?,
             Engine::Threads(writer) if is_in_place && writer.is_fast() => writer.leave(write),
             Engine::Threads(writer) => writer.ask(write),
         }
+        self.is_busy = true;
         self.call();
         Ok(())
     }
 
     fn finished(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
-        // Resubmit any writes that the kernel did not accept earlier.
+        // Resubmit a write that the kernel did not accept earlier.
         self.call();
-        match &mut self.engine {
-            Engine::Ring(ring) => ring.take(),
-            Engine::Threads(writer) => Ok(writer.take()),
-        }
+        let ended = match &mut self.engine {
+            Engine::Ring(ring) => ring.take()?,
+            Engine::Threads(writer) => writer.take(),
+        };
+        self.is_busy &= ended.is_none();
+        Ok(ended.or_else(|| self.displaced.pop()))
     }
 
     fn wake_when_finished(&mut self) {
         match &mut self.engine {
+            _ if !self.displaced.is_empty() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
             Engine::Ring(ring) => ring.wake_when_finished(),
             Engine::Threads(writer) => writer.wake_when_finished(),
         }
@@ -162,6 +182,7 @@ impl Flusher for LogDevice {
 
     fn wait(&mut self) -> Result<(), LogFailure> {
         match &mut self.engine {
+            _ if !self.is_busy => {}
             Engine::Ring(ring) => ring.wait()?,
             Engine::Threads(writer) => writer.wait(),
         }
@@ -172,6 +193,30 @@ impl Flusher for LogDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Danger: a caller of an earlier release starts several writes, and one is lost.
+    #[test]
+    fn a_second_write_waits_for_the_first() {
+        use crate::disk::{Directory, LogDirectory};
+        use std::os::fd::AsRawFd;
+        let half = || Half::new(4096).unwrap();
+        let wake = rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap();
+        for writes_in_place in [false, true] {
+            let home = tempfile::tempdir().unwrap();
+            let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
+            let config = LogConfig { writes_in_place, ..LogConfig::new(home.path()) };
+            let mut device = LogDevice::open(&config, wake.as_raw_fd(), &mut [half(), half()]).unwrap();
+            for number in 0..3 {
+                let (file, offset) = (Arc::clone(&file), number * 4096);
+                device
+                    .start(LogWrite { number, file, offset, half: half(), length: 4096, is_alone: false })
+                    .unwrap();
+            }
+            device.wait().unwrap();
+            let ended = std::iter::from_fn(|| device.finished().unwrap());
+            assert_eq!(Vec::from_iter(ended.map(|(_, written)| written.unwrap())), [4096; 3]);
+        }
+    }
 
     /// Danger: the chosen write method is slow on this disk.
     #[test]

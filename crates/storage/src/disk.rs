@@ -49,7 +49,7 @@ impl<F> LogWrite<F> {
 /// A write that is over, and how many of its bytes were written.
 pub type EndedWrite<F = Arc<SegmentFile>> = (LogWrite<F>, io::Result<usize>);
 
-/// Makes writes, which end in any order. Those in flight share no block. Lives on the pipeline core.
+/// Makes the log's writes, one at a time. Lives on the pipeline core.
 pub trait Flusher: Send {
     /// An open segment.
     type File: Clone + Send + std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! io_uring for the log: the writes in flight, each of which wakes the thread that sleeps when it ends.
+//! io_uring for the log: the write in flight, which wakes the thread that sleeps when it ends.
 //!
 //! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
 //! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only
@@ -23,17 +23,17 @@ use std::{
     },
 };
 
-/// The log needs 2 entries, a write and its fsync. Other users of the public `LogDevice` may start several writes.
-const ENTRIES: u32 = 32;
+/// A write and its fsync.
+const ENTRIES: u32 = 2;
 
-/// In the user data of an fsync, beside the number of its write.
-const SYNC: u64 = 1 << 63;
+/// The user data of the fsync.
+const SYNC: u64 = 1;
 
 /// The log's own ring.
 pub(crate) struct Ring {
     kernel: Arc<Kernel>,
     wake: Arc<OwnedFd>,
-    in_flight_writes: Vec<InFlightWrite>,
+    in_flight: Option<InFlightWrite>,
 }
 
 /// The state that a [`RingCall`] shares with the ring. Only the ring touches the queues.
@@ -59,7 +59,7 @@ impl Kernel {
     }
 }
 
-/// The system call that starts the queued writes. It does not wait for them, but may block in a file system that is frozen.
+/// The system call that starts the queued write. It does not wait for it, but may block in a file system that is frozen.
 pub(crate) struct RingCall(Arc<Kernel>);
 
 impl RingCall {
@@ -128,7 +128,7 @@ impl Ring {
             }
         }
         let kernel = Arc::new(Kernel { ring, is_called: AtomicBool::new(false), failure: OnceLock::new() });
-        Ok(Self { kernel, wake, in_flight_writes: Vec::new() })
+        Ok(Self { kernel, wake, in_flight: None })
     }
 
     fn queued(&mut self) -> squeue::SubmissionQueue<'_> {
@@ -145,15 +145,15 @@ impl Ring {
             Some(index) => opcode::WriteFixed::new(file, memory, bytes, index).offset(write.offset).build(),
             None => opcode::Write::new(file, memory, bytes).offset(write.offset).build(),
         };
-        let entry = entry.user_data(write.number);
         let is_linked = write.file.durability == Durability::Fsync;
         let entries: &[squeue::Entry] = if is_linked {
             let sync = opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build();
-            &[entry.flags(squeue::Flags::IO_LINK), sync.user_data(write.number | SYNC)]
+            &[entry.flags(squeue::Flags::IO_LINK), sync.user_data(SYNC)]
         } else {
             &[entry]
         };
-        self.in_flight_writes.push(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) });
+        assert!(self.in_flight.is_none(), "the kernel may be reading the last write");
+        self.in_flight = Some(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) });
         // SAFETY: the entries name a half and a file that `in_flight` owns until their completions were seen; `Drop` waits for them.
         let pushed = unsafe { self.queued().push_multiple(entries) };
         assert!(pushed.is_ok(), "all that may be in flight fits into {ENTRIES} entries");
@@ -170,11 +170,9 @@ impl Ring {
     fn reap(&mut self) {
         // SAFETY: no other view of this queue exists: it is made here alone, while the ring is borrowed exclusively.
         for completion in unsafe { self.kernel.ring.completion_shared() } {
-            let number = completion.user_data() & !SYNC;
-            let flight = self.in_flight_writes.iter_mut().find(|flight| flight.write.number == number);
-            let flight = flight.expect("a completion belongs to a write in flight");
+            let flight = self.in_flight.as_mut().expect("a completion belongs to a write in flight");
             let result =
-                if completion.user_data() == number { &mut flight.written } else { &mut flight.synced };
+                if completion.user_data() == SYNC { &mut flight.synced } else { &mut flight.written };
             assert!(result.replace(completion.result()).is_none());
         }
     }
@@ -183,24 +181,23 @@ impl Ring {
     pub(crate) fn take(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
         self.kernel.fail_if_failed()?;
         self.reap();
-        let over = self.in_flight_writes.iter().position(InFlightWrite::is_over);
-        Ok(over.map(|index| self.in_flight_writes.swap_remove(index).end()))
+        Ok(self.in_flight.take_if(|flight| flight.is_over()).map(InFlightWrite::end))
     }
 
     /// Wakes for a write that is over already: its own wake-up may have been used up by a look at the sockets.
     pub(crate) fn wake_when_finished(&mut self) {
         self.reap();
-        if self.in_flight_writes.iter().any(InFlightWrite::is_over) {
+        if self.in_flight.as_ref().is_some_and(InFlightWrite::is_over) {
             // If the eventfd counter is saturated, the write fails but the waiting thread still wakes.
             let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
         }
     }
 
-    /// Waits until all writes are over.
+    /// Waits until the write is over.
     pub(crate) fn wait(&mut self) -> Result<(), LogFailure> {
         loop {
             self.reap();
-            if self.in_flight_writes.iter().all(InFlightWrite::is_over) {
+            if self.in_flight.as_ref().is_none_or(InFlightWrite::is_over) {
                 return Ok(());
             }
             self.kernel.enter(1);
@@ -213,7 +210,7 @@ impl Drop for Ring {
     fn drop(&mut self) {
         if self.wait().is_err() {
             // The kernel may still be reading: leak the memory rather than let something else be written from it.
-            std::mem::forget(std::mem::take(&mut self.in_flight_writes));
+            std::mem::forget(self.in_flight.take());
         }
     }
 }

@@ -13,7 +13,6 @@ use crate::{
     segment::BLOCK_BYTES,
 };
 use std::{
-    collections::VecDeque,
     io,
     os::{fd::OwnedFd, unix::fs::FileExt},
     sync::{
@@ -38,11 +37,11 @@ impl ShortWrite {
     }
 }
 
-/// The queue that passes writes between the pipeline and the log thread. The log bounds their number.
+/// Passes the write between the pipeline and the log thread.
 #[derive(Debug, Default)]
-struct WorkQueue {
-    asked: VecDeque<LogWrite>,
-    ended: VecDeque<EndedWrite>,
+struct Handoff {
+    asked: Option<LogWrite>,
+    ended: Option<EndedWrite>,
     /// Somebody is in [`Writer::wait`].
     is_awaited: bool,
     stops: bool,
@@ -50,10 +49,10 @@ struct WorkQueue {
 
 #[derive(Debug)]
 struct Shared {
-    queue: Mutex<WorkQueue>,
+    handoff: Mutex<Handoff>,
     asked: Condvar,
     ended: Condvar,
-    /// The queue has a write that is over.
+    /// The write is over.
     finished: AtomicBool,
     /// One bit for each of the last 16 writes, set if it was slow.
     slow_writes: AtomicU16,
@@ -62,27 +61,28 @@ struct Shared {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, WorkQueue> {
-        self.queue.lock().expect("nobody panics at the desk")
+    fn handoff(&self) -> MutexGuard<'_, Handoff> {
+        self.handoff.lock().expect("no thread panics with this lock")
     }
 
     /// The next write to be made; `None` when there are no more.
     fn next(&self) -> Option<LogWrite> {
-        let queue = self.asked.wait_while(self.queue(), |queue| queue.asked.is_empty() && !queue.stops);
-        queue.expect("nobody panics at the desk").asked.pop_front()
+        let handoff =
+            self.asked.wait_while(self.handoff(), |handoff| handoff.asked.is_none() && !handoff.stops);
+        handoff.expect("no thread panics with this lock").asked.take()
     }
 
-    /// Makes a write and lays it on the queue.
+    /// Makes a write and hands it back.
     fn make(&self, write: LogWrite) {
         let begun = Instant::now();
         let outcome = write_from(&write, 0);
         let earlier = self.slow_writes.load(Ordering::Relaxed) << 1;
         self.slow_writes.store(earlier | u16::from(begun.elapsed() > FAST_WRITE), Ordering::Relaxed);
         {
-            let mut queue = self.queue();
-            queue.ended.push_back((write, outcome));
+            let mut handoff = self.handoff();
+            handoff.ended = Some((write, outcome));
             self.finished.store(true, Ordering::Release);
-            if queue.is_awaited {
+            if handoff.is_awaited {
                 self.ended.notify_one();
             }
         }
@@ -105,15 +105,13 @@ pub(crate) struct Writer {
     thread: Option<JoinHandle<()>>,
     /// A short write that has not been started yet.
     due: Option<LogWrite>,
-    /// Writes that were not taken back yet.
-    in_flight: usize,
 }
 
 impl Writer {
     /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
     pub(crate) fn start(wake: Arc<OwnedFd>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            queue: Mutex::default(),
+            handoff: Mutex::default(),
             asked: Condvar::new(),
             ended: Condvar::new(),
             finished: AtomicBool::new(false),
@@ -128,7 +126,7 @@ impl Writer {
             }
         };
         let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
-        Ok(Self { shared, thread: Some(thread), due: None, in_flight: 0 })
+        Ok(Self { shared, thread: Some(thread), due: None })
     }
 
     /// Whether the last writes were fast enough for the caller to wait for the next one.
@@ -138,15 +136,12 @@ impl Writer {
 
     /// Hands a write to a thread.
     pub(crate) fn ask(&mut self, write: LogWrite) {
-        self.in_flight += 1;
-        self.shared.queue().asked.push_back(write);
+        self.shared.handoff().asked = Some(write);
         self.shared.asked.notify_one();
     }
 
     /// Keeps a write for [`take_due`](Self::take_due).
     pub(crate) fn leave(&mut self, write: LogWrite) {
-        assert!(self.in_flight == 0, "who writes in place has nothing else to wait for");
-        self.in_flight = 1;
         self.due = Some(write);
     }
 
@@ -160,11 +155,8 @@ impl Writer {
         if !self.shared.finished.load(Ordering::Acquire) {
             return None;
         }
-        let mut queue = self.shared.queue();
-        let ended = queue.ended.pop_front()?;
-        self.shared.finished.store(!queue.ended.is_empty(), Ordering::Relaxed);
-        self.in_flight -= 1;
-        Some(ended)
+        self.shared.finished.store(false, Ordering::Relaxed);
+        self.shared.handoff().ended.take()
     }
 
     /// Has the eventfd raised when a write is over, at once if one is. It may also be raised early; so arm again.
@@ -180,22 +172,22 @@ impl Writer {
         }
     }
 
-    /// Waits until all writes are over.
+    /// Waits until the write is over. There must be one.
     pub(crate) fn wait(&mut self) {
         if let Some(due) = self.take_due() {
             due.make();
         }
-        let waited = self.shared.ended.wait_while(self.shared.queue(), |queue| {
-            queue.is_awaited = queue.ended.len() < self.in_flight;
-            queue.is_awaited
+        let waited = self.shared.ended.wait_while(self.shared.handoff(), |handoff| {
+            handoff.is_awaited = handoff.ended.is_none();
+            handoff.is_awaited
         });
-        drop(waited.expect("nobody panics at the desk"));
+        drop(waited.expect("no thread panics with this lock"));
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.shared.queue().stops = true;
+        self.shared.handoff().stops = true;
         self.shared.asked.notify_all();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
