@@ -6,7 +6,9 @@ use rustix::process::{Resource, getrlimit};
 use super::{cgroup, diagnosis::Diagnosis};
 use crate::launch::prerequisites;
 use zkfast_config::{MemoryLimit, ZooCfg, cpus, limits};
-use zkfast_storage::{DataDirs, recovery::SNAPSHOTS_TRIED_MAX, snapshot_scan};
+use zkfast_storage::{
+    DataDirs, compression::Compression, data_dirs::NamedFile, recovery::SNAPSHOTS_TRIED_MAX, snapshot_scan,
+};
 
 /// A limit on open files below this is warned of: it is a shell's default, not a choice.
 const FILES_MIN: u64 = 4096;
@@ -19,13 +21,23 @@ pub(super) fn examine(cfg: &ZooCfg, cores: usize) -> Vec<Diagnosis> {
     vec![open_files(cfg, cores), cpu(cores), memory(cfg.memory_limit, tree_bytes(cfg))]
 }
 
-/// The memory that the tree of the newest readable snapshot takes; 0 without one. The size of the file says little about that.
+/// The memory that the tree of the newest readable snapshot takes; 0 without one, or if it is far below the limit. Only a scan can
+/// tell, which would lengthen every start.
 fn tree_bytes(cfg: &ZooCfg) -> u64 {
     let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
-    let mut newest = snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX);
-    cfg.memory_limit
-        .bytes()
-        .and_then(|_| newest.find_map(|file| snapshot_scan::tree_bytes(&file.path)))
+    // Znodes take at most 4 times their bytes in a plain snapshot.
+    let may_matter = |file: &NamedFile| {
+        Compression::of(&file.path) != Compression::Plain
+            || file.path.metadata().is_ok_and(|file| file.len() > cfg.memory_limit.budget().tree_bytes() / 8)
+    };
+    if cfg.memory_limit.bytes().is_none() || !snapshots.iter().any(may_matter) {
+        return 0;
+    }
+    snapshots
+        .iter()
+        .rev()
+        .take(SNAPSHOTS_TRIED_MAX)
+        .find_map(|file| snapshot_scan::tree_bytes(&file.path))
         .unwrap_or(0)
 }
 
