@@ -8,20 +8,21 @@
 use crate::{
     cut_off,
     data_dirs::{DataDirs, NamedFile, naming},
-    history::{self, Run},
+    history::Run,
+    log_batches::{self, LogsRead},
     log_cursor::LogCursor,
     log_scan, rebuild,
     replay::{self, GapCause, Repair, ReplayError, Replayed},
     snapshot::{self, InvalidSnapshot, SnapshotError, SnapshotFile, SnapshotOptions},
 };
-use bytes::Bytes;
 use std::{
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
+    thread::Scope,
     time::{Duration, Instant},
 };
 use zkfast_tree::{ApplyError, EphemeralParent, Tree, TreeConfig};
-use zkfast_wire::{TxnHeader, Zxid, jute::leading_buffer};
+use zkfast_wire::Zxid;
 
 /// Snapshots tried, newest first (P29).
 pub const SNAPSHOTS_TRIED_MAX: usize = 100;
@@ -250,49 +251,11 @@ fn recover_from_newest(
     options: &RecoveryOptions,
 ) -> Result<(Recovered, bool), RecoveryError> {
     let started = Instant::now();
-    let reading = |path: &PathBuf| {
-        let path = path.clone();
-        move |source| RecoveryError::Io { path, source }
-    };
     snapshot::remove_unfinished(dirs).map_err(reading(&dirs.snapshots))?;
-    let (loaded, mut skipped) = newest_valid(dirs, config).map_err(reading(&dirs.snapshots))?;
-    let (mut tree, snapshot) = match loaded {
-        Some((tree, used)) => (tree, Some(used)),
-        None if !skipped.is_empty() => {
-            let (tried, newest) = (skipped.len(), skipped.swap_remove(0));
-            return Err(RecoveryError::NoValidSnapshot {
-                path: dirs.snapshots.clone(),
-                tried,
-                newest: newest.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-                reason: newest.reason,
-            });
-        }
-        None => {
-            check_without_snapshot(dirs, options.trusts_empty)?;
-            (Tree::new(config.clone()), None)
-        }
-    };
+    let mut skipped = Vec::new();
+    let (mut tree, snapshot, LogsRead { mut replayed, floor, history }) =
+        std::thread::scope(|scope| load_and_replay(scope, dirs, config, options, &mut skipped))?;
     let after = snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid);
-    let (mut floor, mut history) = (after, Vec::new());
-    if let (Some(used), 1..) = (&snapshot, options.told_bytes_max)
-        && let Some(told) =
-            history::before(dirs, used.zxid, options.told_bytes_max).map_err(reading(&dirs.logs))?
-    {
-        (floor, history) = told;
-    }
-    let mut group = ReplayGroup::default();
-    let replayed = replay::replay::<RecoveryError>(dirs, after, |place| {
-        if place.is_behind_hole {
-            // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
-            history.clear();
-            floor = place.zxid;
-        } else {
-            history::add_to_runs(&mut history, place.zxid);
-        }
-        group.push(&mut tree, &place)
-    });
-    group.apply(&mut tree)?;
-    let mut replayed = replayed?;
     if let Some((index, before)) = first_lost(&skipped, &replayed) {
         let SkippedSnapshot { path, zxid, reason } = skipped.swap_remove(index);
         return Err(RecoveryError::SnapshotLost { path, reason, zxid, before });
@@ -313,46 +276,6 @@ fn recover_from_newest(
     Ok((Recovered { tree, last, floor, history, snapshot, skipped, replayed, elapsed }, is_suspect))
 }
 
-/// Records of one log that are applied together, so that their cache misses overlap.
-#[derive(Default)]
-struct ReplayGroup {
-    path: PathBuf,
-    /// Each with its offset.
-    records: Vec<(Zxid, u64, Bytes)>,
-    upkeep: crate::upkeep::Upkeep,
-}
-
-impl ReplayGroup {
-    const RECORDS_MAX: usize = 32;
-    /// A longer record ends its group, which bounds the memory.
-    const RECORD_BYTES_MAX: usize = 16 << 10;
-
-    fn push(&mut self, tree: &mut Tree, place: &replay::Place<'_>) -> Result<(), RecoveryError> {
-        if self.path.as_os_str() != place.path.as_os_str() {
-            self.apply(tree)?;
-            self.path = place.path.to_owned();
-        }
-        self.records.push((place.zxid, place.offset, Bytes::copy_from_slice(place.transaction)));
-        let is_full =
-            self.records.len() == Self::RECORDS_MAX || place.transaction.len() > Self::RECORD_BYTES_MAX;
-        if is_full { self.apply(tree) } else { Ok(()) }
-    }
-
-    fn apply(&mut self, tree: &mut Tree) -> Result<(), RecoveryError> {
-        tree.prefetch(
-            self.records
-                .iter()
-                .filter_map(|(.., record)| leading_buffer(record.get(TxnHeader::ENCODED_BYTES..)?)),
-        );
-        self.records.drain(..).try_for_each(|(zxid, offset, record)| {
-            self.upkeep.note(tree, record.len());
-            let failed =
-                |source| RecoveryError::Transaction { path: self.path.clone(), offset, zxid, source };
-            tree.apply(&record).map(drop).map_err(failed)
-        })
-    }
-}
-
 /// A snapshot that was passed over and whose state the logs do not lead to, with the last transaction before it.
 ///
 /// An unfinished snapshot counts only if the logs go on after it: its server died while it wrote it, maybe as a
@@ -369,30 +292,50 @@ fn first_lost(skipped: &[SkippedSnapshot], replayed: &Replayed) -> Option<(usize
     })
 }
 
-type Loaded = Option<(Tree, UsedSnapshot)>;
+pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
+    move |source| RecoveryError::Io { path: path.to_owned(), source }
+}
 
-/// The newest snapshot that parses with a good checksum, and those passed over before it.
-fn newest_valid(dirs: &DataDirs, config: &TreeConfig) -> io::Result<(Loaded, Vec<SkippedSnapshot>)> {
-    let mut skipped = Vec::new();
-    for NamedFile { zxid, path } in dirs.snapshots()?.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
+/// Loads the newest snapshot that parses with a good checksum, and replays the logs after it. Adds newer snapshots to `skipped`.
+fn load_and_replay<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    dirs: &'scope DataDirs,
+    config: &'scope TreeConfig,
+    options: &RecoveryOptions,
+    skipped: &mut Vec<SkippedSnapshot>,
+) -> Result<(Tree, Option<UsedSnapshot>, LogsRead), RecoveryError> {
+    let snapshots = dirs.snapshots().map_err(reading(&dirs.snapshots))?;
+    for NamedFile { zxid, path } in snapshots.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
         let started = Instant::now();
-        let loaded = SnapshotFile::open(&path)
-            .and_then(|file| Ok((file.load(config.clone(), zxid)?, file.len() as u64)));
+        // The logs are read up to the snapshot's zxid while it loads.
+        let loaded = SnapshotFile::open(&path).and_then(|file| {
+            let replay = log_batches::start(scope, dirs, config, zxid, options.told_bytes_max);
+            Ok((file.load(config.clone(), zxid)?, file.len() as u64, replay))
+        });
         match loaded {
-            Ok((tree, bytes)) => {
+            Ok((mut tree, bytes, replay)) => {
                 let used = UsedSnapshot { zxid, path, bytes, elapsed: started.elapsed() };
-                return Ok((Some((tree, used)), skipped));
+                return replay(&mut tree).map(|logs| (tree, Some(used), logs));
             }
             // Falling back to an older snapshot would not fix this error.
             Err(InvalidSnapshot::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(naming(&path)(error));
+                return Err(reading(&dirs.snapshots)(naming(&path)(error)));
             }
-            Err(reason) => {
-                skipped.push(SkippedSnapshot { path, zxid, reason });
-            }
+            Err(reason) => skipped.push(SkippedSnapshot { path, zxid, reason }),
         }
     }
-    Ok((None, skipped))
+    if !skipped.is_empty() {
+        let (tried, newest) = (skipped.len(), skipped.swap_remove(0));
+        return Err(RecoveryError::NoValidSnapshot {
+            path: dirs.snapshots.clone(),
+            tried,
+            newest: newest.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            reason: newest.reason,
+        });
+    }
+    check_without_snapshot(dirs, options.trusts_empty)?;
+    let mut tree = Tree::new(config.clone());
+    log_batches::start(scope, dirs, config, Zxid::ZERO, 0)(&mut tree).map(|logs| (tree, None, logs))
 }
 
 /// Decides for the server and the tools whether directories without a snapshot continue the empty tree. Changes no file.
@@ -401,8 +344,7 @@ fn newest_valid(dirs: &DataDirs, config: &TreeConfig) -> io::Result<(Loaded, Vec
 /// [`RecoveryError::NoSnapshot`] if they do not, or [`RecoveryError::Io`].
 #[doc(hidden)]
 pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(), RecoveryError> {
-    let unreadable = |source| RecoveryError::Io { path: dirs.logs.clone(), source };
-    if !trusts_empty && has_records(dirs).map_err(unreadable)? {
+    if !trusts_empty && has_records(dirs).map_err(reading(&dirs.logs))? {
         return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
     }
     Ok(())

@@ -16,6 +16,7 @@ use crate::{
     compression::{Compression, Packer, Unpacker},
     data_dirs::{DataDirs, create_anew, sync_names},
     map::FileMap,
+    read_ahead::{Feed, ReadAhead},
 };
 use simd_adler32::Adler32;
 use std::{
@@ -24,7 +25,7 @@ use std::{
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
-use zkfast_tree::{SnapshotDecodeError, SnapshotWriter, Tree, TreeConfig, snapshot};
+use zkfast_tree::{NodeBatch, SnapshotDecodeError, SnapshotWriter, Tree, TreeConfig, TreeLoader};
 use zkfast_wire::Zxid;
 
 /// First bytes of each snapshot.
@@ -617,7 +618,7 @@ impl SnapshotFile {
 
     fn load_as(&self, config: TreeConfig, zxid: Option<Zxid>) -> Result<Tree, InvalidSnapshot> {
         let bytes = self.bytes();
-        let (mut tree, consumed) = snapshot::load(config, &bytes[SNAPSHOT_HEADER.len()..])?;
+        let (mut tree, consumed) = load_body(config, self.body())?;
         let seal_at = SNAPSHOT_HEADER.len() + consumed;
         // With trailers after it this is an inner seal; without, it was verified already.
         if seal_at + SEAL_BYTES != bytes.len() && !leads_to_last_seal(&bytes[seal_at..]) {
@@ -633,6 +634,23 @@ impl SnapshotFile {
         }
         Ok(tree)
     }
+}
+
+/// [`zkfast_tree::snapshot::load`] on two threads.
+fn load_body<'a>(config: TreeConfig, body: &'a [u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
+    let (mut loader, mut nodes) = TreeLoader::begin(config, body)?;
+    let decode = move |feed: Feed<'_, NodeBatch<'a>>| -> Result<_, SnapshotDecodeError> {
+        let mut batch = NodeBatch::default();
+        while nodes.fill(&mut batch)?
+            && let bytes = batch.bytes()
+            && feed(&mut batch, bytes)
+        {}
+        Ok(nodes)
+    };
+    let nodes = std::thread::scope(|scope| {
+        ReadAhead::start(scope, body.len() as u64, decode).for_each(|batch| loader.add(batch))
+    })??;
+    loader.finish(&nodes)
 }
 
 /// Zxid, version and digest.

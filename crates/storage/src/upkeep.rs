@@ -21,7 +21,7 @@ pub fn install(hook: impl Fn(&mut Tree) + Send + Sync + 'static) {
 pub(crate) struct Upkeep(usize);
 
 impl Upkeep {
-    /// Called for each record.
+    /// Called for each record, or batch of records.
     pub(crate) fn note(&mut self, tree: &mut Tree, record_bytes: usize) {
         self.0 += record_bytes;
         if self.0 >= INTERVAL_BYTES {

@@ -148,6 +148,8 @@ pub(crate) struct ChangedNode<'a> {
     pub(crate) key: Key<'a>,
     pub(crate) bookmark: Option<Bookmark>,
     pub(crate) crc: Option<PlannedCrc>,
+    /// The digest of its path and new data, if a [replay](crate::replay) has computed that.
+    pub(crate) content_crc: Option<u32>,
 }
 
 impl MultiAnswer {
@@ -210,10 +212,7 @@ impl Tree {
         let mut decoder = Decoder::new(record);
         let header = TxnHeader::decode(&mut decoder)?;
         let zxid = header.zxid;
-        // Equal is allowed: Apache gives the ErrorTxn of an undecodable request the zxid of its predecessor (C27).
-        if zxid < self.last_applied || zxid > ZXID_MAX {
-            return Err(ApplyError::Order { zxid, last_applied: self.last_applied });
-        }
+        self.check_order(zxid)?;
         let context = TxnContext {
             record,
             buffer: Some(buffer),
@@ -238,6 +237,15 @@ impl Tree {
         Ok(header)
     }
 
+    #[inline(always)]
+    pub(crate) fn check_order(&self, zxid: Zxid) -> Result<(), ApplyError> {
+        // Equal is allowed: Apache gives the ErrorTxn of an undecodable request the zxid of its predecessor (C27).
+        if zxid < self.last_applied || zxid > ZXID_MAX {
+            return Err(ApplyError::Order { zxid, last_applied: self.last_applied });
+        }
+        Ok(())
+    }
+
     /// All changes of a transaction are made.
     #[inline(always)]
     pub(crate) fn finish(&mut self, zxid: Zxid, digest: Option<TxnDigest>) {
@@ -255,7 +263,7 @@ impl Tree {
 
     #[inline(always)]
     fn target<'p>(&self, path: &'p str) -> ChangedNode<'p> {
-        ChangedNode { key: self.znodes.key(path), bookmark: None, crc: None }
+        ChangedNode { key: self.znodes.key(path), bookmark: None, crc: None, content_crc: None }
     }
 
     /// Decodes and applies a body that is not a multi. The most frequent one is not made a `Txn` first, which is large.
@@ -278,7 +286,12 @@ impl Tree {
         Ok(())
     }
 
-    fn apply_txn(&mut self, context: TxnContext<'_>, txn: &Txn<'_>, changes: &mut Changes) -> Answer {
+    pub(crate) fn apply_txn(
+        &mut self,
+        context: TxnContext<'_>,
+        txn: &Txn<'_>,
+        changes: &mut Changes,
+    ) -> Answer {
         match txn {
             Txn::Create(create) => match self.apply_create(context, create, changes) {
                 Ok((path, stat)) => Answer::Created { path, stat },
@@ -364,6 +377,19 @@ impl Tree {
         create: &CreateTxn<'_>,
         changes: &mut Changes,
     ) -> Result<(ByteString, Option<Stat>), ErrorCode> {
+        let (stat, acl, parent_acl) = self.create_as_logged(context, create, self.target(&create.path))?;
+        let path = context.path(&create.path);
+        changes.push(Change { path: path.clone(), kind: ChangeKind::Created, acl, parent_acl });
+        Ok((path, stat))
+    }
+
+    #[inline(always)]
+    pub(crate) fn create_as_logged(
+        &mut self,
+        context: TxnContext<'_>,
+        create: &CreateTxn<'_>,
+        target: ChangedNode<'_>,
+    ) -> Result<(Option<Stat>, SharedList, SharedList), ErrorCode> {
         let owner = match create.mode {
             CreateTxnMode::Create { ephemeral: true } | CreateTxnMode::Create2 { ephemeral: true } => {
                 Owner::decode(context.session.0, self.config.extended_types)
@@ -381,11 +407,7 @@ impl Tree {
         let new_node =
             NewNode { czxid: context.zxid, ctime_ms: context.time_ms, owner, acl, data: create.data };
         let has_stat = !matches!(create.mode, CreateTxnMode::Create { .. });
-        let (stat, acl, parent_acl) =
-            self.create(self.target(&create.path), new_node, &parent, create.parent_cversion, has_stat)?;
-        let path = context.path(&create.path);
-        changes.push(Change { path: path.clone(), kind: ChangeKind::Created, acl, parent_acl });
-        Ok((path, stat))
+        self.create(target, new_node, &parent, create.parent_cversion, has_stat)
     }
 
     /// Creates a node; its stat if that is wanted, and the ACLs of node and parent.
@@ -410,7 +432,7 @@ impl Tree {
         self.digests.apply_children(&parent_node.node(), children, parent.crc);
         let bytes = new_node.data.map_or(0, <[u8]>::len);
         let node = parent_node.create_child(key, new_node, children);
-        self.digests.apply_data(&node, target.crc);
+        self.digests.apply_data(&node, target.crc, target.content_crc);
         let (stat, acl) = (has_stat.then(|| node.stat()), list_to_check(&node));
         self.owned.insert(owner, key.path);
         self.owned.ttls_created += u64::from(matches!(owner, Owner::Ttl(_)));
@@ -566,7 +588,7 @@ impl Tree {
         node.set_data(context.zxid, context.time_ms, version, data);
         let after = node.node();
         let (stat, acl) = (after.stat(), list_to_check(&after));
-        self.digests.apply_data(&after, target.crc);
+        self.digests.apply_data(&after, target.crc, target.content_crc);
         let bytes = after.data_bytes();
         self.data_bytes = self.data_bytes - bytes_before as u64 + bytes as u64;
         let difference = Difference { count: 0, bytes: bytes as i64 - bytes_before as i64 };

@@ -61,7 +61,7 @@ fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
 
 /// The digest of one node.
 #[inline(always)]
-fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
+pub(crate) fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
     if counts(path) { crc_of(path, data, stat) } else { 0 }
 }
 
@@ -300,12 +300,18 @@ impl Digests {
 
     /// The node has just been created, or has new data.
     #[inline(always)]
-    pub(crate) fn apply_data(&mut self, node: &NodeRef<'_>, planned: Option<PlannedCrc>) {
+    pub(crate) fn apply_data(
+        &mut self,
+        node: &NodeRef<'_>,
+        planned: Option<PlannedCrc>,
+        content_crc: Option<u32>,
+    ) {
         if !self.is_enabled {
             return;
         }
-        let crc = match planned {
-            Some(planned) if planned.before == node.crc() => planned.after,
+        let crc = match (planned, content_crc) {
+            (Some(planned), _) if planned.before == node.crc() => planned.after,
+            (_, Some(content_crc)) => self.crc_of_content(node.path(), content_crc, &node.persisted()),
             _ => node_crc(node.path(), node.data(), &node.persisted()),
         };
         self.apply(node.crc(), crc);

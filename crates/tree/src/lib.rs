@@ -10,8 +10,8 @@
 //!
 //! Modules: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` nodes that are deleted
 //! automatically; `draft` work done ahead of `prepare`; `overlay` prepared changes; `plan` how they are applied; `prepare`,
-//! `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `digest`; `continuity` whether one tree can be a later
-//! state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
+//! `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `load` and `replay` recovery; `digest`;
+//! `continuity` whether one tree can be a later state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
@@ -23,6 +23,7 @@ mod continuity;
 mod digest;
 mod draft;
 mod ephemeral_limit;
+mod load;
 mod memory;
 mod overlay;
 pub mod owned;
@@ -31,6 +32,7 @@ mod plan;
 pub mod prepare;
 pub mod quota;
 pub mod read;
+mod replay;
 pub mod session;
 #[doc(hidden)]
 pub mod sharded;
@@ -49,9 +51,13 @@ pub use draft::Draft;
 #[doc(hidden)]
 pub use ephemeral_limit::RefusedEphemerals;
 #[doc(hidden)]
+pub use load::{NodeBatch, NodeDecoder, TreeLoader};
+#[doc(hidden)]
 pub use memory::TreeCounts;
 pub use prepare::{Ask, Prepared};
 pub use read::Reader;
+#[doc(hidden)]
+pub use replay::ReplayBatch;
 pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
@@ -69,7 +75,7 @@ use owned::{Owned, Owner};
 use quota::Quotas;
 use std::sync::Arc;
 use watch::{Interest, InterestBooks};
-use zkfast_wire::{Ensemble, SessionId, StatPersisted, Zxid};
+use zkfast_wire::{Ensemble, SessionId, Zxid};
 use znodes::Znodes;
 
 /// The configuration of the tree. Every server of an ensemble should have the same.
@@ -125,21 +131,8 @@ impl Tree {
     /// The tree of an empty disk: `/`, `/zookeeper`, its `quota` and `config` (T2).
     pub fn new(config: TreeConfig) -> Self {
         let mut tree = Self::empty(config);
-        tree.load_node(path::ROOT, &StatPersisted::default(), None, Some(&[]));
         tree.add_system_nodes();
         tree
-    }
-
-    /// Adds what every tree has and a snapshot of an old version may lack: clients read `/zookeeper/config` when they
-    /// start (OP33).
-    pub(crate) fn add_system_nodes(&mut self) {
-        let stat = StatPersisted::default();
-        self.load_node(path::ZOOKEEPER, &stat, None, Some(&[]));
-        self.load_node(path::QUOTA, &stat, None, Some(&[]));
-        let readable = self.acls.intern(&[zkfast_wire::Acl::READ_ONLY]);
-        let stat = StatPersisted { aversion: -1, ..stat };
-        self.load_node(path::CONFIG, &stat, readable, Some(&[]));
-        self.digests.forget_prepared();
     }
 
     /// Puts a configuration into `/zookeeper/config` (T44) that no transaction in this history has made, such as an ensemble's
@@ -329,13 +322,7 @@ impl Tree {
         }
         let any_recursive = self.interest.any_recursive();
         for change in changes {
-            let hash = self.znodes.key(&change.path).hash;
-            cores |= self.interest.cores(hash);
-            if change.kind != ChangeKind::DataChanged
-                && let Some(parent) = path::parent(&change.path)
-            {
-                cores |= self.interest.cores(self.znodes.key(parent).hash);
-            }
+            cores |= self.interest.cores_of(change, |path| self.znodes.key(path).hash);
             if any_recursive & !cores == 0 {
                 continue;
             }
@@ -389,41 +376,6 @@ impl Tree {
     /// Number of containers and TTL nodes.
     pub fn reapable_count(&self) -> usize {
         self.owned.reapable_count()
-    }
-
-    /// Adds a node as a snapshot holds it. The root replaces the bare root; any other node's parent must be there.
-    /// False if it is not, or if the node is there already.
-    pub(crate) fn load_node(
-        &mut self,
-        path: &str,
-        stat: &StatPersisted,
-        acl: acl::NodeAcl,
-        data: Option<&[u8]>,
-    ) -> bool {
-        let bytes = (path.len() + data.map_or(0, <[u8]>::len)) as u64;
-        if path == path::ROOT {
-            // Java's map of nodes holds the root under "" and "/" (T4).
-            self.data_bytes += bytes + bytes - 1;
-            self.znodes.root_mut().load_root(stat, acl, data);
-            let crc = self.digests.crc(path, data, stat);
-            self.znodes.root_mut().node().set_crc(crc);
-            self.digests.apply(0, crc);
-            return true;
-        }
-        let owner = Owner::decode(stat.ephemeral_owner, self.config.extended_types);
-        let key = self.znodes.key(path);
-        if self.znodes.node(key).is_some() {
-            return false;
-        }
-        let Some(parent) = path::parent(path) else { return false };
-        let parent = self.znodes.key(parent);
-        let Some(mut parent) = self.znodes.node_mut(parent) else { return false };
-        let crc = self.digests.crc(path, data, stat);
-        parent.load_child(key, stat, owner, acl, data).node().set_crc(crc);
-        self.digests.apply(0, crc);
-        self.data_bytes += bytes;
-        self.owned.insert(owner, path);
-        true
     }
 }
 

@@ -101,7 +101,7 @@ impl Tree {
         let PendingZnode { stat, crc, bookmark, acl: _unused, .. } = pending;
         let children = Children { cversion: stat.cversion, pzxid: stat.pzxid };
         let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
-        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc };
+        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc, content_crc: None };
         match action {
             PlannedAction::SetData { data } => {
                 match self.set_data(context, target, data.of(context.record), stat.version) {
@@ -133,7 +133,7 @@ impl Tree {
         let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);
         let PendingZnode { stat, crc, bookmark, acl, .. } = pending;
         let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
-        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc };
+        let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc, content_crc: None };
         let PlannedAction::Create { data, has_stat } = action else {
             return match self.delete(context.zxid, target, parent) {
                 Ok((acl, parent_acl)) => {

@@ -128,6 +128,15 @@ impl Reader {
         self.books.set(Reach::Path, self.reading.key(path).hash, core);
     }
 
+    /// False if `core` surely has no interest in this change.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_interest(&self, change: &crate::Change, core: u32) -> bool {
+        let interest = &self.books.interest;
+        (interest.any_recursive() | interest.cores_of(change, |path| self.reading.key(path).hash)) & 1 << core
+            != 0
+    }
+
     /// Takes back one [`set_interest`](Self::set_interest).
     pub fn clear_interest(&self, path: &str, core: u32) {
         self.books.clear(Reach::Path, self.reading.key(path).hash, core);

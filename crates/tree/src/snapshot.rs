@@ -4,14 +4,14 @@
 //! exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's fuzzy snapshots included.
 
 use crate::{
-    Tree, TreeConfig,
+    NodeBatch, Tree, TreeConfig, TreeLoader,
     acl::{AclList, OPEN_ID},
     digest::{self, node_digest},
     path,
     znodes::{NodeRef, ZnodeReader},
 };
 use bytes::BufMut;
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashSet;
 use std::{
     borrow::Cow,
     sync::{
@@ -20,7 +20,7 @@ use std::{
     },
 };
 use zkfast_mvcc::Owner;
-use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted, Zxid, jute};
+use zkfast_wire::{Acl, DecodeError, Decoder, SessionId, StatPersisted, Zxid, jute};
 
 /// A chunk ends after the node that makes it this long.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -330,26 +330,20 @@ pub(crate) fn misplaced(path: &str, offset: usize) -> SnapshotDecodeError {
     SnapshotDecodeError::Misplaced { path: path.to_owned(), offset }
 }
 
-/// The list of a node whose list is missing from the map (P30, ZOOKEEPER-4846): nobody but a super user may do anything
-/// until the log, replayed, brings the list.
-const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
-
-/// Nodes decoded before the first of them is added, so that the waits for memory overlap.
-const GROUP: usize = 32;
-
 /// A node as a snapshot holds it.
 pub(crate) struct SnapshotNode<'a> {
     /// Where it begins.
     pub(crate) offset: usize,
     pub(crate) path: Cow<'a, str>,
-    data: Option<&'a [u8]>,
+    pub(crate) data: Option<&'a [u8]>,
     /// Number of its list in the snapshot.
-    list: i64,
+    pub(crate) list: i64,
     pub(crate) stat: StatPersisted,
 }
 
 impl<'a> SnapshotNode<'a> {
     /// `None` at the end mark (P23).
+    #[inline(always)]
     pub(crate) fn decode(decoder: &mut Decoder<'a>) -> Result<Option<Self>, DecodeError> {
         let offset = decoder.offset();
         let path = match decoder.text("image.node.path")? {
@@ -385,50 +379,10 @@ pub(crate) fn skip_to_nodes(bytes: &[u8]) -> Result<Decoder<'_>, DecodeError> {
 /// # Errors
 /// If the bytes are no snapshot. Lengths and counts are never trusted, and nothing panics.
 pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
-    let mut tree = Tree::empty(config);
-    let mut decoder = Decoder::new(bytes);
-    let sessions = decoder.count(12, "image.sessions")?.unwrap_or(0);
-    for _ in 0..sessions {
-        let session = SessionId(decoder.i64("image.sessions.id")?);
-        tree.sessions.put(session, decoder.i32("image.sessions.timeout")?);
+    let (mut loader, mut nodes) = TreeLoader::begin(config, bytes)?;
+    let mut batch = NodeBatch::default();
+    while nodes.fill(&mut batch)? {
+        loader.add(&batch)?;
     }
-    let count = decoder.count(12, "image.acls")?.unwrap_or(0);
-    let mut lists = HashMap::with_capacity(count);
-    for _ in 0..count {
-        let id = decoder.i64("image.acls.id")?;
-        let list = Acl::decode_list(&mut decoder)?.unwrap_or_default();
-        // Apache numbers the open list like any other when a client sent it.
-        lists.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
-    }
-    let mut group: Vec<SnapshotNode<'_>> = Vec::with_capacity(GROUP);
-    loop {
-        group.clear();
-        while group.len() < GROUP
-            && let Some(node) = SnapshotNode::decode(&mut decoder)?
-        {
-            group.push(node);
-        }
-        tree.prefetch(group.iter().map(|node| &*node.path));
-        for SnapshotNode { offset, path, data, list, stat } in &group {
-            let list = match lists.get(list) {
-                Some(list) => list.clone(),
-                None if *list == OPEN_ID => None,
-                None => tree.acls.intern(&[MISSING]),
-            };
-            // The root comes first, once.
-            let is_first = tree.data_bytes == 0;
-            if is_first != (*path == path::ROOT) || !tree.load_node(path, stat, list, *data) {
-                return Err(misplaced(path, *offset));
-            }
-        }
-        if group.len() < GROUP {
-            break;
-        }
-    }
-    if tree.data_bytes == 0 {
-        return Err(misplaced(path::ROOT, decoder.offset()));
-    }
-    tree.add_system_nodes();
-    tree.load_quotas();
-    Ok((tree, decoder.offset()))
+    loader.finish(&nodes)
 }

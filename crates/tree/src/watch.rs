@@ -1,4 +1,4 @@
-//! Which cores want to hear of a path: the masks that decide whom the pipeline wakes.
+//! Which cores want to hear of a path: the masks that decide whom the pipeline wakes, and which changes a core skips.
 //!
 //! Not the watches themselves: those live in the client core that owns the connection. A mask bit may be set for
 //! nothing (two paths share a bucket), which costs one needless wake-up; it is never missing.
@@ -7,6 +7,7 @@
 //! *after* it pushed the batch. With a sequentially consistent fence on both sides, either the pipeline sees the bit,
 //! or the core finds the batch in its lane before it sleeps.
 
+use crate::{Change, ChangeKind, path};
 use std::{
     cell::RefCell,
     hash::{BuildHasher, Hasher},
@@ -127,8 +128,15 @@ impl Interest {
         fence(Ordering::SeqCst);
     }
 
-    /// Cores that watch this path.
-    pub(crate) fn cores(&self, hash: u64) -> u64 {
+    /// Cores that watch the changed znode, or the parent whose children have changed.
+    #[inline(always)]
+    pub(crate) fn cores_of(&self, change: &Change, hash: impl Fn(&str) -> u64) -> u64 {
+        let parent = (change.kind != ChangeKind::DataChanged).then(|| path::parent(&change.path)).flatten();
+        self.cores(hash(&change.path)) | parent.map_or(0, |parent| self.cores(hash(parent)))
+    }
+
+    #[inline(always)]
+    fn cores(&self, hash: u64) -> u64 {
         self.bucket(Reach::Path, hash).1.load(Ordering::Relaxed)
     }
 
@@ -153,7 +161,7 @@ impl Interest {
 /// One reader's share in the masks: how many of its watches stand behind each bit.
 #[derive(Debug)]
 pub(crate) struct InterestBooks {
-    interest: Arc<Interest>,
+    pub(crate) interest: Arc<Interest>,
     /// By core, of which a reader has one as a rule.
     cores: RefCell<Vec<(u32, Counts)>>,
 }

@@ -334,14 +334,22 @@ impl World {
         check_nodes(then, |path| loaded.node(path));
         assert_eq!(Some(loaded.digest()), digest);
         drop(loaded);
-        for from in [0, zxid.0 / 2, zxid.0] {
+        for (from, is_batched) in
+            [0, zxid.0 / 2, zxid.0].into_iter().flat_map(|from| [(from, false), (from, true)])
+        {
             let (mut loaded, _) = snapshot::load(config(), &bytes).unwrap();
             loaded.set_last_applied(Zxid(from));
             // P30: the snapshot is fuzzy for a replay from further back, and nothing may be compared until its end.
             loaded.expect_digest(zxid, DIGEST_VERSION, digest.unwrap());
+            let mut batch = zkfast_tree::ReplayBatch::default();
             for record in &self.records[from as usize..] {
-                loaded.apply(record).unwrap();
+                match is_batched {
+                    true => batch.push(&config(), record).unwrap(),
+                    false => drop(loaded.apply(record).unwrap()),
+                }
             }
+            loaded.replay(&batch).unwrap();
+            assert_eq!(loaded.last_applied(), self.tree.last_applied());
             check_sessions(&loaded, &self.naive);
             check_nodes(&self.naive, |path| loaded.node(path));
             assert_eq!(loaded.digest(), self.tree.digest());

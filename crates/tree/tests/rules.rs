@@ -524,7 +524,11 @@ proptest! {
             record[at_record] = *byte;
         }
         let _ = snapshot::load(TreeConfig::default(), &bytes);
-        let _ = server.tree.apply(&Bytes::from(record));
+        let (mut batch, mut empty) = (zkfast_tree::ReplayBatch::default(), Tree::new(TreeConfig::default()));
+        empty.set_last_applied(server.tree.last_applied());
+        let pushed = batch.push(&TreeConfig::default(), &record).map_err(ApplyError::from);
+        let replayed = pushed.and(empty.replay(&batch).map_err(|(_, error)| error));
+        assert_eq!(replayed, server.tree.apply(&Bytes::from(record)).map(drop));
     }
 }
 

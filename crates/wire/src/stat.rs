@@ -101,6 +101,7 @@ impl StatPersisted {
     pub const ENCODED_BYTES: usize = 60;
 
     /// Reads the 9 fields.
+    #[inline]
     pub fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             czxid: Zxid(decoder.i64("StatPersisted.czxid")?),

@@ -1,0 +1,180 @@
+//! Builds a tree from a snapshot in two halves that can run on different threads: [`NodeDecoder`] decodes znodes and computes their
+//! hashes and digests, and [`TreeLoader`] inserts them.
+
+use crate::{
+    SnapshotDecodeError, Tree, TreeConfig,
+    acl::{NodeAcl, OPEN_ID},
+    digest::node_crc,
+    owned::Owner,
+    path,
+    snapshot::{SnapshotNode, misplaced},
+    znodes::{Key, PathHasher},
+};
+use hashbrown::HashMap;
+use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted};
+
+/// The list of a node whose list is missing from the map (P30, ZOOKEEPER-4846): nobody but a super user may do anything
+/// until the log, replayed, brings the list.
+const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
+
+/// Bytes of the snapshot in one batch: about a millisecond of work, so that threads rarely wake each other.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The place in the table of the znode this far ahead is fetched into the caches.
+const PREFETCHED_AHEAD: usize = 8;
+
+/// Consecutive znodes of a snapshot.
+#[derive(Default)]
+pub struct NodeBatch<'a>(Vec<HashedNode<'a>>);
+
+impl NodeBatch<'_> {
+    /// Its memory, without the snapshot's own bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.capacity() * size_of::<HashedNode<'_>>()
+    }
+}
+
+struct HashedNode<'a> {
+    node: SnapshotNode<'a>,
+    hash: u64,
+    /// The length and the hash of the parent's path. The length is 0 for an invalid path.
+    parent: (usize, u64),
+    crc: u32,
+}
+
+impl<'a> HashedNode<'a> {
+    #[inline(always)]
+    fn new(node: SnapshotNode<'a>, config: &TreeConfig) -> Self {
+        let hasher = PathHasher::new(config.hash_seed);
+        let parent = path::parent(&node.path).unwrap_or_default();
+        Self {
+            hash: hasher.hash(node.path.as_bytes()),
+            parent: (parent.len(), hasher.hash(parent.as_bytes())),
+            crc: if config.has_digests { node_crc(&node.path, node.data, &node.stat) } else { 0 },
+            node,
+        }
+    }
+}
+
+/// The half that needs no tree.
+#[derive(Clone)]
+pub struct NodeDecoder<'a> {
+    decoder: Decoder<'a>,
+    config: TreeConfig,
+    has_ended: bool,
+}
+
+impl<'a> NodeDecoder<'a> {
+    /// Replaces the batch by the next znodes. Returns false if there are none.
+    pub fn fill(&mut self, NodeBatch(nodes): &mut NodeBatch<'a>) -> Result<bool, DecodeError> {
+        nodes.clear();
+        let end = self.decoder.offset() + BATCH_BYTES;
+        while !self.has_ended && self.decoder.offset() < end {
+            match SnapshotNode::decode(&mut self.decoder)? {
+                Some(node) => nodes.push(HashedNode::new(node, &self.config)),
+                None => self.has_ended = true,
+            }
+        }
+        Ok(!nodes.is_empty())
+    }
+}
+
+/// The half that builds the tree. See [`load`](crate::snapshot::load).
+pub struct TreeLoader {
+    tree: Tree,
+    /// By their numbers in the snapshot.
+    lists: HashMap<i64, NodeAcl>,
+}
+
+impl TreeLoader {
+    /// Loads the sessions and the ACLs of a snapshot's body.
+    pub fn begin(config: TreeConfig, bytes: &[u8]) -> Result<(Self, NodeDecoder<'_>), SnapshotDecodeError> {
+        let mut tree = Tree::empty(config.clone());
+        let mut decoder = Decoder::new(bytes);
+        let sessions = decoder.count(12, "image.sessions")?.unwrap_or(0);
+        for _ in 0..sessions {
+            let session = SessionId(decoder.i64("image.sessions.id")?);
+            tree.sessions.put(session, decoder.i32("image.sessions.timeout")?);
+        }
+        let count = decoder.count(12, "image.acls")?.unwrap_or(0);
+        let mut lists = HashMap::with_capacity(count);
+        for _ in 0..count {
+            let id = decoder.i64("image.acls.id")?;
+            let list = Acl::decode_list(&mut decoder)?.unwrap_or_default();
+            // Apache numbers the open list like any other when a client sent it.
+            lists.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
+        }
+        Ok((Self { tree, lists }, NodeDecoder { decoder, config, has_ended: false }))
+    }
+
+    /// Inserts the decoder's next batch.
+    pub fn add(&mut self, NodeBatch(nodes): &NodeBatch<'_>) -> Result<(), SnapshotDecodeError> {
+        for (index, hashed @ HashedNode { node, .. }) in nodes.iter().enumerate() {
+            if let Some(ahead) = nodes.get(index + PREFETCHED_AHEAD) {
+                self.tree.znodes.prefetch_slot(ahead.hash, None);
+            }
+            let list = match self.lists.get(&node.list) {
+                Some(list) => list.clone(),
+                None if node.list == OPEN_ID => None,
+                None => self.tree.acls.intern(&[MISSING]),
+            };
+            if !self.tree.load_node(hashed, list) {
+                return Err(misplaced(&node.path, node.offset));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tree, and the number of bytes that the decoder has consumed.
+    pub fn finish(mut self, nodes: &NodeDecoder<'_>) -> Result<(Tree, usize), SnapshotDecodeError> {
+        assert!(nodes.has_ended);
+        if self.tree.data_bytes == 0 {
+            return Err(misplaced(path::ROOT, nodes.decoder.offset()));
+        }
+        self.tree.add_system_nodes();
+        self.tree.load_quotas();
+        Ok((self.tree, nodes.decoder.offset()))
+    }
+}
+
+impl Tree {
+    /// Adds what every tree has and a snapshot of an old version may lack: clients read `/zookeeper/config` when they
+    /// start (OP33).
+    pub(crate) fn add_system_nodes(&mut self) {
+        let readable = self.acls.intern(&[Acl::READ_ONLY]);
+        let open = [path::ROOT, path::ZOOKEEPER, path::QUOTA].map(|path| (path, 0, None));
+        for (path, aversion, acl) in open.into_iter().chain([(path::CONFIG, -1, readable)]) {
+            let stat = StatPersisted { aversion, ..StatPersisted::default() };
+            let node = SnapshotNode { offset: 0, path: path.into(), data: Some(&[]), list: OPEN_ID, stat };
+            self.load_node(&HashedNode::new(node, &self.config), acl);
+        }
+        self.digests.forget_prepared();
+    }
+
+    /// Adds a znode. The root comes first, and replaces the bare root. False if the znode is there already, or its parent is not.
+    #[inline]
+    fn load_node(&mut self, hashed: &HashedNode<'_>, acl: NodeAcl) -> bool {
+        let HashedNode { node: SnapshotNode { ref path, data, ref stat, .. }, hash, parent, crc } = *hashed;
+        let bytes = (path.len() + data.map_or(0, <[u8]>::len)) as u64;
+        if self.data_bytes > 0 {
+            let (key, parent) = (Key { path, hash }, Key { path: &path[..parent.0], hash: parent.1 });
+            let Some(mut parent) = self.znodes.node_mut(parent).filter(|parent| parent.other(key).is_none())
+            else {
+                return false;
+            };
+            let owner = Owner::decode(stat.ephemeral_owner, self.config.extended_types);
+            parent.load_child(key, stat, owner, acl, data).node().set_crc(crc);
+            self.data_bytes += bytes;
+            self.owned.insert(owner, path);
+        } else if path == path::ROOT {
+            // Java's map of nodes holds the root under "" and "/" (T4).
+            self.data_bytes += bytes + bytes - 1;
+            self.znodes.root_mut().load_root(stat, acl, data);
+            self.znodes.root_mut().node().set_crc(crc);
+        } else {
+            return false;
+        }
+        self.digests.apply(0, crc);
+        true
+    }
+}

@@ -1,0 +1,168 @@
+//! Replays a log in two halves that can run on different threads: what needs no tree, and the changes themselves.
+//!
+//! The first half validates a record, and computes the hashes and content digests of the znodes that it creates or sets. The
+//! changes are made by the functions of [`apply`](crate::apply), without answers or events.
+
+use crate::{
+    ApplyError, Changes, Tree, TreeConfig,
+    apply::{ChangedNode, TxnContext, discard},
+    digest,
+    znodes::{Key, PathHasher},
+};
+use bytes::Bytes;
+use std::ops::Range;
+use zkfast_wire::{
+    DecodeError, Decoder, OpCode, Txn, TxnHeader,
+    txn::{SetDataTxn, TxnDigest},
+};
+
+/// Records whose znodes are fetched into the caches together.
+const PREFETCHED: usize = 32;
+
+/// Consecutive records of a log, ready for [`Tree::replay`].
+#[derive(Default)]
+pub struct ReplayBatch {
+    bytes: Vec<u8>,
+    records: Vec<Record>,
+    parts: Vec<Part>,
+}
+
+struct Record {
+    header: TxnHeader,
+    /// Those that change znodes. With none, the record is applied from its `bytes`.
+    parts: Range<usize>,
+    bytes: Range<usize>,
+    digest: Option<TxnDigest>,
+}
+
+/// A transaction on one znode, or one part of a multi.
+struct Part {
+    kind: OpCode,
+    body: Range<usize>,
+    hash: u64,
+    /// See [`digest::content_crc`].
+    content_crc: u32,
+}
+
+impl ReplayBatch {
+    /// The length of the records.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Empties the batch, and keeps the memory of at most `kept_bytes` of records.
+    pub fn clear(&mut self, kept_bytes: usize) {
+        if self.bytes.len() > kept_bytes {
+            *self = Self::default();
+        }
+        self.bytes.clear();
+        self.records.clear();
+        self.parts.clear();
+    }
+
+    /// Adds a record for a tree with this `config`.
+    ///
+    /// # Errors
+    /// If the bytes are no transaction. The earlier records can still be replayed.
+    pub fn push(&mut self, config: &TreeConfig, record: &[u8]) -> Result<(), DecodeError> {
+        Txn::validate_record(record)?;
+        let (start, first, mut decoder) = (self.bytes.len(), self.parts.len(), Decoder::new(record));
+        let (header, hasher) = (TxnHeader::decode(&mut decoder)?, PathHasher::new(config.hash_seed));
+        // Returns false for other kinds, such as the errors in a failed multi (T34).
+        let mut add = |kind, end: usize, decoder: &mut Decoder<'_>| -> Result<bool, DecodeError> {
+            let body = start + end - decoder.remaining()..start + end;
+            let (path, data) = match Txn::decode_body(kind, decoder, false)? {
+                Txn::SetData(set) => (set.path, Some(set.data)),
+                Txn::Create(create) => (create.path, Some(create.data)),
+                Txn::Delete { path } => (path, None),
+                other => return Ok(matches!(other, Txn::Check { .. })),
+            };
+            let content_crc =
+                data.filter(|_| config.has_digests).map_or(0, |data| digest::content_crc(&path, data));
+            self.parts.push(Part { kind, body, hash: hasher.hash(path.as_bytes()), content_crc });
+            Ok(true)
+        };
+        let mut is_plain = true;
+        if header.kind == OpCode::Multi {
+            for _ in 0..Txn::part_count(&mut decoder)? {
+                let (kind, mut body) = Txn::next_part(&mut decoder)?;
+                is_plain &= add(kind, decoder.offset(), &mut body)?;
+            }
+        } else {
+            add(header.kind, record.len(), &mut decoder)?;
+        }
+        self.bytes.extend_from_slice(record);
+        self.records.push(Record {
+            header,
+            parts: first..if is_plain { self.parts.len() } else { first },
+            bytes: start..self.bytes.len(),
+            digest: TxnDigest::leading(decoder.rest()),
+        });
+        Ok(())
+    }
+}
+
+impl Tree {
+    /// The same as [`apply`](Self::apply) for each record of a batch that was made with this tree's configuration.
+    ///
+    /// # Errors
+    /// The index of the first record that was not applied, and the reason.
+    #[doc(hidden)]
+    pub fn replay(&mut self, batch: &ReplayBatch) -> Result<(), (usize, ApplyError)> {
+        let (mut prefetched, mut changes) = (0, Changes::new());
+        for (index, record) in batch.records.iter().enumerate() {
+            if record.parts.end > prefetched {
+                let end = record.parts.end.max(prefetched + PREFETCHED).min(batch.parts.len());
+                self.znodes.prefetch_hashes(batch.parts[prefetched..end].iter().map(|part| part.hash));
+                prefetched = end;
+            }
+            self.replay_record(batch, record, &mut changes).map_err(|error| (index, error))?;
+            changes.clear();
+        }
+        Ok(())
+    }
+
+    fn replay_record(
+        &mut self,
+        batch: &ReplayBatch,
+        record: &Record,
+        changes: &mut Changes,
+    ) -> Result<(), ApplyError> {
+        let (TxnHeader { session, zxid, time_ms, .. }, bytes) =
+            (record.header, &batch.bytes[record.bytes.clone()]);
+        if record.parts.is_empty() {
+            return self.apply(&Bytes::copy_from_slice(bytes)).map(drop);
+        }
+        self.check_order(zxid)?;
+        let context = TxnContext { record: bytes, buffer: None, session, zxid, time_ms };
+        for part in &batch.parts[record.parts.clone()] {
+            let body = &mut Decoder::new(&batch.bytes[part.body.clone()]);
+            // A change fails where a fuzzy snapshot is ahead of it (P30).
+            match part.kind {
+                OpCode::SetData => {
+                    let set = SetDataTxn::decode(body)?;
+                    let _ = self.set_data(context, part.target(&set.path), set.data, set.version);
+                }
+                kind => match Txn::decode_body(kind, body, false)? {
+                    Txn::Create(create) => {
+                        _ = self.create_as_logged(context, &create, part.target(&create.path))
+                    }
+                    other => discard(self.apply_txn(context, &other, changes)),
+                },
+            }
+        }
+        self.finish(zxid, record.digest);
+        Ok(())
+    }
+}
+
+impl Part {
+    fn target<'a>(&self, path: &'a str) -> ChangedNode<'a> {
+        ChangedNode {
+            key: Key { path, hash: self.hash },
+            bookmark: None,
+            crc: None,
+            content_crc: Some(self.content_crc),
+        }
+    }
+}
