@@ -1,7 +1,7 @@
 //! Lanes: bounded queues between two cores, and the doorbell that wakes a sleeping one.
 //!
-//! glommio's own cross-executor channel lost wake-ups in measurement (docs/internals/design-decisions.md, "Lanes"), so this is ours. A
-//! lane is a ring of `slots` values with one producer and one consumer; the producer may take back values that a stalled
+//! glommio's own cross-executor channel lost wake-ups in measurement (docs/internals/design-decisions.md, "Lanes"), so the wake-ups are ours.
+//! A lane is crossbeam's queue of `slots` values with one producer and one consumer; the producer may take back values that a stalled
 //! consumer has left. A [`Doorbell`] belongs to the core that sleeps, whatever the number of lanes that lead to it: one flag,
 //! and an eventfd among those that the core's epoll instance watches. The producer makes that system call only if the flag
 //! shows that the consumer sleeps.

@@ -1,7 +1,7 @@
 //! Handles the pipeline's deliveries in order (ARCHITECTURE.md, "The path of a write").
 //!
-//! For each committed transaction the core moves its view, fires the watches, writes the reply, and then answers the reads
-//! that were queued after that write. As a result:
+//! For each committed transaction that concerns it, the core moves its view, fires the watches, writes the reply, and then answers
+//! the reads that were queued after that write. As a result:
 //!
 //! - A client that pipelines write, read, write reads the state after the first write, even if both are in one batch.
 //! - An event precedes every reply that shows its change (W16), including the reply to the write itself (W17).
@@ -160,8 +160,26 @@ impl Core {
         self.liveness.forget_all(&mut self.connections);
     }
 
-    fn deliver_batch(&mut self, BatchRest { batch, step: first, mut change }: BatchRest) {
-        for (index, step) in batch.steps.iter().enumerate().skip(first) {
+    /// The first step from `first` on that may concern this core. With many cores, few do.
+    #[inline(always)]
+    fn next_own_step(&mut self, steps: &[Step], first: usize) -> Option<usize> {
+        let (core, mut steps) = (self.index(), steps[first..].iter());
+        let is_addressed = |step: &Step| {
+            step.answer.as_ref().is_some_and(|(reply_to, _)| reply_to.connection.core == core)
+                || step.closed_session.is_some()
+        };
+        let skipped = match self.watches.is_empty() {
+            true => steps.position(is_addressed),
+            false => steps
+                .position(|step| is_addressed(step) || self.watches.may_fire(&self.reader, &step.changes)),
+        };
+        Some(first + skipped?)
+    }
+
+    fn deliver_batch(&mut self, BatchRest { batch, step: mut next, mut change }: BatchRest) {
+        while let Some(index) = if change > 0 { Some(next) } else { self.next_own_step(&batch.steps, next) } {
+            let step = &batch.steps[index];
+            next = index + 1;
             self.reader.set_view(step.zxid);
             let fired = std::mem::take(&mut change);
             if !self.watches.is_empty()
@@ -185,6 +203,7 @@ impl Core {
                 self.fire_watches(step, 0);
             }
         }
+        self.reader.set_view(batch.through());
     }
 
     /// Fires the changes from index `first` on. Returns the index at which it stopped.

@@ -12,7 +12,7 @@ use crate::{
 };
 use std::{collections::VecDeque, num::NonZeroU32, ops::Range, sync::Arc};
 use zkfast_config::limits;
-use zkfast_tree::Reader;
+use zkfast_tree::{Change, Reader};
 use zkfast_wire::{ErrorCode, EventKind, SessionId, Zxid, watch};
 
 /// Bytes of events after which a run ends.
@@ -224,6 +224,19 @@ impl WatchRegistry {
             let listed = watchers.inspect(|_| work += 1).filter(|(_, modes)| modes.any(Modes::DATA_TABLE));
             counts.add(path, listed.filter_map(|(slot, _)| session(slot)));
         }
+    }
+
+    /// A quick test for one transaction: false if it surely triggers no watch. It gives up beyond the work of this turn.
+    #[inline(always)]
+    pub(crate) fn may_fire(&mut self, reader: &Reader, changes: &[Change]) -> bool {
+        let work = self.work + changes.len();
+        if work > limits::WATCHES_PER_TURN
+            || changes.iter().any(|change| reader.may_interest(change, self.core.into()))
+        {
+            return true;
+        }
+        self.work = work;
+        false
     }
 
     /// Triggers the watches for one event. Returns whether there are any.

@@ -92,7 +92,11 @@ impl Fanout {
     }
 
     pub(in crate::pipeline) fn has_submissions(&self) -> bool {
-        self.cores.iter().any(|core| !core.lanes.submissions.is_empty())
+        (0..self.cores.len()).any(|core| self.has_submissions_of(core))
+    }
+
+    pub(in crate::pipeline) fn has_submissions_of(&self, core: usize) -> bool {
+        !self.cores[core].lanes.submissions.is_empty()
     }
 
     /// The next session touches of a core. `now_ms` is only called if there are some.
