@@ -19,7 +19,6 @@ use super::{
     Pipeline,
     disk::log_writer::PAUSE_MS_MIN,
     options::{LogDisk, StopFlag},
-    owners::Owners,
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
@@ -368,7 +367,9 @@ impl<F: LogDisk> Pipeline<F> {
         let mut any = left < limits::SUBMITS_PER_TURN;
         for core in (first..cores).chain(0..first) {
             let mut own = share.min(left);
+            // The check for a backlog looks at every core, so idle cores skip it.
             while own > 0
+                && self.owners.clients.fanout.has_submissions_of(core)
                 && !self.is_backed_up()
                 && let work @ 1.. = self.submit_group(core, own.min(group_max))
             {
@@ -433,13 +434,10 @@ impl<F: LogDisk> Pipeline<F> {
             && !self.is_backed_up()
             && let ServingRole::Leader(leader) = &mut self.role
         {
-            let Owners { context, log, store, clients } = &mut self.owners;
-            if let more @ 1.. = leader.batch_forwarded(context, log, store, &clients.local, group_max) {
+            if let more @ 1.. = leader.batch_forwarded(&mut self.owners, group_max) {
                 self.propose_batch();
                 work += more;
-            } else if let Some(more) =
-                leader.order_next_forwarded(context, log, store, &mut clients.sessions, &clients.local)
-            {
+            } else if let Some(more) = leader.order_next_forwarded(&mut self.owners) {
                 self.settle();
                 work += more;
             } else {

@@ -36,7 +36,7 @@ use crate::{
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
-    Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid,
+    Decoder, ErrorCode, Id, OpCode, Request, SessionId, Xid, Zxid,
     jute::leading_buffer,
     quorum::{BatchedRequest, ForwardedRequest, touches},
 };
@@ -67,6 +67,14 @@ impl Waiting {
         self.after <= state.last_applied()
             && self.round.is_none_or(|round| self.after < node.committed() || node.is_confirmed(round))
     }
+}
+
+/// Why a write is not ordered.
+pub(super) enum WriteRefusal {
+    /// Its session writes through another connection now.
+    Moved,
+    /// The log's disk is full.
+    NoSpace,
 }
 
 /// A leader's record of where sessions live, with the owners through which it orders their requests.
@@ -205,33 +213,36 @@ impl LeaderRole {
     /// or may be refused, which needs [`order_next_forwarded`](Self::order_next_forwarded).
     pub(in crate::pipeline) fn batch_forwarded<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        local: &Option<LocalSessions>,
+        owners: &mut Owners<F>,
         work_max: usize,
     ) -> usize {
         let mut work = 0;
         while work < work_max
             && let Some(queue) = self.learners.requests.current()
-            && let LearnerRequest { link, request, is_left: false, is_shed: false, record: None } = &queue[0]
-            && (self.learners.is_at(request.session, Owner::Learner(*link))
-                || local.is_some() && !store.state.tree().sessions().contains(request.session))
-            && !store.memory.is_refusing()
+            && let LearnerRequest { link, ref request, is_left: false, is_shed: false, record: None } =
+                queue[0]
+            && !owners.store.memory.is_refusing()
             && let Some(op) = OpCode::from_i32(request.op)
-            && let Some(draft) = store.state.tree().draft(op, &request.body, &request.identities)
-            && !log.lacks_space(store.state.batch().bytes() + request.body.len(), context.now_ms)
+            && let Some(draft) = owners.store.state.tree().draft(op, &request.body, &request.identities)
         {
             if work == 0 && op != OpCode::Multi {
                 let bodies = queue.iter().take(work_max).map(|queued| &queued.request.body[..]);
-                store.state.tree().prefetch(bodies.filter_map(leading_buffer));
+                owners.store.state.tree().prefetch(bodies.filter_map(leading_buffer));
             }
-            let BatchedRequest { session, cxid, ref body, ref identities, .. } = *request;
-            store.add_to_batch(context, (session, cxid, op), draft, (body, identities), None);
-            work += work_of(op, body.len());
-            let is_last = body.len() > GROUPED_BODY_BYTES_MAX;
-            self.learners.requests.pop();
-            if is_last {
+            let (session, bytes) = (request.session, request.body.len());
+            if self.with(owners).admit(session, Some(Owner::Learner(link)), op, bytes).is_err() {
+                break;
+            }
+            let LearnerRequest { request, .. } = &self.learners.requests.pop().expect("it was drafted");
+            owners.store.add_to_batch(
+                &owners.context,
+                (session, request.cxid, op),
+                draft,
+                (&request.body, &request.identities),
+                None,
+            );
+            work += work_of(op, bytes);
+            if bytes > GROUPED_BODY_BYTES_MAX {
                 break;
             }
         }
@@ -241,15 +252,10 @@ impl LeaderRole {
     /// Orders the oldest request of the learner whose turn it is; returns its work, if there was one.
     pub(in crate::pipeline) fn order_next_forwarded<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        sessions: &mut SessionTable,
-        local: &Option<LocalSessions>,
+        owners: &mut Owners<F>,
     ) -> Option<usize> {
         let queued = self.learners.requests.pop()?;
-        Orderer { learners: &mut self.learners, context, log, store, sessions, local }
-            .order_forwarded(&queued);
+        self.with(owners).order_forwarded(&queued);
         Some(work_of_forwarded(&queued.request))
     }
 }
@@ -283,48 +289,69 @@ impl<F: LogDisk> Orderer<'_, F> {
         if request.op == ForwardedRequest::MOVED {
             return self.order_moved(queued);
         }
-        let op = OpCode::from_i32(request.op);
+        let op = OpCode::from_i32(request.op).unwrap_or(OpCode::Error);
+        let is_known = op.is_write() || matches!(op, OpCode::CreateSession | OpCode::KEEPER);
+        // A refusal is a transaction all the same: the learner waits for one (Q45).
+        match self.admit(session, (!is_left).then_some(owner), op, request.body.len()) {
+            Err(WriteRefusal::Moved) => self.refuse(session, cxid, ErrorCode::SESSION_MOVED),
+            _ if !is_known => self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED),
+            _ if is_shed => self.refuse(session, cxid, ErrorCode::THROTTLED_OP),
+            Err(WriteRefusal::NoSpace) => {
+                self.context.counters.refused_for_space.increment();
+                self.refuse(session, cxid, ErrorCode::SYSTEM_ERROR);
+            }
+            Ok(()) => {
+                self.order_admitted(owner, (session, cxid, op), (&request.body, &request.identities), None)
+            }
+        }
+    }
+
+    /// The check that every write of a client passes, batched or not. `through` is `None` for a connection that the session has left.
+    #[inline(always)]
+    pub(super) fn admit(
+        &mut self,
+        session: SessionId,
+        through: Option<Owner>,
+        op: OpCode,
+        bytes: usize,
+    ) -> Result<(), WriteRefusal> {
         // Any server may close a session (`PrepRequestProcessor`, closeSession).
-        let needs_owner = !matches!(op, Some(OpCode::CreateSession | OpCode::CloseSession));
-        if needs_owner && (is_left || !self.may_write(session, owner)) {
+        let needs_owner = !matches!(op, OpCode::CreateSession | OpCode::CloseSession);
+        if needs_owner && !through.is_some_and(|owner| self.may_write(session, owner)) {
             // Before anything else is found wrong with it: where the session is now, its client may wait for the answer to a
             // request with the same number, and this refusal alone is not taken for that (`claim_refused`).
-            return self.refuse(session, cxid, ErrorCode::SESSION_MOVED);
+            return Err(WriteRefusal::Moved);
         }
-        let Some(op) = op.filter(|op| op.is_write() || matches!(*op, OpCode::CreateSession | OpCode::KEEPER))
-        else {
-            // A transaction all the same: the learner waits for one (Q45).
-            return self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED);
-        };
-        if is_shed {
-            return self.refuse(session, cxid, ErrorCode::THROTTLED_OP);
-        }
-        let decoded = Request::decode(op, &mut Decoder::new(&request.body));
-        let decoded = decoded.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
-        let proposal =
-            Proposal { reply_to: None, session, cxid, op, request: decoded, identities: &request.identities };
-        let is_short = self.log.lacks_space(request.body.len(), self.context.now_ms);
-        self.store.state.reserve(request.body.len());
-        match (op, decoded) {
-            (OpCode::CreateSession, Ok(Request::CreateSession(timeout_ms))) if !is_short => {
+        let state = &self.store.state;
+        let has_space = !self.log.lacks_space(state.batch().bytes() + bytes, self.context.now_ms)
+            || op == OpCode::CloseSession && self.log.has_space_to_close(state.tree().ephemerals_of(session));
+        if has_space { Ok(()) } else { Err(WriteRefusal::NoSpace) }
+    }
+
+    /// Decodes and proposes an [admitted](Self::admit) write that is not batched.
+    pub(super) fn order_admitted(
+        &mut self,
+        owner: Owner,
+        (session, cxid, op): (SessionId, Xid, OpCode),
+        (body, identities): (&[u8], &[Id<'static>]),
+        reply_to: Option<ReplyAddress>,
+    ) {
+        self.store.state.reserve(body.len());
+        let request = Request::decode(op, &mut Decoder::new(body));
+        // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
+        let request = request.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
+        let proposal = Proposal { reply_to, session, cxid, op, request, identities };
+        match (op, request) {
+            (_, Ok(Request::CreateSession(timeout_ms))) => {
                 self.sessions.track(session, *timeout_ms, self.context.clock.now_ms());
                 self.learners.own(session, owner);
                 self.propose(&Proposal { identities: &[], ..proposal });
             }
-            (OpCode::CloseSession, _)
-                if !is_short
-                    || self.log.has_space_to_close(self.store.state.tree().ephemerals_of(session)) =>
-            {
+            (OpCode::CloseSession, _) => {
                 self.propose(&proposal);
                 self.sessions.closing(session);
             }
-            _ if is_short => {
-                self.context.counters.refused_for_space.increment();
-                self.refuse(session, cxid, ErrorCode::SYSTEM_ERROR);
-            }
-            (OpCode::KEEPER, _) => {
-                self.store.propose_keeper(self.context, self.log, &proposal, &request.body)
-            }
+            (OpCode::KEEPER, _) => self.store.propose_keeper(self.context, self.log, &proposal, body),
             _ => self.propose(&proposal),
         }
     }

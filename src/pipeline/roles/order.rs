@@ -1,6 +1,9 @@
 //! Proposes the requests of a leader's own clients, and the leader's internal transactions.
 
-use super::{leader::LeaderRole, learners::Owner};
+use super::{
+    leader::{LeaderRole, WriteRefusal},
+    learners::Owner,
+};
 use crate::{
     pipeline::{
         context::TurnContext,
@@ -15,7 +18,7 @@ use crate::{
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
 };
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid};
+use zkfast_wire::{ErrorCode, Request, SessionId, Xid, Zxid};
 
 impl LeaderRole {
     /// Adds a drafted write to the batch. Returns its zxid, or `None` if it has no draft or may be refused, so that it needs
@@ -28,10 +31,8 @@ impl LeaderRole {
     ) -> Option<Zxid> {
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let draft = draft.take_if(|draft| {
-            let Owners { context, log, store, .. } = owners;
-            store.accepts(draft)
-                && !log.lacks_space(store.state.batch().bytes() + body.len(), context.now_ms)
-                && self.with(owners).may_write(session, Owner::Here)
+            owners.store.accepts(draft)
+                && self.with(owners).admit(session, Some(Owner::Here), op, body.len()).is_ok()
         })?;
         let Owners { context, store, .. } = owners;
         Some(store.add_to_batch(
@@ -44,37 +45,34 @@ impl LeaderRole {
     }
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
-        let Owners { context, log, store, .. } = owners;
         let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
-        let closes = op == OpCode::CloseSession;
-        if log.lacks_space(body.len(), context.now_ms)
-            && !(closes && log.has_space_to_close(store.state.tree().ephemerals_of(session)))
-        {
-            context.counters.refused_for_space.increment();
-            let answer = LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR };
-            return self.answer_after_own(owners, session, answer);
-        }
-        if !closes && !self.with(owners).may_write(session, Owner::Here) {
+        match self.with(owners).admit(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
-            return owners.clients.fanout.close(reply_to.connection, CloseReason::SessionMoved);
-        }
-        let Owners { context, log, store, clients } = owners;
-        store.state.reserve(body.len());
-        let request = Request::decode(op, &mut Decoder::new(body));
-        // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
-        let request = request.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
-        let proposal =
-            Proposal { reply_to: Some(reply_to), session, cxid: reply_to.xid, op, request, identities };
-        if op == OpCode::KEEPER {
-            store.propose_keeper(context, log, &proposal, body);
-        } else {
-            store.propose(context, &proposal);
-        }
-        let copy = || Write { body: body.clone(), identities: identities.clone(), draft: None, ..*write };
-        self.keep(context, store.state.last_ordered(), || PendingRequest::Write(copy()));
-        if closes {
-            clients.sessions.closing(session);
+            Err(WriteRefusal::Moved) => {
+                owners.clients.fanout.close(reply_to.connection, CloseReason::SessionMoved)
+            }
+            Err(WriteRefusal::NoSpace) => {
+                owners.context.counters.refused_for_space.increment();
+                self.answer_after_own(
+                    owners,
+                    session,
+                    LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR },
+                );
+            }
+            Ok(()) => {
+                self.with(owners).order_admitted(
+                    Owner::Here,
+                    (session, reply_to.xid, op),
+                    (body, identities),
+                    Some(reply_to),
+                );
+                let copy =
+                    || Write { body: body.clone(), identities: identities.clone(), draft: None, ..*write };
+                self.keep(&owners.context, owners.store.state.last_ordered(), || {
+                    PendingRequest::Write(copy())
+                });
+            }
         }
     }
 

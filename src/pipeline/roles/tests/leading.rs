@@ -255,16 +255,7 @@ fn longer_timeout_is_not_logged_for_closing_session() {
         if is_closing {
             owners.clients.sessions.closing(SESSION);
         }
-        assert!(
-            role.order_next_forwarded(
-                &owners.context,
-                &mut owners.log,
-                &mut owners.store,
-                &mut owners.clients.sessions,
-                &owners.clients.local
-            )
-            .is_some()
-        );
+        assert!(role.order_next_forwarded(owners).is_some());
         assert_eq!(owners.store.state.pending_count(), usize::from(!is_closing));
     }
 }
